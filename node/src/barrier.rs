@@ -49,8 +49,9 @@
 //! The message leaves after the call. A round that was under way when a read arrived never serves it: the next one
 //! does.
 //!
-//! A round costs a message and its answer for each pair of nodes, with some ten bytes for each group, and no disk
-//! access, task or timer for each group. While one round is under way, the questions for the next one gather.
+//! A round asks only as many replicas as a quorum needs, on the nodes that have answered first lately. So with three
+//! replicas it costs one message and its answer, with some ten bytes for each group, and no disk access, task or timer
+//! for each group. While one round is under way, the questions for the next one gather.
 
 mod round;
 
@@ -80,6 +81,10 @@ use crate::{
 const CLAIMS: usize = 1_024;
 /// A round that takes longer does not hold up the next one, because some groups may have lost their quorum.
 const SLOW: Duration = Duration::from_millis(10);
+/// After this time a round asks the nodes that it has left out. It is longer than a round trip within a region.
+const HEDGE: Duration = Duration::from_millis(3);
+/// One of this many rounds asks all nodes at once, to learn which are quickest.
+const SURVEY: u64 = 64;
 /// The most rounds under way.
 const ROUNDS: usize = 64;
 
@@ -109,12 +114,14 @@ pub struct Barrier {
     timeout: Duration,
     pending: Mutex<Vec<Pending>>,
     arrived: Notify,
+    /// The nodes in the order in which they have answered, when all were asked.
+    quickest: Mutex<Vec<NodeId>>,
 }
 
 impl Barrier {
     /// A barrier whose rounds fail after `timeout` without a quorum.
     pub fn new(transport: Arc<dyn Transport>, timeout: Duration) -> Barrier {
-        Barrier { transport, timeout, pending: Mutex::default(), arrived: Notify::new() }
+        Barrier { transport, timeout, pending: Mutex::default(), arrived: Notify::new(), quickest: Mutex::default() }
     }
 
     /// Resolves once a round that begins after the call has confirmed this leadership. The number of calls is bounded
@@ -142,11 +149,9 @@ impl Barrier {
                 biased;
                 Some(round) = rounds.next() => ended = ended.max(round),
                 () = self.arrived.notified(), if next => {
-                    // The node's other groups get a turn, so that their questions join the round.
-                    tokio::task::yield_now().await;
                     let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
                     (latest, slow_at) = (latest + 1, Instant::now() + SLOW);
-                    let round = self.round(pending);
+                    let round = self.round(pending, latest.is_multiple_of(SURVEY));
                     rounds.push(async move { round.await; latest });
                 }
                 () = tokio::time::sleep_until(slow_at), if !next && free => {}
@@ -154,28 +159,41 @@ impl Barrier {
         }
     }
 
-    async fn round(&self, pending: Vec<Pending>) {
-        let mut round = Questions::new(pending);
-        let mut replies: FuturesUnordered<_> = round
-            .messages()
-            .map(|(node, claimed, claims)| {
+    /// Asks the quickest nodes that make a quorum, and the others only if those fail or take long.
+    async fn round(&self, pending: Vec<Pending>, mut asks_all: bool) {
+        let (mut round, began) = (Questions::new(pending), Instant::now());
+        let (mut replies, mut answered) = (FuturesUnordered::new(), Vec::new());
+        loop {
+            let messages = round.messages(&self.quickest.lock().unwrap_or_else(PoisonError::into_inner), asks_all);
+            replies.extend(messages.map(|(node, claimed, claims)| {
                 let reply = self.transport.call(node, Lane::Urgent, Body::Confirm(claims));
-                async move { (claimed, reply.await) }
-            })
-            .collect();
-        let gathered = async {
-            while round.open > 0
-                && let Some((claimed, reply)) = replies.next().await
-            {
-                match reply {
-                    Ok(Response::Confirmed(standings)) => round.take(&claimed, &standings),
-                    Ok(other) => tracing::debug!("unexpected answer to a barrier: {other:?}"),
-                    Err(error) => tracing::debug!("no answer to a barrier: {error}"),
+                async move { (node, claimed, reply.await) }
+            }));
+            let gathered = async {
+                while round.open > 0
+                    && let Some((node, claimed, reply)) = replies.next().await
+                {
+                    match reply {
+                        Ok(Response::Confirmed(standings)) => {
+                            round.take(&claimed, &standings);
+                            answered.extend(Some(node).filter(|_| asks_all && !answered.contains(&node)));
+                        }
+                        Ok(other) => tracing::debug!("unexpected answer to a barrier: {other:?}"),
+                        Err(error) => tracing::debug!("no answer to a barrier: {error}"),
+                    }
                 }
+            };
+            let _ = tokio::time::timeout_at(began + if asks_all { self.timeout } else { HEDGE }, gathered).await;
+            if round.open == 0 || std::mem::replace(&mut asks_all, true) {
+                break;
             }
-        };
-        let _ = tokio::time::timeout(self.timeout, gathered).await;
+        }
         round.give_up();
+        if !answered.is_empty() {
+            let mut quickest = self.quickest.lock().unwrap_or_else(PoisonError::into_inner);
+            quickest.retain(|node| !answered.contains(node));
+            quickest.splice(..0, answered);
+        }
     }
 }
 
@@ -205,18 +223,20 @@ impl Questions {
         all
     }
 
-    /// The claims for each node, in messages of bounded size.
-    fn messages(&self) -> impl Iterator<Item = (NodeId, Vec<Claimed>, Vec<LeadershipClaim>)> + use<> {
+    /// The further claims for each node, in messages of bounded size: for a quorum of each group, or for all voters.
+    fn messages(
+        &mut self,
+        quickest: &[NodeId],
+        all: bool,
+    ) -> impl Iterator<Item = (NodeId, Vec<Claimed>, Vec<LeadershipClaim>)> + use<> {
         let mut by_node: BTreeMap<NodeId, (Vec<Claimed>, Vec<LeadershipClaim>)> = BTreeMap::new();
-        for (index, open) in self.questions.iter().enumerate() {
-            let Some((Pending { question, .. }, _)) = open else { continue };
+        for (index, open) in self.questions.iter_mut().enumerate() {
+            let Some((Pending { question, .. }, round)) = open else { continue };
             let vote = Vote { term: question.term.0, replica: question.replica, committed: true };
-            for (replica, node) in round::voters(question.members.membership()) {
-                if replica != question.replica {
-                    let (claimed, claims) = by_node.entry(node).or_default();
-                    claimed.push((index, replica));
-                    claims.push(LeadershipClaim { group: question.group, to: replica, vote });
-                }
+            while let Some((replica, node)) = round.ask_next(quickest, all) {
+                let (claimed, claims) = by_node.entry(node).or_default();
+                claimed.push((index, replica));
+                claims.push(LeadershipClaim { group: question.group, to: replica, vote });
             }
         }
         by_node.into_iter().flat_map(|(node, (claimed, claims))| {

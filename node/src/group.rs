@@ -1,8 +1,8 @@
 //! One replica of a shard, as the node runs it.
 //!
 //! Requests arrive in an [`Inbox`]. One task for each group, the [`runner`], takes all of them at a time. The writes
-//! become one entry of the log, and the linearizable reads share one round, in which the leader asks a majority. While
-//! a round is under way the next batch forms, so batches grow under load and hold one request when idle.
+//! become one entry of the log, and the linearizable reads share one round, in which the leader asks a majority. The
+//! next batch forms until the [pacer](crate::pacer) starts it, so batches grow under load and hold one request when idle.
 //!
 //! [`leader::Leader`] holds the state that a leader does not log: the deadlines of sessions, the connections of
 //! waiters, the calls to other shards. It is built from the machine's state alone when the first entry of the leader's

@@ -5,6 +5,7 @@
 //! ([`crate::node`]). A test passes them to three hosts on one thread with a paused clock.
 //!
 //! Beside the groups' own runners these tasks run:
+//! - The [`Pacer`] starts the groups' entries and read rounds together, and the [`Barrier`] runs those rounds.
 //! - [`heartbeat`] sends the heartbeats of all groups at once.
 //! - [`compaction`] takes snapshots, one at a time, and purges the logs.
 //! - [`report`] tells the placement group's nodes which groups this node leads.
@@ -53,13 +54,10 @@ use crate::{
     group::{Group, Inbox, runner::Runner},
     hooks,
     metrics::{ShardMetrics, StaleMetrics},
+    pacer::Pacer,
     raft::{self, Raft, contacts::Contacts, network::Network, store::Store},
 };
 
-/// The most groups of a node that may propose at once. An entry costs some 300 µs of processor time on three nodes,
-/// whatever its size. While a group waits for its turn, its next entry grows, and groups whose turns come together
-/// share commits and frames. If few groups have work, none waits.
-const TURNS: usize = 4;
 /// How long the other replicas of a new group leave it to the first one to initialize the group.
 const INITIALIZE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -108,8 +106,7 @@ pub struct Host {
     config: Arc<raft::Config>,
     groups: DashMap<GroupId, Group, random::Hashing>,
     barrier: Arc<Barrier>,
-    /// Turns to propose. See [`TURNS`].
-    turns: Arc<Semaphore>,
+    pacer: Arc<Pacer>,
     deliverers: Arc<hooks::Deliverers>,
     reports: Mutex<BTreeMap<NodeId, (Report, Duration)>>,
     /// Results of the calls to other nodes, for the log.
@@ -121,7 +118,7 @@ pub struct Host {
     /// Set when this node stops. From then on it takes no leadership.
     draining: AtomicBool,
     /// Bounds the requests for a newer shard map that wait here.
-    held_maps: Arc<tokio::sync::Semaphore>,
+    held_maps: Arc<Semaphore>,
     stale_metrics: StaleMetrics,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -151,14 +148,14 @@ impl Host {
             config: Arc::new(config),
             groups: DashMap::default(),
             barrier: Arc::new(Barrier::new(Arc::clone(&parts.transport), parts.timing.election_max)),
-            turns: Arc::new(Semaphore::new(TURNS)),
+            pacer: Arc::default(),
             deliverers: hooks::Deliverers::new(parts.webhooks.clone(), parts.client.clone(), Arc::clone(&parts.clock)),
             reports: Mutex::default(),
             contacts: Contacts::default(),
             ends: Mutex::default(),
             opened: watch::Sender::new(()),
             draining: AtomicBool::new(false),
-            held_maps: Arc::new(tokio::sync::Semaphore::new(1024)),
+            held_maps: Arc::new(Semaphore::new(1024)),
             stale_metrics: StaleMetrics::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -170,6 +167,7 @@ impl Host {
         }
         host.spawn(Arc::clone(&host).follow_map());
         host.spawn(Arc::clone(&host.barrier).run());
+        host.spawn(Arc::clone(&host.pacer).run());
         host.spawn(heartbeat::run(Arc::clone(&host)));
         host.spawn(compaction::run(Arc::clone(&host)));
         host.spawn(report::run(Arc::clone(&host)));
@@ -212,7 +210,7 @@ impl Host {
 
     /// The replica that leads a group now, as far as this node knows.
     fn leader(&self, group: &Group) -> Option<ReplicaId> {
-        group.raft.leader(self.parts.clock.now(), LEADER_TIMEOUT * self.parts.timing.election_max)
+        group.raft.leader(LEADER_TIMEOUT * self.parts.timing.election_max)
     }
 
     /// Why this node is not ready, for probes. `None` if it is.
@@ -323,7 +321,7 @@ impl Host {
                 group: group.clone(),
                 clock: Arc::clone(&self.parts.clock),
                 barrier: Arc::clone(&self.barrier),
-                turns: Arc::clone(&self.turns),
+                pacer: Arc::clone(&self.pacer),
                 client: self.parts.client.clone(),
                 disk_low: Arc::clone(&self.parts.disk_low),
                 maps: self.parts.maps.subscribe(),

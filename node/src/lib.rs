@@ -16,4 +16,5 @@ pub mod host;
 pub mod metrics;
 pub mod node;
 pub mod notify;
+pub mod pacer;
 pub mod raft;

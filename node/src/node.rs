@@ -42,7 +42,7 @@ use crate::{
 };
 
 /// The page cache of the snapshots' file.
-const SNAPSHOT_CACHE_BYTES: usize = 4 << 20;
+const SNAPSHOT_CACHE_BYTES: usize = 1 << 20;
 /// How often the free space of the disk is read.
 const SPACE_PERIOD: Duration = Duration::from_secs(1);
 

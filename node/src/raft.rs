@@ -7,7 +7,9 @@ mod config;
 pub mod contacts;
 pub mod followers;
 mod handle;
+mod hibernation;
 mod inbound;
+mod liveness;
 pub mod network;
 mod proposals;
 pub mod replica;
@@ -18,6 +20,7 @@ pub mod types;
 pub use self::{
     config::{Config, config},
     handle::{LeaderNews, Leadership, LeadershipWatch, LogEnds, Raft, Voter},
+    hibernation::Beat,
 };
 
 #[cfg(test)]

@@ -153,7 +153,7 @@ impl<B: Backend> Gateway<B> {
             // A proxy sends the headers of the request that it guards, so their origin does not matter here.
             if route == Ok(Route::FenceAuth) {
                 op = Route::FenceAuth.op();
-                return self.fence_auth(&head.headers).await.map(Response::from);
+                return Box::pin(self.fence_auth(&head.headers)).await.map(Response::from);
             }
             if sites::is_preflight(&head) {
                 return sites.check(&head).map(|()| sites::preflight(&head));
@@ -200,11 +200,14 @@ impl<B: Backend> Gateway<B> {
                     call.body = body;
                 }
             }
+            // A future is as large as its largest branch, and it is copied for each request. So only the most frequent
+            // call is part of this one.
             match route {
-                Route::Observe(name) => self.observe(name, call).await,
-                Route::Watch => self.watch(call).await,
-                Route::Batch => self.batch(call).await.map(Response::from),
-                route => self.answer(route, call).await.map(Response::from),
+                Route::Lock(name) => self.lock(name, call).await.map(Response::from),
+                Route::Observe(name) => Box::pin(self.observe(name, call)).await,
+                Route::Watch => Box::pin(self.watch(call)).await,
+                Route::Batch => Box::pin(self.batch(call)).await.map(Response::from),
+                route => Box::pin(self.answer(route, call)).await.map(Response::from),
             }
         };
         let mut response = answer.await.unwrap_or_else(refusal);

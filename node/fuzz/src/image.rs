@@ -3,7 +3,6 @@
 use std::{
     io,
     sync::{Arc, LazyLock, Mutex, PoisonError},
-    time::Duration,
 };
 
 use openraft::{
@@ -96,7 +95,7 @@ pub fn options() -> Options {
         cache_bytes: 1 << 20,
         settle_every: 1,
         journal_pages: JOURNAL_PAGES,
-        linger: Duration::ZERO,
+        gathers: false,
         max_rows: 2,
         ..Options::default()
     }

@@ -12,8 +12,9 @@ use wardlock_placement::{
     Change, GroupId, HashKey, MapVersion, Node, NodeId, Placement, ReplicaId, limits as placement_limits,
 };
 use wardlock_wire::{
-    ANY_CLUSTER, Body, ClientCertificate, GroupStatus, Heat, Hello, KeptAlive, Lane, LeaderAnswer, LeaderQuery,
-    LeadershipClaim, Message, Op, Outstanding, Refusal, Report, Response, Standing, Status, VERSION, Vitals,
+    ANY_CLUSTER, Body, ClientCertificate, GroupStatus, Heat, Hello, IdleGroup, KeptAlive, Lane, LeaderAnswer,
+    LeaderQuery, LeadershipClaim, Message, Op, Outstanding, Refusal, Report, Response, Standing, Status, VERSION,
+    Vitals,
     frame::encode,
     raft::{Entry, LogPos, Members, Payload, RaftReply, RaftRequest, SnapshotMeta, Vote},
 };
@@ -75,6 +76,7 @@ fn all_messages() -> Vec<Message> {
         Body::Status,
         Body::Clients,
         Body::Confirm(vec![LeadershipClaim { group, to: ReplicaId(8), vote: VOTE }; 2]),
+        Body::Hibernating(vec![IdleGroup { claim: LeadershipClaim { group, to: ReplicaId(8), vote: VOTE }, last: 9 }]),
     ];
     let shard = |op| Body::Shard { group, epoch: RangeEpoch(1), timeout_ms: 1_000, op };
     bodies.extend(all_commands().into_iter().map(|command| shard(Op::Write(command))));

@@ -150,7 +150,8 @@ pub enum Command {
     },
 
     // Sessions, at a shard that they use.
-    /// Records that the session's home is asked whether the session may attach, on the session's first request here.
+    /// Records that the session's home is asked whether the session may attach. Logs of wire version 4 have this and the
+    /// next command where later ones have [`Command::AdmitSession`].
     BeginAttach {
         /// The session.
         session: SessionId,
@@ -334,5 +335,13 @@ pub enum Command {
         lock_id: LockId,
         /// The operator's reason, as with [`Command::Break`].
         reason: String,
+    },
+    /// Attaches a session whose home has answered [`Command::Attach`]. The leader must not propose this behind the
+    /// session's [`Command::DropSession`]: the shard does not remember the sessions that it has dropped.
+    AdmitSession {
+        /// The session.
+        session: SessionId,
+        /// The client, as the home knows it.
+        holder: ClientInfo,
     },
 }

@@ -53,12 +53,24 @@ impl Ring {
         let last = self.events.back().map_or(self.gone, |last| last.revision);
         assert!(event.revision > last, "invariant 11: event {} does not come after {last}", event.revision);
         self.bytes += event.bytes();
-        self.events.push_back(event);
-        while self.events.len() > bound.events || self.bytes > bound.bytes {
-            let Some(oldest) = self.events.pop_front() else { break };
-            self.bytes -= oldest.bytes();
-            self.gone = oldest.revision;
+        // Room is made first: one event too many would double the deque.
+        if self.events.len() >= bound.events {
+            self.drop_oldest();
         }
+        // A busy ring gets its full size at once: the allocator would keep the memory of each size on the way.
+        if self.events.len() == bound.events / 16 {
+            self.events.reserve_exact(bound.events - self.events.len());
+        }
+        self.events.push_back(event);
+        while self.bytes > bound.bytes {
+            self.drop_oldest();
+        }
+    }
+
+    fn drop_oldest(&mut self) {
+        let oldest = self.events.pop_front().expect("a ring beyond its bounds has events");
+        self.bytes -= oldest.bytes();
+        self.gone = oldest.revision;
     }
 
     /// The events after a revision.

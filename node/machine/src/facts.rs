@@ -63,6 +63,7 @@ impl Command {
             Command::Attach { session, .. } | Command::BeginAttach { session } => LEADER.session(*session).grows(),
             Command::Detached { session, .. }
             | Command::FinishAttach { session, .. }
+            | Command::AdmitSession { session, .. }
             | Command::AbortAttach { session, .. }
             | Command::DropSession { session, .. } => LEADER.session(*session),
 
@@ -145,9 +146,9 @@ impl Command {
             | Command::BeginAttach { .. }
             | Command::AbortAttach { .. }
             | Command::DropSession { .. } => 0,
-            Command::OpenSession { holder, .. } | Command::FinishAttach { holder, .. } => {
-                holder.client_id.len() + metadata(&holder.metadata)
-            }
+            Command::OpenSession { holder, .. }
+            | Command::FinishAttach { holder, .. }
+            | Command::AdmitSession { holder, .. } => holder.client_id.len() + metadata(&holder.metadata),
             Command::ExpireSessions { sessions, .. } => sessions.len() * 20,
             Command::Checkpoint { sessions } => sessions.len() * 32,
             Command::Acquire(ask) => name(&ask.key) + metadata(&ask.metadata) + text(&ask.value),
@@ -212,7 +213,9 @@ impl Command {
     /// first spares the queue and the log.
     pub fn is_within_bounds(&self) -> bool {
         match self {
-            Command::OpenSession { holder, .. } | Command::FinishAttach { holder, .. } => fields::holder(holder),
+            Command::OpenSession { holder, .. }
+            | Command::FinishAttach { holder, .. }
+            | Command::AdmitSession { holder, .. } => fields::holder(holder),
             Command::Acquire(ask) => fields::acquire(ask),
             Command::Reserve(ask) => fields::reserve(ask),
             Command::Renew { lease, .. } => fields::lease(*lease),

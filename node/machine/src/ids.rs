@@ -2,9 +2,10 @@
 //!
 //! Each is small and ordered, and has one text form that round-trips through `Display` and `FromStr`.
 
-use std::{fmt, str::FromStr, sync::Arc};
+use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use crate::{limits, time::number};
 
@@ -163,10 +164,10 @@ impl FromStr for LockId {
     }
 }
 
-/// The name of an object: 1 to [`limits::NAME_BYTES`] bytes of UTF-8.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[serde(transparent)]
-pub struct Name(Arc<str>);
+/// The name of an object: 1 to [`limits::NAME_BYTES`] bytes of UTF-8. Up to 23 bytes need no allocation, and clones
+/// share longer ones.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Name(SmolStr);
 
 /// The reason why a text is not a name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -185,13 +186,13 @@ impl Name {
         match text.len() {
             0 => Err(NameError::Empty),
             n if n > limits::NAME_BYTES => Err(NameError::TooLong(n)),
-            _ => Ok(Name(Arc::from(text))),
+            _ => Ok(Name(SmolStr::new(text))),
         }
     }
 
     /// A bound for ranges over names: any text, even an empty one. It is never the name of an object.
     pub(crate) fn bound(text: &str) -> Name {
-        Name(Arc::from(text))
+        Name(SmolStr::new(text))
     }
 
     /// The text.
@@ -225,6 +226,12 @@ impl RequestId {
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
+    }
+}
+
+impl Serialize for Name {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(self.as_str())
     }
 }
 

@@ -75,7 +75,7 @@
 //!
 //! Each module uses only modules before it in this list; `tests/machine/order.rs` checks that.
 //!
-//! - values: `blob` `secret` `thin_deque` `time` `limits` `ids` `counters` `table` `links` `terms` `instance`
+//! - values: `blob` `secret` `small_deque` `thin_deque` `time` `limits` `ids` `counters` `table` `links` `terms` `instance`
 //! - messages: `past` `waits` `event` `command` `effects` `query`
 //! - locks: `dedup` `grant` `holders` `queue` `lock` `tree` `deadlines` `locks`
 //! - checks: `fields` `facts`
@@ -116,6 +116,7 @@ mod secret;
 mod services;
 mod session;
 mod sets;
+mod small_deque;
 mod snapshot;
 mod table;
 mod terms;

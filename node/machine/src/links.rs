@@ -1,17 +1,17 @@
 //! The locks that one session holds or waits for: pairs in the order of the locks' handles.
 //!
-//! Most sessions have few, so this is a row with a binary search. At the limit of ten thousand a change moves 160 KB at
+//! Most sessions have few, so this is a row with a binary search. At the limit of ten thousand a change moves 80 KB at
 //! most, in a few microseconds.
 
-use crate::table::LockHandle;
+use crate::{small_deque::SmallDeque, table::LockHandle};
 
 /// A row of lock handles, each with a token or a place in a queue.
 #[derive(Clone, Debug)]
-pub(crate) struct Links<T>(Vec<(LockHandle, T)>);
+pub(crate) struct Links<T>(SmallDeque<(LockHandle, T)>);
 
 impl<T> Default for Links<T> {
     fn default() -> Links<T> {
-        Links(Vec::new())
+        Links(SmallDeque::default())
     }
 }
 
@@ -21,7 +21,7 @@ impl<T: Copy> Links<T> {
     }
 
     fn index(&self, at: LockHandle) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&at, |link| link.0)
+        self.0.search(at, |link| link.0)
     }
 
     pub(crate) fn get(&self, at: LockHandle) -> Option<T> {
@@ -31,16 +31,12 @@ impl<T: Copy> Links<T> {
     /// Adds a link. Returns false if the lock has one.
     pub(crate) fn add(&mut self, at: LockHandle, link: T) -> bool {
         let Err(index) = self.index(at) else { return false };
-        if self.0.is_empty() {
-            // Most sessions have one link: the usual first capacity of four would waste memory.
-            self.0.reserve_exact(1);
-        }
         self.0.insert(index, (at, link));
         true
     }
 
     pub(crate) fn remove(&mut self, at: LockHandle) -> Option<T> {
-        self.index(at).ok().map(|index| self.0.remove(index).1)
+        self.0.remove(self.index(at).ok()?).map(|link| link.1)
     }
 
     /// The order means nothing, because the handles of equal replicas differ.

@@ -38,7 +38,7 @@ use crate::{
 pub(crate) struct LockManager {
     pub(crate) counters: Counters,
     pub(crate) pending: BTreeMap<SessionId, Nonce>,
-    pub(crate) attached: Table<SessionId, Box<AttachedSession>>,
+    pub(crate) attached: Table<SessionId, AttachedSession>,
     /// Index: the lock of each grant.
     pub(crate) grants: Table<Token, LockHandle>,
     pub(crate) events: Events,

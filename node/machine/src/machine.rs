@@ -145,6 +145,7 @@ impl Machine {
                 Outcome::Done
             }
 
+            Command::AdmitSession { session, holder } => self.admit_session(session, holder),
             Command::BeginAttach { session } => self.begin_attach(session),
             Command::FinishAttach { session, nonce, holder } => self.finish_attach(session, nonce, holder),
             Command::AbortAttach { session, nonce } => self.abort_attach(session, nonce),
@@ -314,7 +315,12 @@ impl Machine {
         self.manager.pending.get(&session).map_or(Attachment::None, |nonce| Attachment::Pending(*nonce))
     }
 
-    /// The attempts to attach that have no answer. A new leader repeats them.
+    /// The number of further sessions that can be attached.
+    pub fn room_for_sessions(&self) -> usize {
+        limits::ATTACHMENTS.saturating_sub(self.manager.attached.len() + self.manager.pending.len())
+    }
+
+    /// The logged attempts to attach that have no answer. A new leader aborts them.
     pub fn pendings(&self) -> impl Iterator<Item = (SessionId, Nonce)> {
         self.manager.pending.iter().map(|(session, nonce)| (*session, *nonce))
     }

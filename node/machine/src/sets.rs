@@ -129,7 +129,7 @@ impl Sets {
     pub(crate) fn restore(
         &mut self,
         locks: &mut Locks,
-        attached: &Table<SessionId, Box<AttachedSession>>,
+        attached: &Table<SessionId, AttachedSession>,
         now: Stamp,
     ) -> bool {
         let mut reserved = Vec::new();

@@ -88,7 +88,7 @@ struct Restored {
     counters: Counters,
     locks: Vec<(Key, Lock)>,
     pending: BTreeMap<SessionId, Nonce>,
-    attachments: Vec<(SessionId, Box<AttachedSession>)>,
+    attachments: Vec<(SessionId, AttachedSession)>,
     home: HomeSessions,
     configs: Configs,
     events: Events,
@@ -102,6 +102,11 @@ struct Restored {
 impl Machine {
     /// Encodes the state.
     pub fn snapshot(&self) -> Vec<u8> {
+        self.snapshot_into(Vec::new())
+    }
+
+    /// Appends a [snapshot](Machine::snapshot) to a buffer, which may have room for it already.
+    pub fn snapshot_into(&self, buffer: Vec<u8>) -> Vec<u8> {
         let manager = &self.manager;
         let locks = self.locks.sorted();
         let held = locks.iter().flat_map(|(_, lock)| lock.holders());
@@ -110,7 +115,7 @@ impl Machine {
             counters: &manager.counters,
             locks,
             pending: &manager.pending,
-            attachments: manager.attached.sorted().into_iter().map(|(id, attached)| (id, attached.as_ref())).collect(),
+            attachments: manager.attached.sorted(),
             home: &self.home,
             configs: &self.configs,
             events: &manager.events,
@@ -121,7 +126,7 @@ impl Machine {
             trails: &manager.trails,
             times: Times { renewed, ended: manager.trails.lengths(), silent: self.home.ends() },
         };
-        postcard::to_stdvec(&(VERSION, image)).expect("plain data in memory always encodes")
+        postcard::to_extend(&(VERSION, image), buffer).expect("plain data in memory always encodes")
     }
 
     /// Decodes a state that [`Machine::snapshot`] wrote.
@@ -196,7 +201,7 @@ fn rising<K: Ord, V>(pairs: &[(K, V)]) -> bool {
 }
 
 fn restore_attachments(
-    attachments: Vec<(SessionId, Box<AttachedSession>)>,
+    attachments: Vec<(SessionId, AttachedSession)>,
     manager: &mut LockManager,
 ) -> Result<(), RestoreError> {
     let Counters { nonce, token, now, .. } = manager.counters;

@@ -289,7 +289,7 @@ impl Trails {
 
     /// Removes clients without ended grants, if there are many. An attached session is stored again when it needs an
     /// entry.
-    pub(crate) fn sweep(&mut self, attachments: &mut Table<SessionId, Box<AttachedSession>>) {
+    pub(crate) fn sweep(&mut self, attachments: &mut Table<SessionId, AttachedSession>) {
         if self.clients.len() - self.free_clients.len() < self.sweep_at.max(SWEEP) {
             return;
         }

@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     runtime::RngSeed,
     sync::watch,
+    task::JoinHandle,
     time::{Instant, sleep},
 };
 use wardlock::config::Timing;
@@ -16,7 +17,7 @@ use wardlock_router::{Client, DirectDialer};
 
 use crate::{
     checks::FinalState,
-    clients::{self, ClientContext, Phase, diners, observers, stale, tellers, watchers},
+    clients::{self, ClientContext, Phase, diners, hasty, observers, stale, tellers, watchers},
     clock::Drifting,
     cluster::{Cluster, Shape},
     event::Event,
@@ -116,8 +117,13 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     for number in 601..=602 {
         tokio::spawn(tellers::work(ctx(number, random)));
     }
+    tokio::spawn(hasty::come_and_go(ctx(701, random)));
     sleep(Duration::from_millis(random.random_range(2_000..CALM.as_millis() as u64))).await;
+    let lulls =
+        random.random_bool(0.3).then(|| tokio::spawn(lulls(phase.clone(), StdRng::seed_from_u64(random.random()))));
     inject_faults(&mut injector, &mut cluster, &run_log, &mix, settings.faults_for, random).await;
+    lulls.inspect(JoinHandle::abort);
+    phase.send_replace(Phase::Busy);
 
     injector.heal(&mut cluster, &run_log, random).await;
     run_log.record(Event::Healed);
@@ -178,6 +184,14 @@ fn timing(random: &mut StdRng) -> Timing {
     Timing { heartbeat, election_min, election_max }
 }
 
+/// Lets the clients rest from time to time, so that faults meet shards that hibernate or wake.
+async fn lulls(phase: watch::Sender<Phase>, mut random: StdRng) {
+    for (next, longest) in [(Phase::Still, 12_000), (Phase::Busy, 3_000)].into_iter().cycle() {
+        phase.send_replace(next);
+        sleep(Duration::from_millis(random.random_range(100..longest))).await;
+    }
+}
+
 /// Injects one fault after the other. Some end before the next one.
 async fn inject_faults(
     injector: &mut Injector,
@@ -190,6 +204,8 @@ async fn inject_faults(
     let until = run_log.at() + length;
     while run_log.at() < until && !run_log.has_violation() {
         let kind = mix.kinds[random.random_range(0..mix.kinds.len())];
+        let hibernating: usize = cluster.hosts().map(|(_, host)| host.hibernating()).sum();
+        run_log.count("hibernating groups at faults", hibernating as u64);
         injector.inject(kind, cluster, run_log, random).await;
         let pause = mix.pause.mul_f64(random.random_range(0.0..2.0));
         let next = run_log.at() + pause;
@@ -205,9 +221,13 @@ async fn inject_faults(
 
 /// Waits until the cluster is healthy. Returns false if that takes too long.
 async fn becomes_healthy(cluster: &Cluster, quiet: bool) -> bool {
+    comes_true(|| cluster.is_healthy(quiet)).await
+}
+
+async fn comes_true(condition: impl Fn() -> bool) -> bool {
     let until = Instant::now() + HEALTHY_WITHIN;
     while Instant::now() < until {
-        if cluster.is_healthy(quiet) {
+        if condition() {
             return true;
         }
         sleep(Duration::from_millis(50)).await;
@@ -216,11 +236,18 @@ async fn becomes_healthy(cluster: &Cluster, quiet: bool) -> bool {
 }
 
 /// Isolates one node for a while. It must not raise its term meanwhile, because it would depose the leaders when it
-/// comes back.
+/// comes back. The others must take over its groups, although most of them hibernate.
 async fn isolate_one(injector: &mut Injector, cluster: &Cluster, run_log: &RunLog, random: &mut StdRng) {
     let alone = NodeId(random.random_range(1..=cluster.shape.nodes));
     injector.isolate(alone, cluster);
     sleep(ISOLATED).await;
+    let is_replaced = || {
+        let mut groups = cluster.hosts().filter(|(node, _)| *node != alone).flat_map(|(_, host)| host.status().groups);
+        groups.all(|group| group.leader.is_some_and(|leader| leader != alone))
+    };
+    if !comes_true(is_replaced).await {
+        run_log.violation(format!("an isolated leader is not replaced: {}", describe(cluster)));
+    }
     let others = (1..=cluster.shape.nodes).map(NodeId).filter(|node| *node != alone);
     let others: Vec<_> = others.flat_map(|node| cluster.terms(node)).collect();
     for (group, term) in cluster.terms(alone) {

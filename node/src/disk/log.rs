@@ -27,7 +27,6 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
 };
 
 use redb::StorageBackend;
@@ -59,11 +58,9 @@ pub struct Options {
     pub cache_bytes: usize,
     /// The most bytes of entries that wait for the disk, for all groups together. Beyond it `append` waits.
     pub queue_bytes: u32,
-    /// How long the writer waits for more entries before a commit, if the last commits had several appends each. Each
-    /// commit and each separate entry costs all three replicas a round of messages and wake-ups, and the processor time
-    /// that larger commits save is worth more than the wait. A group that appends alone waits for a few commits after a
-    /// burst, then no more. Zero: the writer never waits.
-    pub linger: Duration,
+    /// Whether the writer wakes only when the caller's runtime has run its other tasks. The entries of a wave then share
+    /// one commit, and a single entry does not wait.
+    pub gathers: bool,
     /// The size of a new file's journal, in pages of 4 KiB. A row that does not fit goes to the database at once,
     /// together with all rows before it.
     pub journal_pages: u32,
@@ -83,11 +80,11 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Options {
         Options {
-            cache_bytes: 16 << 20,
+            cache_bytes: 2 << 20,
             queue_bytes: 16 << 20,
-            linger: Duration::from_millis(1),
+            gathers: true,
             journal_pages: 1024,
-            settle_every: 64,
+            settle_every: 32,
             max_rows: 131_072,
             slack_bytes: 32 << 20,
             two_phase: false,
@@ -148,7 +145,7 @@ impl SharedLog {
         on_fatal: OnFatal,
     ) -> Result<(SharedLog, LogWriter), OpenError> {
         let (db, journal, recovered) = recover::open(Arc::new(backend), &options)?;
-        let queue = Arc::new(Queue::new(options.queue_bytes));
+        let queue = Arc::new(Queue::new(options.queue_bytes, options.gathers));
         let counters = Arc::new(Counters::default());
         let groups = recovered.states.into_iter().map(|(id, state)| {
             queue.add_live(state.bytes());

@@ -27,8 +27,8 @@ use super::log::{
 /// The snapshots' file in the data directory.
 pub const FILE: &str = "snapshots.redb";
 
-/// The data of one chunk.
-const CHUNK_BYTES: usize = 256 << 10;
+/// The data of one chunk. redb rounds a page up to a power of two, so this leaves room for its header.
+const CHUNK_BYTES: usize = 255 << 10;
 const VERSION: u8 = 1;
 
 const METAS: TableDefinition<'static, u32, &'static [u8]> = TableDefinition::new("metas");

@@ -71,6 +71,11 @@ impl Inbox {
 
     /// Resolves when something has arrived since the last drain.
     pub async fn arrived(&self) {
-        self.arrived.notified().await;
+        loop {
+            self.arrived.notified().await;
+            if !self.queue.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
+                return;
+            }
+        }
     }
 }

@@ -6,9 +6,10 @@
 //! # Invariants
 //! 1. Time stamps rise: each is the last applied stamp when the term began, plus the time since.
 //! 2. Only a round that began after a read or a keep-alive arrived can answer it.
-//! 3. An acquire or a registration is proposed only if its session is attached here, or in the same entry as the
-//!    attachment.
+//! 3. An acquire or a registration is proposed only if its session is attached here, or behind the command that
+//!    attaches it.
 //! 4. The leader sends the end of a session to each of the session's shards until the shard acknowledges it.
+//! 5. No session is admitted behind its end in the log. [`unattached`](super::unattached) has the proof.
 
 mod admission;
 mod reads;
@@ -52,7 +53,7 @@ pub enum Recipient {
     Reply(Replier),
     /// The client of a request that may queue. Its way back is among the [`Waiters`].
     Waiter(SessionId, RequestId),
-    /// The requests that wait until this session is attached.
+    /// The leader, which admits this session.
     Attach(SessionId),
     /// The client of a keep-alive that waited until the session's checkpoint of this number was cleared.
     Cleared(SessionId, u64, Replier),
@@ -152,8 +153,7 @@ impl Leader {
             leader.waiters.inherit(session, request, key, now);
         }
         for (session, nonce) in machine.pendings() {
-            leader.unattached.begin_attach(session);
-            leader.shard_calls.attach(session, nonce);
+            leader.queue(Command::AbortAttach { session, nonce }, Recipient::Nobody);
         }
         for (session, reason, shards) in machine.closing() {
             leader.shard_calls.drop_session(session, reason, shards);
@@ -218,7 +218,7 @@ impl Leader {
                 Recipient::Tick => self.tick_under_way = false,
                 Recipient::Reply(reply) => reply.send(respond(outcome)),
                 Recipient::Waiter(session, request) => self.waiters.answered(session, request, outcome),
-                Recipient::Attach(session) => self.attach_began(session, outcome),
+                Recipient::Attach(session) => self.admitted(session),
                 // The outcome of the expiry is still to come, unless the client has closed the session before.
                 Recipient::Cleared(session, _, reply) if self.sessions.is_expiring(session) => {
                     self.sessions.park(session, reply);

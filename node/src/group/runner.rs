@@ -1,9 +1,9 @@
 //! The task that runs one replica of a shard.
 //!
-//! It sleeps until something happens: a request, an apply, a change of leadership, the end of a round, a deadline. Then
-//! it takes in all that has happened and starts all that can start. At most [`PROPOSALS`] entries and [`ROUNDS`] read
-//! rounds are under way at once. [`Leader`] makes all decisions. This file only moves things between it, the consensus
-//! library and the network.
+//! It sleeps until something happens: a wave of the [`Pacer`] while it has requests, an apply, a change of leadership, the
+//! end of a round, a deadline. Then it takes in all that has happened. Entries and read rounds start only with a wave,
+//! and at most [`PROPOSALS`] and [`ROUNDS`] of them are under way at once. [`Leader`] makes all decisions. This file only
+//! moves things between it, the consensus library and the network.
 
 mod leadership;
 mod requests;
@@ -15,8 +15,8 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use wardlock_machine::{Batch, Outcome, Term};
 use wardlock_placement::ShardMap;
@@ -35,21 +35,21 @@ use crate::{
     disk::OnFatal,
     hooks::Leads,
     metrics::ShardMetrics,
+    pacer::{Pacer, Wave},
 };
 
 /// The most entries of one group under way. The second one forms while the first is on its way to the disk.
 const PROPOSALS: usize = 2;
 /// The most read rounds of one group under way.
 const ROUNDS: usize = 1;
-/// How long a proposal keeps its turn. One that takes longer hangs on a disk or on its own group's quorum, and must not
-/// hold up the other groups of the node.
-const TURN: Duration = Duration::from_millis(15);
 /// A proposal older than this means that the disk or the quorum hangs.
 const STALLED: Duration = Duration::from_secs(1);
 /// How often a leader with waiters or watches checks that it still has a quorum.
 const QUORUM_CHECK: Duration = Duration::from_secs(1);
 /// How often a replica that cannot go on tries again.
 const RETRY: Duration = Duration::from_millis(100);
+/// The resolution of the runtime's timers.
+const TIMER_GRAIN: Duration = Duration::from_millis(1);
 /// The pause after a failed call to another shard.
 const SHARD_CALL_PAUSE: Duration = Duration::from_millis(500);
 
@@ -61,8 +61,8 @@ pub struct Runner {
     pub clock: Arc<dyn Clock>,
     /// Confirms the leaderships of all groups of the node at once.
     pub barrier: Arc<Barrier>,
-    /// Turns to propose, which all groups of the node share.
-    pub turns: Arc<Semaphore>,
+    /// Starts the entries and rounds of all groups of the node together.
+    pub pacer: Arc<Pacer>,
     /// A client for calls to other shards.
     pub client: Client,
     /// Whether the disk is nearly full.
@@ -94,8 +94,6 @@ enum Role {
 }
 
 enum Event {
-    /// The group may propose.
-    Turn(OwnedSemaphorePermit),
     /// The number of a proposal, and since when its first command has waited.
     Proposed(u64, Duration, Vec<Recipient>, Result<Vec<Outcome>, Refusal>),
     Round(Vec<Read>, Result<(), Refusal>),
@@ -117,9 +115,6 @@ struct State {
     last_proposal: u64,
     /// Since when commands wait to be proposed.
     queued_since: Option<Duration>,
-    /// When the group asked for a turn that it has not got yet.
-    turn_requested: Option<Duration>,
-    turn: Option<OwnedSemaphorePermit>,
     rounds: usize,
     /// Counts the leaders of this task, one for each time that the replica takes over.
     leader: u64,
@@ -143,43 +138,69 @@ impl Runner {
             proposals: Vec::new(),
             last_proposal: 0,
             queued_since: None,
-            turn_requested: None,
-            turn: None,
             rounds: 0,
             leader: 0,
             is_broken: false,
             lost_quorum: false,
             drained: Arrived::default(),
         };
+        // These outlive the turns of the loop, because each new one would cost a registration.
+        let mut stopped = pin!(self.stop.clone().cancelled_owned());
+        let mut timer = pin!(tokio::time::sleep(RETRY));
+        let mut wave = None;
         loop {
             self.follow_leadership(&mut state, leadership.current());
             self.take_effects(&mut state);
+            while let Some((leader, event)) = ready(&mut state.running).or_else(|| ready(&mut state.shard_calls)) {
+                self.finished(&mut state, leader, event);
+            }
             self.take_requests(&mut state);
-            self.start(&mut state).await;
+            self.start(&mut state, wave.take()).await;
             self.publish(&state);
-            let wake = self.next_wake(&state);
+            let wake = self.next_wake(&state).map(|wait| Instant::now() + wait);
+            // A timer that fires early only costs a turn.
+            if let Some(wake) = wake.filter(|wake| timer.is_elapsed() || *wake + TIMER_GRAIN <= timer.deadline()) {
+                timer.as_mut().reset(wake);
+            }
+            let (wanted, follows) = (wanted_wave(&state), matches!(state.role, Role::Follower));
             let (running, shard_calls) = (next(&mut state.running), next(&mut state.shard_calls));
             // `biased` here and in every other `select!`, so that one seed gives one run. It favours none: the next
             // turn takes in all that has happened.
             tokio::select! {
                 biased;
-                () = self.stop.cancelled() => break,
+                () = &mut stopped => break,
                 runs = leadership.changed() => if !runs {
                     if !self.stop.is_cancelled() {
                         (self.on_fatal)(&format!("group {} has stopped", self.group.id));
                     }
                     break;
                 },
+                started = self.next_wave(wanted) => wave = Some(started),
                 (leader, event) = running => self.finished(&mut state, leader, event),
                 (leader, event) = shard_calls => self.finished(&mut state, leader, event),
-                // The node's other readers get a turn, so that their requests join the batch.
-                () = self.group.inbox.arrived() => tokio::task::yield_now().await,
-                () = self.group.replica.applied.notified() => {}
-                () = sleep(wake) => {}
+                () = self.group.replica.applied.notified(), if !follows => {}
+                () = &mut timer, if wake.is_some() => {}
             }
         }
         self.step_down(&mut state, &Refusal::Stopping);
         self.refuse_all(&mut state, &Refusal::Stopping);
+    }
+
+    /// Waits for the wave that is `wanted`, or for any wave once there are new requests.
+    async fn next_wave(&self, wanted: Option<Wave>) -> Wave {
+        let for_requests = async {
+            self.group.inbox.arrived().await;
+            self.pacer.wave(Wave::Reads).await
+        };
+        match wanted {
+            None => for_requests.await,
+            Some(Wave::Reads) => self.pacer.wave(Wave::Reads).await,
+            Some(Wave::Full) => tokio::select! {
+                biased;
+                wave = self.pacer.wave(Wave::Full) => wave,
+                wave = for_requests => wave,
+            },
+        }
     }
 
     fn take_effects(&mut self, state: &mut State) {
@@ -196,9 +217,7 @@ impl Runner {
     }
 
     /// Starts proposals, a read round and calls to other shards, as far as they may.
-    async fn start(&mut self, state: &mut State) {
-        // A turn that is not used now is given back.
-        let turn = state.turn.take();
+    async fn start(&mut self, state: &mut State, wave: Option<Wave>) {
         let Role::Leading(leader) = &mut state.role else { return };
         let now = self.clock.now();
         let lost_quorum = !self.group.raft.has_quorum(self.quorum_timeout);
@@ -211,20 +230,21 @@ impl Runner {
         if state.is_broken || lost_quorum {
             return;
         }
-        // A group without proposals stalls, too, if it waits for a turn behind groups that hang.
-        let oldest = state.proposals.first().map(|(_, since)| *since).into_iter().chain(state.turn_requested).min();
-        let stalled = oldest.is_some_and(|since| now.saturating_sub(since) > STALLED);
+        let stalled = state.proposals.first().is_some_and(|(_, since)| now.saturating_sub(*since) > STALLED);
         self.group.replica.machine(|machine| leader.tick(machine, now, stalled));
-        self.propose(state, turn, now).await;
-        self.start_round(state);
+        state.queued_since = leader.has_commands().then(|| state.queued_since.unwrap_or(now));
+        if wave.is_some() {
+            self.start_round(state);
+        }
+        if wave == Some(Wave::Full) {
+            self.propose(state, now).await;
+        }
         self.start_shard_calls(state);
     }
 
-    async fn propose(&mut self, state: &mut State, mut turn: Option<OwnedSemaphorePermit>, now: Duration) {
+    async fn propose(&mut self, state: &mut State, now: Duration) {
         let Role::Leading(leader) = &mut state.role else { return };
         while state.proposals.len() < PROPOSALS
-            && leader.has_commands()
-            && let Some(turn) = turn.take().or_else(|| self.turns.clone().try_acquire_owned().ok())
             && let Some((commands, recipients)) = leader.take_batch()
         {
             let epoch = self.group.replica.machine(|machine| machine.epoch()).unwrap_or_default();
@@ -236,45 +256,26 @@ impl Runner {
             self.metrics.proposed(recipients.len());
             let since = state.queued_since.take().unwrap_or(now);
             let breaks = breaks::find(&batch.commands);
+            let under_way = self.pacer.entry(recipients.len());
             let proposed = self.group.raft.propose(leader.term, &batch).await;
             state.running.push(Box::pin(async move {
-                let mut proposed = pin!(proposed);
-                let outcome = match tokio::time::timeout(TURN, &mut proposed).await {
-                    Ok(outcome) => outcome,
-                    Err(_) => {
-                        drop(turn);
-                        proposed.await
-                    }
-                };
+                let outcome = proposed.await;
+                drop(under_way);
                 if let Ok(outcomes) = &outcome {
                     breaks::log(&breaks, outcomes);
                 }
                 (number, Event::Proposed(proposal, since, recipients, outcome))
             }));
         }
-        state.queued_since = leader.has_commands().then(|| state.queued_since.unwrap_or(now));
-        if state.proposals.len() < PROPOSALS && leader.has_commands() && state.turn_requested.is_none() {
-            state.turn_requested = Some(now);
-            let (turn, number) = (Arc::clone(&self.turns).acquire_owned(), state.leader);
-            state.running.push(Box::pin(async move {
-                match turn.await {
-                    Ok(turn) => (number, Event::Turn(turn)),
-                    // The semaphore is never closed.
-                    Err(_) => pending().await,
-                }
-            }));
-        }
     }
 
     fn start_round(&mut self, state: &mut State) {
         let Role::Leading(leader) = &mut state.role else { return };
-        if state.rounds >= ROUNDS {
+        if state.rounds >= ROUNDS || !leader.has_reads() {
             return;
         }
         let reads = leader.take_reads();
-        if reads.is_empty() {
-            return;
-        }
+        let under_way = self.pacer.round(reads.len());
         state.rounds += 1;
         let question = Question {
             group: self.group.id,
@@ -284,7 +285,11 @@ impl Runner {
             log: self.group.log.clone(),
         };
         let (confirmed, number) = (self.barrier.ask(question), state.leader);
-        state.running.push(Box::pin(async move { (number, Event::Round(reads, confirmed.await)) }));
+        state.running.push(Box::pin(async move {
+            let confirmed = confirmed.await;
+            drop(under_way);
+            (number, Event::Round(reads, confirmed))
+        }));
     }
 
     fn start_shard_calls(&mut self, state: &mut State) {
@@ -300,14 +305,15 @@ impl Runner {
 
     fn finished(&mut self, state: &mut State, number: u64, event: Event) {
         // First, because outcomes may refer to sessions that the same entry opened.
-        self.take_effects(state);
+        if !matches!(event, Event::ShardCall(_)) {
+            self.take_effects(state);
+        }
         let leader = match &mut state.role {
             Role::Leading(leader) if state.leader == number => leader,
             // The clients of an earlier leader have been refused, or learn from the dropped replier.
             _ => return,
         };
         match event {
-            Event::Turn(turn) => (state.turn_requested, state.turn) = (None, Some(turn)),
             Event::Proposed(proposal, since, recipients, result) => {
                 state.proposals.retain(|(other, _)| *other != proposal);
                 match result {
@@ -339,13 +345,7 @@ impl Runner {
             }
             Event::ShardCall(done) => {
                 let (call, result) = *done;
-                let retry = match (call, result) {
-                    (_, Some(result)) => leader.shard_call_done(result),
-                    (ShardCall::Attach(session, nonce), None) => {
-                        leader.shard_call_done(ShardCallResult::Attach(session, nonce, None))
-                    }
-                    (call, None) => Some(call),
-                };
+                let retry = result.map_or(Some(call), |result| leader.shard_call_done(result));
                 if let Some(call) = retry {
                     state.shard_calls.push(Box::pin(async move {
                         tokio::time::sleep(SHARD_CALL_PAUSE).await;
@@ -392,9 +392,17 @@ async fn next(running: &mut Running) -> (u64, Event) {
     }
 }
 
-async fn sleep(wake: Option<Duration>) {
-    match wake {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => pending().await,
+/// The next event, if there is one already.
+fn ready(running: &mut Running) -> Option<(u64, Event)> {
+    running.next().now_or_never()?
+}
+
+/// The least wave in which the leader can start something.
+fn wanted_wave(state: &State) -> Option<Wave> {
+    match &state.role {
+        _ if state.is_broken || state.lost_quorum => None,
+        Role::Leading(leader) if leader.has_reads() && state.rounds < ROUNDS => Some(Wave::Reads),
+        Role::Leading(leader) if leader.has_commands() && state.proposals.len() < PROPOSALS => Some(Wave::Full),
+        _ => None,
     }
 }

@@ -4,23 +4,22 @@
 //! shards that it has used, and exchanges the decisions of transactions.
 //!
 //! The number of calls under way is bounded. Calls that end sessions have a bound for each shard, so that a shard
-//! without a leader does not hold up the others. A failed call is repeated after a pause.
+//! without a leader does not hold up the others. A failed call is repeated after a pause, except the question to a
+//! home: there the client repeats its request.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-use wardlock_machine::{
-    CheckTxnStatus, Command, DecisionNotice, EndReason, FinishTxn, Nonce, Outcome, SessionId, ShardId,
-};
+use wardlock_machine::{CheckTxnStatus, Command, DecisionNotice, EndReason, FinishTxn, Outcome, SessionId, ShardId};
 use wardlock_placement::GroupId;
 use wardlock_router::{Client, random};
 
 /// The most sessions whose end is sent to one shard at once.
 const DROPS_PER_SHARD: usize = 8;
-/// The most homes that are asked at once.
-const ATTACHES: usize = 256;
+/// The most sessions whose homes are asked at once. A fleet that starts brings thousands, and they share log entries.
+const ATTACHES: usize = 4_096;
 /// The most commits of transactions that are sent at once.
 const FINISHES: usize = 1_024;
 /// The most aborts of transactions that are sent at once. Others are not sent: a shard with a prepared part asks.
@@ -32,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardCall {
     /// Asks the session's home whether the session may use this shard.
-    Attach(SessionId, Nonce),
+    Attach(SessionId),
     /// Ends the session's part in another shard.
     DropSession(SessionId, ShardId, EndReason),
     /// Sends the decision about a transaction to another shard.
@@ -44,7 +43,7 @@ pub enum ShardCall {
 /// The result of a call.
 pub enum ShardCallResult {
     /// The home's answer to an attempt to attach. `None`: the home did not answer.
-    Attach(SessionId, Nonce, Option<Outcome>),
+    Attach(SessionId, Option<Outcome>),
     /// The shard has nothing left of the session.
     SessionDropped(SessionId, ShardId),
     /// Whether the shard has acknowledged the decision about the transaction.
@@ -58,7 +57,7 @@ pub enum ShardCallResult {
 pub struct ShardCalls {
     /// Calls that are to start now.
     ready: Vec<ShardCall>,
-    attaches: VecDeque<(SessionId, Nonce)>,
+    attaches: VecDeque<SessionId>,
     attaches_under_way: usize,
     drops: BTreeMap<ShardId, Drops>,
     finishes: VecDeque<DecisionNotice>,
@@ -74,9 +73,9 @@ struct Drops {
 }
 
 impl ShardCalls {
-    /// Asks the home of a session whose attempt to attach is logged.
-    pub fn attach(&mut self, session: SessionId, nonce: Nonce) {
-        self.attaches.push_back((session, nonce));
+    /// Asks the home of a session whether the session may use this shard.
+    pub fn attach(&mut self, session: SessionId) {
+        self.attaches.push_back(session);
         self.fill();
     }
 
@@ -116,13 +115,12 @@ impl ShardCalls {
         self.ready.push(ShardCall::CheckTxn(check));
     }
 
-    /// Repeats a failed call. Attempts to attach and decisions go to the end of their queues, so that a shard without a
+    /// Repeats a failed call. Decisions go to the end of their queue, so that a shard without a
     /// leader does not hold up the others. The other calls have kept their places.
     pub fn retry(&mut self, call: ShardCall) {
         match call {
-            ShardCall::Attach(session, nonce) => self.attach(session, nonce),
             ShardCall::FinishTxn(notice) => self.finish_txns(vec![notice]),
-            call @ (ShardCall::DropSession(..) | ShardCall::CheckTxn(_)) => self.ready.push(call),
+            call => self.ready.push(call),
         }
     }
 
@@ -165,10 +163,10 @@ impl ShardCalls {
             self.ready.push(ShardCall::FinishTxn(notice));
         }
         while self.attaches_under_way < ATTACHES
-            && let Some((session, nonce)) = self.attaches.pop_front()
+            && let Some(session) = self.attaches.pop_front()
         {
             self.attaches_under_way += 1;
-            self.ready.push(ShardCall::Attach(session, nonce));
+            self.ready.push(ShardCall::Attach(session));
         }
     }
 }
@@ -189,10 +187,9 @@ pub(super) async fn run_shard_call(client: &Client, own: GroupId, call: &ShardCa
             };
             Some(ShardCallResult::TxnDecided(FinishTxn { id: check.id, key: check.by.clone(), success }))
         }
-        ShardCall::Attach(session, nonce) => {
+        ShardCall::Attach(session) => {
             let command = Command::Attach { session, shard: ShardId(own.0) };
-            let outcome = client.write(command, TIMEOUT).await.ok()?;
-            Some(ShardCallResult::Attach(session, nonce, Some(outcome)))
+            Some(ShardCallResult::Attach(session, client.write(command, TIMEOUT).await.ok()))
         }
         // A shard drops a bounded number of locks with each command.
         ShardCall::DropSession(session, shard, reason) => loop {
@@ -239,14 +236,12 @@ mod tests {
     fn a_home_that_does_not_answer_makes_room_for_the_others() {
         let mut calls = ShardCalls::default();
         for n in 0..2 * ATTACHES as u64 {
-            calls.attach(SessionId(n.into()), Nonce(n));
+            calls.attach(SessionId(n.into()));
         }
         let first = calls.take();
         assert_eq!(first.len(), ATTACHES);
         first.iter().for_each(|_| calls.attach_answered());
-        assert_eq!(calls.take().len(), ATTACHES, "the others start during the pause");
-        first.into_iter().for_each(|call| calls.retry(call));
-        assert!(calls.take().is_empty(), "they wait until the others are answered");
+        assert_eq!(calls.take().len(), ATTACHES);
     }
 
     #[test]

@@ -1,8 +1,26 @@
-//! Requests of sessions that are not attached to this shard yet. They wait until the session's home confirms the
-//! session.
+//! A session's first contact with a shard. Its requests wait here while the session's home is asked.
 //!
-//! A session is *attaching* while its home is asked. That goes on even if none of its requests waits any longer. The
-//! number of requests is bounded, for each session and in all.
+//! The contact takes two log entries: `Attach` at the home, then `AdmitSession` here, together with the requests. The
+//! question itself is only in this leader's memory.
+//!
+//! # Why an ended session is never admitted
+//! The home sends `DropSession` until this shard acknowledges it, and then forgets the session. So a session that was
+//! admitted *behind* that command in the log would keep its locks for ever. The home says yes only while the session is
+//! open, and sends `DropSession` only after it has closed. Session ids are not used again. So a question that is
+//! answered with yes was asked before any `DropSession` was sent. Let leader `L` get that yes, however late.
+//!
+//! 1. `L` has queued the `DropSession` before: the question was open then, and [`UnattachedRequests::dropped`] has
+//!    marked it. The yes is ignored. A session has one question at a time, so the yes cannot pass for a later one's.
+//! 2. `L` queues it afterwards: the log has the order of the queue.
+//! 3. A later leader gets it: an entry of `L` is ahead of all entries of that leader, or is never committed. The
+//!    questions of `L` end with its leadership, even if the same replica leads next.
+//! 4. An earlier leader gets it: that entry is committed only if it was in the log before `L` began, and so before the
+//!    question was asked. Then the answer is no.
+//!
+//! If a yes is lost or ignored, the home knows a shard that does not know the session. That costs a `DropSession`
+//! which finds nothing.
+//!
+//! The number of requests is bounded, for each session and in all.
 
 use std::time::Duration;
 
@@ -20,52 +38,79 @@ const CHECK: Duration = Duration::from_millis(500);
 /// A command, the way back to the client, and when the client stops waiting.
 pub type UnattachedRequest = (Command, Replier, Duration);
 
-/// The requests of one leader, by session.
+/// How far a first contact has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Stage {
+    /// The home is asked, or will be.
+    #[default]
+    Asked,
+    /// The session has ended while its home was asked.
+    Dropped,
+    /// `AdmitSession` is queued or proposed, so further commands can follow it.
+    Admitted,
+}
+
+#[derive(Default)]
+struct Contact {
+    stage: Stage,
+    requests: Vec<UnattachedRequest>,
+}
+
+/// The first contacts of one leader, by session.
 #[derive(Default)]
 pub struct UnattachedRequests {
-    attaching: random::Map<SessionId, Vec<UnattachedRequest>>,
+    contacts: random::Map<SessionId, Contact>,
     /// The number of requests.
     count: usize,
     checked: Duration,
 }
 
 impl UnattachedRequests {
-    /// Whether the session's home is asked, or will be.
-    pub fn is_attaching(&self, session: SessionId) -> bool {
-        self.attaching.contains_key(&session)
+    /// The stage of the session's first contact, if that is under way.
+    pub fn stage(&self, session: SessionId) -> Option<Stage> {
+        self.contacts.get(&session).map(|contact| contact.stage)
     }
 
-    /// Notes that the session's home will be asked.
-    pub fn begin_attach(&mut self, session: SessionId) {
-        self.attaching.entry(session).or_default();
+    /// The number of first contacts under way.
+    pub fn sessions(&self) -> usize {
+        self.contacts.len()
     }
 
     /// Holds a request until the session's home has answered. Returns false if there is no room and the request was
     /// refused.
     pub fn hold(&mut self, session: SessionId, request: UnattachedRequest) -> bool {
-        let waiting = self.attaching.get(&session).map_or(0, Vec::len);
+        let waiting = self.contacts.get(&session).map_or(0, |contact| contact.requests.len());
         if waiting >= PER_SESSION || self.count >= MOST {
             request.1.send(Err(Refusal::Overloaded));
             return false;
         }
         self.count += 1;
-        self.attaching.entry(session).or_default().push(request);
+        // Most sessions come with one request.
+        let first = || Contact { requests: Vec::with_capacity(1), ..Contact::default() };
+        self.contacts.entry(session).or_insert_with(first).requests.push(request);
         true
     }
 
-    /// Ends the attempt to attach the session, and returns the requests that waited for it.
-    pub fn take(&mut self, session: SessionId) -> Vec<UnattachedRequest> {
-        let requests = self.attaching.remove(&session).unwrap_or_default();
-        self.count -= requests.len();
-        requests
+    /// Notes that the session's `DropSession` is queued.
+    pub fn dropped(&mut self, session: SessionId) {
+        if let Some(contact) = self.contacts.get_mut(&session).filter(|contact| contact.stage == Stage::Asked) {
+            contact.stage = Stage::Dropped;
+        }
     }
 
-    /// Refuses the requests of a session whose home did not answer. The home is asked again, so the session stays
-    /// attaching.
-    pub fn refuse_session(&mut self, session: SessionId) {
-        let waiting = self.attaching.entry(session).or_default();
-        self.count -= waiting.len();
-        refuse(waiting.drain(..), &Refusal::NoQuorum);
+    /// Takes the home's yes, and returns the requests that waited for it. `None`: the session has ended since.
+    pub fn admit(&mut self, session: SessionId) -> Option<Vec<UnattachedRequest>> {
+        let contact = self.contacts.get_mut(&session).filter(|contact| contact.stage == Stage::Asked)?;
+        contact.stage = Stage::Admitted;
+        self.count -= contact.requests.len();
+        Some(std::mem::take(&mut contact.requests))
+    }
+
+    /// Ends the first contact, and returns the requests that still wait.
+    pub fn end(&mut self, session: SessionId) -> Vec<UnattachedRequest> {
+        let requests = self.contacts.remove(&session).unwrap_or_default().requests;
+        self.count -= requests.len();
+        requests
     }
 
     /// Drops the requests of a connection that has ended.
@@ -73,9 +118,11 @@ impl UnattachedRequests {
         self.retain(|(_, reply, _)| reply.connection() != connection);
     }
 
-    /// Refuses all requests. The same sessions stay attaching.
+    /// Refuses all requests. The questions stay open.
     pub fn refuse_all(&mut self, refusal: &Refusal) {
-        refuse(self.attaching.values_mut().flat_map(|waiting| waiting.drain(..)), refusal);
+        for (_, reply, _) in self.contacts.values_mut().flat_map(|contact| contact.requests.drain(..)) {
+            reply.send(Err(refusal.clone()));
+        }
         self.count = 0;
     }
 
@@ -89,14 +136,10 @@ impl UnattachedRequests {
     }
 
     fn retain(&mut self, keep: impl Fn(&UnattachedRequest) -> bool) {
-        for waiting in self.attaching.values_mut() {
-            let before = waiting.len();
-            waiting.retain(&keep);
-            self.count -= before - waiting.len();
+        for Contact { requests, .. } in self.contacts.values_mut() {
+            let before = requests.len();
+            requests.retain(&keep);
+            self.count -= before - requests.len();
         }
     }
-}
-
-fn refuse(requests: impl Iterator<Item = UnattachedRequest>, refusal: &Refusal) {
-    requests.for_each(|(_, reply, _)| reply.send(Err(refusal.clone())));
 }

@@ -15,11 +15,12 @@ use tokio::time::Instant;
 use wardlock_placement::GroupId;
 
 use super::Host;
-use crate::{disk::log::GroupLog, group::Group};
+use crate::group::Group;
 
 /// How often the groups are checked.
 const PERIOD: Duration = Duration::from_millis(500);
-/// The memory for the logs of all groups.
+/// The memory for the logs of all groups, if their snapshots are small and if they are large.
+const NODE_BYTES_MIN: u64 = 48 << 20;
 const NODE_BYTES: u64 = 256 << 20;
 /// The smallest share of a group, however many groups there are. With less, a snapshot would cost more than its log.
 const SHARE_MIN: u64 = 1 << 20;
@@ -45,13 +46,15 @@ pub(super) async fn run(host: Arc<Host>) {
     loop {
         timer.tick().await;
         loop {
-            let groups: Vec<Group> = host.groups.iter().map(|group| group.clone()).collect();
-            let share = share(groups.len());
-            let gains = groups.iter().map(|group| (group.id, gain(group, &host.parts.log.group(group.id), share)));
+            let count = host.groups.len();
+            let share = |group: &Group| share(count, group.replica.snapshot_bytes());
+            let long = host.groups.iter().filter(|group| group.log.exceeds(KEPT, SHARE_MIN / 4));
+            let groups: Vec<Group> = long.map(|group| group.clone()).collect();
+            let worth = |group: &Group| (group.id, gain(group, share(group)).worth(share(group)));
             left_out.retain(|_, until| *until > Instant::now());
-            let next = choose(gains, share, &left_out);
+            let next = choose(groups.iter().map(worth), &left_out);
             for group in &groups {
-                purge(group, &host.parts.log.group(group.id), share).await;
+                purge(group, share(group)).await;
             }
             let Some((next, worth)) = next else { break };
             let Some(group) = groups.into_iter().find(|group| group.id == next) else { break };
@@ -74,9 +77,10 @@ impl Host {
     }
 }
 
-/// The memory for the log of each group.
-fn share(groups: usize) -> u64 {
-    (NODE_BYTES / groups.max(1) as u64).clamp(SHARE_MIN, SHARE_MAX)
+/// The memory for the log of a group. Within its bounds, a snapshot is due when the log is as large as the last one.
+fn share(groups: usize, snapshot_bytes: u64) -> u64 {
+    let part = |bytes: u64| (bytes / groups.max(1) as u64).clamp(SHARE_MIN, SHARE_MAX);
+    (2 * snapshot_bytes).clamp(part(NODE_BYTES_MIN), part(NODE_BYTES))
 }
 
 /// The entries that a new snapshot would cover and the last one does not.
@@ -93,10 +97,10 @@ impl Gain {
     }
 }
 
-fn gain(group: &Group, log: &GroupLog, share: u64) -> Gain {
+fn gain(group: &Group, share: u64) -> Gain {
     let (covered, applied) = (covered(group), group.replica.applied_index());
     // Weighing looks at each entry, so it is done only if the log is large enough.
-    let bytes = if log.bytes() < share / 2 { 0 } else { log.bytes_between(covered, applied) };
+    let bytes = if group.log.bytes() < share / 2 { 0 } else { group.log.bytes_between(covered, applied) };
     Gain { entries: applied.saturating_sub(covered), bytes }
 }
 
@@ -106,14 +110,10 @@ fn covered(group: &Group) -> u64 {
 
 /// The group that gains most, with its gain, if a snapshot is worthwhile for any.
 fn choose(
-    gains: impl Iterator<Item = (GroupId, Gain)>,
-    share: u64,
+    gains: impl Iterator<Item = (GroupId, u64)>,
     left_out: &BTreeMap<GroupId, Instant>,
 ) -> Option<(GroupId, u64)> {
-    gains
-        .map(|(id, gain)| (id, gain.worth(share)))
-        .filter(|(id, worth)| *worth >= 1000 && !left_out.contains_key(id))
-        .max_by_key(|(_, worth)| *worth)
+    gains.filter(|(id, worth)| *worth >= 1000 && !left_out.contains_key(id)).max_by_key(|(_, worth)| *worth)
 }
 
 /// Takes a snapshot. False: it failed, or has not finished in time.
@@ -126,8 +126,8 @@ async fn snapshot(group: &Group) -> bool {
 }
 
 /// Purges the entries that the snapshot covers, except those that followers may still need.
-async fn purge(group: &Group, log: &GroupLog, share: u64) {
-    if let Some(upto) = log.surplus(covered(group), KEPT, share / 4) {
+async fn purge(group: &Group, share: u64) {
+    if let Some(upto) = group.log.surplus(covered(group), KEPT, share / 4) {
         // If the group has stopped, its runner reports that.
         let _ = group.raft.purge(upto).await;
     }
@@ -140,10 +140,11 @@ mod tests {
     const SHARE: u64 = 1 << 20;
 
     fn chosen(gains: &[(u64, u64)], left_out: &[u32]) -> Option<u32> {
-        let gains =
-            (1..).zip(gains).map(|(id, (entries, bytes))| (GroupId(id), Gain { entries: *entries, bytes: *bytes }));
+        let gains = (1..)
+            .zip(gains)
+            .map(|(id, (entries, bytes))| (GroupId(id), Gain { entries: *entries, bytes: *bytes }.worth(SHARE)));
         let left_out = left_out.iter().map(|id| (GroupId(*id), Instant::now())).collect();
-        choose(gains, SHARE, &left_out).map(|(id, _)| id.0)
+        choose(gains, &left_out).map(|(id, _)| id.0)
     }
 
     #[test]
@@ -162,11 +163,17 @@ mod tests {
 
     #[test]
     fn the_shares_of_many_groups_stay_within_the_node() {
-        assert_eq!(share(0), SHARE_MAX);
-        assert_eq!(share(4), SHARE_MAX);
+        assert_eq!(share(0, 1 << 30), SHARE_MAX);
+        assert_eq!(share(4, 1 << 30), SHARE_MAX);
         for groups in [8, 17, 100, 256] {
-            assert!(share(groups) * groups as u64 <= NODE_BYTES, "{groups}");
+            assert!(share(groups, 1 << 30) * groups as u64 <= NODE_BYTES, "{groups}");
         }
-        assert_eq!(share(100_000), SHARE_MIN);
+        assert_eq!(share(100_000, 1 << 30), SHARE_MIN);
+    }
+
+    #[test]
+    fn a_small_state_gets_a_small_share() {
+        assert_eq!(share(16, 0), NODE_BYTES_MIN / 16);
+        assert_eq!(share(16, 5 << 20), 10 << 20);
     }
 }

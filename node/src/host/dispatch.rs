@@ -7,7 +7,7 @@ use std::{
 
 use futures_util::FutureExt;
 use wardlock_machine::{Limit, Outcome};
-use wardlock_placement::{GroupId, MapVersion, NodeId, PLACEMENT};
+use wardlock_placement::{GroupId, MapVersion, NodeId, PLACEMENT, ReplicaId};
 use wardlock_router::link::{CallHandler, Peer, Replier};
 use wardlock_wire::{
     Body, LeaderQuery, LeadershipClaim, Op, Refusal, Response, Standing,
@@ -18,7 +18,7 @@ use super::Host;
 use crate::{
     barrier::stands,
     group::{Group, GroupRequest},
-    raft::types::vote_to_wire,
+    raft::{Raft, types::vote_to_wire},
 };
 
 /// The longest that a request for a newer shard map waits.
@@ -56,7 +56,7 @@ impl Host {
     fn dispatch(self: &Arc<Self>, peer: &Peer, body: Body, reply: Replier) {
         match body {
             Body::Shard { group, timeout_ms, op, .. } => self.shard(peer, group, timeout_ms, op, reply),
-            Body::Raft { .. } | Body::Report(_) | Body::Confirm(_) if peer.node.is_none() => {
+            Body::Raft { .. } | Body::Report(_) | Body::Confirm(_) | Body::Hibernating(_) if peer.node.is_none() => {
                 reply.send(Err(Refusal::NotAllowed("only nodes may send this".to_owned())));
             }
             Body::Raft { to, request: RaftRequest::Transfer { to: next, .. }, .. }
@@ -64,11 +64,11 @@ impl Host {
             {
                 reply.send(Ok(Response::Raft(RaftReply::TransferRefused("the node is stopping".to_owned()))));
             }
-            Body::Raft { group, to, request, .. } => match self.group(group).filter(|group| group.replica_id == to) {
-                Some(group) => {
+            Body::Raft { group, to, request, .. } => match self.raft(group, to) {
+                Some(raft) => {
                     // The first poll is here, before the next request is read. In tasks of their own, appends could
                     // overtake each other.
-                    let mut answer = Box::pin(group.raft.answer(request, self.parts.clock.now()));
+                    let mut answer = Box::pin(raft.answer(request));
                     match (&mut answer).now_or_never() {
                         Some(answer) => reply.send(answer),
                         None => drop(self.tasks.spawn(async move { reply.send(answer.await) })),
@@ -89,6 +89,7 @@ impl Host {
                 let standings = claims.iter().map(|claim| self.standing(claim)).collect();
                 reply.send(Ok(Response::Confirmed(standings)));
             }
+            Body::Hibernating(groups) => reply.send(Ok(Response::Hibernating(self.follow_idle(&groups)))),
             Body::Status if self.is_draining() => reply.send(Err(Refusal::Stopping)),
             Body::Status => reply.send(Ok(Response::Status(self.status()))),
             Body::Clients => reply.send(Ok(Response::Clients(self.parts.transport.clients()))),
@@ -105,6 +106,10 @@ impl Host {
 
     fn group(&self, id: GroupId) -> Option<Group> {
         self.groups.get(&id).map(|group| group.clone())
+    }
+
+    fn raft(&self, id: GroupId, replica: ReplicaId) -> Option<Raft> {
+        self.groups.get(&id).filter(|group| group.replica_id == replica).map(|group| group.raft.clone())
     }
 
     fn no_replica(&self) -> Refusal {

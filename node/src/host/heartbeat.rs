@@ -1,15 +1,23 @@
 //! One heartbeat timer for all groups.
 //!
 //! The consensus library would send the heartbeats of each group at a time of its own. Sent together they share one
-//! frame, one packet and one wake-up for each peer.
+//! packet and one wake-up for each peer. Groups that hibernate (`raft/liveness.rs`) share one message as well, with
+//! some ten bytes for each, and no task of theirs runs.
 
 use std::{
     collections::BTreeMap,
     sync::{Arc, PoisonError},
 };
 
+use tokio::time::Instant;
+use wardlock_placement::NodeId;
+use wardlock_wire::{Body, IdleGroup, Lane, LeadershipClaim, Response};
+
 use super::Host;
-use crate::group::Group;
+use crate::raft::{Beat, Raft};
+
+/// The most groups in one message, far below the urgent lane's limit.
+const GROUPS: usize = 1_024;
 
 /// Sends heartbeats until the host stops.
 pub(super) async fn run(host: Arc<Host>) {
@@ -17,12 +25,71 @@ pub(super) async fn run(host: Arc<Host>) {
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     loop {
         timer.tick().await;
-        let leading = host.leading();
-        let end = |group: &Group| group.raft.ends().last.unwrap_or(0);
-        let ends: BTreeMap<_, _> = leading.iter().map(|group| (group.id, end(group))).collect();
-        host.ends.lock().unwrap_or_else(PoisonError::into_inner).beat(ends);
-        for group in leading {
-            group.raft.heartbeat().await;
+        for raft in host.beat(Instant::now()) {
+            raft.heartbeat().await;
         }
+    }
+}
+
+impl Host {
+    /// Sends the node's heartbeat, and returns the replicas that must send their own.
+    fn beat(self: &Arc<Self>, now: Instant) -> Vec<Raft> {
+        let (mut awake, mut ends) = (Vec::new(), BTreeMap::new());
+        let mut idle: BTreeMap<NodeId, Vec<IdleGroup>> = BTreeMap::new();
+        for group in &self.groups {
+            let announce = |node, to, vote, last| {
+                idle.entry(node)
+                    .or_default()
+                    .push(IdleGroup { claim: LeadershipClaim { group: group.id, to, vote }, last });
+            };
+            match group.raft.beat(now, announce) {
+                Beat::Follows(None) => {}
+                Beat::Follows(Some(at)) => {
+                    let raft = group.raft.clone();
+                    self.spawn(async move {
+                        tokio::time::sleep_until(at).await;
+                        raft.set_election_timer(at);
+                    });
+                }
+                Beat::Leads { last, heartbeat } => {
+                    ends.insert(group.id, last);
+                    awake.extend(heartbeat.then(|| group.raft.clone()));
+                }
+            }
+        }
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner).beat(ends);
+        for (node, groups) in idle {
+            for page in groups.chunks(GROUPS) {
+                self.spawn(Arc::clone(self).announce_idle(node, page.to_vec(), now));
+            }
+        }
+        awake
+    }
+
+    async fn announce_idle(self: Arc<Self>, node: NodeId, groups: Vec<IdleGroup>, sent: Instant) {
+        let reply = self.parts.transport.call(node, Lane::Urgent, Body::Hibernating(groups.clone()));
+        // A later answer would renew a lease that has ended.
+        let reply = tokio::time::timeout(self.parts.timing.election_max, reply).await;
+        let Ok(Ok(Response::Hibernating(answers))) = reply else { return };
+        for (idle, agrees) in groups.iter().zip(answers) {
+            if let Some(group) = self.groups.get(&idle.claim.group) {
+                group.raft.idle_answered(idle, agrees, sent);
+            }
+        }
+    }
+
+    /// Takes another node's heartbeat. Returns for each group whether the replica here agrees.
+    pub(super) fn follow_idle(&self, groups: &[IdleGroup]) -> Vec<bool> {
+        let now = Instant::now();
+        let agrees = |idle: &IdleGroup| {
+            let group = self.groups.get(&idle.claim.group);
+            group.is_some_and(|group| group.replica_id == idle.claim.to && group.raft.follow_idle(idle, now))
+        };
+        groups.iter().map(agrees).collect()
+    }
+
+    /// The number of hibernating groups that this node leads.
+    pub fn hibernating(&self) -> usize {
+        self.groups.iter().filter(|group| group.raft.hibernates()).count()
     }
 }

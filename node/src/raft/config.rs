@@ -20,9 +20,9 @@ pub fn config(timing: &Timing) -> Result<Config, String> {
         election_timeout_max: ms(timing.election_max),
         // One timer of the node sends the heartbeats of all its groups.
         enable_heartbeat: false,
-        // A leader that has lost its quorum sends nothing for this time, then sends for this time, and so on. A
-        // follower that hears it refuses to vote for another replica, and without that vote there may be no majority.
-        quorum_loss_probe_interval: Some(ms(2 * timing.election_max)),
+        // The library would take a hibernation for a lost quorum, and hold back the heartbeat that ends it. So `liveness`
+        // has that rule.
+        quorum_loss_probe_interval: None,
         // Without it, a node that returns after a partition ends a healthy leadership.
         enable_pre_vote: Some(true),
         // A leader that restarts has lost the state that it did not log: the sessions' deadlines and the clock.

@@ -1,31 +1,44 @@
 //! A handle on one replica of a group: what the node asks of the consensus library, and tells it to do.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ops::Deref,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use openraft::{
-    Instant, RaftMetrics, ServerState, alias::WatchReceiverOf, async_runtime::watch::WatchReceiver,
-    metrics::RaftServerMetrics,
+    RaftMetrics, ServerState, alias::WatchReceiverOf, async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics,
 };
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use wardlock_machine::Term;
 use wardlock_placement::{NodeId, Replica, ReplicaId};
 
 use super::{
     Config,
     followers::Followers,
+    hibernation::{Liveness, acked},
     network::Network,
     store::Store,
     types::{ReplicaNode, StoredMembership, Types},
 };
-use crate::disk::log::GroupLog;
+use crate::{config::Timing, disk::log::GroupLog};
 
 /// A running replica. Clones share it.
 #[derive(Clone)]
 pub struct Raft {
     pub(super) library: openraft::Raft<Types, Store>,
-    followers: Arc<Followers>,
-    /// When this replica last heard its leader, by the node's clock.
-    pub(super) heard: watch::Sender<Option<Duration>>,
+    pub(super) shared: Arc<Shared>,
+}
+
+/// The state that the node keeps beside the library's.
+pub(super) struct Shared {
+    pub(super) timing: Timing,
+    pub(super) followers: Arc<Followers>,
+    pub(super) liveness: Mutex<Liveness>,
+    /// Notified when this replica hears a leader after a silence.
+    pub(super) news: watch::Sender<()>,
+    metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
 }
 
 /// The leader of a group, as one replica knows it.
@@ -42,7 +55,7 @@ pub struct LeadershipWatch(WatchReceiverOf<Types, RaftServerMetrics<Types>>);
 
 /// Shows when the answer of [`Raft::leader`] may have changed.
 pub struct LeaderNews {
-    heard: watch::Receiver<Option<Duration>>,
+    heard: watch::Receiver<()>,
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
 }
 
@@ -85,9 +98,24 @@ impl Raft {
         store: Store,
     ) -> Result<Raft, String> {
         let followers = Arc::clone(&network.followers);
+        let [heartbeat, election_min, election_max] =
+            [config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max]
+                .map(Duration::from_millis);
         let library =
             openraft::Raft::new(own.0, config, network, log, store).await.map_err(|error| error.to_string())?;
-        Ok(Raft { library, followers, heard: watch::Sender::new(None) })
+        let shared = Arc::new(Shared {
+            timing: Timing { heartbeat, election_min, election_max },
+            followers,
+            liveness: Mutex::default(),
+            news: watch::Sender::new(()),
+            metrics: library.metrics(),
+        });
+        Ok(Raft { library, shared })
+    }
+
+    /// The library's state. The library waits while this is held.
+    pub(super) fn metrics(&self) -> impl Deref<Target = RaftMetrics<Types>> {
+        self.shared.metrics.borrow_watched()
     }
 
     /// Gives a new group its first membership. Every replica proposes the same one, so it does not matter which is
@@ -127,44 +155,46 @@ impl Raft {
 
     /// The replica that leads now: this one while a majority answers it, another while this one hears it. The library
     /// alone would name the last leader until there is a majority to elect another.
-    pub fn leader(&self, now: Duration, timeout: Duration) -> Option<ReplicaId> {
-        let metrics = self.library.metrics();
-        let metrics = metrics.borrow_watched();
+    pub fn leader(&self, timeout: Duration) -> Option<ReplicaId> {
+        let metrics = self.metrics();
         let leader = metrics.current_leader?;
         let is_there = if leader == metrics.id {
-            is_only_voter(&metrics) || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < timeout)
+            is_only_voter(&metrics) || self.quorum_heard(&metrics).is_some_and(|at| at.elapsed() < timeout)
         } else {
-            self.heard.borrow().is_some_and(|at| now.saturating_sub(at) < timeout)
+            self.liveness().heard.is_some_and(|heard| heard.at.elapsed() < timeout)
         };
         is_there.then_some(ReplicaId(leader))
     }
 
     /// Shows when [`Self::leader`] may have changed.
     pub fn leader_news(&self) -> LeaderNews {
-        LeaderNews { heard: self.heard.subscribe(), metrics: self.library.metrics() }
+        LeaderNews { heard: self.shared.news.subscribe(), metrics: self.library.metrics() }
     }
 
     /// Whether a majority has answered this leader within `timeout`.
     pub fn has_quorum(&self, timeout: Duration) -> bool {
-        let metrics = self.library.metrics();
-        let metrics = metrics.borrow_watched();
-        is_only_voter(&metrics) || metrics.last_quorum_acked.as_ref().is_none_or(|at| at.elapsed() < timeout)
+        let metrics = self.metrics();
+        is_only_voter(&metrics) || self.quorum_heard(&metrics).is_none_or(|at| at.elapsed() < timeout)
+    }
+
+    /// When the last message was sent that a majority has answered.
+    fn quorum_heard(&self, metrics: &RaftMetrics<Types>) -> Option<Instant> {
+        acked(metrics).max(self.confirmed(metrics.current_term))
     }
 
     /// The membership that is in effect here. It may be one behind the last that the log has.
     pub fn membership(&self) -> Arc<StoredMembership> {
-        Arc::clone(&self.library.metrics().borrow_watched().membership_config)
+        Arc::clone(&self.metrics().membership_config)
     }
 
     /// The term of this replica.
     pub fn term(&self) -> u64 {
-        self.library.metrics().borrow_watched().current_term
+        self.metrics().current_term
     }
 
     /// How far the log and the state reach.
     pub fn ends(&self) -> LogEnds {
-        let metrics = self.library.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.metrics();
         LogEnds {
             last: metrics.last_log_index,
             applied: metrics.last_applied.map(|log_id| log_id.index),
@@ -174,13 +204,14 @@ impl Raft {
 
     /// The other voters, by the membership in the group's own log.
     pub fn voters(&self) -> Vec<Voter> {
-        let metrics = self.library.metrics();
-        let metrics = metrics.borrow_watched();
-        let lost = self.followers.lost_entries(metrics.current_term);
+        let metrics = self.metrics();
+        let lost = self.shared.followers.lost_entries(metrics.current_term);
         let members = metrics.membership_config.membership();
         let others = members.voter_ids().filter(|id| *id != metrics.id);
         let voter = |id: u64| {
-            let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.as_ref().map(|at| at.elapsed()));
+            let awake = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.map(|at| at.into_inner().0));
+            let idle = self.liveness().leading(metrics.current_term).and_then(|leading| leading.agreed(ReplicaId(id)));
+            let answered = idle.max(awake).map(|at| at.elapsed());
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.map(|log_id| log_id.index));
             let replica = ReplicaId(id);
             let node = members.get_node(&id)?.0;
@@ -192,9 +223,8 @@ impl Raft {
     /// On the leader: the last entry that each replica has. A replica that lacks entries which it has acknowledged
     /// comes twice: first with `None`, then with the last of them.
     pub fn matched(&self) -> Vec<(ReplicaId, Option<u64>)> {
-        let metrics = self.library.metrics();
-        let metrics = metrics.borrow_watched();
-        let lost = self.followers.lost_entries(metrics.current_term);
+        let metrics = self.metrics();
+        let lost = self.shared.followers.lost_entries(metrics.current_term);
         let matched = metrics.replication.iter().flatten().flat_map(|(id, at)| {
             let (id, at) = (ReplicaId(*id), at.map(|log_id| log_id.index));
             lost.get(&id).map(|_| (id, None)).into_iter().chain([(id, at)])
@@ -215,6 +245,10 @@ impl Raft {
 
     /// Begins to hand the leadership to another replica. False: the group has stopped.
     pub async fn transfer_to(&self, replica: ReplicaId) -> bool {
+        let term = self.term();
+        if let Some(leading) = self.liveness().leading(term) {
+            leading.wake(Instant::now());
+        }
         self.library.trigger().transfer_leader(replica.0).await.is_ok()
     }
 

@@ -1,18 +1,16 @@
 //! Requests of other replicas, handed to the consensus library, and its answers.
 
-use std::time::Duration;
-
 use openraft::{
-    async_runtime::watch::WatchReceiver,
     raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
     storage::Snapshot,
 };
+use tokio::time::Instant;
 use wardlock_wire::{
     Refusal, Response,
     raft::{RaftReply, RaftRequest},
 };
 
-use super::{Raft, types::*};
+use super::{Raft, liveness::Heard, types::*};
 
 impl Raft {
     /// Answers one request. The caller runs this as a task, because some requests wait for the disk.
@@ -21,9 +19,12 @@ impl Raft {
     /// other on a current-thread runtime are first polled in that order, and before its first wait an append has taken
     /// its place in the library's queue. Another order would still be safe, only slower, because the library refuses an
     /// append that does not follow its log.
-    ///
-    /// `arrived` is when the request arrived, by the node's clock.
-    pub async fn answer(self, request: RaftRequest, arrived: Duration) -> Result<Response, Refusal> {
+    pub async fn answer(self, request: RaftRequest) -> Result<Response, Refusal> {
+        if matches!(request, RaftRequest::Vote { transfer: false, .. } | RaftRequest::PreVote { .. })
+            && let Some(refusal) = self.refuse_vote(Instant::now())
+        {
+            return Ok(Response::Raft(refusal));
+        }
         let library = &self.library;
         let reply = match request {
             RaftRequest::Append { vote, prev, commit, entries } => {
@@ -35,8 +36,8 @@ impl Raft {
                     leader_commit: commit.map(pos_from_wire),
                 };
                 // Before the answer, which waits for the disk.
-                if vote.term >= library.metrics().borrow_watched().current_term {
-                    self.heard.send_replace(Some(arrived));
+                if vote.term >= self.term() {
+                    self.hear(Heard { at: Instant::now(), timeout: None });
                 }
                 match library.append_entries(rpc).await.map_err(stopped)? {
                     AppendEntriesResponse::Success => RaftReply::Appended,

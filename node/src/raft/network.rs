@@ -45,7 +45,7 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// An append without entries only carries a new commit index. It waits this long for one with entries to replace it. A
 /// busy group sends its next entries within that time, which saves half of all appends. When a group falls silent, its
 /// followers apply the last entries this much later.
-const COMMIT_LINGER: Duration = Duration::from_millis(10);
+const COMMIT_LINGER: Duration = Duration::from_millis(20);
 /// How long a snapshot may take to be sent and installed.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 

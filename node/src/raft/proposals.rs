@@ -19,8 +19,11 @@ impl Raft {
         term: Term,
         batch: &Batch,
     ) -> impl Future<Output = Result<Vec<Outcome>, Refusal>> + Send + use<> {
+        self.wake().await;
         let (responder, answer) = ProgressResponder::complete_only();
-        let encoded = postcard::to_allocvec(batch).map(Bytes::from);
+        // The log keeps these bytes, so they get no spare capacity.
+        let length = postcard::serialize_with_flavor(batch, postcard::ser_flavors::Size::default());
+        let encoded = length.and_then(|length| postcard::to_extend(batch, Vec::with_capacity(length))).map(Bytes::from);
         let sent = match encoded {
             Ok(bytes) => {
                 let write = self.library.write(Proposal(bytes)).responder(responder);
@@ -44,6 +47,7 @@ impl Raft {
     /// Proposes a change to the placement group, and returns whether it was accepted. `None`: the outcome is unknown,
     /// because this replica has lost the leadership or has stopped.
     pub async fn propose_change(&self, change: &Change) -> Option<Result<(), String>> {
+        self.wake().await;
         let (responder, answer) = ProgressResponder::complete_only();
         self.library.write(Proposal(Bytes::from(change.encode()))).responder(responder).await.ok()?;
         match answer.await.ok()?.ok()?.data {

@@ -28,9 +28,10 @@ impl StateMachine {
         }
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    /// `last` is the size of the last snapshot. A buffer that grows would leave its earlier sizes with the allocator.
+    pub(super) fn encode(&self, last: u64) -> Vec<u8> {
         match self {
-            StateMachine::Shard(machine) => machine.snapshot(),
+            StateMachine::Shard(machine) => machine.snapshot_into(Vec::with_capacity(last as usize + (2 << 20))),
             StateMachine::Placement(placement) => placement.snapshot(),
         }
     }
@@ -56,6 +57,7 @@ pub struct Replica {
     pub(super) leading: AtomicBool,
     pub(super) applied_term: AtomicU64,
     pub(super) applied_index: AtomicU64,
+    pub(super) snapshot_bytes: AtomicU64,
     /// Wakes the runner after each apply.
     pub applied: Notify,
     /// Wakes everyone who waits until an index is applied.
@@ -72,6 +74,7 @@ impl Replica {
             leading: AtomicBool::new(false),
             applied_term: AtomicU64::new(0),
             applied_index: AtomicU64::new(0),
+            snapshot_bytes: AtomicU64::new(0),
             applied: Notify::new(),
             progressed: Notify::new(),
         })
@@ -109,6 +112,11 @@ impl Replica {
         effects.held.drain(..).for_each(held);
         let empty = Effects { held: std::mem::take(&mut effects.held), ..Effects::default() };
         std::mem::replace(&mut effects, empty)
+    }
+
+    /// The size of the last snapshot; 0 without one.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.snapshot_bytes.load(Ordering::Relaxed)
     }
 
     /// The term of the last applied entry.

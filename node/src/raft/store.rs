@@ -74,6 +74,7 @@ impl Store {
 
     async fn replace_state(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
         let group = self.replica.group;
+        self.replica.snapshot_bytes.store(data.len() as u64, Ordering::Relaxed);
         let restored = run_blocking(move || StateMachine::restore(group, &data)).await??;
         let before = std::mem::replace(&mut *exclusive(&self.replica.state), restored);
         // Freeing a large state takes long, too.
@@ -179,12 +180,17 @@ impl RaftStateMachine<Types> for Store {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let replica = Arc::clone(&self.replica);
+        let encode = move || {
+            let data = shared(&replica.state).encode(replica.snapshot_bytes());
+            replica.snapshot_bytes.store(data.len() as u64, Ordering::Relaxed);
+            Bytes::from(data)
+        };
         Builder {
             group: self.replica.group,
             snapshots: Arc::clone(&self.snapshots),
             on_fatal: Arc::clone(&self.on_fatal),
             meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() },
-            data: run_blocking(move || Bytes::from(shared(&replica.state).encode())).await,
+            data: run_blocking(encode).await,
         }
     }
 

@@ -3,10 +3,12 @@
 
 mod deadlocks;
 mod dns;
+mod hibernation;
 mod idempotency;
 #[path = "../log/support.rs"]
 mod log_support;
 mod nodes;
+mod pacing;
 mod quorum;
 mod read_barrier;
 mod sessions;

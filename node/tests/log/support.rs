@@ -1,7 +1,7 @@
 //! Helpers of the log's tests: disks in memory, entries, and logs whose writer is a task.
 #![allow(dead_code, unreachable_pub, reason = "each test file uses its part")]
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, sync::Arc};
 
 use openraft::{EntryPayload, RaftLogReader, storage::RaftLogStorage, type_config::TypeConfigExt};
 use wardlock::{
@@ -49,7 +49,7 @@ pub fn small() -> Options {
         cache_bytes: 1 << 20,
         settle_every: 1,
         journal_pages: JOURNAL_PAGES,
-        linger: Duration::ZERO,
+        gathers: false,
         ..Options::default()
     }
 }

@@ -142,6 +142,7 @@ struct Tail<'a> {
 impl Flavor for Tail<'_> {
     type Output = ();
 
+    #[inline]
     fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
         if self.end - self.buffer.len() < data.len() {
             return Err(postcard::Error::SerializeBufferFull);
@@ -150,6 +151,7 @@ impl Flavor for Tail<'_> {
         Ok(())
     }
 
+    #[inline]
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
         self.try_extend(&[byte])
     }

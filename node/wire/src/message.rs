@@ -127,6 +127,17 @@ pub enum Body {
     Confirm(Vec<LeadershipClaim>),
     /// Asks for the certificates of connected clients, those that expire first.
     Clients,
+    /// A node's heartbeat for all hibernating groups that it leads. Only nodes send it.
+    Hibernating(Vec<IdleGroup>),
+}
+
+/// A hibernating group, as its leader describes it to a follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdleGroup {
+    /// The leadership.
+    pub claim: LeadershipClaim,
+    /// The index of the last entry. The follower agrees only if it has applied that entry.
+    pub last: u64,
 }
 
 /// A leadership that needs the confirmation of another replica.
@@ -236,6 +247,8 @@ pub enum Response {
     Recalled(LeaderAnswer),
     /// To [`Body::Clients`]: at most [`ClientCertificate::MANY`], in the order in which they expire.
     Clients(Vec<ClientCertificate>),
+    /// To [`Body::Hibernating`]: whether the follower agrees, for each group, in order.
+    Hibernating(Vec<bool>),
 }
 
 /// The answer to a keep-alive.

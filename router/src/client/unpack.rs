@@ -44,7 +44,7 @@ impl Received for Response {
             Response::Map(_) => "a shard map",
             Response::Status(_) => "a status",
             Response::Done => "a confirmation",
-            Response::Confirmed(_) => "confirmed leaderships",
+            Response::Confirmed(_) | Response::Hibernating(_) => "confirmed leaderships",
             Response::Stale { .. } => "a stale answer",
             Response::ReadIndex(_) => "a log index",
             Response::Marked { .. } => "a list with its revision",

@@ -59,7 +59,7 @@ impl Reply {
 
     /// A document.
     pub(crate) fn json(status: StatusCode, document: &impl Serialize) -> Result<Reply, Problem> {
-        let body = serde_json::to_vec(document).map_err(|e| Problem::internal(e.to_string()))?;
+        let body = to_json(document).map_err(|e| Problem::internal(e.to_string()))?;
         Ok(Reply::new(status, Content::Json, body))
     }
 
@@ -111,6 +111,12 @@ impl Reply {
     }
 }
 
+/// Encodes into a buffer that most documents fit, so that it need not grow.
+fn to_json(document: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    let mut body = Vec::with_capacity(1_024);
+    serde_json::to_writer(&mut body, document).map(|()| body)
+}
+
 /// A name as one segment of a path.
 pub(crate) fn segment(name: &Name) -> String {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~".contains(byte);
@@ -121,7 +127,7 @@ pub(crate) fn segment(name: &Name) -> String {
 impl From<Problem> for Reply {
     fn from(problem: Problem) -> Reply {
         // Serialization cannot fail: a problem only has texts, numbers and lists of them.
-        let body = serde_json::to_vec(&problem).unwrap_or_default();
+        let body = to_json(&problem).unwrap_or_default();
         let mut reply = Reply::new(problem.status(), Content::Problem, body);
         reply.retry_after = problem.retry_after();
         reply.allow = problem.allow();

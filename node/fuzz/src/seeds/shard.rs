@@ -35,6 +35,7 @@ pub(super) fn all_commands() -> Vec<Command> {
         Command::Checkpoint { sessions: vec![(session, Some(Millis(1_000))), (machine::session(2), None)] },
         Command::Attach { session, shard: ShardId(3) },
         Command::Detached { session, shard: ShardId(3) },
+        Command::AdmitSession { session: machine::session(8), holder: holder.clone() },
         Command::BeginAttach { session: machine::session(9) },
         Command::FinishAttach { session: machine::session(9), nonce: Nonce(5), holder },
         Command::AbortAttach { session: machine::session(9), nonce: Nonce(5) },

@@ -1,10 +1,8 @@
 //! The stored outcomes of one attached session.
 
-use std::collections::VecDeque;
-
 use serde::{Deserialize, Serialize};
 
-use crate::{ids::*, limits, terms::Mode, thin_deque::ThinDeque};
+use crate::{ids::*, limits, small_deque::SmallDeque, terms::Mode, thin_deque::ThinDeque};
 
 /// A final outcome, as it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -74,7 +72,7 @@ pub(crate) struct SessionDedup {
     /// Native requests below this number never run again.
     pub(crate) floor: u64,
     /// By rising number. Outcomes mostly arrive in this order and leave from the front.
-    pub(crate) native: VecDeque<(u64, CachedOutcome)>,
+    pub(crate) native: SmallDeque<(u64, CachedOutcome)>,
     /// Oldest first. There are a few hundred at most, so a search through them is cheaper than a second index.
     pub(crate) keyed: ThinDeque<Keyed>,
 }
@@ -108,10 +106,7 @@ impl SessionDedup {
 
     /// The index of a native outcome, or the place where it belongs.
     pub(crate) fn index(&self, seq: u64) -> Result<usize, usize> {
-        if self.native.back().is_none_or(|last| last.0 < seq) {
-            return Err(self.native.len());
-        }
-        self.native.binary_search_by_key(&seq, |answer| answer.0)
+        self.native.search(seq, |answer| answer.0)
     }
 
     pub(crate) fn forget_below(&mut self, low: u64) {
@@ -120,11 +115,7 @@ impl SessionDedup {
         }
         self.floor = low;
         while self.native.front().is_some_and(|first| first.0 < low) {
-            self.native.pop_front();
-        }
-        // A burst must not keep its memory for ever.
-        if self.native.capacity() > 64 && self.native.len() < self.native.capacity() / 4 {
-            self.native.shrink_to(2 * self.native.len());
+            self.native.remove(0);
         }
     }
 
@@ -140,13 +131,9 @@ impl SessionDedup {
             Err(0) if full => self.floor = seq + 1,
             Err(index) => {
                 let mut index = index;
-                if full && let Some((lowest, _)) = self.native.pop_front() {
+                if full && let Some((lowest, _)) = self.native.remove(0) {
                     self.floor = lowest + 1;
                     index -= 1;
-                }
-                if self.native.capacity() == 0 {
-                    // Most sessions wait for one answer at a time.
-                    self.native.reserve_exact(1);
                 }
                 self.native.insert(index, (seq, stored));
             }

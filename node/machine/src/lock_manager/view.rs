@@ -24,7 +24,8 @@ impl LockManager {
         held: impl Iterator<Item = &'a HeldGrant>,
         room: &mut AnswerBudget,
     ) -> Vec<Grant> {
-        let mut shown = Vec::new();
+        // Most locks have one holder.
+        let mut shown = Vec::with_capacity(held.size_hint().0.min(1));
         for mut grant in held.map(|held| self.show(held)) {
             if !room.take(grant.size()) {
                 if !shown.is_empty() {

@@ -14,6 +14,17 @@ use crate::{
 };
 
 impl Machine {
+    /// Attaches a session in one step.
+    pub(crate) fn admit_session(&mut self, session: SessionId, holder: ClientInfo) -> Outcome {
+        if !fields::holder(&holder) {
+            return Outcome::Limit(Limit::Field);
+        }
+        match self.begin_attach(session) {
+            Outcome::Pending { nonce } => self.finish_attach(session, nonce, holder),
+            outcome => outcome,
+        }
+    }
+
     /// Records that the session's home is asked.
     pub(crate) fn begin_attach(&mut self, session: SessionId) -> Outcome {
         let manager = &mut self.manager;
@@ -47,7 +58,7 @@ impl Machine {
         }
         manager.pending.remove(&session);
         // `insert` asserts that the session is not attached yet.
-        manager.attached.insert(session, Box::new(AttachedSession::new(nonce, holder)));
+        manager.attached.insert(session, AttachedSession::new(nonce, holder));
         Outcome::Done
     }
 

@@ -87,6 +87,7 @@ fn commands() -> Vec<Command> {
         Command::Checkpoint { sessions: vec![(session, Some(Millis(u64::MAX))); 99] },
         Command::Attach { session, shard: ShardId(u32::MAX) },
         Command::Detached { session, shard: ShardId(u32::MAX) },
+        Command::AdmitSession { session, holder: holder() },
         Command::BeginAttach { session },
         Command::FinishAttach { session, nonce, holder: holder() },
         Command::AbortAttach { session, nonce },

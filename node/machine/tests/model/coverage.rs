@@ -93,6 +93,8 @@ const LEAST: &[(&str, u64)] = &[
     ("OpenSession → Limit", 2),
     ("OpenSession → Opened", 30),
     ("OpenSession → StaleEpoch", 1),
+    ("AdmitSession → Done", 10),
+    ("AdmitSession → Limit", 1),
     ("BeginAttach → Done", 100),
     ("BeginAttach → Pending", 50),
     ("Proclaim → Expired", 10),

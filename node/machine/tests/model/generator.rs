@@ -185,6 +185,10 @@ impl Generator {
                     None => Command::BeginAttach { session },
                 }
             }
+            Op::Admit { who, odd } => {
+                let ttl = if *odd { Millis(limits::SESSION_TTL_MIN.0 - 1) } else { Millis(10_000) };
+                Command::AdmitSession { session: session(*who), holder: ClientInfo { ttl, ..holder(*who) } }
+            }
             Op::Confirm { who, nonce, odd } => {
                 let ttl = if *odd { Millis(limits::SESSION_TTL_MIN.0 - 1) } else { Millis(10_000) };
                 let nonce = Nonce(model.last_nonce.0.saturating_sub((*nonce).into()));

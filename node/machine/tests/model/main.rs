@@ -37,7 +37,7 @@ use coverage::Coverage;
 const CASES: u32 = 400;
 
 /// The number of histories with a fixed seed whose situations are counted.
-const COUNTED: u32 = 200;
+const COUNTED: u32 = 300;
 
 fn config() -> ProptestConfig {
     let is_set = |name| std::env::var_os(name).is_some();

@@ -155,6 +155,11 @@ impl Model {
             Command::Attach { session, shard } => self.attach(*session, *shard),
             Command::Detached { session, shard } => self.detached(*session, *shard),
 
+            Command::AdmitSession { holder, .. } if !is_holder(holder) => Outcome::Limit(Limit::Field),
+            Command::AdmitSession { session, holder } => match self.pend(*session) {
+                Outcome::Pending { nonce } => self.confirm(*session, nonce, holder),
+                outcome => outcome,
+            },
             Command::BeginAttach { session } => self.pend(*session),
             Command::FinishAttach { session, nonce, holder } => self.confirm(*session, *nonce, holder),
             Command::AbortAttach { session, nonce } => {

@@ -131,6 +131,10 @@ pub(crate) enum Op {
         nonce: u8,
         odd: bool,
     },
+    Admit {
+        who: u8,
+        odd: bool,
+    },
     Unpend {
         who: u8,
         nonce: u8,

@@ -198,6 +198,7 @@ impl Runner {
                 session: line.session(),
                 shard: ShardId(line.number("shard").expect("shard=") as u32),
             },
+            "admit" => Command::AdmitSession { session: line.session(), holder: Runner::holder(line) },
             "pend" => Command::BeginAttach { session: line.session() },
             "confirm" => {
                 Command::FinishAttach { session: line.session(), nonce: nonce(), holder: Runner::holder(line) }

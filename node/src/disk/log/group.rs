@@ -41,6 +41,12 @@ impl GroupLog {
         locked(&self.group.state).bytes()
     }
 
+    /// Whether there are more live entries or bytes than these.
+    pub fn exceeds(&self, entries: usize, bytes: u64) -> bool {
+        let state = locked(&self.group.state);
+        state.count() > entries || state.bytes() > bytes
+    }
+
     /// The size of the live entries after `after` up to `upto`. This looks at each of them.
     pub fn bytes_between(&self, after: u64, upto: u64) -> u64 {
         locked(&self.group.state).bytes_between(after, upto)

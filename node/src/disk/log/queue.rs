@@ -72,6 +72,7 @@ struct Inner {
 pub(super) struct Queue {
     inner: Mutex<Inner>,
     work: Notify,
+    gathers: bool,
     space: Semaphore,
     capacity: u32,
     /// The size of all groups' live entries in memory.
@@ -79,11 +80,12 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn new(capacity: u32) -> Queue {
+    pub(super) fn new(capacity: u32, gathers: bool) -> Queue {
         let capacity = capacity.max(1);
         Queue {
             inner: Mutex::default(),
             work: Notify::new(),
+            gathers,
             space: Semaphore::new(capacity as usize),
             capacity,
             live_bytes: AtomicU64::new(0),
@@ -103,7 +105,7 @@ impl Queue {
     }
 
     /// Queues an operation. Fails once the log is closed.
-    pub(super) fn push(&self, queued: Queued) -> io::Result<()> {
+    pub(super) fn push(self: &Arc<Self>, queued: Queued) -> io::Result<()> {
         let urgent = !matches!(queued.op, Op::Committed);
         let mut inner = locked(&self.inner);
         if inner.closed {
@@ -113,7 +115,13 @@ impl Queue {
         let wake = urgent && !inner.urgent;
         inner.urgent |= urgent;
         drop(inner);
-        if wake {
+        if wake && self.gathers {
+            let queue = Arc::clone(self);
+            tokio::spawn(async move {
+                tokio::task::yield_now().await;
+                queue.work.notify_one();
+            });
+        } else if wake {
             self.work.notify_one();
         }
         Ok(())

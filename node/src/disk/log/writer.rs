@@ -34,11 +34,8 @@ use crate::{
 };
 
 /// The most rows that one commit deletes. A snapshot can free thousands at once, and each takes some 20 µs, for which
-/// all groups wait. Between two flushes of the journal come half as many rows.
+/// all groups wait. Between two flushes of the journal come a quarter as many rows.
 const DEAD_ROWS: usize = 128;
-
-/// With this many appends in each commit, others are on their way and the writer waits for them.
-const COMPANY_MIN: f64 = 3.0;
 
 /// The reasons why a commit failed. It is not repeated.
 #[derive(Debug, thiserror::Error)]
@@ -119,21 +116,14 @@ impl LogWriter {
         let batch_entries = metrics::histogram!("wardlock_log_batch_entries");
         self.count_rows();
         let mut batch = Vec::new();
-        // The appends in a commit, as a moving average. A group that catches up sends many entries in one append.
-        let mut appends_per_commit = 0.0;
         while self.queue.drain(&mut batch).await {
             // Groups that are about to append get a turn first. On a shared thread this makes the batch larger.
             tokio::task::yield_now().await;
-            if appends_per_commit >= COMPANY_MIN && !self.options.linger.is_zero() {
-                tokio::time::sleep(self.options.linger).await;
-            }
             self.queue.drain_now(&mut batch);
-            let appends = batch.iter().filter(|queued| needs_row(&queued.op)).count();
             let started = Instant::now();
             match self.commit(&batch) {
                 Ok(entries) => {
                     let took = started.elapsed();
-                    appends_per_commit = (3.0 * appends_per_commit + appends as f64) / 4.0;
                     fsync.record(took.as_secs_f64());
                     batch_entries.record(entries as f64);
                     self.counters.commits.fetch_add(1, Relaxed);

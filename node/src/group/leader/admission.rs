@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use wardlock_machine::{
-    Acquire, Answer, Attachment, Command, Machine, Millis, Outcome, Query, Register, Reserve, SessionId, WallMs,
+    Acquire, Answer, Attachment, Command, Limit, Machine, Millis, Outcome, Query, Register, Reserve, SessionId, WallMs,
 };
 use wardlock_router::link::Replier;
 use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Refusal, Response, Tight};
 
 use super::{
-    super::{GroupRequest, sessions::Heard, txn_waiters::BlockedRequest, weight},
+    super::{GroupRequest, sessions::Heard, txn_waiters::BlockedRequest, unattached::Stage, weight},
     Leader, Read, Recipient, respond,
 };
 
@@ -71,6 +71,10 @@ impl Leader {
                 | Command::Reserve(Reserve { session, .. })),
             ) => self.queue_when_attached(machine, session, command, reply, until),
             Op::Write(command @ Command::Convert(_)) => self.queue_for_client(command, reply),
+            Op::Write(command @ Command::DropSession { session, .. }) => {
+                self.unattached.dropped(session);
+                self.queue(command, Recipient::Reply(reply));
+            }
             Op::Write(command) => self.queue(command, Recipient::Reply(reply)),
             Op::Read(query) => self.reads.push(Read::Query(query, reply)),
             Op::Marked(query) => self.reads.push(Read::Marked(query, reply)),
@@ -126,15 +130,16 @@ impl Leader {
         reply: Replier,
         until: Duration,
     ) {
-        if self.unattached.is_attaching(session) {
-            self.unattached.hold(session, (command, reply, until));
-            return;
-        }
-        match machine.attachment(session) {
-            Attachment::Attached => self.queue_for_client(command, reply),
-            Attachment::None | Attachment::Pending(_) => {
+        match self.unattached.stage(session) {
+            Some(Stage::Admitted) => self.queue_for_client(command, reply),
+            Some(Stage::Asked | Stage::Dropped) => drop(self.unattached.hold(session, (command, reply, until))),
+            None if machine.attachment(session) == Attachment::Attached => self.queue_for_client(command, reply),
+            None if self.unattached.sessions() >= machine.room_for_sessions() => {
+                reply.send(respond(Outcome::Limit(Limit::Sessions)));
+            }
+            None => {
                 if self.unattached.hold(session, (command, reply, until)) {
-                    self.queue(Command::BeginAttach { session }, Recipient::Attach(session));
+                    self.shard_calls.attach(session);
                 }
             }
         }

@@ -51,6 +51,11 @@ impl Read {
 }
 
 impl Leader {
+    /// Whether reads wait for a round.
+    pub fn has_reads(&self) -> bool {
+        !self.reads.is_empty()
+    }
+
     /// The reads for the next round.
     pub fn take_reads(&mut self) -> Vec<Read> {
         self.reads_bytes = 0;

@@ -1,7 +1,7 @@
 //! Results of a leader's calls to other shards: sessions get attached and dropped, transactions end.
 
-use wardlock_machine::{AckTxn, ClientInfo, Command, DecisionNotice, Nonce, Outcome, SessionId};
-use wardlock_wire::Response;
+use wardlock_machine::{AckTxn, Command, DecisionNotice, Outcome, SessionId};
+use wardlock_wire::{Refusal, Response};
 
 use super::{
     super::shard_calls::{ShardCall, ShardCallResult},
@@ -9,26 +9,26 @@ use super::{
 };
 
 impl Leader {
-    /// The attempt to attach a session is logged, or was not needed.
-    pub(super) fn attach_began(&mut self, session: SessionId, outcome: Outcome) {
-        match outcome {
-            Outcome::Pending { nonce } => self.shard_calls.attach(session, nonce),
-            Outcome::Done => self.queue_attached(session),
-            other => self.answer_unattached(session, &other),
-        }
+    /// Acts on the answer of a session's home. `None`: the home did not answer.
+    fn home_answered(&mut self, session: SessionId, outcome: Option<Outcome>) {
+        let answer = match outcome {
+            Some(Outcome::Attached(holder)) => match self.unattached.admit(session) {
+                Some(requests) => {
+                    self.queue(Command::AdmitSession { session, holder }, Recipient::Attach(session));
+                    return requests.into_iter().for_each(|(command, reply, _)| self.queue_for_client(command, reply));
+                }
+                None => Ok(Response::Outcome(Outcome::Ended)),
+            },
+            Some(outcome) => Ok(Response::Outcome(outcome)),
+            None => Err(Refusal::NoQuorum),
+        };
+        self.unattached.end(session).into_iter().for_each(|(_, reply, _)| reply.send(answer.clone()));
     }
 
-    fn queue_attached(&mut self, session: SessionId) {
-        for (command, reply, _) in self.unattached.take(session) {
-            self.queue_for_client(command, reply);
-        }
-    }
-
-    /// Answers the requests of a session that cannot be attached.
-    fn answer_unattached(&mut self, session: SessionId, outcome: &Outcome) {
-        for (_, reply, _) in self.unattached.take(session) {
-            reply.send(Ok(Response::Outcome(outcome.clone())));
-        }
+    /// Ends a first contact whose entry is applied. From now on the machine knows the session.
+    pub(super) fn admitted(&mut self, session: SessionId) {
+        let waiting = self.unattached.end(session);
+        assert!(waiting.is_empty(), "invariant 3: the requests of session {session} follow its admission");
     }
 
     /// Runs a failed call again, after its pause.
@@ -39,20 +39,9 @@ impl Leader {
     /// Acts on the result of a call. Returns the call if it must be repeated after a pause.
     pub fn shard_call_done(&mut self, result: ShardCallResult) -> Option<ShardCall> {
         match result {
-            ShardCallResult::Attach(session, nonce, outcome) => {
+            ShardCallResult::Attach(session, outcome) => {
                 self.shard_calls.attach_answered();
-                match outcome {
-                    Some(Outcome::Attached(client)) => self.finish_attach(session, nonce, client),
-                    Some(outcome) => {
-                        self.queue(Command::AbortAttach { session, nonce }, Recipient::Nobody);
-                        self.answer_unattached(session, &outcome);
-                    }
-                    None => {
-                        // The logged attempt must still come to an end.
-                        self.unattached.refuse_session(session);
-                        return Some(ShardCall::Attach(session, nonce));
-                    }
-                }
+                self.home_answered(session, outcome);
             }
             ShardCallResult::SessionDropped(session, shard) => {
                 self.shard_calls.session_dropped(session, shard);
@@ -77,11 +66,5 @@ impl Leader {
             }
         }
         None
-    }
-
-    /// Queues the attachment ahead of the commands that need it.
-    fn finish_attach(&mut self, session: SessionId, nonce: Nonce, holder: ClientInfo) {
-        self.queue(Command::FinishAttach { session, nonce, holder }, Recipient::Nobody);
-        self.queue_attached(session);
     }
 }

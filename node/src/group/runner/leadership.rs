@@ -45,7 +45,7 @@ impl Runner {
         }
         // Proposals and rounds end by themselves. Their events have this leader's number and are dropped.
         state.proposals.clear();
-        (state.turn_requested, state.turn, state.queued_since) = (None, None, None);
+        state.queued_since = None;
         state.rounds = 0;
         state.is_broken = false;
         state.leader += 1;

@@ -106,7 +106,7 @@ impl<B: Backend> Gateway<B> {
         let consistency = params.consistency()?;
         params.finish()?;
         if history {
-            return self.history(Key::lock(name), consistency, call.timeout).await;
+            return Box::pin(self.history(Key::lock(name), consistency, call.timeout)).await;
         }
         let (trail, age) = self.trail(Key::lock(name), 0, consistency, call.timeout).await?;
         age.on(match &trail.object {

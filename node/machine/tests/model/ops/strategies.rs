@@ -110,6 +110,7 @@ fn op(theme: Theme) -> BoxedStrategy<Op> {
     let going = prop_oneof![
         8 => who().prop_map(|who| Op::Join { who }),
         1 => (0..=SESSIONS, 0..3u8, prop::bool::weighted(0.1)).prop_map(|(who, nonce, odd)| Op::Confirm { who, nonce, odd }),
+        1 => (0..=SESSIONS, prop::bool::weighted(0.1)).prop_map(|(who, odd)| Op::Admit { who, odd }),
         1 => (who(), 0..2u8).prop_map(|(who, nonce)| Op::Unpend { who, nonce }),
         2 => (0..=SESSIONS, any::<bool>()).prop_map(|(who, expired)| Op::Drop { who, expired }),
     ];

@@ -1,7 +1,5 @@
 //! The plan of a recording, and its numbers.
 
-use std::time::Duration;
-
 use wardlock::disk::log::Options;
 
 use super::{super::work::Did, JOURNAL_PAGES};
@@ -70,7 +68,7 @@ impl Plan {
             cache_bytes: if self.seed.is_multiple_of(3) { 0 } else { 1 << 20 },
             settle_every: [1, 3, 12, 40][(self.seed % 4) as usize],
             journal_pages: JOURNAL_PAGES,
-            linger: Duration::ZERO,
+            gathers: false,
             max_rows: 8,
             slack_bytes: 4 << 10,
             queue_bytes: 64 << 10,

@@ -1,0 +1,42 @@
+//! A client that closes each session while its first requests are on their way. So the end of a session races with its
+//! first contacts, and no shard may keep the session.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+use wardlock_machine::{Acquire, ClientInfo, Command, Key, Metadata, Millis, Name};
+
+use super::{ClientContext, millis, observers::connect};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs while the clients are busy.
+pub async fn come_and_go(mut ctx: ClientContext) {
+    let (client, _own) = connect(&mut ctx);
+    loop {
+        sleep(millis(&mut ctx.random, 600)).await;
+        ctx.still().await;
+        if client.ready(TIMEOUT).await.is_err() {
+            continue;
+        }
+        let session = client.new_session_id();
+        let holder = ClientInfo { client_id: "hasty".into(), ttl: Millis(2_000), metadata: Metadata::new() };
+        let began = ctx.run_log.at();
+        if client.write(Command::OpenSession { session, holder }, TIMEOUT).await.is_err() {
+            continue;
+        }
+        let pause = millis(&mut ctx.random, 1 + (ctx.run_log.at() - began).as_millis() as u64);
+        let acquires = (0..3).map(|number| {
+            let key = Key::lock(Name::new(&format!("hasty/{number}")).expect("names are valid"));
+            client.write(Command::Acquire(Acquire::new(session, client.random_request(), key)), TIMEOUT)
+        });
+        let close = async {
+            sleep(pause).await;
+            client.write(Command::CloseSession { session }, TIMEOUT).await
+        };
+        // Any outcome is right. If the close fails, the TTL ends the session.
+        let _ = tokio::join!(join_all(acquires), close);
+        ctx.run_log.count("sessions closed at first contact", 1);
+    }
+}
