@@ -26,7 +26,7 @@ mod summary;
 mod tests;
 
 use std::{
-    sync::Arc,
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
@@ -217,9 +217,10 @@ impl Bench {
         let room = workload.rate.unwrap_or_default() * BACKLOG.as_secs_f64();
         let pool = Arc::new(Pool::new(workload.clients, (room as usize).max(1_000), from));
         let clients = workload.clients;
+        let free = Arc::new(Mutex::new((0..clients).map(|number| Client::new(number, clients, seed())).collect()));
         for number in 0..clients {
-            let (load, pool) = (self.load.clone(), pool.clone());
-            running.spawn(async move { load.run_open_loop(Client::new(number, clients, seed()), number, &pool).await });
+            let (load, pool, free) = (self.load.clone(), pool.clone(), Arc::clone(&free));
+            running.spawn(async move { load.run_open_loop(&free, number, &pool).await });
         }
         let paced = pool.clone();
         (pool, tokio::spawn(async move { pace::pace(&paced, arrivals, end).await }))

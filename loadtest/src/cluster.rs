@@ -29,6 +29,7 @@ pub(crate) mod net;
 mod node;
 pub(crate) mod outage;
 mod program;
+pub(crate) mod quota;
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -16,6 +16,7 @@ mod plan;
 mod proc;
 mod progress;
 mod ramp;
+mod reference;
 mod report;
 mod report_files;
 mod run;
@@ -121,7 +122,7 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Instances(options) => services::instances::command(&options).await,
         Command::Report(options) => page::command(&options),
         Command::Compare(options) => compare::command(&options),
-        Command::Plan(options) => plan::command(&options),
+        Command::Plan(options) => plan::command(&options).await,
         #[cfg(feature = "peers")]
         Command::Peers(options) => peers::run(&options).map(|()| ExitCode::SUCCESS),
     }

@@ -7,12 +7,14 @@
 //!
 //! # Promises
 //! 1. A sweep is refused if it is too small, varies too little or comes from different machines.
-//! 2. The exit status is 0 if a cluster was found, 1 if none is large enough, and 2 if the sweep cannot be used.
+//! 2. The exit status is 0 if a cluster was found, 1 if none is large enough or it fails its check, and 2 if the sweep
+//!    cannot be used.
 //! 3. A share of reads is refused if the sweep measured only another one.
 //!
 //! The model does not cover other machines than the measured one, slower networks, or a load that concentrates on a
 //! few names.
 
+mod check;
 mod choose;
 mod least_squares;
 mod model;
@@ -21,17 +23,19 @@ mod text;
 
 use std::{path::PathBuf, process::ExitCode};
 
-use choose::Demand;
-
-use crate::{report_files, sweep_file::Sweep};
+use self::{
+    choose::{Candidate, Demand},
+    sweep::Fitted,
+};
+use crate::{cluster::Local, report_files, sweep_file::Sweep};
 
 const EXAMPLES: &str = "\
 Examples:
-  wardlock-loadtest sweep --shards 4,16,64 --clients 64,256,1000 --reads 0,80,100 --json sweep.json
+  wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 --json sweep.json
   wardlock-loadtest plan --sweep sweep.json --load 100000 --reads 80 --p99 10ms
-  wardlock-loadtest plan --sweep sweep.json --load 500K --reads 95 --p99 5ms --cores-per-node 8
+  wardlock-loadtest plan --sweep sweep.json --load 30K --reads 80 --p99 50ms --cores-per-node 0.4 --check
 
-Exit status: 0, 1 if no cluster within --nodes-max suffices, or 2 if the sweep cannot be used.";
+Exit status: 0, 1 if no cluster within --nodes-max suffices or the check fails, or 2 if the sweep cannot be used.";
 
 /// Plan a cluster for a load, from a measured sweep.
 ///
@@ -52,12 +56,39 @@ pub(crate) struct PlanArgs {
     /// Objective for the p99 latency: 10ms, 0.5s.
     #[arg(long, value_name = "TIME", value_parser = milliseconds)]
     p99: f64,
-    /// Cores of each node. [default: those of the measured machine]
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1024))]
-    cores_per_node: Option<u32>,
+    /// Cores of each node, or a part of one: 0.5. A node runs its shards on one core, and its log on another.
+    #[arg(long, value_name = "CORES", default_value = "2", value_parser = cores)]
+    cores_per_node: f64,
     /// Largest number of nodes to consider.
     #[arg(long, value_name = "COUNT", default_value_t = 15, value_parser = clap::value_parser!(u32).range(3..=1000))]
     nodes_max: u32,
+    /// Start the planned cluster on this machine, each node with a quota of its cores, and measure it. Needs root.
+    #[arg(long, help_heading = "Check")]
+    check: bool,
+    #[command(flatten, next_help_heading = "Check")]
+    local: Local,
+}
+
+fn cores(text: &str) -> Result<f64, String> {
+    let cores: f64 = text.parse().map_err(|_| format!("{text:?} is not a number of cores; for example 2 or 0.5"))?;
+    if (0.05..=1024.0).contains(&cores) { Ok(cores) } else { Err("must be from 0.05 to 1024".to_owned()) }
+}
+
+/// A demand, and the clusters that were considered for it.
+struct Plan {
+    fitted: Fitted,
+    demand: Demand,
+    candidates: Vec<Candidate>,
+}
+
+impl Plan {
+    fn chosen(&self) -> Option<&Candidate> {
+        self.candidates.last().filter(|candidate| candidate.suffices)
+    }
+
+    fn text(&self) -> String {
+        text::plan(&self.fitted, &self.demand, &self.candidates)
+    }
 }
 
 fn rate(text: &str) -> Result<f64, String> {
@@ -86,24 +117,29 @@ fn milliseconds(text: &str) -> Result<f64, String> {
     if (0.001..=600_000.0).contains(&time) { Ok(time) } else { Err("must be from 1us to 600s".to_owned()) }
 }
 
-pub(crate) fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
     let planned = report_files::sweep(&options.sweep)
         .map_err(|error| format!("{error:#}"))
         .and_then(|sweep| plan(&sweep, options));
-    match planned {
-        Ok((text, found)) => {
-            print!("{text}");
-            Ok(ExitCode::from(u8::from(!found)))
-        }
+    let plan = match planned {
+        Ok(plan) => plan,
         Err(reason) => {
             eprintln!("wardlock-loadtest: {reason}");
-            Ok(ExitCode::from(2))
+            return Ok(ExitCode::from(2));
         }
+    };
+    print!("{}", plan.text());
+    let Some(chosen) = plan.chosen() else { return Ok(ExitCode::FAILURE) };
+    if !options.check {
+        return Ok(ExitCode::SUCCESS);
     }
+    let checked = check::check(&options.local, &plan.fitted, &plan.demand, chosen).await?;
+    print!("{}", text::checked(&plan.demand, &checked));
+    Ok(ExitCode::from(u8::from(checked.measured < plan.demand.load)))
 }
 
-/// Returns the output and whether a cluster was found, or the reason why there is no plan.
-fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<(String, bool), String> {
+/// Returns the plan, or the reason why there is none.
+fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
     let fitted = sweep::fit(sweep)?;
     let (least, most) = fitted.ranges.reads;
     if most - least < 1.0 && (options.reads - least).abs() > 1.0 {
@@ -117,12 +153,11 @@ fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<(String, bool), String> {
         load: options.load,
         reads: options.reads,
         p99_ms: options.p99,
-        cores_per_node: f64::from(options.cores_per_node.unwrap_or(fitted.cores)),
+        cores_per_node: options.cores_per_node,
         nodes_max: options.nodes_max,
     };
     let candidates = choose::candidates(&fitted, &demand);
-    let found = candidates.last().is_some_and(|candidate| candidate.suffices);
-    Ok((text::plan(&fitted, &demand, &candidates), found))
+    Ok(Plan { fitted, demand, candidates })
 }
 
 #[cfg(test)]

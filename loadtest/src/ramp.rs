@@ -11,7 +11,7 @@
 //! 3. A cluster that the ramp has started ends in any case.
 
 mod judge;
-mod search;
+pub(crate) mod search;
 mod slo;
 mod text;
 

@@ -1,7 +1,8 @@
 //! `sweep`: measures the same load on clusters of many sizes, for the model that `plan` fits.
 //!
 //! Each number of nodes and shards gets a new cluster, which is measured with every number of clients and every share
-//! of reads. If a combination is measured several times, the run with the median throughput counts.
+//! of reads. If a combination is measured several times, the run with the median throughput counts. A short
+//! [reference load](crate::reference) runs between any two combinations.
 //!
 //! # Promises
 //! 1. The file is complete after every combination: an interrupted sweep is useful, and `--resume` continues it.
@@ -23,6 +24,7 @@ use crate::{
     bench::Bench,
     cluster::{Cluster, Local, interrupt::interruptible},
     page,
+    reference::Reference,
     report::Report,
     report_files, run,
     sweep_file::{self, Cell},
@@ -38,7 +40,8 @@ Examples:
 /// Measure a load for all combinations of shards, nodes, clients and shares of reads.
 ///
 /// Starts a new cluster on this machine for each number of nodes and shards. Runs a closed loop unless a rate is
-/// given. `plan` reads the resulting file.
+/// given. Between the measurements a reference load shows how the speed of the machine drifts. `plan` reads the
+/// resulting file.
 ///
 /// Exit status: 0, or 1 if a measurement failed or a guarantee was broken.
 #[derive(Args, Clone, Debug)]
@@ -127,7 +130,12 @@ pub(crate) async fn command(options: &SweepArgs) -> anyhow::Result<ExitCode> {
     let mut sweep = Sweep { options, path, file, todo, each, start: Duration::from_secs(4) };
     print!("{}", text::head());
     sweep.file.cells.iter().for_each(|cell| print!("{}", text::row(cell)));
-    sweep.run().await?;
+    if !sweep.todo.is_empty() {
+        let mut reference = Reference::start(&options.local).await?;
+        let done = sweep.run(&mut reference).await;
+        reference.end().await;
+        done?;
+    }
     if let Some(html) = &options.load.html {
         let reports: Vec<Report> = sweep.file.cells.iter().map(|cell| cell.report.clone()).collect();
         run::write(html, &page::html(&reports))?;
@@ -140,13 +148,13 @@ pub(crate) async fn command(options: &SweepArgs) -> anyhow::Result<ExitCode> {
 }
 
 impl Sweep<'_> {
-    async fn run(&mut self) -> anyhow::Result<()> {
+    async fn run(&mut self, reference: &mut Reference) -> anyhow::Result<()> {
         while !self.todo.is_empty() {
             let (shape, combinations) = self.todo.remove(0);
             let began = Instant::now();
             let mut cluster = Cluster::start(&self.options.local, shape.nodes, shape.shards).await?;
             self.start = began.elapsed();
-            let done = interruptible(self.measure(&mut cluster, shape, combinations)).await;
+            let done = interruptible(self.measure(&mut cluster, reference, shape, combinations)).await;
             cluster.end().await;
             if let Err(error) = done {
                 let kept = self.file.cells.len();
@@ -157,7 +165,13 @@ impl Sweep<'_> {
     }
 
     /// Measures combinations on one cluster.
-    async fn measure(&mut self, cluster: &mut Cluster, shape: Shape, all: Vec<Combination>) -> anyhow::Result<()> {
+    async fn measure(
+        &mut self,
+        cluster: &mut Cluster,
+        reference: &mut Reference,
+        shape: Shape,
+        all: Vec<Combination>,
+    ) -> anyhow::Result<()> {
         let mut load = self.options.load.clone();
         load.closed_loop = load.rate.is_none();
         load.clients = all.iter().map(|one| one.clients).max();
@@ -178,9 +192,10 @@ impl Sweep<'_> {
                 self.check_workload(&report)?;
                 reports.push(report);
             }
+            let reference_us = reference.since_last().await?;
             if let Some(report) = median(reports) {
                 let Shape { nodes, shards } = shape;
-                let cell = Cell { nodes, shards, clients: one.clients, reads: one.reads, report };
+                let cell = Cell { nodes, shards, clients: one.clients, reads: one.reads, report, reference_us };
                 print!("{}", text::row(&cell));
                 self.file.cells.push(cell);
                 self.file.write(self.path)?;

@@ -33,6 +33,9 @@ pub(crate) struct Cell {
     pub(crate) reads: f64,
     /// The run; of several, the one with the median throughput.
     pub(crate) report: Report,
+    /// The CPU time of an operation of the [reference load](crate::reference) around this run, in microseconds.
+    #[serde(default)]
+    pub(crate) reference_us: Option<f64>,
 }
 
 impl Sweep {
@@ -79,7 +82,7 @@ mod tests {
         let mut sweep = Sweep::new();
         for shards in [4, 16] {
             let report = crate::ramp::sample(1_000.0 * f64::from(shards), 5.0);
-            sweep.cells.push(Cell { nodes: 3, shards, clients: 64, reads: 80.0, report });
+            sweep.cells.push(Cell { nodes: 3, shards, clients: 64, reads: 80.0, report, reference_us: None });
             sweep.write(&path).unwrap();
         }
         let read = report_files::sweep(&path).unwrap();

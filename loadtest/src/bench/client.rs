@@ -1,6 +1,7 @@
 //! The clients. Each runs one operation at a time, when the schedule or its own last answer says so.
 
 use std::{
+    collections::VecDeque,
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -53,10 +54,14 @@ impl LoadContext {
         }
     }
 
-    /// Runs a client of an open loop, with its number in the pool.
-    pub(crate) async fn run_open_loop(&self, mut client: Client, number: u32, pool: &Pool) {
+    /// Runs a task of an open loop, with its number in the pool. Each operation is that of the client that has been free
+    /// longest, so all clients and sessions take part.
+    pub(crate) async fn run_open_loop(&self, free: &Mutex<VecDeque<Client>>, number: u32, pool: &Pool) {
+        let free = || free.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(due) = pool.next(number).await {
+            let mut client = free().pop_front().expect("there are as many clients as tasks");
             self.run_one(&mut client, due, Instant::now()).await;
+            free().push_back(client);
         }
     }
 

@@ -1,11 +1,11 @@
-//! Assigns the due operations of an open loop to free clients.
+//! Assigns the due operations of an open loop to free tasks, of which there is one for each client.
 //!
-//! A free client waits in line. A due operation goes to the first client in line. If all are busy, it waits in a
-//! backlog, from which each client takes its next operation. The operation keeps the time at which it was due, so its
-//! waiting time counts.
+//! A due operation goes to the task that became free last, because its memory is still in the cache. If all are busy,
+//! the operation waits in a backlog, from which each task takes its next one. The operation keeps the time at which it
+//! was due, so its waiting time counts.
 //!
 //! # Promises
-//! 1. No operation goes to two clients, and only operations that are counted as dropped are lost.
+//! 1. No operation goes to two tasks, and only operations that are counted as dropped are lost.
 //! 2. The backlog is limited. When it is full, the oldest operation is dropped. So an overload shows as waiting times
 //!    up to the length of the backlog, and as a count of dropped operations.
 
@@ -17,12 +17,12 @@ use std::{
     time::Instant,
 };
 
-/// The clients and the backlog.
+/// The tasks and the backlog.
 pub(crate) struct Pool(Mutex<Inner>);
 
 struct Inner {
-    /// Free clients, in the order in which they became free, so that all get operations.
-    idle: VecDeque<u32>,
+    /// Free tasks, in the order in which they became free.
+    idle: Vec<u32>,
     slots: Vec<Slot>,
     backlog: VecDeque<Instant>,
     capacity: usize,
@@ -36,7 +36,7 @@ struct Inner {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) offered: u64,
-    /// The number of operations that no client took.
+    /// The number of operations that no task took.
     pub(crate) dropped: u64,
 }
 
@@ -49,10 +49,10 @@ struct Slot {
 
 impl Pool {
     /// `capacity` is the length of the backlog. Operations that are due before `from` are not counted.
-    pub(crate) fn new(clients: u32, capacity: usize, from: Instant) -> Pool {
+    pub(crate) fn new(tasks: u32, capacity: usize, from: Instant) -> Pool {
         Pool(Mutex::new(Inner {
-            idle: VecDeque::with_capacity(clients as usize),
-            slots: vec![Slot::default(); clients as usize],
+            idle: Vec::with_capacity(tasks as usize),
+            slots: vec![Slot::default(); tasks as usize],
             backlog: VecDeque::new(),
             capacity,
             from,
@@ -69,12 +69,12 @@ impl Pool {
         }
     }
 
-    /// Waits for the next operation of a client, and returns when it was due. Returns `None` once the pool is closed.
-    pub(crate) async fn next(&self, client: u32) -> Option<Instant> {
+    /// Waits for the next operation of a task, and returns when it was due. Returns `None` once the pool is closed.
+    pub(crate) async fn next(&self, task: u32) -> Option<Instant> {
         poll_fn(|context| {
             let mut inner = self.lock();
             let Inner { idle, slots, backlog, closed, .. } = &mut *inner;
-            let Some(slot) = slots.get_mut(client as usize) else { return Poll::Ready(None) };
+            let Some(slot) = slots.get_mut(task as usize) else { return Poll::Ready(None) };
             if let Some(due) = slot.due.take().or_else(|| if slot.idle { None } else { backlog.pop_front() }) {
                 return Poll::Ready(Some(due));
             }
@@ -83,7 +83,7 @@ impl Pool {
             }
             if !slot.idle {
                 slot.idle = true;
-                idle.push_back(client);
+                idle.push(task);
             }
             match &mut slot.waker {
                 Some(waker) => waker.clone_from(context.waker()),
@@ -112,11 +112,11 @@ impl Pool {
 impl Inner {
     fn offer(&mut self, due: Instant) {
         self.counts.offered += u64::from(due >= self.from);
-        if let Some(client) = self.idle.pop_front()
-            && let Some(slot) = self.slots.get_mut(client as usize)
+        if let Some(task) = self.idle.pop()
+            && let Some(slot) = self.slots.get_mut(task as usize)
         {
             (slot.due, slot.idle) = (Some(due), false);
-            // Keep the waker, because the client will return with the same one.
+            // Keep the waker, because the task will return with the same one.
             if let Some(waker) = &slot.waker {
                 waker.wake_by_ref();
             }
@@ -142,13 +142,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_go_to_the_first_free_client_or_to_the_backlog() {
+    fn operations_go_to_the_last_free_task_or_to_the_backlog() {
         let pool = Pool::new(2, 2, Instant::now());
         let start = Instant::now();
         let due: Vec<Instant> = (0..5).map(|n| start + std::time::Duration::from_millis(n)).collect();
         let (mut first, mut second) = (Box::pin(pool.next(0)), Box::pin(pool.next(1)));
-        assert!((&mut second).now_or_never().is_none());
         assert!((&mut first).now_or_never().is_none());
+        assert!((&mut second).now_or_never().is_none());
         pool.offer(due.iter().copied());
         assert_eq!(second.now_or_never(), Some(Some(due[0])));
         assert_eq!(first.now_or_never(), Some(Some(due[1])));

@@ -7,12 +7,15 @@
 //! 3. Work that batching cannot save takes at most [`BUSY`] of the busiest node.
 
 use super::{
-    model::{Load, Model, REPLICAS},
+    model::{Busiest, Load, Model, REPLICAS},
     sweep::{Fitted, Ranges},
 };
 
 /// The largest share of a node's cores that may be busy after the loss of another node.
 pub(super) const BUSY: f64 = 0.8;
+
+/// The most shards for each node that are tried. More spread the load more evenly, and cost more entries.
+const SHARDS_PER_NODE: u32 = 4;
 
 /// The requested load and objective.
 #[derive(Clone, Copy, Debug)]
@@ -56,10 +59,10 @@ pub(super) struct State {
 pub(super) fn candidates(fitted: &Fitted, demand: &Demand) -> Vec<Candidate> {
     let mut candidates = Vec::new();
     for nodes in 3..=demand.nodes_max {
-        // A node should lead at least one shard. If so many shards were not measured, use the most that were.
-        let most = fitted.ranges.shards.1;
-        let best = shard_counts(&fitted.ranges)
-            .filter(|shards| *shards >= nodes || *shards == most)
+        // Each node leads at least one shard, and the shards divide evenly before or after the loss.
+        let best = (1..=SHARDS_PER_NODE)
+            .flat_map(|each| [each * (nodes - 1), each * nodes])
+            .filter(|shards| *shards >= nodes && *shards as usize <= wardlock_placement::limits::SHARDS)
             .map(|shards| candidate(fitted, demand, nodes, shards))
             .max_by(|a, b| a.most.total_cmp(&b.most).then(b.shards.cmp(&a.shards)));
         candidates.extend(best);
@@ -70,41 +73,40 @@ pub(super) fn candidates(fitted: &Fitted, demand: &Demand) -> Vec<Candidate> {
     candidates
 }
 
-/// The numbers of shards to try: the ends of the measured range, and the powers of two in between.
-fn shard_counts(ranges: &Ranges) -> impl Iterator<Item = u32> {
-    let (low, high) = ranges.shards;
-    let powers = (0..31).map(|power| 1u32 << power).filter(move |shards| (low + 1..high).contains(shards));
-    std::iter::once(low).chain(powers).chain((high > low).then_some(high))
+fn candidate(fitted: &Fitted, demand: &Demand, nodes: u32, shards: u32) -> Candidate {
+    let with = |alive| state(&fitted.model, demand, (nodes, alive), shards, 1.0);
+    let (degraded, margin) = (with(nodes - 1), 1.0 + fitted.p99_error.median);
+    let suffices = degraded.is_some_and(|state| state.p99_ms * margin <= demand.p99_ms && state.busy <= BUSY);
+    let most = most(&fitted.model, demand, nodes, shards, 1.0);
+    Candidate { nodes, shards, whole: with(nodes), degraded, most, suffices }
 }
 
-fn candidate(fitted: &Fitted, demand: &Demand, nodes: u32, shards: u32) -> Candidate {
-    let margin = 1.0 + fitted.p99_error.median;
-    let with = |nodes: u32, load: f64| state(&fitted.model, demand, nodes, shards, load);
-    let meets = |state: &State| state.p99_ms * margin <= demand.p99_ms && state.busy <= BUSY;
-    let degraded = with(nodes - 1, demand.load);
-    // Latency rises with load, so bisection finds the highest load within the objective.
+/// The highest load within the objective after the loss of one node, without a margin. `speed` is that of the machine,
+/// compared with the sweep.
+pub(super) fn most(model: &Model, demand: &Demand, nodes: u32, shards: u32, speed: f64) -> f64 {
+    // Latency rises with load, so bisection finds it.
     let (mut low, mut high) = (0.0, 1e9);
-    for _ in 0..60 {
-        let middle = (low + high) / 2.0;
-        match with(nodes - 1, middle).filter(meets) {
-            Some(_) => low = middle,
-            None => high = middle,
+    for _ in 0..40 {
+        let load = f64::midpoint(low, high);
+        match state(model, &Demand { load, ..*demand }, (nodes, nodes - 1), shards, speed) {
+            Some(state) if state.p99_ms <= demand.p99_ms => low = load,
+            _ => high = load,
         }
     }
-    let suffices = degraded.as_ref().is_some_and(meets);
-    Candidate { nodes, shards, whole: with(nodes, demand.load), degraded, most: low, suffices }
+    low
 }
 
 /// Predicts the state of a cluster under an open loop. Returns `None` if the cluster is saturated.
-fn state(model: &Model, demand: &Demand, nodes: u32, shards: u32, load: f64) -> Option<State> {
-    let led_by_busiest = f64::from(shards.div_ceil(nodes));
-    let even = f64::from(shards) / f64::from(nodes);
-    // All work of a shard counts for its leader, so the busiest leader limits the cluster.
-    let led = f64::from(nodes) * demand.cores_per_node * even / led_by_busiest;
-    // A shard works sequentially, so it keeps one core busy at most.
-    let cores = led.min(f64::from(shards));
-    let shape = Load { replicas: REPLICAS, shards: f64::from(shards), reads: demand.reads / 100.0, in_flight: 1.0 };
-    let (in_flight, cycle, busy) = model.open_loop(&shape, load, cores)?;
+fn state(model: &Model, demand: &Demand, (nodes, alive): (u32, u32), shards: u32, speed: f64) -> Option<State> {
+    let (nodes, alive, shards) = (f64::from(nodes), f64::from(alive), f64::from(shards));
+    let busiest = Busiest {
+        led: (shards / alive).ceil() / shards,
+        hosted: (REPLICAS * shards / nodes).ceil() / shards,
+        // A node runs all its shards on one thread.
+        cores: demand.cores_per_node.min(1.0) * speed,
+    };
+    let shape = Load { nodes: alive, replicas: REPLICAS, shards, reads: demand.reads / 100.0, in_flight: 1.0 };
+    let (in_flight, cycle, busy) = model.open_loop(&shape, demand.load, &busiest)?;
     Some(State {
         p99_ms: model.p99_ms(cycle),
         mean_ms: model.mean_ms(cycle),
@@ -124,6 +126,7 @@ pub(super) fn extrapolations(ranges: &Ranges, demand: &Demand, chosen: &Candidat
     };
     let whole = |(low, high): (u32, u32)| (f64::from(low), f64::from(high));
     beyond("nodes:", f64::from(chosen.nodes), whole(ranges.nodes));
+    beyond("shards:", f64::from(chosen.shards), whole(ranges.shards));
     beyond("reads, percent:", demand.reads, ranges.reads);
     beyond("load, operations/s:", demand.load, (0.0, ranges.throughput.1));
     if let Some(state) = chosen.degraded {

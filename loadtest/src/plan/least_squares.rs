@@ -1,7 +1,7 @@
 //! Least squares over a few features whose coefficients are costs, so never negative.
 //!
 //! Every subset of the features is fitted by the normal equations. Among the fits without a negative coefficient, the
-//! best one wins. For four features these are fifteen small systems, so there is no iteration and no tolerance to
+//! best one wins. For five features these are 31 small systems, so there is no iteration and no tolerance to
 //! choose, and the result is always the same.
 //!
 //! # Promises
@@ -9,7 +9,7 @@
 //! 2. If the data cannot distinguish two features, only one is used.
 
 /// The number of features of a fit.
-pub(super) const FEATURES: usize = 4;
+pub(super) const FEATURES: usize = 5;
 
 /// An observation: the features, and the positive figure that they explain.
 #[derive(Clone, Copy, Debug)]
@@ -104,8 +104,8 @@ mod tests {
 
     #[test]
     fn exact_data_yields_its_coefficients() {
-        let truth = [3.0, 0.2, 40.0, 0.0];
-        let found = fit(&rows(truth, |x| [1.0, x, 1.0 / x, x * x])).expect("fitted");
+        let truth = [3.0, 0.2, 40.0, 0.0, 0.0];
+        let found = fit(&rows(truth, |x| [1.0, x, 1.0 / x, x * x, 0.0])).expect("fitted");
         for (found, truth) in found.iter().zip(truth) {
             assert!((found - truth).abs() < 1e-6, "{found} is not {truth}");
         }
@@ -113,13 +113,13 @@ mod tests {
 
     #[test]
     fn no_cost_is_negative() {
-        let found = fit(&rows([9.0, -0.1, 0.0, 0.0], |x| [1.0, x, x * x, 0.0])).expect("fitted");
+        let found = fit(&rows([9.0, -0.1, 0.0, 0.0, 0.0], |x| [1.0, x, x * x, 0.0, 0.0])).expect("fitted");
         assert!(found.iter().all(|value| *value >= 0.0), "{found:?}");
     }
 
     #[test]
     fn of_two_equal_features_only_one_is_used() {
-        let found = fit(&rows([2.0, 2.0, 5.0, 0.0], |x| [x, 2.0 * x, 1.0, 0.0])).expect("fitted");
+        let found = fit(&rows([2.0, 2.0, 5.0, 0.0, 0.0], |x| [x, 2.0 * x, 1.0, 0.0, 0.0])).expect("fitted");
         assert_eq!(found.iter().filter(|value| **value > 0.0).count(), 2, "promise 2: {found:?}");
         assert_eq!(fit(&[]), None);
         assert_eq!(fit(&[Row { features: [1.0; FEATURES], figure: 0.0 }]), None);

@@ -1,14 +1,16 @@
 //! Models the CPU time and the latency of an operation as a function of the cluster and its load.
 //!
 //! # The idea
-//! Raft rounds are expensive and operations are cheap: a shard answers all waiting reads with one round, and all
-//! waiting writes with another. With `n` operations in flight over `s` shards, `s·(1 − e^(−n/s))` shards have work.
-//! Each of them does one round for its share of the `n`. So
+//! Rounds are expensive and operations are cheap: a node confirms all waiting reads with one round, and a shard puts all
+//! waiting writes into one entry. With `n` operations in flight over `s` shards, `s·(1 − e^(−n/s))` shards have work,
+//! and the same holds for nodes. So
 //!
 //! ```text
-//! CPU per operation = reads·c_read + writes·replicas·c_write
-//!                   + replicas·(c_read_round·(shards reading) + c_write_round·(shards writing)) / n
+//! CPU per operation = c_request + c_busy·(1 if there are writes) + writes·replicas·c_write
+//!                   + (c_round·(nodes with work) + replicas·c_entry·(shards writing)) / n
 //! ```
+//!
+//! A request costs more beside writes, because a read then finds holders to show, in memory that keeps changing.
 //!
 //! Latency depends on cycles. A cycle is one round of every shard that has work, and all operations in flight:
 //!
@@ -22,6 +24,9 @@
 //! (1 − load / saturation)`. Saturation is the load at which the operations alone, without rounds, would take all
 //! cores.
 //!
+//! In a sweep all processes share the cores, so all work counts. In a plan each node has cores of its own, so only the
+//! work of the busiest node counts: the requests of the shards that it leads, and the writes of those that it hosts.
+//!
 //! # Promises
 //! 1. No coefficient is negative, because all are costs and delays.
 //! 2. The generator's CPU time is fitted separately, because it shares the measured machine, and is left out of plans.
@@ -31,7 +36,7 @@ use super::least_squares::{self, FEATURES, Row, dot};
 /// The number of replicas of a shard if there are enough nodes.
 pub(super) const REPLICAS: f64 = 3.0;
 
-/// The figures of a cell of a sweep.
+/// The figures of a cell of a sweep. CPU times and cores are converted to the sweep's median speed of the machine.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Point {
     pub(super) load: Load,
@@ -48,6 +53,7 @@ pub(super) struct Point {
 /// The shape of a cluster and its load.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Load {
+    pub(super) nodes: f64,
     pub(super) replicas: f64,
     pub(super) shards: f64,
     /// The share of reads, from 0 to 1.
@@ -58,9 +64,10 @@ pub(super) struct Load {
 /// The fitted coefficients.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Model {
-    /// In microseconds: a read; a write, per replica; a read round and a write round, per replica.
+    /// In microseconds: a request; a write, per replica; a round of a node; an entry, per replica; a request's extra
+    /// beside writes.
     pub(super) server: [f64; FEATURES],
-    /// In microseconds: an operation; a shard's share of a cycle.
+    /// In microseconds: an operation; a node's share of a cycle.
     pub(super) generator: [f64; FEATURES],
     /// A base in milliseconds and a factor for the cycle, for the mean and for the p99.
     pub(super) mean: [f64; FEATURES],
@@ -76,20 +83,34 @@ pub(super) struct Work {
     rounds: f64,
 }
 
+/// The busiest node of a planned cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Busiest {
+    /// The parts of all shards that it leads, and that it has a replica of.
+    pub(super) led: f64,
+    pub(super) hosted: f64,
+    pub(super) cores: f64,
+}
+
+/// The number of `places` that have at least one of so many operations.
+fn occupied(places: f64, operations: f64) -> f64 {
+    places * (1.0 - (-operations / places).exp())
+}
+
 impl Load {
-    /// The number of shards that have at least one of this share of the operations in flight.
-    fn active(&self, share: f64) -> f64 {
-        self.shards * (1.0 - (-share * self.in_flight / self.shards).exp())
+    /// The number of nodes that lead a shard.
+    fn leaders(&self) -> f64 {
+        self.nodes.min(self.shards)
     }
 
     fn server_features(&self) -> [f64; FEATURES] {
-        let writes = 1.0 - self.reads;
-        let rounds = |share| self.replicas * self.active(share) / self.in_flight;
-        [self.reads, writes * self.replicas, rounds(self.reads), rounds(writes)]
+        let (writes, n) = (1.0 - self.reads, self.in_flight);
+        let entries = self.replicas * occupied(self.shards, writes * n);
+        [1.0, writes * self.replicas, occupied(self.leaders(), n) / n, entries / n, f64::from(writes > 0.0)]
     }
 
-    fn generator_features(&self) -> [f64; FEATURES] {
-        [1.0, (self.active(self.reads) + self.active(1.0 - self.reads)) / self.in_flight, 0.0, 0.0]
+    pub(super) fn generator_features(&self) -> [f64; FEATURES] {
+        [1.0, occupied(self.leaders(), self.in_flight) / self.in_flight, 0.0, 0.0, 0.0]
     }
 }
 
@@ -117,7 +138,7 @@ impl Model {
         let latency = |figure: fn(&Point) -> f64| {
             let row = |point: &Point| {
                 let cycle = model.measured_work(&point.load).cycle_ms(point.load.in_flight, point.cores);
-                Row { features: [1.0, cycle, 0.0, 0.0], figure: figure(point) }
+                Row { features: [1.0, cycle, 0.0, 0.0, 0.0], figure: figure(point) }
             };
             least_squares::fit(&points.iter().map(row).collect::<Vec<_>>())
         };
@@ -132,21 +153,27 @@ impl Model {
         dot(&load.server_features(), &self.server)
     }
 
-    /// The work of the servers without the generator (promise 2).
-    pub(super) fn server_work(&self, load: &Load) -> Work {
-        let [read, write, read_round, write_round] = load.server_features();
-        let [read_us, write_us, read_round_us, write_round_us] = self.server;
+    /// The CPU time of all servers for one operation, by the causes in [`Model::server`].
+    fn server_parts(&self, load: &Load) -> [f64; FEATURES] {
+        let features = load.server_features();
+        std::array::from_fn(|index| features[index] * self.server[index])
+    }
+
+    /// The work of the busiest node, for each operation of the cluster (promise 2).
+    fn node_work(&self, load: &Load, node: &Busiest) -> Work {
+        let [request, write, round, entry, busy] = self.server_parts(load);
+        let replica = node.hosted / load.replicas;
         Work {
-            operation: read * read_us + write * write_us,
-            rounds: load.in_flight * (read_round * read_round_us + write_round * write_round_us),
+            operation: node.led * (request + busy) + replica * write,
+            rounds: load.in_flight * (round / load.leaders() + replica * entry),
         }
     }
 
     /// The work of the servers and the generator, as on the measured machine.
     fn measured_work(&self, load: &Load) -> Work {
-        let Work { operation, rounds } = self.server_work(load);
-        let [_, shards, ..] = load.generator_features();
-        Work { operation: operation + self.generator[0], rounds: rounds + load.in_flight * shards * self.generator[1] }
+        let [request, write, round, entry, busy] = self.server_parts(load);
+        let own = load.generator_features()[1] * self.generator[1];
+        Work { operation: request + busy + write + self.generator[0], rounds: load.in_flight * (round + entry + own) }
     }
 
     pub(super) fn mean_ms(&self, cycle_ms: f64) -> f64 {
@@ -165,9 +192,9 @@ impl Model {
 
     /// Predicts an open loop of `rate` operations per second: the operations in flight, the cycle, and the share of
     /// saturation. Ignores the operations in flight of `shape`. Returns `None` from saturation on.
-    pub(super) fn open_loop(&self, shape: &Load, rate: f64, cores: f64) -> Option<(f64, f64, f64)> {
-        let [base, factor, ..] = self.mean;
-        let operation = self.server_work(&Load { in_flight: 1.0, ..*shape }).operation;
+    pub(super) fn open_loop(&self, shape: &Load, rate: f64, node: &Busiest) -> Option<(f64, f64, f64)> {
+        let ([base, factor, ..], cores) = (self.mean, node.cores);
+        let operation = self.node_work(&Load { in_flight: 1.0, ..*shape }, node).operation;
         let inflation = rate * operation * factor / cores / 1e6;
         // If the fitted wait is shorter than the work itself, the work is the limit.
         let share = inflation.max(rate * operation / cores / 1e6);
@@ -177,7 +204,7 @@ impl Model {
         // Start low: more operations in flight keep more shards busy, so the value rises to its limit.
         let mut in_flight = 1e-3;
         for _ in 0..200 {
-            let rounds = self.server_work(&Load { in_flight, ..*shape }).rounds;
+            let rounds = self.node_work(&Load { in_flight, ..*shape }, node).rounds;
             let next = (rate / 1e3 * (base + factor * rounds / cores / 1e3) / (1.0 - inflation)).max(1e-3);
             let change = next / in_flight - 1.0;
             in_flight = next;
@@ -185,7 +212,7 @@ impl Model {
                 break;
             }
         }
-        let cycle = self.server_work(&Load { in_flight, ..*shape }).cycle_ms(in_flight, cores);
+        let cycle = self.node_work(&Load { in_flight, ..*shape }, node).cycle_ms(in_flight, cores);
         Some((in_flight, cycle, share))
     }
 }

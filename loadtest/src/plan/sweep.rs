@@ -4,13 +4,17 @@
 //! 1. Unused cells are counted by reason.
 //! 2. A sweep that is too small or varies too little is refused, with a command for a sufficient one.
 //! 3. The errors are those of unseen cells: each cell is predicted from all others.
+//! 4. The drift of the machine is no cost: each cell is divided by its reference load, if the sweep has one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{Load, Model, Point, REPLICAS};
-use crate::sweep_file::{Cell, Sweep};
+use crate::{
+    report::Workload,
+    sweep_file::{Cell, Sweep},
+};
 
-/// The least number of cells: twice the coefficients of a fit. Fewer cells would fit anything.
+/// The least number of cells. With hardly more cells than coefficients, a model fits anything.
 const CELLS: usize = 8;
 
 #[derive(Debug)]
@@ -26,6 +30,11 @@ pub(super) struct Fitted {
     /// The processor and the cores of the measured machine.
     pub(super) cpu: String,
     pub(super) cores: u32,
+    /// The workload of the first cell.
+    pub(super) workload: Workload,
+    /// The median result of the reference load, and the highest divided by the lowest.
+    pub(super) reference_us: Option<f64>,
+    pub(super) drift: Option<f64>,
 }
 
 /// The lowest and the highest measured values.
@@ -46,14 +55,17 @@ pub(super) struct Error {
 }
 
 const ADVICE: &str = "measure more: vary clients over three values, shards over two and reads over two, for example\n  \
-     wardlock-loadtest sweep --shards 4,16,64 --clients 64,256,1000 --reads 0,80,100 --json sweep.json";
+     wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 --json sweep.json";
 
 /// Fits a sweep, or returns the reason why it cannot be fitted (promise 2).
 pub(super) fn fit(sweep: &Sweep) -> Result<Fitted, String> {
     let mut left_out: BTreeMap<&'static str, u32> = BTreeMap::new();
     let mut used: Vec<(&Cell, Point)> = Vec::new();
+    let mut references: Vec<f64> = sweep.cells.iter().filter_map(|cell| cell.reference_us).collect();
+    references.sort_by(f64::total_cmp);
+    let reference_us = references.get(references.len() / 2).copied();
     for cell in &sweep.cells {
-        match point(cell) {
+        match point(cell, reference_us.zip(cell.reference_us).map_or(1.0, |(median, own)| median / own)) {
             Ok(point) => used.push((cell, point)),
             Err(reason) => *left_out.entry(reason).or_default() += 1,
         }
@@ -96,11 +108,14 @@ pub(super) fn fit(sweep: &Sweep) -> Result<Fitted, String> {
         left_out,
         cpu: env.cpu.clone(),
         cores: env.cores,
+        workload: used[0].0.report.workload.clone(),
+        reference_us,
+        drift: references.first().zip(references.last()).map(|(lowest, highest)| highest / lowest),
     })
 }
 
-/// Converts a cell, or returns the reason why it cannot be used (promise 1).
-fn point(cell: &Cell) -> Result<Point, &'static str> {
+/// Converts a cell, or returns the reason why it cannot be used (promise 1). `speed` is that of the machine then.
+fn point(cell: &Cell, speed: f64) -> Result<Point, &'static str> {
     let report = &cell.report;
     if report.safety_violations > 0 {
         return Err("with safety violations");
@@ -118,6 +133,7 @@ fn point(cell: &Cell) -> Result<Point, &'static str> {
         return Err("without the servers’ CPU or latency");
     };
     let figures = [
+        speed,
         report.throughput_ops_per_s,
         server_us,
         mean_ms,
@@ -132,15 +148,16 @@ fn point(cell: &Cell) -> Result<Point, &'static str> {
     }
     Ok(Point {
         load: Load {
+            nodes: f64::from(cell.nodes),
             replicas: f64::from(cell.nodes).min(REPLICAS),
             shards: f64::from(cell.shards),
             reads: cell.reads / 100.0,
             in_flight: f64::from(cell.clients),
         },
-        cores: f64::from(report.env.cores),
+        cores: f64::from(report.env.cores) * speed,
         throughput: report.throughput_ops_per_s,
-        server_us,
-        generator_us: report.generator_cpu_us_per_op.unwrap_or(0.0),
+        server_us: server_us * speed,
+        generator_us: report.generator_cpu_us_per_op.unwrap_or(0.0) * speed,
         mean_ms,
         p99_ms,
     })

@@ -11,29 +11,29 @@ use crate::{
 
 /// A system with known costs.
 const TRUTH: Model = Model {
-    server: [1.1, 0.9, 22.0, 110.0],
-    generator: [1.2, 4.0, 0.0, 0.0],
-    mean: [0.6, 1.3, 0.0, 0.0],
-    p99: [2.0, 2.4, 0.0, 0.0],
+    server: [1.1, 0.9, 150.0, 110.0, 1.5],
+    generator: [1.2, 4.0, 0.0, 0.0, 0.0],
+    mean: [0.6, 1.3, 0.0, 0.0, 0.0],
+    p99: [2.0, 2.4, 0.0, 0.0, 0.0],
 };
 
-/// Makes a cell as the known system would measure it, with this relative noise.
-fn cell(shards: u32, clients: u32, reads: f64, noise: f64) -> Cell {
-    let load =
-        Load { replicas: REPLICAS, shards: f64::from(shards), reads: reads / 100.0, in_flight: f64::from(clients) };
-    let (throughput, p99) = TRUTH.closed_loop(&load, 2.0);
+/// Makes a cell as the known system would measure it, with this relative noise, on a machine of this speed.
+fn cell(shards: u32, clients: u32, reads: f64, noise: f64, speed: f64) -> Cell {
+    let load = Load {
+        nodes: 3.0,
+        replicas: REPLICAS,
+        shards: f64::from(shards),
+        reads: reads / 100.0,
+        in_flight: f64::from(clients),
+    };
+    let (throughput, p99) = TRUTH.closed_loop(&load, 2.0 * speed);
     let mut report =
         report(&Case { shards, clients, reads, seconds: 1, throughput: throughput * (1.0 + noise), ..Case::default() });
-    report.server_cpu_us_per_op = Some(TRUTH.server_us(&load) * (1.0 - noise));
-    let rounds = (load.shards
-        * (2.0
-            - (-load.reads * load.in_flight / load.shards).exp()
-            - (-(1.0 - load.reads) * load.in_flight / load.shards).exp()))
-        / load.in_flight;
-    report.generator_cpu_us_per_op = Some(TRUTH.generator[0] + TRUTH.generator[1] * rounds);
+    report.server_cpu_us_per_op = Some(TRUTH.server_us(&load) * (1.0 - noise) / speed);
+    report.generator_cpu_us_per_op = Some(least_squares::dot(&TRUTH.generator, &load.generator_features()) / speed);
     report.latency_ms.all.mean = Some(1e3 * f64::from(clients) / throughput * (1.0 - noise));
     report.latency_ms.all.p99 = Some(p99 * (1.0 + noise));
-    Cell { nodes: 3, shards, clients, reads, report }
+    Cell { nodes: 3, shards, clients, reads, report, reference_us: Some(10.0 / speed) }
 }
 
 fn sweep(noise: f64, reads: &[f64]) -> Sweep {
@@ -42,7 +42,7 @@ fn sweep(noise: f64, reads: &[f64]) -> Sweep {
         for clients in [16, 64, 256, 1000, 4000] {
             for reads in reads {
                 let sign = if cells.len() % 2 == 0 { 1.0 } else { -1.0 };
-                cells.push(cell(shards, clients, *reads, sign * noise));
+                cells.push(cell(shards, clients, *reads, sign * noise, 1.0));
             }
         }
     }
@@ -50,7 +50,47 @@ fn sweep(noise: f64, reads: &[f64]) -> Sweep {
 }
 
 fn options(load: f64, reads: f64, p99: f64) -> PlanArgs {
-    PlanArgs { sweep: PathBuf::new(), load, reads, p99, cores_per_node: Some(4), nodes_max: 15 }
+    PlanArgs {
+        sweep: PathBuf::new(),
+        load,
+        reads,
+        p99,
+        cores_per_node: 2.0,
+        nodes_max: 15,
+        check: false,
+        local: Local::default(),
+    }
+}
+
+/// The output, and whether a cluster was found.
+fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<(String, bool), String> {
+    super::plan(sweep, options).map(|plan| (plan.text(), plan.chosen().is_some()))
+}
+
+#[test]
+fn a_machine_that_slows_down_during_the_sweep_changes_no_cost() {
+    let mut drifting = sweep(0.0, &[0.0, 80.0, 100.0]);
+    for one in &mut drifting.cells {
+        *one = cell(one.shards, one.clients, one.reads, 0.0, (16.0 / f64::from(one.shards)).powf(0.25));
+    }
+    let off = |sweep: &Sweep| {
+        let found = sweep::fit(sweep).expect("fitted").model.server;
+        found.iter().zip(TRUTH.server).map(|(found, truth)| (found / truth - 1.0).abs()).fold(0.0, f64::max)
+    };
+    assert!(off(&drifting) < 0.01, "{}", off(&drifting));
+    drifting.cells.iter_mut().for_each(|cell| cell.reference_us = None);
+    assert!(off(&drifting) > 0.1, "without the reference load the drift counts as cost");
+}
+
+#[test]
+fn shards_and_capacity_grow_with_the_nodes_beyond_the_sweep() {
+    let mut small = sweep(0.0, &[0.0, 80.0, 100.0]);
+    small.cells.retain(|cell| cell.shards <= 16);
+    let demand = Demand { load: 1e9, reads: 80.0, p99_ms: 10.0, cores_per_node: 2.0, nodes_max: 45 };
+    let all = choose::candidates(&sweep::fit(&small).expect("fitted"), &demand);
+    let [five, fifteen, most] = [5, 15, 45].map(|nodes| all[nodes - 3]);
+    assert!(fifteen.most > 2.5 * five.most && most.most > 2.5 * fifteen.most, "{five:?} {fifteen:?} {most:?}");
+    assert!(most.shards >= 44, "{most:?}");
 }
 
 #[test]
@@ -72,12 +112,12 @@ fn a_plan_has_nodes_shards_its_error_and_its_assumptions() {
     let (text, found) = plan(&sweep(0.02, &[0.0, 80.0, 100.0]), &options(100e3, 80.0, 20.0)).expect("planned");
     assert!(found, "{text}");
     for part in [
-        "3 nodes, ",
+        "Buy 3 nodes with 2 cores each",
+        "even if the model is off by its worst",
         "one node lost",
         "headroom",
         "error       on cells it had not seen",
         "It assumes that",
-        "within the measured range",
     ] {
         assert!(text.contains(part), "{part} is not in\n{text}");
     }
@@ -146,4 +186,5 @@ fn arguments_are_parsed_with_their_units() {
         assert!(rate(wrong).is_err() && milliseconds(wrong).is_err(), "{wrong}");
     }
     assert!(percent("101").is_err() && percent("x").is_err());
+    assert!(cores("0.5") == Ok(0.5) && ["0", "NaN", "two"].into_iter().all(|wrong| cores(wrong).is_err()));
 }

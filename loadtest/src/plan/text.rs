@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::{
+    check::Checked,
     choose::{self, BUSY, Candidate, Demand},
     sweep::Fitted,
 };
@@ -29,15 +30,27 @@ pub(super) fn plan(fitted: &Fitted, demand: &Demand, candidates: &[Candidate]) -
 
 fn answer(fitted: &Fitted, demand: &Demand, chosen: &Candidate, text: &mut String) {
     let asked = format!(
-        "{} operations/s, {} % reads, p99 within {}, {} cores a node",
+        "{} operations/s with {} % reads and a p99 within {}",
         rate(demand.load),
         demand.reads,
-        time(demand.p99_ms),
-        demand.cores_per_node
+        time(demand.p99_ms)
     );
+    let cores = demand.cores_per_node;
     let (true, Some(whole), Some(degraded)) = (chosen.suffices, chosen.whole, chosen.degraded) else {
-        let _ = writeln!(text, "No cluster of up to {} nodes suffices\n  for {asked}\n", demand.nodes_max);
+        let _ = writeln!(
+            text,
+            "No cluster of up to {} nodes with {cores} cores each suffices for {asked}.\n",
+            demand.nodes_max
+        );
         return;
+    };
+    let sure = match degraded.p99_ms * (1.0 + fitted.p99_error.worst) <= demand.p99_ms {
+        true => format!("even if the model is off by its worst {:.0} %,", 100.0 * fitted.p99_error.worst),
+        false => format!(
+            "unless the model is off by more than {:.0} % (it is by {}),",
+            100.0 * (demand.p99_ms / degraded.p99_ms - 1.0),
+            error(fitted.p99_error)
+        ),
     };
     let measured = fitted.ranges.throughput.1;
     let beyond = match chosen.most > measured {
@@ -46,7 +59,7 @@ fn answer(fitted: &Fitted, demand: &Demand, chosen: &Candidate, text: &mut Strin
     };
     let _ = writeln!(
         text,
-        "{} nodes, {} shards\n  for {asked}\n\n  \
+        "Buy {} nodes with {cores} cores each and use {} shards: {sure} they carry {asked}, even with one node lost.\n\n  \
          expected       p99 {}, mean {}; {:.1} µs of CPU per operation over all nodes\n  \
          one node lost  p99 {}, mean {}; operations alone take {:.0} % of the busiest node (at most {:.0} %)\n  \
          headroom       with one node lost it carries up to {} operations/s within the objective{beyond}\n",
@@ -102,7 +115,7 @@ fn obstacle(fitted: &Fitted, demand: &Demand, last: &Candidate, text: &mut Strin
         ),
         false => writeln!(
             text,
-            "  {} nodes would carry {} operations/s: raise --nodes-max or --cores-per-node, or allow a longer p99.",
+            "  {} nodes would carry {} operations/s: raise --nodes-max, or allow a longer p99.",
             last.nodes,
             rate(last.most)
         ),
@@ -110,13 +123,13 @@ fn obstacle(fitted: &Fitted, demand: &Demand, last: &Candidate, text: &mut Strin
 }
 
 fn grounds(fitted: &Fitted, text: &mut String) {
-    let [read, write, read_round, write_round] = fitted.model.server;
+    let [request, write, round, entry, busy] = fitted.model.server;
     let (mean, p99) = (fitted.model.mean, fitted.model.p99);
     let _ = writeln!(
         text,
         "\nThe model, fitted to {} cells measured on {} ({} cores)\n  \
-         CPU         a read {read:.2} µs, a write {write:.2} µs on each replica;\n              \
-         a round of a shard, on each replica: for reads {read_round:.1} µs, for writes {write_round:.1} µs\n  \
+         CPU         a request {request:.2} µs, beside writes {busy:.2} µs more; a write {write:.2} µs more on each replica;\n              \
+         in each cycle {round:.0} µs for a node, and {entry:.0} µs for each replica that writes\n  \
          mean        {:.2} ms + {:.2} × cycle; a cycle is one round of every shard that has work and all\n              \
          operations in flight, so it stretches as 1 / (1 − load / saturation)\n  \
          p99         {:.2} ms + {:.2} × cycle\n  \
@@ -134,6 +147,15 @@ fn grounds(fitted: &Fitted, text: &mut String) {
     if fitted.throughput_error.median > 0.3 || fitted.p99_error.median > 0.3 {
         text.push_str("              this is a poor fit: take the answer as a first guess, and measure it\n");
     }
+    let _ = match fitted.drift {
+        Some(drift) => writeln!(
+            text,
+            "  drift       the machine's speed varied by a factor of {drift:.2}; the plan is for its median"
+        ),
+        None => {
+            writeln!(text, "  drift       unknown, and taken for cost: this sweep has no reference load; sweep again")
+        }
+    };
     for (reason, cells) in &fitted.left_out {
         let _ = writeln!(text, "  left out    {cells} cells {reason}");
     }
@@ -149,16 +171,32 @@ fn assumptions(fitted: &Fitted, demand: &Demand, text: &mut String) {
         "\nIt assumes that\n  \
          - each node has {} cores of its own like the measured ones ({}); in the sweep all nodes and the generator shared them,\n    \
          the generator's share is fitted apart and left out;\n  \
-         - each shard has 3 replicas, leaders are spread evenly, and all work of a shard counts as its leader's:\n    \
-         the node that leads most shards sets the pace; a shard keeps at most one core busy;\n  \
+         - each shard has 3 replicas, and replicas and leaders are spread evenly: the busiest node sets the pace;\n    \
+         a node runs its shards on one core and its log on another, so more than two do not help;\n  \
          - disks and network are as fast as the measured ones: add a round trip of your network to the latency of a read\n    \
          or a write where it is not loopback;\n  \
+         - each node gets more than 5,000 operations/s: with fewer it gathers them, which can add 5 ms;\n  \
          - names spread the load evenly over shards, and the workload is otherwise the sweep's;\n  \
          - the p99 is raised by the model's median error ({:.0} %) before it is held against the objective.\n",
         demand.cores_per_node,
         fitted.cpu,
         100.0 * fitted.p99_error.median,
     );
+}
+
+pub(super) fn checked(demand: &Demand, checked: &Checked) -> String {
+    let Checked { predicted, measured, speed } = *checked;
+    let verdict = if measured >= demand.load { "holds" } else { "does not hold" };
+    let off = match measured > 0.0 {
+        true => format!("{:+.0} %", 100.0 * (predicted / measured - 1.0)),
+        false => "too much".to_owned(),
+    };
+    format!(
+        "\nThe plan {verdict}: with one node lost the cluster carried {} operations/s within the objective.\n  \
+         The model says {} ({off}), for a machine that is now {speed:.2} times as fast as in the sweep.\n",
+        rate(measured),
+        rate(predicted),
+    )
 }
 
 fn rate(rate: f64) -> String {

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::Args;
+use clap::{Args, FromArgMatches};
 
 use crate::{
     target::TargetArgs,
@@ -83,6 +83,13 @@ pub(crate) struct RunArgs {
     /// Write a page of plots to this file.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) html: Option<PathBuf>,
+}
+
+impl RunArgs {
+    /// The options of a `run` without arguments.
+    pub(crate) fn defaults() -> Result<RunArgs, clap::Error> {
+        RunArgs::from_arg_matches(&RunArgs::augment_args(clap::Command::new("run")).try_get_matches_from(["run"])?)
+    }
 }
 
 const EXAMPLES: &str = "\

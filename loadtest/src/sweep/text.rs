@@ -44,7 +44,7 @@ mod tests {
     fn a_row_has_notes_about_errors_and_the_generator() {
         let mut report = sample(123_456.0, 5.0);
         (report.errors, report.generator.limited) = (3, Some("its core is full".to_owned()));
-        let row = row(&Cell { nodes: 3, shards: 16, clients: 1_000, reads: 80.0, report });
+        let row = row(&Cell { nodes: 3, shards: 16, clients: 1_000, reads: 80.0, report, reference_us: None });
         assert!(row.contains("123456") && row.contains("3 errors; generator's limit: its core is full"), "{row}");
         assert_eq!(head().find("NOTE").map(|at| head()[..at].chars().count()), row.find("3 errors"));
     }
