@@ -1,6 +1,6 @@
 //! `plan`: finds how many nodes and shards a load needs, from a measured sweep.
 //!
-//! A small model ([`model`]) is fitted to the cells of the sweep: the CPU time of an operation and of a Raft round,
+//! A small model ([`model`]) is fitted to the cells of the sweep: the CPU time of an operation and of a round,
 //! and the growth of latency towards saturation. The result is the smallest cluster that meets the objective after the
 //! loss of one node. The output also has the model's error on cells that it had not seen, its assumptions, and the
 //! values that lie outside the measured range.

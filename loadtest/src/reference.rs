@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     bench::Bench,
-    cluster::{Cluster, Local},
+    cluster::{Cluster, Local, interrupt::interruptible},
     run::RunArgs,
 };
 
@@ -31,15 +31,22 @@ impl Reference {
         let mut load = RunArgs { closed_loop: true, clients: Some(CLIENTS), warmup: WARMUP, ..RunArgs::defaults()? };
         let cluster = Cluster::start(local, NODES, NODES).await?;
         cluster.set_target(&mut load.target_args);
-        let mut reference = Reference { bench: Bench::connect(&load).await?, cluster, last: None };
-        reference.since_last().await?;
-        Ok(reference)
+        let first = async {
+            let bench = Bench::connect(&load).await?;
+            Ok((run(&bench).await?, bench))
+        };
+        match interruptible(first).await {
+            Ok((last, bench)) => Ok(Reference { cluster, bench, last }),
+            Err(error) => {
+                cluster.end().await;
+                Err(error)
+            }
+        }
     }
 
     /// Runs the load. Returns the CPU time of an operation in microseconds, the mean of this run and the one before.
     pub(crate) async fn since_last(&mut self) -> anyhow::Result<Option<f64>> {
-        let report = self.bench.measure(None, CLIENTS, READS, DURATION).await?;
-        let now = report.server_cpu_us_per_op.zip(report.generator_cpu_us_per_op).map(|(nodes, own)| nodes + own);
+        let now = run(&self.bench).await?;
         Ok(std::mem::replace(&mut self.last, now).zip(now).map(|(before, now)| f64::midpoint(before, now)))
     }
 
@@ -47,4 +54,9 @@ impl Reference {
         self.bench.close().await;
         self.cluster.end().await;
     }
+}
+
+async fn run(bench: &Bench) -> anyhow::Result<Option<f64>> {
+    let report = bench.measure(None, CLIENTS, READS, DURATION).await?;
+    Ok(report.server_cpu_us_per_op.zip(report.generator_cpu_us_per_op).map(|(nodes, own)| nodes + own))
 }

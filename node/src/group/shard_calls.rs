@@ -115,8 +115,8 @@ impl ShardCalls {
         self.ready.push(ShardCall::CheckTxn(check));
     }
 
-    /// Repeats a failed call. Decisions go to the end of their queue, so that a shard without a
-    /// leader does not hold up the others. The other calls have kept their places.
+    /// Repeats a failed call. Decisions go to the end of their queue, so that a shard without a leader does not hold up
+    /// the others. The other calls have kept their places.
     pub fn retry(&mut self, call: ShardCall) {
         match call {
             ShardCall::FinishTxn(notice) => self.finish_txns(vec![notice]),
