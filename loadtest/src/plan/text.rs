@@ -175,7 +175,7 @@ fn assumptions(fitted: &Fitted, demand: &Demand, text: &mut String) {
          a node runs its shards on one core and its log on another, so more than two do not help;\n  \
          - disks and network are as fast as the measured ones: add a round trip of your network to the latency of a read\n    \
          or a write where it is not loopback;\n  \
-         - each node gets more than 5,000 operations/s: with fewer it gathers them, which can add 5 ms;\n  \
+         - each node gets more than 15,000 operations/s: with fewer it gathers them, which can add 5 ms;\n  \
          - names spread the load evenly over shards, and the workload is otherwise the sweep's;\n  \
          - the p99 is raised by the model's median error ({:.0} %) before it is held against the objective.\n",
         demand.cores_per_node,

@@ -15,15 +15,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The least number of operations under way for a pause.
-const COMPANY: f64 = 5.0;
+const COMPANY: f64 = 3.0;
 /// The operations a second up to which a node's load is light.
-const LIGHT: f64 = 5_000.0;
+const LIGHT: f64 = 15_000.0;
 /// So many waves of so many have no fixed pause: enough for the moving averages to follow.
 const PROBES: (u64, u64) = (24, 512);
 
 /// The pauses between read rounds, and between entries, which cost several times as much.
 const ROUNDS: Pauses = Pauses { fixed: Duration::from_millis(2), per_delay: 3, most: Duration::from_millis(4) };
-const ENTRIES: Pauses = Pauses { fixed: Duration::from_millis(3), per_delay: 2, most: Duration::from_millis(15) };
+const ENTRIES: Pauses = Pauses { fixed: Duration::from_millis(5), per_delay: 2, most: Duration::from_millis(15) };
 /// A shorter pause is left out, because a timer of the runtime may fire a millisecond late.
 const SHORTEST: Duration = Duration::from_micros(1_500);
 
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn a_node_pauses_only_where_that_pays() {
         assert_eq!(pauses(&after(1, MS, 50 * MS)), [0.0, 0.0], "a single client");
-        assert_eq!(pauses(&after(8, MS, MS)), [2.0, 3.0], "a light load");
+        assert_eq!(pauses(&after(8, MS, MS)), [2.0, 5.0], "a light load");
         assert_eq!(pauses(&after(500, 30 * MS, 30 * MS)), [0.0, 0.0], "distant nodes");
         assert_eq!(pauses(&after(500, MS, 5 * MS)), [4.0, 8.0], "queues");
         assert_eq!(pauses(&after(500, MS, 900 * MS)), [4.0, 15.0], "long queues");

@@ -23,7 +23,8 @@ use super::{
     code::{self, CloseCode},
     hello::Handshake,
     lane::{self, Outgoing},
-    peer_timeout, settings,
+    peer_timeout::PeerTimeout,
+    settings,
 };
 use crate::link::{CallError, CallHandler, Peer, PendingReply, Replier, pending::Pending};
 
@@ -42,6 +43,8 @@ pub(super) struct Connection {
     pub(super) dialed: bool,
     pub(super) since: Instant,
     quic: quinn::Connection,
+    /// Only for a peer that is a node.
+    timeout: Option<Arc<PeerTimeout>>,
     pending: Arc<Pending>,
     lanes: [Option<Arc<Outgoing>>; Lane::ALL.len()],
     /// The place of an accepted client, which is free again when the connection is dropped.
@@ -82,6 +85,7 @@ impl Connection {
             lanes[lane as usize] = Some(outgoing);
         }
         let connection = Arc::new(Connection {
+            timeout: peer.node.map(|_| Arc::new(PeerTimeout::new(quic.clone()))),
             peer,
             boot: handshake.hello.boot,
             dialed,
@@ -93,7 +97,7 @@ impl Connection {
         });
         shared.table.insert(shared, &connection);
         for (outgoing, stream) in writers {
-            shared.writers.spawn_on(lane::write(outgoing, stream), &shared.runtime);
+            shared.writers.spawn_on(lane::write(outgoing, stream, connection.timeout.clone()), &shared.runtime);
         }
         let running = run(shared.clone(), connection.clone(), handshake.receiving, handshake.buffer);
         shared.runtime.spawn(running);
@@ -169,8 +173,8 @@ async fn run(shared: Arc<Shared>, connection: Arc<Connection>, urgent: RecvStrea
     readers.spawn(read(shared.clone(), connection.clone(), Lane::Urgent, urgent, buffer));
     // The lane numbers are read here, one stream after another, because a peer sends them at once.
     let timed_out = async {
-        match connection.peer.node {
-            Some(_) => peer_timeout::peer_timed_out(&connection.quic).await,
+        match &connection.timeout {
+            Some(timeout) => timeout.elapsed().await,
             None => std::future::pending().await,
         }
         connection.close(CloseCode::Silent, "the peer does not acknowledge anything");

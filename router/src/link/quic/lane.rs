@@ -1,7 +1,8 @@
 //! One direction of one lane: a queue of encoded frames, and the task that writes them to the stream.
 //!
-//! Messages are encoded directly into the queue, under its lock. When the writer wakes, it yields once so that other
-//! ready tasks can add to the batch, and then takes the whole queue in one write.
+//! Messages are encoded directly into the queue, under its lock. The writer takes the whole queue in one write. If the
+//! last write had several frames, it first yields once, so that other tasks can add to the batch. A connection with one
+//! call at a time saves that turn.
 //!
 //! # Promises
 //! 1. The bytes that are queued and not yet taken by QUIC are limited. Calls beyond the limit are refused, and large
@@ -18,6 +19,7 @@ use wardlock_wire::{Body, Lane, Message, Refusal, Response, frame};
 use super::{
     super::ReplySink,
     code::{self, CloseCode},
+    peer_timeout::PeerTimeout,
 };
 use crate::log_throttle::LogThrottle;
 
@@ -59,6 +61,7 @@ pub(super) struct Outgoing {
 
 struct Queue {
     bytes: BytesMut,
+    frames: usize,
     /// Bytes that the writer has taken and QUIC has not.
     writing: usize,
     state: LaneState,
@@ -90,7 +93,7 @@ impl Outgoing {
         if !announced {
             bytes.extend_from_slice(&[lane as u8]);
         }
-        let queue = Mutex::new(Queue { bytes, writing: 0, state: LaneState::Open });
+        let queue = Mutex::new(Queue { bytes, frames: 0, writing: 0, state: LaneState::Open });
         let wake = Notify::new();
         wake.notify_one();
         Outgoing { lane, call_bytes, connection, queue, wake }
@@ -140,21 +143,22 @@ impl Outgoing {
             queue.bytes.truncate(before);
             return Err(Unqueued::Full);
         }
+        queue.frames += 1;
         drop(queue);
         // `Notify` keeps one permit at most, so the writer wakes once for the whole batch.
         self.wake.notify_one();
         Ok(())
     }
 
-    /// Takes the whole queue. If it is empty, returns the state of the lane.
-    fn take(&self) -> Result<Bytes, LaneState> {
+    /// Takes the whole queue, with the number of its frames. If it is empty, returns the state of the lane.
+    fn take(&self) -> Result<(Bytes, usize), LaneState> {
         let mut queue = self.lock();
         queue.writing = queue.bytes.len();
         if queue.bytes.is_empty() {
             return Err(queue.state);
         }
         let batch = if queue.bytes.len() > KEEP_BYTES { std::mem::take(&mut queue.bytes) } else { queue.bytes.split() };
-        Ok(batch.freeze())
+        Ok((batch.freeze(), std::mem::take(&mut queue.frames)))
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
@@ -196,13 +200,18 @@ impl ReplySink for Outgoing {
 }
 
 /// Writes the queue until the connection ends, or until the lane is finished and the peer has everything.
-pub(super) async fn write(outgoing: Arc<Outgoing>, mut stream: quinn::SendStream) {
+pub(super) async fn write(outgoing: Arc<Outgoing>, mut stream: quinn::SendStream, timeout: Option<Arc<PeerTimeout>>) {
+    let mut gathers = false;
     loop {
         outgoing.wake.notified().await;
-        tokio::task::yield_now().await;
+        if gathers {
+            tokio::task::yield_now().await;
+        }
         loop {
             match outgoing.take() {
-                Ok(batch) => {
+                Ok((batch, frames)) => {
+                    gathers = frames > 1;
+                    timeout.iter().for_each(|timeout| timeout.sending());
                     if stream.write_chunk(batch).await.is_err() {
                         return;
                     }

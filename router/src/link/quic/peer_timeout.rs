@@ -5,36 +5,62 @@
 //! connection is closed, its calls are lost, and their callers try another replica long before the idle timeout. A peer
 //! that only stalled is dialed again.
 //!
-//! The cost is one read of the connection's counters every [`CHECK_INTERVAL`] for each connected node. Accepted clients
-//! are not monitored.
+//! A writer notes when it sends, so the timeout is exact although the checks are rare: one read of the connection's
+//! counters every [`FIRST_CHECK`] for each connected node. Accepted clients are not monitored.
 
-use std::time::Duration;
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
 /// How long a peer can owe an acknowledgement. This is longer than the stalls of a busy host and shorter than an
 /// election.
 const PEER_TIMEOUT: Duration = Duration::from_millis(400);
-/// The time between two checks.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The time between two checks while the peer answers.
+const FIRST_CHECK: Duration = Duration::from_millis(200);
+/// The time between two checks after that. It is short, so that they notice a stall of this process.
+const NEXT_CHECK: Duration = Duration::from_millis(50);
 
-/// Completes when the peer counts as dead.
-pub(super) async fn peer_timed_out(quic: &quinn::Connection) {
-    let mut monitor = AckMonitor::new(Instant::now());
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        let stats = quic.stats();
-        // These two frames need an acknowledgement, and the others are sent along with them.
-        let sent = stats.frame_tx.stream + stats.frame_tx.ping;
-        if monitor.check(Instant::now(), sent, stats.udp_rx.datagrams) {
-            return;
+/// The timeout of one connection.
+pub(super) struct PeerTimeout {
+    quic: quinn::Connection,
+    monitor: Mutex<AckMonitor>,
+}
+
+impl PeerTimeout {
+    pub(super) fn new(quic: quinn::Connection) -> PeerTimeout {
+        PeerTimeout { quic, monitor: Mutex::default() }
+    }
+
+    /// Notes that frames are about to be sent.
+    pub(super) fn sending(&self) {
+        let received = self.quic.stats().udp_rx.datagrams;
+        self.monitor().sending(Instant::now(), received);
+    }
+
+    /// Completes when the peer counts as dead.
+    pub(super) async fn elapsed(&self) {
+        let mut next = Some(Instant::now() + FIRST_CHECK);
+        while let Some(due) = next {
+            tokio::time::sleep_until(due).await;
+            let stats = self.quic.stats();
+            // These two frames need an acknowledgement, and the others are sent along with them. The counters also show
+            // keep-alives and retransmissions, which no writer notes.
+            let sent = stats.frame_tx.stream + stats.frame_tx.ping;
+            next = self.monitor().check(due, Instant::now(), sent, stats.udp_rx.datagrams);
         }
+    }
+
+    fn monitor(&self) -> MutexGuard<'_, AckMonitor> {
+        self.monitor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The counters at the last check.
+/// The last known counters.
+#[derive(Default)]
 struct AckMonitor {
-    at: Instant,
     sent: u64,
     received: u64,
     /// The time since which the peer owes an acknowledgement.
@@ -42,22 +68,25 @@ struct AckMonitor {
 }
 
 impl AckMonitor {
-    fn new(now: Instant) -> AckMonitor {
-        AckMonitor { at: now, sent: 0, received: 0, owed_since: None }
+    fn sending(&mut self, now: Instant, received: u64) {
+        if received > self.received || self.owed_since.is_none() {
+            (self.received, self.owed_since) = (received.max(self.received), Some(now));
+        }
     }
 
-    /// Updates the counters, and returns whether the peer counts as dead.
-    fn check(&mut self, now: Instant, sent: u64, received: u64) -> bool {
-        // If this check ran late, this process was stalled and not the peer: restart the timer.
-        let was_late = now.duration_since(self.at) > 2 * CHECK_INTERVAL;
+    /// Takes the counters at the check that was `due`. Returns when the next one is, or `None` if the peer counts as dead.
+    fn check(&mut self, due: Instant, now: Instant, sent: u64, received: u64) -> Option<Instant> {
         self.owed_since = match self.owed_since {
             _ if received > self.received => None,
-            Some(_) if was_late => Some(now),
+            // This process was stalled, and not the peer.
+            Some(_) if now.duration_since(due) > NEXT_CHECK => Some(now),
             None if sent > self.sent => Some(now),
             owed_since => owed_since,
         };
-        (self.at, self.sent, self.received) = (now, sent, received);
-        self.owed_since.is_some_and(|since| now.duration_since(since) >= PEER_TIMEOUT)
+        (self.sent, self.received) = (sent, received.max(self.received));
+        let Some(since) = self.owed_since else { return Some(now + FIRST_CHECK) };
+        let end = since + PEER_TIMEOUT;
+        (now < end).then(|| (now + NEXT_CHECK).clamp(since + FIRST_CHECK, end))
     }
 }
 
@@ -65,45 +94,60 @@ impl AckMonitor {
 mod tests {
     use super::*;
 
-    /// Returns after how many checks the peer counts as dead. Each has the packets sent and received since the last
-    /// one.
-    fn dead_after(looks: impl IntoIterator<Item = (u64, u64, Duration)>) -> Option<usize> {
-        let mut now = Instant::now();
-        let mut monitor = AckMonitor::new(now);
-        let (mut sent, mut received) = (0, 0);
-        looks.into_iter().position(|(sends, receives, later)| {
-            (now, sent, received) = (now + later, sent + sends, received + receives);
-            monitor.check(now, sent, received)
-        })
+    /// The events of one millisecond.
+    #[derive(Default)]
+    struct Tick {
+        writes: bool,
+        pings: bool,
+        receives: bool,
+        stalls: bool,
+    }
+
+    /// Runs for ten seconds. Returns the millisecond in which the peer counts as dead, and the number of checks.
+    fn run(tick: impl Fn(u64) -> Tick) -> (Option<u64>, u32) {
+        let began = Instant::now();
+        let (mut monitor, mut due) = (AckMonitor::default(), began + FIRST_CHECK);
+        let (mut sent, mut received, mut checks) = (0, 0, 0);
+        for ms in 0..10_000 {
+            let (now, Tick { writes, pings, receives, stalls }) = (began + Duration::from_millis(ms), tick(ms));
+            received += u64::from(receives);
+            if writes {
+                monitor.sending(now, received);
+            }
+            sent += u64::from(writes || pings);
+            if now >= due && !stalls {
+                checks += 1;
+                let Some(next) = monitor.check(due, now, sent, received) else { return (Some(ms), checks) };
+                due = next;
+            }
+        }
+        (None, checks)
     }
 
     #[test]
-    fn a_peer_that_owes_an_acknowledgement_for_long_counts_as_dead() {
-        assert_eq!(dead_after((0..20).map(|n| (u64::from(n == 3), 0, CHECK_INTERVAL))), Some(11));
-        assert_eq!(
-            dead_after((0..20).map(|_| (1, 0, CHECK_INTERVAL))),
-            Some(8),
-            "further packets do not restart the timer"
-        );
+    fn a_peer_counts_as_dead_after_the_first_write_that_it_does_not_acknowledge() {
+        for first in [1, 199, 200, 333] {
+            assert_eq!(run(|ms| Tick { writes: ms == first, ..Tick::default() }).0, Some(first + 400));
+            let busy = |ms| Tick { writes: true, receives: ms <= first, ..Tick::default() };
+            assert_eq!(run(busy).0, Some(first + 400), "further writes do not restart the timer");
+        }
     }
 
     #[test]
-    fn a_peer_that_answers_or_has_nothing_to_acknowledge_is_alive() {
-        assert_eq!(dead_after((0..100).map(|_| (0, 0, CHECK_INTERVAL))), None);
-        assert_eq!(dead_after((0..100).map(|n| (1, u64::from(n % 7 == 0), CHECK_INTERVAL))), None);
-        assert_eq!(
-            dead_after([(1, 0, CHECK_INTERVAL), (0, 1, CHECK_INTERVAL)].into_iter().chain((0..50).map(|_| (
-                0,
-                0,
-                CHECK_INTERVAL
-            )))),
-            None
-        );
+    fn a_keep_alive_counts_from_the_next_check() {
+        assert_eq!(run(|ms| Tick { pings: ms == 950, ..Tick::default() }).0, Some(1_400));
+    }
+
+    #[test]
+    fn a_peer_that_answers_or_has_nothing_to_acknowledge_is_alive_and_rarely_checked() {
+        assert_eq!(run(|_| Tick::default()), (None, 49));
+        let (dead, checks) = run(|ms| Tick { writes: true, receives: ms % 25 == 0, ..Tick::default() });
+        assert!(dead.is_none() && checks < 60, "{dead:?} after {checks} checks");
+        assert_eq!(run(|ms| Tick { writes: true, receives: ms % 390 == 0, ..Tick::default() }).0, None);
     }
 
     #[test]
     fn a_stall_of_this_process_restarts_the_timer() {
-        let stall = |n| if n % 6 == 5 { 5 * CHECK_INTERVAL } else { CHECK_INTERVAL };
-        assert_eq!(dead_after((0..100).map(|n| (1, 0, stall(n)))), None);
+        assert_eq!(run(|ms| Tick { writes: ms == 0, stalls: (1..395).contains(&ms), ..Tick::default() }).0, Some(795));
     }
 }
