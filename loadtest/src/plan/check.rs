@@ -40,6 +40,17 @@ pub(super) struct Checked {
     pub(super) measured: f64,
     /// The speed of the machine, compared with the sweep.
     pub(super) speed: f64,
+    /// The reason why the generator may have limited the lowest load that failed.
+    pub(super) limited: Option<String>,
+}
+
+/// The result of the search.
+#[derive(Default)]
+struct Found {
+    rate: f64,
+    /// The result of the reference load around the step with that rate.
+    reference_us: Option<f64>,
+    limited: Option<String>,
 }
 
 pub(super) async fn check(
@@ -58,19 +69,19 @@ pub(super) async fn check(
     let mut reference = Reference::start(local).await?;
     let measured = measure(local, &mut reference, fitted, demand, chosen).await;
     reference.end().await;
-    let (measured, reference_us) = measured?;
+    let Found { rate: measured, reference_us, limited } = measured?;
     let speed = fitted.reference_us.zip(reference_us).map_or(1.0, |(then, now)| then / now);
-    Ok(Checked { predicted: choose::most(&fitted.model, demand, chosen.nodes, chosen.shards, speed), measured, speed })
+    let predicted = choose::most(&fitted.model, demand, chosen.nodes, chosen.shards, speed);
+    Ok(Checked { predicted, measured, speed, limited })
 }
 
-/// Returns the highest load, and the result of the reference load around its step.
 async fn measure(
     local: &Local,
     reference: &mut Reference,
     fitted: &Fitted,
     demand: &Demand,
     chosen: &Candidate,
-) -> anyhow::Result<(f64, Option<f64>)> {
+) -> anyhow::Result<Found> {
     let Workload { sessions, names, .. } = fitted.workload;
     let mut load = RunArgs { sessions: Some(sessions), names: Some(names), warmup: WARMUP, ..RunArgs::defaults()? };
     let mut cluster = Cluster::start(local, chosen.nodes, chosen.shards).await?;
@@ -95,9 +106,9 @@ async fn measure(
     measured
 }
 
-async fn search(bench: &Bench, reference: &mut Reference, demand: &Demand) -> anyhow::Result<(f64, Option<f64>)> {
+async fn search(bench: &Bench, reference: &mut Reference, demand: &Demand) -> anyhow::Result<Found> {
     let search = Search { first: demand.load, most: 1e7, precision: PRECISION };
-    let (mut tried, mut best) = (Vec::new(), (0.0, None));
+    let (mut tried, mut best) = (Vec::new(), Found::default());
     while let Next::Try(rate) = search.next(&tried) {
         // Enough clients that none is missing while the objective holds.
         let clients = (rate * demand.p99_ms / 1e3).clamp(100.0, 100_000.0) as u32;
@@ -108,8 +119,9 @@ async fn search(bench: &Bench, reference: &mut Reference, demand: &Demand) -> an
         let met = p99 <= demand.p99_ms && report.errors == 0;
         eprintln!("  {rate:.0} operations/s: p99 {p99:.1} ms, {} errors", report.errors);
         tried.push(Tried { rate, met });
-        if met {
-            best = (rate, reference_us);
+        match met {
+            true => (best.rate, best.reference_us) = (rate, reference_us),
+            false => best.limited = report.generator.limited,
         }
     }
     Ok(best)

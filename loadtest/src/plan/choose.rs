@@ -17,6 +17,10 @@ pub(super) const BUSY: f64 = 0.8;
 /// The most shards for each node that are tried. More spread the load more evenly, and cost more entries.
 const SHARDS_PER_NODE: u32 = 4;
 
+/// The operations a second below which a node pauses to gather them. A sweep has no such cells, because its clients
+/// saturate the nodes.
+const LIGHT: f64 = 15_000.0;
+
 /// The requested load and objective.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
@@ -81,15 +85,15 @@ fn candidate(fitted: &Fitted, demand: &Demand, nodes: u32, shards: u32) -> Candi
     Candidate { nodes, shards, whole: with(nodes), degraded, most, suffices }
 }
 
-/// The highest load within the objective after the loss of one node, without a margin. `speed` is that of the machine,
-/// compared with the sweep.
+/// The highest load within the objective and promise 3 after the loss of one node, without a margin. `speed` is that of
+/// the machine, compared with the sweep.
 pub(super) fn most(model: &Model, demand: &Demand, nodes: u32, shards: u32, speed: f64) -> f64 {
     // Latency rises with load, so bisection finds it.
     let (mut low, mut high) = (0.0, 1e9);
     for _ in 0..40 {
         let load = f64::midpoint(low, high);
         match state(model, &Demand { load, ..*demand }, (nodes, nodes - 1), shards, speed) {
-            Some(state) if state.p99_ms <= demand.p99_ms => low = load,
+            Some(state) if state.p99_ms <= demand.p99_ms && state.busy <= BUSY => low = load,
             _ => high = load,
         }
     }
@@ -131,6 +135,12 @@ pub(super) fn extrapolations(ranges: &Ranges, demand: &Demand, chosen: &Candidat
     beyond("load, operations/s:", demand.load, (0.0, ranges.throughput.1));
     if let Some(state) = chosen.degraded {
         beyond("operations in flight after the loss of a node:", state.in_flight, ranges.in_flight);
+    }
+    let each = demand.load / f64::from(chosen.nodes);
+    if each < LIGHT {
+        words.push(format!(
+            "a node gets {each:.0} operations/s: below {LIGHT} it gathers them, which can add 2 ms to a read and 5 ms to a write"
+        ));
     }
     words
 }

@@ -153,7 +153,18 @@ fn values_outside_the_measured_range_are_named() {
     let (text, _) = plan(&sweep(0.01, &[70.0, 80.0]), &options(3e6, 95.0, 20.0)).expect("planned");
     assert!(text.contains("This extrapolates"), "{text}");
     assert!(text.contains("reads, percent: 95 lies outside the measured 70 to 80"), "{text}");
-    assert!(text.contains("load, operations/s: 3000000 lies outside"), "{text}");
+    assert!(text.contains("load, operations/s: 3000000 lies outside") && !text.contains("gathers"), "{text}");
+    let (text, _) = plan(&sweep(0.01, &[70.0, 80.0]), &options(9e3, 80.0, 20.0)).expect("planned");
+    assert!(text.contains("a node gets 3000 operations/s: below 15000 it gathers them"), "{text}");
+}
+
+#[test]
+fn the_headroom_of_a_plan_leaves_the_busiest_node_a_reserve() {
+    let fitted = sweep::fit(&sweep(0.0, &[0.0, 80.0, 100.0])).expect("fitted");
+    let demand = Demand { load: 1e3, reads: 0.0, p99_ms: 1e3, cores_per_node: 2.0, nodes_max: 3 };
+    let most = choose::candidates(&fitted, &demand)[0].most;
+    let suffices = |load| choose::candidates(&fitted, &Demand { load, ..demand })[0].suffices;
+    assert!(suffices(0.99 * most) && !suffices(1.01 * most), "{most}");
 }
 
 #[test]

@@ -175,7 +175,6 @@ fn assumptions(fitted: &Fitted, demand: &Demand, text: &mut String) {
          a node runs its shards on one core and its log on another, so more than two do not help;\n  \
          - disks and network are as fast as the measured ones: add a round trip of your network to the latency of a read\n    \
          or a write where it is not loopback;\n  \
-         - each node gets more than 15,000 operations/s: with fewer it gathers them, which can add 5 ms;\n  \
          - names spread the load evenly over shards, and the workload is otherwise the sweep's;\n  \
          - the p99 is raised by the model's median error ({:.0} %) before it is held against the objective.\n",
         demand.cores_per_node,
@@ -185,15 +184,18 @@ fn assumptions(fitted: &Fitted, demand: &Demand, text: &mut String) {
 }
 
 pub(super) fn checked(demand: &Demand, checked: &Checked) -> String {
-    let Checked { predicted, measured, speed } = *checked;
+    let Checked { predicted, measured, speed, ref limited } = *checked;
     let verdict = if measured >= demand.load { "holds" } else { "does not hold" };
     let off = match measured > 0.0 {
         true => format!("{:+.0} %", 100.0 * (predicted / measured - 1.0)),
         false => "too much".to_owned(),
     };
+    let limited = limited.as_ref().map_or_else(String::new, |why| {
+        format!("  The cluster may carry more. At the next higher load the generator may have been the limit: {why}.\n")
+    });
     format!(
         "\nThe plan {verdict}: with one node lost the cluster carried {} operations/s within the objective.\n  \
-         The model says {} ({off}), for a machine that is now {speed:.2} times as fast as in the sweep.\n",
+         The model says {} ({off}), for a machine that is now {speed:.2} times as fast as in the sweep.\n{limited}",
         rate(measured),
         rate(predicted),
     )
