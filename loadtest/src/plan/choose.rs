@@ -19,7 +19,7 @@ const SHARDS_PER_NODE: u32 = 4;
 
 /// The operations a second below which a node pauses to gather them. A sweep has no such cells, because its clients
 /// saturate the nodes.
-const LIGHT: f64 = 15_000.0;
+const LIGHT: f64 = 8_000.0;
 
 /// The requested load and objective.
 #[derive(Clone, Copy, Debug)]

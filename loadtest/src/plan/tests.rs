@@ -155,7 +155,7 @@ fn values_outside_the_measured_range_are_named() {
     assert!(text.contains("reads, percent: 95 lies outside the measured 70 to 80"), "{text}");
     assert!(text.contains("load, operations/s: 3000000 lies outside") && !text.contains("gathers"), "{text}");
     let (text, _) = plan(&sweep(0.01, &[70.0, 80.0]), &options(9e3, 80.0, 20.0)).expect("planned");
-    assert!(text.contains("a node gets 3000 operations/s: below 15000 it gathers them"), "{text}");
+    assert!(text.contains("a node gets 3000 operations/s: below 8000 it gathers them"), "{text}");
 }
 
 #[test]

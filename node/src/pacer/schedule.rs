@@ -16,8 +16,9 @@ use tokio::time::Instant;
 
 /// The least number of operations under way for a pause.
 const COMPANY: f64 = 3.0;
-/// The operations a second up to which a node's load is light.
-const LIGHT: f64 = 15_000.0;
+/// The operations a second up to which a node's load is light. From 10,000 on, the pause would hold back 200 clients in a
+/// closed loop, which `tests/costs.rs` shows.
+const LIGHT: f64 = 8_000.0;
 /// So many waves of so many have no fixed pause: enough for the moving averages to follow.
 const PROBES: (u64, u64) = (24, 512);
 
