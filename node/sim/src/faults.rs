@@ -190,7 +190,11 @@ impl Injector {
             Kind::Hold => cluster.network.hold(node),
             Kind::Loss => self.conditions.loss_ppm = random.random_range(1_000..200_000),
             Kind::Twice => self.conditions.duplicate_ppm = random.random_range(1_000..300_000),
-            Kind::Reorder => self.conditions.reorders = true,
+            // A request waits some milliseconds for its wave, so a message must overtake another by more than that.
+            Kind::Reorder => {
+                self.conditions.reorders = true;
+                self.conditions.jitter = self.conditions.jitter.max(Duration::from_millis(40));
+            }
             Kind::Slow => self.conditions.jitter = Duration::from_millis(random.random_range(5..250)),
             Kind::WallClock => cluster.nodes[&node].clock.set_wall(random.random_range(-3_600_000..3_600_000)),
             Kind::DiskFull | Kind::DiskBroken => {

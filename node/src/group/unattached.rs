@@ -143,3 +143,18 @@ impl UnattachedRequests {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_yes_that_comes_after_the_end_of_its_session_is_ignored() {
+        let (ended, open) = (SessionId(1), SessionId(2));
+        let mut unattached = UnattachedRequests::default();
+        unattached.contacts.extend([ended, open].map(|session| (session, Contact::default())));
+        unattached.dropped(ended);
+        assert!(unattached.admit(ended).is_none());
+        assert!(unattached.admit(open).is_some());
+    }
+}

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn come_and_go(mut ctx: ClientContext) {
     let (client, _own) = connect(&mut ctx);
     loop {
-        sleep(millis(&mut ctx.random, 600)).await;
+        sleep(millis(&mut ctx.random, 200)).await;
         ctx.still().await;
         if client.ready(TIMEOUT).await.is_err() {
             continue;
@@ -27,7 +27,7 @@ pub async fn come_and_go(mut ctx: ClientContext) {
             continue;
         }
         let pause = millis(&mut ctx.random, 1 + (ctx.run_log.at() - began).as_millis() as u64);
-        let acquires = (0..3).map(|number| {
+        let acquires = (0..6).map(|number| {
             let key = Key::lock(Name::new(&format!("hasty/{number}")).expect("names are valid"));
             client.write(Command::Acquire(Acquire::new(session, client.random_request(), key)), TIMEOUT)
         });
