@@ -4,7 +4,6 @@
 //! The simulated network can deliver a message twice, which no connection of the product does. Then a replica that
 //! refused a request before it was proposed may get its copy later, as the leader. Until the cluster is healthy
 //! again, such a refusal is therefore no certain outcome.
-//! was proposed may come to it again when it leads: until the cluster is healthy, such a refusal is no certain answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +21,8 @@ pub(super) struct Requested {
     reported: BTreeSet<(String, Token)>,
     /// Whether messages may be delivered twice.
     copies: bool,
-    /// The current reads, each with the sessions that had such requests when it began.
-    reads: BTreeMap<Op, BTreeSet<SessionId>>,
+    /// The current reads, each with its name and the sessions that had such requests when it began, or convert since.
+    reads: BTreeMap<Op, (String, BTreeSet<SessionId>)>,
 }
 
 impl Requested {
@@ -62,19 +61,25 @@ impl Check for Requested {
             Event::Refused { op, name, known, proposed, .. } => {
                 self.answered(*op, name, *known && (*proposed || !self.copies));
             }
+            // The token before a conversion is never reported, and a slow read may show it after the request has ended.
+            Event::Converts { op, name } => {
+                for (_, sessions) in self.reads.values_mut().filter(|(of, _)| of == name) {
+                    sessions.extend(self.open.get(op));
+                }
+            }
             Event::Fault { what } => self.copies |= what.starts_with("Twice"),
             Event::Healthy => self.copies = false,
             Event::ReadBegan { op, name } => {
                 let of_name = |((session, of), ops): (&(SessionId, String), &BTreeSet<Op>)| {
                     (of == name && !ops.is_empty()).then_some(*session)
                 };
-                self.reads.insert(*op, self.unknown.iter().filter_map(of_name).collect());
+                self.reads.insert(*op, (name.clone(), self.unknown.iter().filter_map(of_name).collect()));
             }
             Event::ReadFailed { op, .. } => {
                 self.reads.remove(op);
             }
             Event::Read { op, name, holders } => {
-                let began = self.reads.remove(op).unwrap_or_default();
+                let (_, began) = self.reads.remove(op).unwrap_or_default();
                 if let Some(held) = holders.iter().find(|held| !self.is_explained(name, held, &began)) {
                     return Err(format!(
                         "{name} is held by session {} with token {}, which it did not request",
@@ -110,6 +115,25 @@ mod tests {
         check.event(at, &refused).expect("no read yet");
         check.event(at, &Event::ReadBegan { op: 2, name: name.clone() }).expect("no read yet");
         check.event(at, &Event::Read { op: 2, name, holders: vec![LockId::new(session, Token(7), &key)] }).is_ok()
+    }
+
+    #[test]
+    fn only_a_read_from_before_the_end_of_a_conversion_may_show_the_earlier_token() {
+        let (session, name) = (SessionId(1), || "n/0".to_owned());
+        let key = Key::lock(Name::new(&name()).expect("a name"));
+        let mut check = Requested::default();
+        let mut event = |event| check.event(At::default(), &event);
+        for before in [
+            Event::ReadBegan { op: 2, name: name() },
+            Event::Requested { client: 1, session, op: 1, name: name(), mode: Mode::Shared, waits: true },
+            Event::Converts { op: 1, name: name() },
+            Event::Refused { client: 1, op: 1, name: name(), why: String::new(), known: true, proposed: true },
+            Event::ReadBegan { op: 3, name: name() },
+        ] {
+            event(before).expect("no read yet");
+        }
+        let read = |op| Event::Read { op, name: name(), holders: vec![LockId::new(session, Token(7), &key)] };
+        assert!(event(read(2)).is_ok() && event(read(3)).is_err());
     }
 
     #[test]
