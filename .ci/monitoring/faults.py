@@ -1,11 +1,8 @@
 """Each fault, with the alerts that it must fire. A fault that yields goes on once they fire, and must then end them."""
 
-import re
 import shutil
 import subprocess
 import time
-
-from servers import until
 
 FAULTS = []
 
@@ -35,20 +32,12 @@ def paused(cluster):
     cluster.resume()
 
 
-@fault("ReplicaMissing", "ReplicaBehind", nodes=3)
+@fault(nodes=3)
 def lost_disk(cluster):
+    """The node gets new replicas before any alert fires."""
     cluster.stop(3)
     shutil.rmtree(cluster.folder / "node-3")
     cluster.start(3)
-    yield
-
-    def follow_the_runbook():
-        advice = [command for command in re.findall(r"`(.*?)`", cluster.command("doctor")) if "cluster transfer" in command]
-        for command in advice:
-            cluster.shell(command)
-        return not advice
-
-    until("the doctor has no more advice", follow_the_runbook)
 
 
 @fault("ShardsDown", "NodeDown", "HttpFails", nodes=3)

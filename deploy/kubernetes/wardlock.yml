@@ -51,7 +51,7 @@ kind: StatefulSet
 metadata: {name: wardlock, namespace: wardlock}
 spec:
   serviceName: nodes
-  # As many as `peers`. A cluster cannot be scaled.
+  # As many as `peers`. Add a further node there and to the certificates first; `wardlock cluster remove` one that goes.
   replicas: 3
   ordinals: {start: 1}
   # The first node would wait for the others for ever. Updates still go one pod at a time.

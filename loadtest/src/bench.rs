@@ -31,7 +31,10 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::{
+    sync::watch,
+    task::{JoinHandle, JoinSet},
+};
 
 pub(crate) use self::recorder::{histogram, quantile_ms};
 use self::{
@@ -143,9 +146,21 @@ impl Bench {
         observer: Option<Observer>,
     ) -> anyhow::Result<Report> {
         let workload = ResolvedWorkload { rate, clients, reads, duration, ..self.workload.clone() };
+        self.measure_during(workload, observer, std::future::pending()).await
+    }
+
+    /// Runs `work` after the warm-up, and measures until it is done or the workload's duration is over.
+    pub(crate) async fn measure_during(
+        &self,
+        mut workload: ResolvedWorkload,
+        observer: Option<Observer>,
+        work: impl Future<Output = ()>,
+    ) -> anyhow::Result<Report> {
+        let ResolvedWorkload { rate, clients, reads, duration, .. } = workload;
         let start = Instant::now();
         let from = start + workload.warmup;
-        let end = from + duration;
+        let mut end = from + duration;
+        let (ending, ends) = watch::channel(end);
         let before_run = {
             let mut state = self.load.state();
             state.recorder = Recorder::new(self.shards.count(), rate.is_some());
@@ -156,7 +171,7 @@ impl Bench {
         };
         let mut running = JoinSet::new();
         let pacing = rate.map(|rate| {
-            self.pace(&mut running, &workload, ArrivalSchedule::new(start, rate, workload.schedule), from, end)
+            self.pace(&mut running, &workload, ArrivalSchedule::new(start, rate, workload.schedule), from, ends)
         });
         if rate.is_none() {
             self.load.set_ending(false);
@@ -170,7 +185,15 @@ impl Bench {
         }
         let pids = self.server_pids();
         let before = (Instant::now(), proc::cpu(&pids), proc::own_cpu());
-        progress::wait(&self.load, "measuring", end).await;
+        tokio::select! {
+            () = progress::wait(&self.load, "measuring", end) => {}
+            () = work => {
+                end = end.min(Instant::now());
+                ending.send_replace(end);
+                workload.duration = end - from;
+                self.load.state().recorder.begin(from, workload.duration);
+            }
+        }
         let seconds = before.0.elapsed().as_secs_f64();
         let server_cpu = proc::cpu(&pids).zip(before.1).and_then(|(after, before)| after.checked_sub(before));
         let own_cpu = proc::own_cpu().saturating_sub(before.2);
@@ -212,7 +235,7 @@ impl Bench {
         workload: &ResolvedWorkload,
         arrivals: ArrivalSchedule,
         from: Instant,
-        end: Instant,
+        end: watch::Receiver<Instant>,
     ) -> (Arc<Pool>, JoinHandle<anyhow::Result<Lateness>>) {
         let room = workload.rate.unwrap_or_default() * BACKLOG.as_secs_f64();
         let pool = Arc::new(Pool::new(workload.clients, (room as usize).max(1_000), from));

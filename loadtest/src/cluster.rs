@@ -13,9 +13,9 @@
 //!
 //! No node restarts by itself: [`Cluster::failed_process`] names the nodes that have ended.
 //!
-//! [`Cluster::start_apart`] sets up a cluster without `wardlock dev`, behind a network of this program. Each node can
-//! have its own disk and clocks. Then the connection between any two nodes can be cut, a disk can be full or lose what
-//! was not synced, and a node can start with another boot time.
+//! [`Cluster::start_apart`] sets up a cluster without `wardlock dev`, whose [`members`] can change. It can be behind a
+//! network of this program, and each node can have its own disk and clocks. Then the connection between any two nodes
+//! can be cut, a disk can be full or lose what was not synced, and a node can start with another boot time.
 
 mod clocks;
 mod dev_output;
@@ -25,6 +25,7 @@ pub(crate) mod health;
 mod inject;
 pub(crate) mod interrupt;
 mod isolated;
+pub(crate) mod members;
 pub(crate) mod net;
 mod node;
 pub(crate) mod outage;
@@ -53,12 +54,13 @@ use self::{
     dev_output::DevLine,
     disks::Disks,
     interrupt::{Interrupted, interruptible},
+    isolated::Layout,
     net::Net,
     node::Node,
 };
 pub(crate) use self::{
     fault::FaultKind,
-    isolated::{Isolation, NotIsolated},
+    isolated::{NotIsolated, Setup},
 };
 use crate::{target::TargetArgs, workload::FastRng};
 
@@ -93,6 +95,8 @@ pub(crate) struct Cluster {
     dns: Option<SocketAddr>,
     nodes: BTreeMap<u32, Node>,
     last_errors: Arc<Mutex<VecDeque<String>>>,
+    /// `None` if `wardlock dev` has set up the cluster.
+    layout: Option<Layout>,
     net: Option<Net>,
     disks: Option<Disks>,
     not_isolated: NotIsolated,
@@ -138,6 +142,7 @@ impl Cluster {
             dns: None,
             nodes: BTreeMap::new(),
             last_errors,
+            layout: None,
             net: None,
             disks: None,
             not_isolated: NotIsolated::default(),

@@ -10,9 +10,9 @@
 //! 2. A safety violation ends the ramp, because no rate is worth it.
 //! 3. A cluster that the ramp has started ends in any case.
 
-mod judge;
+pub(crate) mod judge;
 pub(crate) mod search;
-mod slo;
+pub(crate) mod slo;
 mod text;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};

@@ -5,6 +5,7 @@ pub(crate) mod chaos;
 mod child;
 pub(crate) mod config;
 pub(crate) mod deadlocks;
+pub(crate) mod elastic;
 pub(crate) mod elections;
 pub(crate) mod faults;
 pub(crate) mod services;
@@ -28,6 +29,7 @@ use wardlock_router::{Client, Error, random};
 
 use crate::{
     cluster::{Cluster, Local, health, interrupt::interruptible},
+    report::Report,
     run::{writable, write},
 };
 
@@ -98,6 +100,19 @@ pub(crate) async fn run(
         write(file, &figures)?;
     }
     Ok(if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The violations and the lost locks of a measurement, as reasons why a run fails.
+fn broken_guarantees(report: &Report) -> Vec<String> {
+    let mut failures = Vec::new();
+    if report.safety_violations > 0 {
+        let examples = report.safety_examples.join("; ");
+        failures.push(format!("{} guarantees were broken: {examples}", report.safety_violations));
+    }
+    if report.lost_locks > 0 {
+        failures.push(format!("{} acknowledged locks were lost", report.lost_locks));
+    }
+    failures
 }
 
 /// How long one attempt of a write may take, and how long a write is repeated.

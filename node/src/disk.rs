@@ -3,7 +3,7 @@
 //! A data directory holds four things, each behind one module:
 //!
 //! - `log.db`, one log for all groups with one writer ([`log`]);
-//! - `snapshots.redb`, one current snapshot for each group ([`snapshots`]);
+//! - `snapshots.redb`, one current snapshot for each group ([`snapshots`]), and the node's [`inventory`];
 //! - `identity` and `lock`, which name the directory's node and keep a second process out ([`identity`]);
 //! - `reserve`, preallocated space to start on a full disk ([`space`]).
 //!
@@ -25,6 +25,7 @@ use std::{
 };
 
 pub mod identity;
+pub mod inventory;
 pub mod log;
 pub mod snapshots;
 pub mod space;

@@ -29,6 +29,7 @@ use std::{
     time::Duration,
 };
 
+use tokio_util::sync::CancellationToken;
 use wardlock_placement::{GroupId, ReplicaId};
 use wardlock_router::link::Replier;
 use wardlock_wire::Op;
@@ -66,6 +67,8 @@ pub struct Group {
     pub inbox: Arc<Inbox>,
     /// The age of the applied state, and the stale reads that wait for a younger one.
     pub freshness: Arc<Mutex<Freshness<Replier>>>,
+    /// Ends the replica's tasks, when it closes or the node stops.
+    pub stop: CancellationToken,
     /// The runner's numbers for the metrics, while it leads.
     pub leader_view: Arc<Mutex<Option<leader::LeaderView>>>,
 }

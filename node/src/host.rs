@@ -6,12 +6,15 @@
 //!
 //! Beside the groups' own runners these tasks run:
 //! - The [`Pacer`] starts the groups' entries and read rounds together, and the [`Barrier`] runs those rounds.
+//! - [`replicas`] opens, closes and erases replicas as the shard map says, after [`founding`] has decided whether an
+//!   empty node founds a cluster or joins one.
+//! - [`moves`] changes the members of the groups that this node leads.
 //! - [`heartbeat`] sends the heartbeats of all groups at once.
 //! - [`compaction`] takes snapshots, one at a time, and purges the logs.
 //! - [`report`] tells the placement group's nodes which groups this node leads.
 //! - [`placement_driver`] and [`deadlocks`] work where this node leads the placement group: the first executes the
-//!   planner's steps, the second ends deadlocks.
-//! - [`map_sync`] fetches the shard map for nodes without a replica of the placement group.
+//!   planner's steps, the second ends deadlocks. [`orders`] takes the operators' orders there.
+//! - [`map_sync`] fetches the shard map from other nodes.
 //! - [`trouble`] logs failures between the replicas.
 //!
 //! When the node stops, [`drain`] hands the leaderships to other nodes first. [`succession`] decides about every
@@ -21,10 +24,14 @@ mod compaction;
 mod deadlocks;
 mod dispatch;
 mod drain;
+mod founding;
 mod gauges;
 mod heartbeat;
 mod map_sync;
+mod moves;
+mod orders;
 mod placement_driver;
+mod replicas;
 mod report;
 mod stale;
 mod status;
@@ -32,34 +39,35 @@ mod succession;
 mod trouble;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    collections::BTreeMap,
+    sync::{Arc, Mutex, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
 
 use dashmap::DashMap;
 use futures_util::future::join_all;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use wardlock_placement::{Goal, GroupId, NodeId, PLACEMENT, Replica, ReplicaId, ShardMap, founding_replicas};
+use wardlock_placement::{Disk, Goal, GroupId, Level, NodeId, ReplicaId, ShardMap};
 use wardlock_router::{Client, link::Transport, random};
-use wardlock_wire::{Report, Vitals};
+use wardlock_wire::Vitals;
 
-pub use self::dispatch::HostService;
+pub use self::{dispatch::HostService, founding::Start};
 use crate::{
     barrier::Barrier,
     clock::Clock,
     config::Timing,
-    disk::{OnFatal, log::SharedLog, snapshots::Snapshots},
-    group::{Group, Inbox, runner::Runner},
+    disk::{
+        OnFatal,
+        log::SharedLog,
+        snapshots::{SnapshotError, Snapshots},
+    },
+    group::Group,
     hooks,
-    metrics::{ShardMetrics, StaleMetrics},
+    metrics::StaleMetrics,
     pacer::Pacer,
-    raft::{self, Raft, contacts::Contacts, network::Network, store::Store},
+    raft::{self, contacts::Contacts, snapshot::Traffic},
 };
-
-/// How long the other replicas of a new group leave it to the first one to initialize the group.
-const INITIALIZE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A leader counts as gone after a silence of this many times the longest election timeout. So a failover that succeeds
 /// at once raises no alarm.
@@ -69,8 +77,8 @@ const LEADER_TIMEOUT: u32 = 3;
 pub struct Parts {
     /// This node's number.
     pub node: NodeId,
-    /// The nodes in the cluster's configuration.
-    pub nodes: BTreeSet<NodeId>,
+    /// The way into a cluster, if the disk is empty.
+    pub start: Start,
     /// The addresses at which others reach this node.
     pub addresses: wardlock_placement::Node,
     /// The numbers of shards and replicas that the placement leader works towards.
@@ -91,8 +99,7 @@ pub struct Parts {
     pub disk_low: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Called with the reason when this node must stop, because its disk failed or a group ended by itself.
     pub on_fatal: OnFatal,
-    /// The newest shard map that this node knows. The placement group's replica writes it, or [`map_sync`] on a node
-    /// without one.
+    /// The newest shard map that this node knows. The placement group's replica and [`map_sync`] write it.
     pub maps: watch::Sender<Arc<ShardMap>>,
     /// The settings for webhooks.
     pub webhooks: hooks::Settings,
@@ -108,17 +115,27 @@ pub struct Host {
     barrier: Arc<Barrier>,
     pacer: Arc<Pacer>,
     deliverers: Arc<hooks::Deliverers>,
-    reports: Mutex<BTreeMap<NodeId, (Report, Duration)>>,
+    /// The name of this node's disk, once the node has founded a cluster or found one.
+    disk: OnceLock<Disk>,
+    reports: Mutex<BTreeMap<NodeId, report::Heard>>,
+    /// Notified when this node has something to report at once.
+    report_now: Notify,
+    /// Notified when a report asks for the next plan at once.
+    plan_now: Notify,
+    driving: Mutex<placement_driver::Driving>,
+    traffic: Arc<Traffic>,
     /// Results of the calls to other nodes, for the log.
     contacts: Contacts,
     /// Where the logs of the groups that this node leads end.
     ends: Mutex<succession::Ends>,
-    /// Notified when a group was added to `groups`.
-    opened: watch::Sender<()>,
+    /// The last map by which all replicas here are opened and erased.
+    followed: watch::Sender<Arc<ShardMap>>,
     /// Set when this node stops. From then on it takes no leadership.
     draining: AtomicBool,
     /// Bounds the requests for a newer shard map that wait here.
     held_maps: Arc<Semaphore>,
+    /// Bounds the operators' orders that wait for their commit.
+    held_orders: Arc<Semaphore>,
     stale_metrics: StaleMetrics,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -130,6 +147,9 @@ pub enum HostError {
     /// The consensus library refuses the timing.
     #[error("the timing is refused: {0}")]
     Timing(String),
+    /// The node's inventory cannot be read or written.
+    #[error(transparent)]
+    Inventory(#[from] SnapshotError),
     /// The replica's state cannot be recovered.
     #[error("group {group} cannot be recovered: {why}")]
     Group {
@@ -150,22 +170,25 @@ impl Host {
             barrier: Arc::new(Barrier::new(Arc::clone(&parts.transport), parts.timing.election_max)),
             pacer: Arc::default(),
             deliverers: hooks::Deliverers::new(parts.webhooks.clone(), parts.client.clone(), Arc::clone(&parts.clock)),
+            disk: OnceLock::new(),
             reports: Mutex::default(),
+            report_now: Notify::new(),
+            plan_now: Notify::new(),
+            driving: Mutex::default(),
+            traffic: Arc::default(),
             contacts: Contacts::default(),
             ends: Mutex::default(),
-            opened: watch::Sender::new(()),
+            followed: watch::Sender::default(),
             draining: AtomicBool::new(false),
             held_maps: Arc::new(Semaphore::new(1024)),
+            held_orders: Arc::new(Semaphore::new(64)),
             stale_metrics: StaleMetrics::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             parts,
         });
-        let founders = founding_replicas(&host.parts.nodes.iter().copied().collect::<Vec<_>>());
-        if founders.iter().any(|replica| replica.node == host.parts.node) {
-            host.open_group(PLACEMENT, &founders).await?;
-        }
-        host.spawn(Arc::clone(&host).follow_map());
+        let keeper = replicas::Keeper::start(Arc::clone(&host)).await?;
+        host.spawn(keeper.run());
         host.spawn(Arc::clone(&host.barrier).run());
         host.spawn(Arc::clone(&host.pacer).run());
         host.spawn(heartbeat::run(Arc::clone(&host)));
@@ -173,10 +196,7 @@ impl Host {
         host.spawn(report::run(Arc::clone(&host)));
         host.spawn(trouble::run(Arc::clone(&host)));
         host.spawn(map_sync::run(Arc::clone(&host)));
-        if host.groups.contains_key(&PLACEMENT) {
-            host.spawn(placement_driver::run(Arc::clone(&host)));
-            host.spawn(deadlocks::run(Arc::clone(&host)));
-        }
+        host.spawn(moves::run(Arc::clone(&host)));
         Ok(host)
     }
 
@@ -185,27 +205,48 @@ impl Host {
         Arc::clone(&self.parts.maps.borrow())
     }
 
-    /// Resolves when the shards exist, the shard map has this node's address, and every group of this node knows a
-    /// leader.
+    /// Resolves when [`Self::not_ready`] has no reason.
     pub async fn ready(&self) {
-        let mut maps = self.parts.maps.subscribe();
-        let founded = maps.wait_for(|map| map.shards().next().is_some() && self.is_found_by(map)).await;
-        let Ok(map) = founded.map(|map| Arc::clone(&map)) else { return };
-        let is_here = |replica: &Replica| replica.node == self.parts.node;
-        let mut opened = self.opened.subscribe();
-        for (id, _) in map.groups.iter().filter(|(_, group)| group.replicas.iter().any(is_here)) {
-            let open = opened.wait_for(|()| self.groups.contains_key(id)).await.is_ok();
-            if let Some(group) = self.groups.get(id).map(|group| group.clone()).filter(|_| open) {
-                let mut news = group.raft.leader_news();
-                while self.leader(&group).is_none() && news.changed().await {}
+        let mut followed = self.followed.subscribe();
+        loop {
+            followed.mark_unchanged();
+            let mut news = self.leaderless().first().map(|group| group.raft.leader_news());
+            if self.not_ready().is_none() {
+                return;
+            }
+            let has_news = async { news.as_mut()?.changed().await.then_some(()) };
+            tokio::select! {
+                biased;
+                _ = followed.changed() => {}
+                Some(()) = has_news => {}
+                // Another group may have lost its leader since the first look.
+                () = tokio::time::sleep(self.parts.timing.election_max) => {}
             }
         }
     }
 
-    /// Whether the shard map has the right address of this node. After a restart at another address it does not, until
-    /// the node is registered again.
+    /// The voters here that know no leader. A replica that comes or goes has none for a while, and serves no client.
+    fn leaderless(&self) -> Vec<Group> {
+        let map = self.map();
+        let voters = self.groups.iter().filter(|group| !map.is_moving(group.id, group.replica_id));
+        voters.filter(|group| self.leader(group).is_none()).map(|group| group.clone()).collect()
+    }
+
+    /// Whether the shard map has the right address and disk of this node. After a restart at another address it does
+    /// not, until the node is registered again.
     fn is_found_by(&self, map: &ShardMap) -> bool {
-        map.nodes.get(&self.parts.node).is_some_and(|known| known.quic == self.parts.addresses.quic)
+        let birth = map.roster.births.get(&self.parts.node);
+        let has_disk = self.disk.get().is_some_and(|disk| birth.map_or(disk.is_original, |birth| *birth == disk.birth));
+        has_disk && map.nodes.get(&self.parts.node).is_some_and(|known| known.quic == self.parts.addresses.quic)
+    }
+
+    /// The level that all nodes are known to read.
+    fn level(&self) -> Level {
+        self.parts.maps.borrow().roster.level
+    }
+
+    fn group(&self, id: GroupId) -> Option<Group> {
+        self.groups.get(&id).map(|group| group.clone())
     }
 
     /// The replica that leads a group now, as far as this node knows.
@@ -215,14 +256,14 @@ impl Host {
 
     /// Why this node is not ready, for probes. `None` if it is.
     pub fn not_ready(&self) -> Option<String> {
-        let map = self.map();
+        let map = Arc::clone(&self.followed.borrow());
         if map.shards().next().is_none() {
             return Some("the cluster has no shards yet".to_owned());
         }
         if !self.is_found_by(&map) {
-            return Some("the shard map does not have this node's address yet".to_owned());
+            return Some("the shard map does not have this node's address and disk yet".to_owned());
         }
-        let without = self.groups.iter().filter(|group| self.leader(group).is_none()).count();
+        let without = self.leaderless().len();
         (without > 0).then(|| format!("{without} groups of this node have no leader"))
     }
 
@@ -247,7 +288,10 @@ impl Host {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
+        self.spawn_until(self.stop.clone(), task);
+    }
+
+    fn spawn_until(&self, stop: CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(async move {
             tokio::select! {
                 biased;
@@ -255,96 +299,5 @@ impl Host {
                 () = task => {}
             }
         });
-    }
-
-    async fn follow_map(self: Arc<Self>) {
-        let mut maps = self.parts.maps.subscribe();
-        loop {
-            let map = Arc::clone(&maps.borrow_and_update());
-            // So this node's own client needs no other node to learn the map, which matters most if there is no other
-            // node.
-            self.parts.client.update_map(Arc::clone(&map));
-            for (id, group) in &map.groups {
-                let is_here = group.replicas.iter().any(|replica| replica.node == self.parts.node);
-                if is_here && !self.groups.contains_key(id) {
-                    // A group that cannot be recovered must not look like an empty one, so the process stops.
-                    if let Err(error) = self.open_group(*id, &group.replicas).await {
-                        (self.parts.on_fatal)(&error.to_string());
-                    }
-                }
-            }
-            if maps.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    async fn open_group(&self, id: GroupId, replicas: &[Replica]) -> Result<(), HostError> {
-        let failed = |why: String| HostError::Group { group: id, why };
-        let own = replicas
-            .iter()
-            .find(|replica| replica.node == self.parts.node)
-            .ok_or_else(|| failed("the map gives this node no replica".to_owned()))?;
-        let (store, replica) = Store::open(
-            id,
-            Arc::clone(&self.parts.snapshots),
-            self.parts.maps.clone(),
-            Arc::clone(&self.parts.on_fatal),
-        )
-        .await
-        .map_err(|error| failed(error.to_string()))?;
-        let network = Network {
-            transport: Arc::clone(&self.parts.transport),
-            group: id,
-            from: own.id,
-            followers: Arc::default(),
-            contacts: self.contacts.clone(),
-        };
-        let log = self.parts.log.group(id);
-        let raft = Raft::start(own.id, Arc::clone(&self.config), network, log.clone(), store).await.map_err(failed)?;
-        let group = Group {
-            id,
-            replica_id: own.id,
-            raft: raft.clone(),
-            replica,
-            log,
-            inbox: Arc::new(Inbox::default()),
-            freshness: Arc::default(),
-            leader_view: Arc::default(),
-        };
-        if id == PLACEMENT {
-            self.spawn(gauges::count_placement_leaders(raft.clone()));
-        } else {
-            let (hooks, hook_changes) = watch::channel(None);
-            self.spawn(hooks::run(Arc::clone(&self.deliverers), group.clone(), hook_changes));
-            let runner = Runner {
-                group: group.clone(),
-                clock: Arc::clone(&self.parts.clock),
-                barrier: Arc::clone(&self.barrier),
-                pacer: Arc::clone(&self.pacer),
-                client: self.parts.client.clone(),
-                disk_low: Arc::clone(&self.parts.disk_low),
-                maps: self.parts.maps.subscribe(),
-                // The library's own leader lease: it refuses proposals after this silence.
-                quorum_timeout: self.parts.timing.election_max,
-                metrics: ShardMetrics::new(id),
-                on_fatal: Arc::clone(&self.parts.on_fatal),
-                stop: self.stop.clone(),
-                hooks,
-            };
-            self.tasks.spawn(runner.run());
-        }
-        self.groups.insert(id, group);
-        self.opened.send_replace(());
-        // The group's first replica starts at once, so that it becomes the first leader.
-        let is_first = replicas.first().is_some_and(|replica| replica.node == self.parts.node);
-        let replicas = replicas.to_vec();
-        self.spawn(async move {
-            if !is_first {
-                tokio::time::sleep(INITIALIZE_TIMEOUT).await;
-            }
-            raft.initialize(&replicas).await;
-        });
-        Ok(())
     }
 }

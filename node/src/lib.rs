@@ -18,3 +18,4 @@ pub mod node;
 pub mod notify;
 pub mod pacer;
 pub mod raft;
+pub mod recover;

@@ -7,14 +7,22 @@
 //! adds tens of milliseconds at the 99th percentile. The log's writer and the HTTP gateway have threads of their own,
 //! because neither the disk nor the parsing of requests may delay heartbeats.
 
-use std::{net::SocketAddr, sync::Arc, thread::JoinHandle, time::Duration};
+mod arrival;
+
+use std::{
+    collections::BTreeSet,
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError, Weak},
+    thread::JoinHandle,
+    time::Duration,
+};
 
 use tokio::{
     net::TcpListener,
     sync::{oneshot, watch},
 };
 use tokio_util::sync::CancellationToken;
-use wardlock_placement::{Goal, GoalError, ShardMap};
+use wardlock_placement::{Goal, GoalError, Level, ShardMap};
 use wardlock_router::{
     Client,
     http::{Gateway, GatewayInfo, MutualTls, ServeError, ServerConfig, probes::serve_probes, serve},
@@ -32,12 +40,13 @@ use crate::{
     disk::{
         self,
         identity::{ClaimError, DataDir},
+        inventory::Inventory,
         log::{OpenError, Options, SharedLog},
         snapshots::{SnapshotError, Snapshots},
         space::{SpaceWatch, Thresholds},
     },
     dns::DnsThread,
-    host::{Host, HostError, HostService, Parts},
+    host::{Host, HostError, HostService, Parts, Start},
     metrics,
 };
 
@@ -61,7 +70,7 @@ pub struct Node {
     stop: CancellationToken,
     _gauges: metrics::Source,
     // Dropped last, because it holds the lock on the directory.
-    _dir: DataDir,
+    _dir: Arc<Mutex<DataDir>>,
 }
 
 /// The reasons why a node cannot start.
@@ -103,6 +112,9 @@ pub enum StartError {
     /// The certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The cluster does not take this node.
+    #[error("this node cannot join: {0}")]
+    Join(String),
     /// The numbers of shards and replicas are impossible.
     #[error(transparent)]
     Goal(#[from] GoalError),
@@ -116,8 +128,13 @@ impl Node {
     pub async fn start(settings: Settings) -> Result<Node, StartError> {
         let exporter = metrics::install();
         metrics::start_at_zero();
-        let goal = Goal::new(settings.shards, settings.replicas, settings.peers.keys().copied().collect())?;
         let (dir, log, writer, snapshots, space) = open_disk(&settings)?;
+        let is_empty = log.groups().is_empty() && Inventory::load(&snapshots).map_err(HostError::from)?.is_none();
+        // A list of founders is asked later, by the host.
+        let is_listed = settings.founders.len() > 1;
+        let has_cluster = is_empty && !is_listed && arrival::ask_seeds(&settings).await.map_err(StartError::Join)?;
+        let start = if has_cluster || settings.founders.is_empty() { Start::Join } else { Start::Found };
+        let goal = goal(&settings)?;
         let service = Arc::new(HostService::default());
         let endpoint = Arc::new(Endpoint::bind(
             settings.listen_quic,
@@ -130,12 +147,15 @@ impl Node {
         for (peer, address) in &settings.peers {
             endpoint.set_peer(*peer, address.clone());
         }
-        let client = Client::over(Arc::clone(&endpoint) as _, settings.peers.values().cloned());
+        let client = Client::over(Arc::clone(&endpoint) as _, settings.seeds.clone());
         client.within(settings.node, settings.advertise_quic.clone());
         let stop = CancellationToken::new();
+        let maps = watch::Sender::new(Arc::new(ShardMap::default()));
+        let dir = Arc::new(Mutex::new(dir));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(note_level(Arc::downgrade(&dir), maps.subscribe())));
         let host = Host::start(Parts {
             node: settings.node,
-            nodes: settings.peers.keys().copied().collect(),
+            start,
             addresses: wardlock_placement::Node {
                 quic: settings.advertise_quic.clone(),
                 http: settings.advertise_http.clone(),
@@ -153,7 +173,7 @@ impl Node {
                 Arc::new(move || space.is_low())
             },
             on_fatal: disk::abort_process(),
-            maps: watch::Sender::new(Arc::new(ShardMap::default())),
+            maps,
             webhooks: settings.webhooks.clone(),
             vitals: {
                 let (space, identity) = (space.clone(), settings.identity.clone());
@@ -223,6 +243,11 @@ impl Node {
         self.host.ready().await;
     }
 
+    /// Resolves when the cluster has removed this node.
+    pub async fn removed(&self) {
+        self.host.removed().await;
+    }
+
     /// The address of the HTTP gateway.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.gateway.as_ref().map(|gateway| gateway.address)
@@ -256,6 +281,30 @@ impl Node {
         if let Some(probes) = self.probes {
             probes.stop().await;
         }
+    }
+}
+
+fn goal(settings: &Settings) -> Result<Goal, GoalError> {
+    let founders =
+        if settings.founders.is_empty() { BTreeSet::from([settings.node]) } else { settings.founders.clone() };
+    let replicas = settings.replicas.min(founders.len().try_into().unwrap_or(u8::MAX));
+    Ok(Goal::new(settings.shards, replicas, founders)?
+        .growing_to(settings.replicas)
+        .replacing_after(settings.replace_after))
+}
+
+/// Writes each new level of the cluster into the directory's identity.
+async fn note_level(dir: Weak<Mutex<DataDir>>, mut maps: watch::Receiver<Arc<ShardMap>>) {
+    let mut noted = Level::FIRST;
+    while let Ok(level) = maps.wait_for(|map| map.roster.level > noted).await.map(|map| map.roster.level) {
+        let dir = dir.clone();
+        let raise = move || dir.upgrade().map(|dir| dir.lock().unwrap_or_else(PoisonError::into_inner).raise(level));
+        if let Ok(Some(Err(error))) = tokio::task::spawn_blocking(raise).await {
+            tracing::warn!(
+                "the cluster's level cannot be noted, so an older program would not refuse this data: {error}"
+            );
+        }
+        noted = level;
     }
 }
 

@@ -10,10 +10,12 @@ mod handle;
 mod hibernation;
 mod inbound;
 mod liveness;
+mod members;
 pub mod network;
 mod proposals;
 pub mod replica;
 pub mod runtime;
+pub mod snapshot;
 pub mod store;
 pub mod types;
 

@@ -1,10 +1,12 @@
 //! The changes that the placement group logs, and the reasons to refuse them.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use crate::{ids::*, limits, map::*};
+use crate::{ids::*, limits, map::*, roster::*};
 
-/// One entry of the placement group's log.
+/// One entry of the placement group's log. The changes behind [`Change::Raise`] need [`Level::ELASTIC`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Founds the cluster. It is the first change and happens once.
@@ -31,6 +33,78 @@ pub enum Change {
         /// The nodes of each shard, distinct and registered; the first should lead it.
         assignments: Vec<Vec<NodeId>>,
     },
+    /// Switches on the forms of a level. It is proposed only when the nodes read them.
+    Raise {
+        /// The level.
+        level: Level,
+    },
+    /// Registers a node with its disk. If the node had another disk, the replicas on that one are lost.
+    Admit {
+        /// The node's id.
+        node: NodeId,
+        /// The node's addresses.
+        info: Node,
+        /// The node's disk.
+        disk: Disk,
+    },
+    /// Sets the number of replicas that each shard should have.
+    Aim {
+        /// The number.
+        replicas: u8,
+    },
+    /// Sets the state of a node. To activate a removed node frees its number.
+    SetState {
+        /// The node.
+        node: NodeId,
+        /// The state.
+        state: NodeState,
+    },
+    /// Removes a leaving node that has no replicas.
+    Remove {
+        /// The node.
+        node: NodeId,
+    },
+    /// Notes that a replica has forgotten entries that it acknowledged, as after a restore of an old copy of its disk.
+    Lose {
+        /// The replica's group.
+        group: GroupId,
+        /// The replica.
+        replica: ReplicaId,
+    },
+    /// Begins a move, and gives its new replicas their ids.
+    BeginMove {
+        /// The group.
+        group: GroupId,
+        /// The group's [position](ShardMap::position) in the map that the move was planned by.
+        at: u64,
+        /// The nodes of the new replicas.
+        add: Vec<NodeId>,
+        /// The voters that go.
+        remove: Vec<ReplicaId>,
+    },
+    /// Asks a group's leader to end the move without effect.
+    CancelMove {
+        /// The group.
+        group: GroupId,
+        /// The group's position during the move.
+        at: u64,
+    },
+    /// Takes over the voters that a group has committed, and ends its move.
+    EndMove {
+        /// The group.
+        group: GroupId,
+        /// The result in the group's log.
+        settled: Settled,
+    },
+}
+
+/// A committed membership with one set of voters and no learner.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settled {
+    /// The index of its entry.
+    pub at: u64,
+    /// The voters.
+    pub voters: BTreeSet<ReplicaId>,
 }
 
 /// The reason why a change was refused. The map is unchanged, on every replica.
@@ -84,6 +158,47 @@ pub enum Rejected {
         /// The node.
         node: NodeId,
     },
+    /// The change needs a higher level.
+    #[error("the members cannot change until all nodes run this version: upgrade the others")]
+    Level,
+    /// The node is not in the map.
+    #[error("there is no node {0}")]
+    NoSuchNode(NodeId),
+    /// The group is not in the map.
+    #[error("there is no shard {0}")]
+    NoSuchGroup(GroupId),
+    /// The number is that of a removed node.
+    #[error("node {0} was removed; `wardlock cluster activate {0}` frees its number")]
+    Removed(NodeId),
+    /// Not 1 to [`limits::REPLICAS`] replicas.
+    #[error("{0} replicas are not between 1 and {max}", max = limits::REPLICAS)]
+    Aim(u8),
+    /// The other nodes could not hold all replicas.
+    #[error(
+        "without node {node}, {left} nodes would be left for {needed} replicas of each shard: let another node join \
+         first{}",
+        if *.left > 0 { ", or lower the number with `wardlock cluster replicas`" } else { "" }
+    )]
+    TooFewNodes {
+        /// The node that should give up its replicas.
+        node: NodeId,
+        /// The number of the other active nodes.
+        left: usize,
+        /// The number of replicas of a shard.
+        needed: usize,
+    },
+    /// The node cannot take replicas.
+    #[error("node {0} takes no replicas: it is not an active member")]
+    NotActive(NodeId),
+    /// The node is not leaving, or has replicas.
+    #[error("node {0} is not ready to be removed")]
+    NotEmpty(NodeId),
+    /// The group has a move under way, or has moved since the change was planned.
+    #[error("shard {0} has another move: try again when that has ended")]
+    Moving(GroupId),
+    /// The move does not fit the group's voters.
+    #[error("the move does not fit the replicas of shard {0}")]
+    Move(GroupId),
 }
 
 /// Bytes that are not a change.
@@ -121,11 +236,13 @@ pub fn founding_replicas(nodes: &[NodeId]) -> Vec<Replica> {
     let mut nodes = nodes.to_vec();
     nodes.sort_unstable();
     nodes.dedup();
-    let count = match nodes.len().min(limits::FOUNDERS) {
-        0 => 0,
-        some => some - (some + 1) % 2,
-    };
+    let count = odd(nodes.len().min(limits::FOUNDERS));
     nodes[..count].iter().zip(1..).map(|(&node, id)| Replica { id: ReplicaId(id), node }).collect()
+}
+
+/// The largest odd number up to `count`; 0 for 0. One voter more would survive no more failures.
+pub(crate) fn odd(count: usize) -> usize {
+    count.saturating_sub((count + 1) % 2)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{ids::*, limits, map::*};
+use crate::{ids::*, limits, map::*, roster::*};
 
 /// The promise that a map breaks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,6 +44,9 @@ pub enum Broken {
     /// Too many nodes, groups or replicas.
     #[error("the map is larger than any may be")]
     TooLarge,
+    /// The roster does not fit the map.
+    #[error("the roster is impossible: {0}")]
+    Roster(&'static str),
 }
 
 impl ShardMap {
@@ -51,6 +54,7 @@ impl ShardMap {
     pub fn check(&self) -> Result<(), Broken> {
         self.check_sizes()?;
         self.check_groups()?;
+        self.check_roster()?;
         self.check_cover()
     }
 
@@ -97,6 +101,35 @@ impl ShardMap {
             true => Ok(()),
             false => Err(Broken::ReplicaId(self.next_replica)),
         }
+    }
+
+    fn check_roster(&self) -> Result<(), Broken> {
+        let Roster { level, aim, births, states, removed, lost, moves, positions } = &self.roster;
+        let ensure = |holds: bool, what| if holds { Ok(()) } else { Err(Broken::Roster(what)) };
+        if *level < Level::ELASTIC {
+            return ensure(self.roster == Roster::default(), "the first level has none");
+        }
+        ensure(self.is_founded(), "the cluster is not founded")?;
+        ensure(aim.is_none_or(|aim| (1..=limits::REPLICAS).contains(&aim.into())), "the number of replicas")?;
+        ensure(births.keys().chain(states.keys()).all(|node| self.nodes.contains_key(node)), "an unknown node")?;
+        ensure(removed.len() <= limits::REMOVED, "too many removed nodes")?;
+        ensure(self.nodes.keys().all(|node| !removed.contains(node)), "a removed node is a member")?;
+        ensure(moves.keys().chain(positions.keys()).all(|id| self.groups.contains_key(id)), "an unknown group")?;
+        let mut ids = BTreeSet::new();
+        for replica in self.groups.keys().flat_map(|id| self.replicas(*id)) {
+            if replica.id.0 == 0 || replica.id >= self.next_replica || !ids.insert(replica.id) {
+                return Err(Broken::ReplicaId(replica.id));
+            }
+        }
+        ensure(lost.keys().all(|replica| ids.contains(replica)), "an unknown replica is lost")?;
+        for (id, moving) in moves {
+            let (group, result) = (&self.groups[id], moving.result(&self.groups[id]));
+            let nodes: BTreeSet<NodeId> = result.iter().map(|replica| replica.node).collect();
+            ensure(nodes.len() == result.len() && (1..=limits::REPLICAS).contains(&nodes.len()), "a move's voters")?;
+            ensure(result.len() + moving.remove.len() == group.replicas.len() + moving.add.len(), "a move's voters")?;
+            ensure(moving.add.iter().all(|replica| self.nodes.contains_key(&replica.node)), "a move's nodes")?;
+        }
+        Ok(())
     }
 
     fn check_cover(&self) -> Result<(), Broken> {

@@ -28,7 +28,7 @@ macro_rules! number {
 }
 
 number!(
-    /// A node of the cluster. Its configuration sets the id, from 1. An id is never reused for another machine.
+    /// A node of the cluster. Its configuration sets the id, from 1.
     NodeId(u32)
 );
 number!(
@@ -47,6 +47,43 @@ number!(
     /// Rises with every change of a shard's hash range, by an entry in the shard's own log.
     Epoch(u64)
 );
+
+number!(
+    /// Names one disk of a node. It is drawn at random for an empty data directory, so a node that has lost its data
+    /// differs from the one that had it.
+    Birth(u64)
+);
+
+impl Birth {
+    /// No disk has this birth.
+    pub const NONE: Birth = Birth(0);
+}
+
+/// The messages, commands and snapshot forms that a program reads. Each level includes the lower ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Level(pub u16);
+
+impl Level {
+    /// The first release: fixed members, snapshot form 5.
+    pub const FIRST: Level = Level(1);
+    /// Members that change, hibernation, snapshot form 6.
+    pub const ELASTIC: Level = Level(2);
+    /// The level of this program.
+    pub const LATEST: Level = Level::ELASTIC;
+}
+
+impl Default for Level {
+    fn default() -> Level {
+        Level::FIRST
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// The placement group.
 pub const PLACEMENT: GroupId = GroupId(0);

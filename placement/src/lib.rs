@@ -6,15 +6,18 @@
 //! a function, too: [`plan()`] takes the map, the [`Goal`] and the state that the placement leader has [`Observed`],
 //! and returns the next [`Step`]s. A new placement leader calls it again and continues.
 //!
+//! Replicas change their nodes by [`Move`]s. The planner begins and ends them in the [`Roster`], and the leader of each
+//! group executes its own by [`reshape()`].
+//!
 //! # Promises
 //! - **Pure.** No clock, no randomness, no thread, no I/O, no unordered iteration: `.clippy.toml` forbids them. Two
 //!   replicas with the same log have equal maps, byte for byte.
 //! - **Every hash has exactly one owner** once there are shards (invariant 1 of [`map`]).
-//! - **A replica id names one copy for ever**, and a group has at most one copy on a node (invariant 2).
+//! - **A replica id names one copy for ever**, and a group has at most one voter on a node (invariant 2).
 //! - **A higher version is a later map.** A change without effect does not raise the version, and a refused one changes
 //!   nothing (invariant 3).
-//! - **Plans end.** Once they are executed, the leaders are as even as the replicas allow (invariants of
-//!   [`plan`](mod@plan)).
+//! - **Plans end.** Once they are executed, the replicas are as even as the failure domains allow, and the leaders as
+//!   even as the replicas allow (invariants of [`plan`](mod@plan)).
 //! - Everything is [bounded](limits), and data from outside is decoded into a `Result`.
 //!
 //! ```
@@ -38,7 +41,7 @@
 //! # Ok::<(), Rejected>(())
 //! ```
 //!
-//! Not done here: moving a replica, draining or replacing a node, splitting and merging shards.
+//! Not done here: splitting and merging shards.
 
 #![forbid(unsafe_code)]
 
@@ -50,6 +53,9 @@ pub mod limits;
 pub mod machine;
 pub mod map;
 pub mod plan;
+pub mod progress;
+pub mod reshape;
+pub mod roster;
 pub mod routes;
 
 pub use change::*;
@@ -59,4 +65,7 @@ pub use ids::*;
 pub use machine::*;
 pub use map::*;
 pub use plan::*;
+pub use progress::*;
+pub use reshape::*;
+pub use roster::*;
 pub use routes::*;

@@ -3,10 +3,12 @@
 //! A [`Placement`] holds the [`ShardMap`] and is a function of the [`Change`]s applied to it.
 //!
 //! # Invariants
-//! Those of [`map`](crate::map), numbered there, and:
+//! Those of [`map`](crate::map) and [`roster`](crate::roster), numbered there, and:
 //!
 //! 4. A refused change, or one without news, leaves the map as it was.
 //! 5. A snapshot restores to an equal machine, or is refused as [`Corrupt`].
+
+mod members;
 
 use siphasher::sip::SipHasher13;
 
@@ -16,6 +18,7 @@ use crate::{
     ids::*,
     limits,
     map::{equal_ranges, *},
+    roster::WholeMap,
 };
 
 /// The shard map as the placement group replicates it.
@@ -44,11 +47,31 @@ pub enum Corrupt {
     Broken(#[from] Broken),
 }
 
-/// A snapshot starts with this byte, then eight bytes of checksum over the rest, then the map.
-const FORMAT: u8 = 1;
+/// A snapshot starts with a byte for its format, then eight bytes of checksum over the rest, then the map. In this
+/// format, which the first level reads, the map has no roster.
+const FIRST_FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 const HEAD: usize = 9;
 
 impl Placement {
+    /// A machine with this map.
+    pub fn of(map: ShardMap) -> Result<Placement, Broken> {
+        map.check()?;
+        // No counter reaches this by counting. With a higher one, the next changes would break the map.
+        if map.version.0 >= limits::COUNTER_END / 2 {
+            return Err(Broken::Version(map.version));
+        }
+        if map.next_replica.0 >= limits::COUNTER_END / 2 {
+            return Err(Broken::ReplicaId(map.next_replica));
+        }
+        Ok(Placement { map })
+    }
+
+    /// A machine with a map that another one has made.
+    pub(crate) fn trusting(map: ShardMap) -> Placement {
+        Placement { map }
+    }
+
     /// The present map.
     pub fn map(&self) -> &ShardMap {
         &self.map
@@ -63,6 +86,16 @@ impl Placement {
             }
             Change::Register { node, info } => self.register(node, info)?,
             Change::CreateShards { assignments } => self.create_shards(&assignments)?,
+            Change::Raise { level } => self.raise(level)?,
+            _ if self.map.roster.level < Level::ELASTIC => return Err(Rejected::Level),
+            Change::Admit { node, info, disk } => self.admit(node, info, disk)?,
+            Change::Aim { replicas } => self.aim(replicas)?,
+            Change::SetState { node, state } => self.set_state(node, state)?,
+            Change::Remove { node } => self.remove(node)?,
+            Change::Lose { group, replica } => self.lose(group, replica),
+            Change::BeginMove { group, at, add, remove } => self.begin_move(group, at, &add, remove)?,
+            Change::CancelMove { group, at } => self.cancel_move(group, at),
+            Change::EndMove { group, settled } => self.end_move(group, &settled)?,
         };
         if changed {
             self.map.version.0 += 1;
@@ -76,7 +109,7 @@ impl Placement {
     pub fn snapshot(&self) -> Vec<u8> {
         let body = self.body();
         let mut bytes = Vec::with_capacity(HEAD + body.len());
-        bytes.push(FORMAT);
+        bytes.push(if self.is_first_level() { FIRST_FORMAT } else { FORMAT });
         bytes.extend(digest(&body).to_le_bytes());
         bytes.extend(body);
         assert!(bytes.len() <= limits::SNAPSHOT_BYTES, "the bounds let a snapshot grow to {} bytes", bytes.len());
@@ -89,25 +122,20 @@ impl Placement {
             return Err(Corrupt::Length);
         }
         let (&[format, ref sum @ ..], body) = bytes.split_first_chunk::<HEAD>().ok_or(Corrupt::Length)?;
-        if format != FORMAT {
+        if ![FIRST_FORMAT, FORMAT].contains(&format) {
             return Err(Corrupt::Format(format));
         }
         if u64::from_le_bytes(*sum) != digest(body) {
             return Err(Corrupt::Checksum);
         }
-        let (map, rest) = postcard::take_from_bytes::<ShardMap>(body)?;
+        let (map, rest) = match format {
+            FIRST_FORMAT => postcard::take_from_bytes::<ShardMap>(body)?,
+            _ => postcard::take_from_bytes::<WholeMap>(body).map(|(map, rest)| (map.into(), rest))?,
+        };
         if !rest.is_empty() {
             return Err(Corrupt::Length);
         }
-        map.check()?;
-        // No counter reaches this by counting. With a higher one, the next changes would break the map.
-        if map.version.0 >= limits::COUNTER_END / 2 {
-            return Err(Broken::Version(map.version).into());
-        }
-        if map.next_replica.0 >= limits::COUNTER_END / 2 {
-            return Err(Broken::ReplicaId(map.next_replica).into());
-        }
-        Ok(Placement { map })
+        Ok(Placement::of(map)?)
     }
 
     /// A digest of the state, to compare replicas: equal states have equal digests.
@@ -116,7 +144,15 @@ impl Placement {
     }
 
     fn body(&self) -> Vec<u8> {
-        postcard::to_stdvec(&self.map).expect("a map has nothing that postcard refuses")
+        let encoded = match self.is_first_level() {
+            true => postcard::to_stdvec(&self.map),
+            false => postcard::to_stdvec(&(&self.map, &self.map.roster)),
+        };
+        encoded.expect("a map has nothing that postcard refuses")
+    }
+
+    fn is_first_level(&self) -> bool {
+        self.map.roster.level == Level::FIRST
     }
 
     fn found(&mut self, hash_key: HashKey, incarnation: u16, nodes: Vec<NodeId>) -> Result<bool, Rejected> {
@@ -188,6 +224,9 @@ pub(crate) fn check_registration(map: &ShardMap, node: NodeId, info: &Node) -> R
     }
     if node.0 == 0 {
         return Err(Rejected::NodeId(node));
+    }
+    if map.roster.removed.contains(&node) {
+        return Err(Rejected::Removed(node));
     }
     if !info.is_valid() {
         return Err(Rejected::Address(node));

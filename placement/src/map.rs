@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! 1. The ranges of the shards cover the hash space without gap or overlap, once there are shards.
-//! 2. No two replicas of a group are on one node, and no replica id is ever reused.
+//! 2. No two voters of a group are on one node, and no replica id is ever reused.
 //! 3. The version rises with every change.
 //!
 //! [`Placement`](crate::Placement) asserts them after every change; [`ShardMap::check`] checks them in a map from a
@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::*;
+use crate::{ids::*, roster::Roster};
 
 /// The shard map. The placement group replicates it, routers cache it and clients fetch it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,18 +23,28 @@ pub struct ShardMap {
     pub incarnation: u16,
     /// The key for the hash of names. It is sent over mutual TLS only.
     pub hash_key: HashKey,
-    /// Every node that has ever registered.
+    /// Every node that has registered and is not removed.
     pub nodes: BTreeMap<NodeId, Node>,
     /// Every group, including the placement group.
     pub groups: BTreeMap<GroupId, Group>,
     /// The next replica id.
     pub next_replica: ReplicaId,
+    /// The changes of membership. The first level does not read it, so it is encoded beside the map: see
+    /// [`WholeMap`](crate::WholeMap).
+    #[serde(skip)]
+    pub roster: Roster,
 }
 
 impl ShardMap {
     /// Whether the cluster has been founded.
     pub fn is_founded(&self) -> bool {
         self.groups.contains_key(&PLACEMENT)
+    }
+
+    /// The history that this map belongs to. `None` before the founding.
+    pub fn lineage(&self) -> Option<Lineage> {
+        let founding = crate::hash_name(&self.hash_key, "");
+        self.is_founded().then_some(Lineage { founding, incarnation: self.incarnation })
     }
 
     /// Every group that owns a range.
@@ -46,6 +56,16 @@ impl ShardMap {
     pub fn owner(&self, hash: u64) -> Option<GroupId> {
         self.shards().find(|(_, range, _)| range.contains(hash)).map(|(id, ..)| id)
     }
+}
+
+/// Names one history of a cluster. Nodes of two histories must not work together, even if their clusters have the same
+/// name and their replicas the same ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// Follows from the key that was drawn at the founding.
+    pub founding: u64,
+    /// Rises with each recovery.
+    pub incarnation: u16,
 }
 
 /// The addresses of a node.
@@ -67,7 +87,7 @@ pub struct Group {
     pub range: Option<Range>,
     /// The epoch of the range.
     pub epoch: Epoch,
-    /// Its voters. The planner wants the first one to lead at the start.
+    /// Its voters, as of the end of its last move. The planner wants the first one to lead at the start.
     pub replicas: Vec<Replica>,
 }
 

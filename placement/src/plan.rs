@@ -14,14 +14,26 @@
 //!    move, through other nodes if necessary. If the replicas allow all live nodes to be within one, they are. A partly
 //!    executed plan adds no imbalance.
 //!
-//! Not done here: founding (it needs randomness), and moving replicas once they are placed.
+//! [`moves`] has the invariants for replicas. Not done here: founding, because it needs randomness.
 
 mod balance;
+pub(crate) mod members;
+pub(crate) mod moves;
+mod orders;
 mod place;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use crate::{change::Change, ids::*, limits, machine::check_registration, map::*};
+pub use self::orders::{Declined, Order, obey};
+use crate::{change::*, ids::*, limits, map::*, roster::*};
+
+/// The default silence after which a node's replicas are replaced. A reboot takes less.
+pub const REPLACE_AFTER: Duration = Duration::from_secs(600);
+/// The default of [`Goal::rest`].
+const REST: Duration = Duration::from_secs(300);
 
 /// The operators' settings, checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +41,10 @@ pub struct Goal {
     shards: usize,
     replicas: usize,
     expected: BTreeSet<NodeId>,
+    aim: u8,
+    replace_after: Option<Duration>,
+    /// How long a group that an operator has moved does not move for the balance.
+    pub rest: Duration,
 }
 
 /// The reason why a goal is impossible.
@@ -68,7 +84,37 @@ impl Goal {
         if expected.len() < usize::from(replicas) {
             return Err(GoalError::TooFewNodes { replicas, nodes: expected.len() });
         }
-        Ok(Goal { shards: shards as usize, replicas: replicas.into(), expected })
+        let replace_after = Some(REPLACE_AFTER);
+        Ok(Goal {
+            shards: shards as usize,
+            replicas: replicas.into(),
+            expected,
+            aim: replicas,
+            replace_after,
+            rest: REST,
+        })
+    }
+
+    /// Lets the shards of a new cluster grow to this many replicas when nodes join.
+    #[must_use]
+    pub fn growing_to(self, replicas: u8) -> Goal {
+        Goal { aim: replicas.clamp(self.aim, limits::REPLICAS as u8), ..self }
+    }
+
+    /// Sets the silence after which a node's replicas are replaced. `None`: only operators replace nodes.
+    #[must_use]
+    pub fn replacing_after(self, replace_after: Option<Duration>) -> Goal {
+        Goal { replace_after, ..self }
+    }
+
+    /// The nodes that found the cluster.
+    pub fn founders(&self) -> &BTreeSet<NodeId> {
+        &self.expected
+    }
+
+    /// The number of replicas of a new shard.
+    pub fn replicas(&self) -> usize {
+        self.replicas
     }
 }
 
@@ -85,6 +131,16 @@ pub struct Observed {
     pub infos: BTreeMap<NodeId, Node>,
     /// Whether the wait for the whole static list is over. The shards are then created on the present nodes.
     pub timeout_over: bool,
+    /// The levels that the live nodes read, and their disks. Nodes of the first level report neither.
+    pub disks: BTreeMap<NodeId, (Level, Disk)>,
+    /// For each other node of the map, how long this leader has not heard it.
+    pub silent: BTreeMap<NodeId, Duration>,
+    /// The latest ends of moves, as the groups report them.
+    pub settled: BTreeMap<GroupId, Settled>,
+    /// Replicas that lack entries which they have acknowledged.
+    pub forgetful: BTreeSet<(GroupId, ReplicaId)>,
+    /// Groups that an operator has moved lately. They do not move for the balance.
+    pub resting: BTreeSet<GroupId>,
 }
 
 /// A step of a plan.
@@ -103,39 +159,22 @@ pub enum Step {
     },
 }
 
-/// Returns the next steps, or none if the goal is reached. It registers nodes with new addresses. It creates the shards
+/// Returns the next steps, or none if the goal is reached. It raises the level and admits nodes. It creates the shards
 /// when all nodes of the static list have registered or, after the timeout, when at least as many of them are alive as
-/// a shard has replicas. Afterwards it spreads the leaders, with a few transfers in each plan.
+/// a shard has replicas. Afterwards it moves replicas and spreads the leaders, with a few steps in each plan.
 pub fn plan(map: &ShardMap, goal: &Goal, observed: &Observed) -> Vec<Step> {
     if !map.is_founded() {
         return Vec::new();
     }
-    let mut steps = registrations(map, observed);
-    if map.shards().next().is_some() {
-        steps.extend(transfers(map, observed));
-    } else if let Some(nodes) = hosts(map, goal, observed) {
-        let assignments = place::assignments(&nodes, goal.shards, goal.replicas);
-        steps.push(Step::Log(Change::CreateShards { assignments }));
+    let mut changes = members::changes(map, goal, observed);
+    let has_shards = map.shards().next().is_some();
+    // These depend on the members, so they wait for the next plan.
+    if changes.is_empty() && has_shards {
+        changes = moves::changes(map, goal, observed);
+    } else if let Some(nodes) = hosts(map, goal, observed).filter(|_| changes.is_empty()) {
+        changes.push(Change::CreateShards { assignments: place::assignments(&nodes, goal.shards, goal.replicas) });
     }
-    steps
-}
-
-fn registrations(map: &ShardMap, observed: &Observed) -> Vec<Step> {
-    let room = limits::NODES.saturating_sub(map.nodes.len());
-    let mut news = 0;
-    let mut steps = Vec::new();
-    for (&node, info) in &observed.infos {
-        let old = map.nodes.get(&node);
-        // A change that would be refused is not logged, or every plan would log it again.
-        if old == Some(info) || check_registration(map, node, info).is_err() {
-            continue;
-        }
-        news += usize::from(old.is_none());
-        if old.is_some() || news <= room {
-            steps.push(Step::Log(Change::Register { node, info: info.clone() }));
-        }
-    }
-    steps
+    changes.into_iter().map(Step::Log).chain(transfers(map, observed)).collect()
 }
 
 /// The nodes for new shards, with their failure domains. `None` if it is too early.
@@ -150,11 +189,15 @@ fn hosts(map: &ShardMap, goal: &Goal, observed: &Observed) -> Option<Vec<(NodeId
 }
 
 fn transfers(map: &ShardMap, observed: &Observed) -> Vec<Step> {
-    let mut leads = balance::Leads::new(observed.alive.iter().copied());
+    let active = observed.alive.iter().copied().filter(|node| map.state(*node) == NodeState::Active);
+    let mut leads = balance::Leads::new(active);
     for (id, _, group) in map.shards() {
         if let Some(leader) = observed.leaders.get(&id) {
-            let able = |node: &NodeId| node == leader || !observed.unfit.contains(&(id, *node));
-            let nodes: Vec<_> = group.replicas.iter().map(|replica| replica.node).filter(able).collect();
+            // The leader of a group that moves chooses its successor itself.
+            let is_free = !map.roster.moves.contains_key(&id);
+            let able = |node: &NodeId| node == leader || is_free && !observed.unfit.contains(&(id, *node));
+            let intact = group.replicas.iter().filter(|replica| !map.roster.lost.contains_key(&replica.id));
+            let nodes: Vec<_> = intact.map(|replica| replica.node).filter(able).collect();
             leads.add(id, *leader, &nodes);
         }
     }

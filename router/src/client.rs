@@ -47,6 +47,7 @@ mod keep_alive;
 mod liveness;
 mod lock;
 mod lock_set;
+mod members;
 mod renamed;
 mod request;
 mod request_ids;
@@ -98,6 +99,7 @@ pub use self::{
     liveness::SessionState,
     lock::{Lock, LockError},
     lock_set::{AcquireSetError, AcquiredLock, AcquiredSet, Guards, LockSet, LockSetRequest, SetError},
+    members::OrderError,
     service_watch::{Endpoint, ServiceWatch},
     services::{RegisterError, Registration, RegistrationBuilder, Service},
     session::{OpenError, Session, SessionBuilder},

@@ -50,6 +50,9 @@ use serde::Serialize;
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::sync::CancellationToken;
 
+use wardlock_placement::NodeState;
+
+pub use self::documents::moves::MovesDoc;
 pub use self::{
     backend::{Backend, EventSource},
     server::{MutualTls, ServeError, ServerConfig, check, serve},
@@ -269,6 +272,12 @@ impl<B: Backend> Gateway<B> {
             Route::Shards => self.shards(call).await,
             Route::Nodes => self.nodes(call).await,
             Route::Transfer(id) => self.transfer(id, call).await,
+            Route::Moves => self.moves(call).await,
+            Route::MoveReplica(id) => self.move_replica(id, call).await,
+            Route::Drain(node) => self.set_state(node, NodeState::Draining, call).await,
+            Route::Activate(node) => self.set_state(node, NodeState::Active, call).await,
+            Route::RemoveNode(node) => self.remove_node(node, call).await,
+            Route::SetReplicas => self.set_replicas(call).await,
             Route::Livez => Reply::ok(&Health { status: "alive" }),
             Route::Readyz => self.ready(),
             Route::Metrics => Ok(Reply::metrics((self.info().metrics)())),

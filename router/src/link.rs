@@ -20,7 +20,7 @@ use std::{
 };
 
 use tokio::time::Instant;
-use wardlock_placement::NodeId;
+use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_wire::{Body, ClientCertificate, Lane, Refusal, Response};
 
 /// The result of a call.
@@ -56,6 +56,15 @@ pub trait Transport: Send + Sync + 'static {
     fn clients(&self) -> Vec<ClientCertificate> {
         Vec::new()
     }
+
+    /// Returns the highest level that both this side and a node read, or `None` without a connection. Calls above it
+    /// are refused.
+    fn level(&self, _: NodeId) -> Option<Level> {
+        Some(Level::LATEST)
+    }
+
+    /// Accepts from now on only nodes that read this level and are not known to have another lineage.
+    fn restrict(&self, _: Lineage, _: Level) {}
 }
 
 /// The other end of a connection, as named by its certificate.

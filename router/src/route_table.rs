@@ -53,7 +53,11 @@ impl RouteTable {
         let mut groups = Vec::with_capacity(map.groups.len());
         let mut ranges = Vec::with_capacity(map.groups.len());
         for (index, (id, group)) in map.groups.iter().enumerate() {
-            let replicas: Vec<NodeId> = group.replicas.iter().map(|replica| replica.node).collect();
+            // A new replica may lead before its move has ended in the map.
+            let mut replicas: Vec<NodeId> = Vec::with_capacity(group.replicas.len());
+            for replica in map.replicas(*id) {
+                replicas.extend(Some(replica.node).filter(|node| !replicas.contains(node)));
+            }
             let known = before.and_then(|before| before.group(*id)).and_then(GroupRoute::leader);
             let leader = known.filter(|node| replicas.contains(node)).or_else(|| replicas.first().copied());
             if let Some(range) = group.range {

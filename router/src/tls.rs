@@ -38,8 +38,10 @@ pub(crate) use fresh::Fresh;
 pub use names::{CLIENT_NAME, NameError, SEED_NAME, node_name, peer_node};
 pub(crate) use names::{holder, validity};
 
-/// The protocol's name in the TLS handshake.
+/// The name of the protocol's first level in the TLS handshake.
 pub const ALPN: &[u8] = b"wardlock/1";
+/// The names of all levels, the highest first. A server selects the first that its client offers.
+pub(crate) const PROTOCOLS: [&[u8]; wardlock_placement::Level::LATEST.0 as usize] = [b"wardlock/2", ALPN];
 
 /// How long a handshake waits for a check of the files, so that a disk that hangs does not stop connections.
 const LOOK_TIMEOUT: Duration = Duration::from_millis(500);

@@ -10,7 +10,7 @@ use std::{
 };
 
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
-use tokio::io::unix::AsyncFd;
+use tokio::{io::unix::AsyncFd, sync::watch};
 
 use super::pool::Pool;
 use crate::workload::{FastRng, Schedule};
@@ -69,12 +69,17 @@ pub(crate) struct Lateness {
     pub(crate) late: u64,
 }
 
-/// Hands out operations when they are due, until `end`.
-pub(crate) async fn pace(pool: &Pool, mut arrivals: ArrivalSchedule, end: Instant) -> anyhow::Result<Lateness> {
+/// Hands out operations when they are due, until `end`, which may be brought forward.
+pub(crate) async fn pace(
+    pool: &Pool,
+    mut arrivals: ArrivalSchedule,
+    end: watch::Receiver<Instant>,
+) -> anyhow::Result<Lateness> {
     let timer = Timer::new()?;
     let mut lateness = Lateness::default();
     let mut now = Instant::now();
     loop {
+        let end = *end.borrow();
         let wake = arrivals.next.max(now + NAP).min(end);
         timer.sleep(wake.saturating_duration_since(now)).await?;
         now = Instant::now();
@@ -147,7 +152,7 @@ mod tests {
         let pool = Pool::new(1, 1_000, Instant::now());
         let start = Instant::now();
         let end = start + Duration::from_millis(50);
-        let paced = pace(&pool, ArrivalSchedule::new(start, 1_000.0, Schedule::Fixed), end);
+        let paced = pace(&pool, ArrivalSchedule::new(start, 1_000.0, Schedule::Fixed), watch::channel(end).1);
         let served = async {
             let mut due = Vec::new();
             while let Some(at) = pool.next(0).await {

@@ -38,6 +38,21 @@ pub(crate) enum FaultKind {
     SlowDisk,
     /// Leave hardly any space on a node's disk.
     FullDisk,
+    /// Let a node join. If there is no spare, another one leaves first.
+    Join,
+    /// Remove a running node. If there are only three, another one joins first.
+    Remove,
+    /// Move all replicas away from a node, and back again.
+    Drain,
+    /// Kill a node for good, and replace it.
+    Replace,
+    /// Kill a node, and start it again without its data.
+    Wipe,
+    /// Move one replica to another node.
+    Move,
+    /// Restart a node with the other one of two releases. `--old` asks for this.
+    #[value(skip)]
+    Upgrade,
 }
 
 impl FaultKind {
@@ -57,7 +72,20 @@ impl FaultKind {
             FaultKind::Reorder => "reorder",
             FaultKind::SlowDisk => "slow-disk",
             FaultKind::FullDisk => "full-disk",
+            FaultKind::Join => "join",
+            FaultKind::Remove => "remove",
+            FaultKind::Drain => "drain",
+            FaultKind::Replace => "replace",
+            FaultKind::Wipe => "wipe",
+            FaultKind::Move => "move",
+            FaultKind::Upgrade => "upgrade",
         }
+    }
+
+    /// Whether replicas move.
+    pub(crate) fn changes_members(self) -> bool {
+        use FaultKind::{Drain, Join, Move, Remove, Replace, Wipe};
+        matches!(self, Join | Remove | Drain | Replace | Wipe | Move)
     }
 
     /// Whether each node needs a disk of its own.

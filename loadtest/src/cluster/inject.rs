@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use tokio::time::sleep;
+use wardlock_placement::{NodeState, ShardMap};
 use wardlock_router::Client;
 
 use super::{
@@ -11,12 +12,15 @@ use super::{
     disks::Disks,
     fault::FaultKind,
     health,
+    members::{removal, set_state},
     net::{End, LinkConditions},
 };
 use crate::workload::FastRng;
 
 /// How long the cluster may take to be healthy before a failover.
 const HEALTHY: Duration = Duration::from_secs(60);
+/// The number of replicas of each shard.
+const REPLICAS: usize = 3;
 
 impl Cluster {
     /// Injects a fault into the node that leads the most shards, and ends it after `length`. Returns the node, and how
@@ -33,8 +37,63 @@ impl Cluster {
         Ok((node, view.led_by(node).len()))
     }
 
-    /// Injects faults into nodes at the same time, and ends them after `length`.
+    /// Injects faults into nodes at the same time, and ends them after `length`. A change of the members, of which
+    /// there is at most one, begins first and ends last. So the other fault strikes while replicas move.
     pub(crate) async fn inject(&mut self, faults: &[(FaultKind, u32)], length: Duration) -> anyhow::Result<()> {
+        let (changes, faults): (Vec<_>, Vec<_>) = faults.iter().partition(|(kind, _)| kind.changes_members());
+        let Some(&(kind, node)) = changes.first() else { return self.disturb(&faults, length).await };
+        let about = || format!("{} of node {node}", kind.name());
+        let before = self.map()?;
+        self.begin_change(kind, node).await.with_context(about)?;
+        self.disturb(&faults, length).await?;
+        self.end_change(kind, node, &before).await.with_context(about)
+    }
+
+    async fn begin_change(&mut self, kind: FaultKind, node: u32) -> anyhow::Result<()> {
+        let needs_spare = matches!(kind, FaultKind::Remove | FaultKind::Drain | FaultKind::Move | FaultKind::Replace);
+        if needs_spare && self.nodes.len() <= REPLICAS {
+            self.join().await?;
+            self.settle().await?;
+        }
+        match kind {
+            FaultKind::Join if self.spare().is_some() => self.join().await.map(drop),
+            FaultKind::Join | FaultKind::Remove => self.suggest(removal(node, None)).await,
+            FaultKind::Drain => self.suggest(set_state(node, NodeState::Draining)).await,
+            FaultKind::Move => match self.some_move(node)? {
+                Some(order) => self.insist(order).await,
+                None => bail!("it has no replica to move"),
+            },
+            FaultKind::Wipe => {
+                self.kill(node).await?;
+                self.start_empty(node)
+            }
+            _ => {
+                self.kill(node).await?;
+                self.suggest(removal(node, None)).await
+            }
+        }
+    }
+
+    async fn end_change(&mut self, kind: FaultKind, node: u32, before: &ShardMap) -> anyhow::Result<()> {
+        match kind {
+            FaultKind::Join if self.nodes.len() > before.nodes.len() => {}
+            FaultKind::Join | FaultKind::Replace => {
+                self.remove(node, None).await?;
+                self.join().await?;
+            }
+            FaultKind::Remove => self.remove(node, None).await?,
+            FaultKind::Drain => {
+                self.insist(set_state(node, NodeState::Draining)).await?;
+                self.settle().await?;
+                self.insist(set_state(node, NodeState::Active)).await?;
+            }
+            FaultKind::Wipe => self.notices_new_disk(node, before).await?,
+            _ => {}
+        }
+        self.settle().await
+    }
+
+    async fn disturb(&mut self, faults: &[(FaultKind, u32)], length: Duration) -> anyhow::Result<()> {
         for (kind, node) in faults {
             self.begin_fault(*kind, *node).await.with_context(|| format!("{} of node {node}", kind.name()))?;
         }
@@ -56,6 +115,12 @@ impl Cluster {
             FaultKind::Kill | FaultKind::Clock => self.kill(node).await?,
             FaultKind::Pause => self.pause(node)?,
             FaultKind::Restart => self.drain(node).await?,
+            // With the last node the cluster would switch to the new forms, and the old program could not return.
+            FaultKind::Upgrade if self.outdated() == [node] => {
+                self.drain(node).await?;
+                self.restart(node)?;
+            }
+            FaultKind::Upgrade => self.swap_program(node).await?,
             FaultKind::KillAll | FaultKind::PowerCut => {
                 for node in self.node_ids() {
                     self.kill(node).await?;
@@ -87,7 +152,7 @@ impl Cluster {
                 self.node(node)?.set_clock(ahead);
                 self.restart(node)?;
             }
-            FaultKind::SlowDisk => {}
+            FaultKind::SlowDisk | FaultKind::Upgrade => {}
             FaultKind::FullDisk => self.disks()?.empty(node)?,
             _ => {
                 // Two network faults that began together also end together.

@@ -1,14 +1,14 @@
-//! Sets up a cluster of isolated nodes: they reach each other, and clients reach them, only through [`Net`].
+//! Sets up a cluster node by node. With proxies, nodes reach each other, and clients reach them, only through [`Net`].
 //!
-//! This uses the same commands as an operator: it creates certificates and a configuration file for each node, with
-//! the proxies as its peers, and starts a process for each node.
+//! This uses the same commands as an operator: it creates certificates and a configuration file for each node, and
+//! starts a process for each node.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     fmt::Write,
     net::{Ipv4Addr, SocketAddr},
-    path::Path,
-    sync::{Arc, Mutex},
+    path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use anyhow::{Context, bail};
@@ -34,11 +34,70 @@ const CLUSTER: &str = "chaos";
 /// The free space below which a node takes no new grants, in MiB.
 const LOW_MARK_MIB: u32 = 64;
 
-/// The parts of the machine that each node gets for itself, beside its network.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Isolation {
+/// The size of a cluster, and the parts of the machine that each node gets for itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Setup {
+    pub(crate) nodes: u32,
+    pub(crate) shards: u32,
+    /// The number of further nodes that may run at the same time.
+    pub(crate) spares: u32,
+    /// An earlier release of the program, with which the nodes start.
+    pub(crate) old: Option<PathBuf>,
+    pub(crate) proxies: bool,
     pub(crate) disks: bool,
     pub(crate) clocks: bool,
+    pub(crate) seed: u64,
+}
+
+/// The places of all nodes, spares included, and their programs.
+#[derive(Debug)]
+pub(super) struct Layout {
+    program: PathBuf,
+    old: Option<PathBuf>,
+    /// The nodes that start with the old program.
+    pub(super) outdated: BTreeSet<u32>,
+    shards: u32,
+    listen: BTreeMap<u32, SocketAddr>,
+    pub(super) public: BTreeMap<u32, SocketAddr>,
+    /// The operator's client.
+    pub(super) operator: Option<Client>,
+}
+
+impl Layout {
+    /// The shell command that starts a node.
+    pub(super) fn command(&self, dir: &Path, id: u32) -> String {
+        let program = self.old.as_ref().filter(|_| self.outdated.contains(&id)).unwrap_or(&self.program);
+        format!("{} node --config {}", quoted(program), quoted(&dir.join(format!("node-{id}.toml"))))
+    }
+
+    /// Writes a node's configuration and returns the node, which does not run yet. Without `founders` it joins.
+    pub(super) fn prepare(&self, dir: &Path, id: u32, founders: u32) -> anyhow::Result<Node> {
+        std::fs::write(dir.join(format!("node-{id}.toml")), self.configuration(dir, id, founders))?;
+        Ok(Node::to_be_started(id, self.command(dir, id), dir.join(format!("node-{id}.log"))))
+    }
+
+    /// Paths need no escaping beyond that of Rust's debug format.
+    fn configuration(&self, dir: &Path, id: u32, founders: u32) -> String {
+        let path = |name: &str| format!("{:?}", dir.join(name).display().to_string());
+        let mut text = format!(
+            "cluster = {CLUSTER:?}\nnode = {id}\ndata_dir = {}\nlisten_quic = \"{}\"\nadvertise_quic = \"{}\"\n\
+             shards = {}\ncerts = {}\ndisk_low_mark_mib = {LOW_MARK_MIB}\ndisk_reserve_mib = 8\n",
+            path(&format!("node-{id}")),
+            self.listen[&id],
+            self.public[&id],
+            self.shards,
+            path("certs"),
+        );
+        if founders == 0 {
+            let seeds: Vec<String> = self.public.values().map(SocketAddr::to_string).collect();
+            return text + &format!("join = {seeds:?}\n");
+        }
+        text += "\n[peers]\n";
+        for (peer, at) in self.public.range(..=founders) {
+            let _ = writeln!(text, "{peer} = \"{at}\"");
+        }
+        text
+    }
 }
 
 /// The reasons why this machine does not allow them.
@@ -49,55 +108,51 @@ pub(crate) struct NotIsolated {
 }
 
 impl Cluster {
-    /// Starts a cluster behind its own network, with the requested isolation as far as this machine allows it
-    /// ([`Cluster::not_isolated`]). Waits until the cluster is healthy.
+    /// Starts a cluster with the requested isolation, as far as this machine allows it ([`Cluster::not_isolated`]).
+    /// Waits until the cluster is healthy.
     ///
     /// # Errors
     /// If there is no program, or the cluster does not start or become healthy. On a signal, after the cluster has
     /// ended.
-    pub(crate) async fn start_apart(
-        local: &Local,
-        nodes: u32,
-        shards: u32,
-        isolation: Isolation,
-        seed: u64,
-    ) -> anyhow::Result<Cluster> {
+    pub(crate) async fn start_apart(local: &Local, setup: Setup) -> anyhow::Result<Cluster> {
+        let Setup { nodes, shards, seed, .. } = setup;
         let program = program::find(local.wardlock.as_deref())?;
+        let old = setup.old.as_deref().map(program::old).transpose()?;
         let data = create_data_dir(local.data_dir.as_deref())?;
-        let listen = ports(nodes)?;
-        let net = Net::start(&listen, seed)?;
+        let listen = ports(nodes + setup.spares)?;
+        let net = setup.proxies.then(|| Net::start(&listen, seed)).transpose()?;
         let dirs: BTreeMap<u32, _> =
             listen.keys().map(|node| (*node, data.path().join(format!("node-{node}")))).collect();
-        let (disks, no_disks) = match isolation.disks.then(|| Disks::mount(&dirs)) {
+        let (disks, no_disks) = match setup.disks.then(|| Disks::mount(&dirs)) {
             Some(Ok(disks)) => (Some(disks), None),
             Some(Err(error)) => (None, Some(format!("{error:#}"))),
             None => (None, None),
         };
-        let clocks = if isolation.clocks { clocks::available().map(|()| true) } else { Ok(false) };
+        let clocks = if setup.clocks { clocks::available().map(|()| true) } else { Ok(false) };
         let not_isolated =
             NotIsolated { disks: no_disks, clocks: clocks.as_ref().err().map(|error| format!("{error:#}")) };
         let mut rng = FastRng::new(seed);
         interruptible(make_certificates(&program, data.path(), listen.keys())).await?;
+        let public = net.as_ref().map_or(&listen, Net::public).clone();
+        let server = public.values().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
+        let outdated = (1..=nodes).filter(|_| old.is_some()).collect();
+        let layout = Layout { program, old, outdated, shards, listen, public, operator: None };
         let mut all = BTreeMap::new();
-        for (id, at) in &listen {
-            let file = data.path().join(format!("node-{id}.toml"));
-            std::fs::write(&file, configuration(data.path(), *id, *at, shards, net.public()))?;
-            let command = format!("{} node --config {}", quoted(&program), quoted(&file));
-            let mut node = Node::to_be_started(*id, command, data.path().join(format!("node-{id}.log")));
+        for id in 1..=nodes {
+            let mut node = layout.prepare(data.path(), id, nodes)?;
             if let Ok(true) = clocks {
                 node.set_clock(clocks::some(&mut rng));
             }
-            all.insert(*id, node);
+            all.insert(id, node);
         }
-        let server = net.public().values().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
-        let last_errors: Arc<Mutex<VecDeque<String>>> = Arc::default();
         let mut cluster = Cluster {
             dev: None,
             server,
             dns: None,
             nodes: all,
-            last_errors,
-            net: Some(net),
+            last_errors: Arc::default(),
+            layout: Some(layout),
+            net,
             disks,
             not_isolated,
             rng,
@@ -131,6 +186,7 @@ impl Cluster {
             sleep(health::CHECK).await;
         };
         health::wait_until_healthy(&client, until.saturating_duration_since(Instant::now())).await?;
+        self.layout_mut()?.operator = Some(client);
         Ok(())
     }
 
@@ -150,7 +206,7 @@ impl Cluster {
     }
 
     /// The directory of the certificates.
-    pub(crate) fn certs(&self) -> std::path::PathBuf {
+    pub(crate) fn certs(&self) -> PathBuf {
         self.data.path().join("certs")
     }
 }
@@ -182,21 +238,6 @@ async fn make_certificates(program: &Path, dir: &Path, nodes: impl Iterator<Item
     Ok(())
 }
 
-/// Writes a node's configuration. Paths need no escaping beyond that of Rust's debug format.
-fn configuration(dir: &Path, id: u32, listen: SocketAddr, shards: u32, peers: &BTreeMap<u32, SocketAddr>) -> String {
-    let path = |name: &str| format!("{:?}", dir.join(name).display().to_string());
-    let mut text = format!(
-        "cluster = {CLUSTER:?}\nnode = {id}\ndata_dir = {}\nlisten_quic = \"{listen}\"\nshards = {shards}\n\
-         certs = {}\ndisk_low_mark_mib = {LOW_MARK_MIB}\ndisk_reserve_mib = 8\n\n[peers]\n",
-        path(&format!("node-{id}")),
-        path("certs"),
-    );
-    for (peer, at) in peers {
-        let _ = writeln!(text, "{peer} = \"{at}\"");
-    }
-    text
-}
-
 /// Quotes a path for a shell.
 fn quoted(path: &Path) -> String {
     format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
@@ -209,7 +250,20 @@ mod tests {
     #[test]
     fn a_nodes_configuration_names_the_proxies_and_its_own_address() {
         let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
-        let text = configuration(Path::new("/d"), 2, at(9), 8, &[(1, at(71)), (2, at(72))].into());
+        let layout = Layout {
+            program: "new".into(),
+            old: Some("old".into()),
+            outdated: [1].into(),
+            shards: 8,
+            listen: [(1, at(8)), (2, at(9)), (3, at(10))].into(),
+            public: [(1, at(71)), (2, at(72)), (3, at(73))].into(),
+            operator: None,
+        };
+        assert!(layout.command(Path::new("/d"), 1).starts_with("'old' node"));
+        assert!(layout.command(Path::new("/d"), 2).starts_with("'new' node"));
+        assert!(layout.configuration(Path::new("/d"), 3, 0).contains("join = [\"127.0.0.1:71\", "));
+        let text = layout.configuration(Path::new("/d"), 2, 2);
+        assert!(!text.contains(":73"), "a spare is no founder: {text}");
         assert!(text.contains("listen_quic = \"127.0.0.1:9\"") && text.contains("2 = \"127.0.0.1:72\""), "{text}");
         assert!(text.contains("data_dir = \"/d/node-2\""), "{text}");
     }

@@ -45,6 +45,11 @@ impl Node {
         self.clock = Some(ahead);
     }
 
+    /// Changes the command from the node's next start on.
+    pub(super) fn set_command(&mut self, command: String) {
+        self.command = command;
+    }
+
     pub(super) fn pid(&self) -> u32 {
         self.pid
     }
@@ -76,6 +81,8 @@ impl Node {
     /// Waits until the node has ended and is reaped.
     pub(super) async fn wait(&mut self) {
         if let Some(child) = &mut self.child {
+            // A wait closes stdin, and the first release takes that for a second signal, which ends its draining.
+            let _stdin = child.stdin.take();
             // An error means that the process is already gone.
             let _ = child.wait().await;
             self.child = None;

@@ -18,6 +18,14 @@ pub(super) fn find(given: Option<&Path>) -> anyhow::Result<PathBuf> {
     choose(given, beside.as_deref(), env::var_os("PATH").as_deref())
 }
 
+/// Checks the path of an earlier release.
+pub(super) fn old(given: &Path) -> anyhow::Result<PathBuf> {
+    if !runnable(given) {
+        bail!("--old {}: there is no such program; name the `wardlock` of an earlier release", given.display());
+    }
+    Ok(std::path::absolute(given)?)
+}
+
 fn choose(given: Option<&Path>, beside: Option<&Path>, path: Option<&OsStr>) -> anyhow::Result<PathBuf> {
     if let Some(given) = given {
         return match runnable(given) {

@@ -12,9 +12,9 @@ const UNDER_WAY: f64 = 10.0;
 
 /// The verdict on a step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Verdict {
+pub(crate) struct Verdict {
     /// All conditions held.
-    pub(super) met: bool,
+    pub(crate) met: bool,
     /// The conditions that did not hold.
     pub(super) why: Vec<String>,
     /// Why the generator is to blame for the failure, if it is.
@@ -30,7 +30,7 @@ impl Verdict {
 }
 
 /// Judges a step. A slow generator only raises the latency, so a step that meets the objective anyway counts.
-pub(super) fn judge(slo: &Slo, report: &Report) -> Verdict {
+pub(crate) fn judge(slo: &Slo, report: &Report) -> Verdict {
     let mut why = slo.failed(report);
     if let Some(offered) = report.offered_ops_per_s {
         let (due, answered) = (offered * report.seconds, report.throughput_ops_per_s * report.seconds);

@@ -1,12 +1,13 @@
 //! `chaos`: checks that a cluster of real processes keeps its guarantees through all kinds of faults.
 //!
-//! Each node of a cluster on this machine is behind a network of this program. Clients behave as real clients do, and
-//! a seed decides the order of the faults: nodes are killed, paused, restarted and isolated; networks are slow; disks
-//! are slow, full, or lose what was not synced; boot clocks are far off after a restart. All answers are recorded by
-//! lock, election and configuration path. A checker searches each complete history for an order in which one correct
-//! lock or path would have given these answers ([`linearizability`](crate::checks::linearizability)). Watches over all
-//! shards must deliver every event once and in order, though some of them disconnect and resume elsewhere all the
-//! time, with the Rust client and over HTTP ([`watches`](crate::checks::watches)).
+//! Each node of a cluster on this machine is behind a network of this program. Clients behave as real clients do, and a
+//! seed decides the order of the faults: nodes are killed, paused, restarted and isolated; networks are slow; disks are
+//! slow, full, or lose what was not synced; boot clocks are far off after a restart; nodes join, leave and lose their
+//! data; two releases serve together. All answers are recorded by lock, election and configuration path. A checker
+//! searches each complete history for an order in which one correct lock or path would have given these answers
+//! ([`linearizability`](crate::checks::linearizability)). Watches over all shards must deliver every event once and in
+//! order, though some of them disconnect and resume elsewhere all the time, with the Rust client and over HTTP
+//! ([`watches`](crate::checks::watches)).
 //!
 //! # A run fails if
 //! 1. a history is not linearizable, or the search ended without a verdict;
@@ -20,8 +21,9 @@
 //! clocks for each node need root.
 //!
 //! # Limits
-//! Wall clocks do not jump: a process cannot have its own, and no decision depends on it. Shards do not move or split.
-//! One client never updates its shard map: the nodes refuse its misdirected requests, as those of any client.
+//! Wall clocks do not jump: a process cannot have its own, and no decision depends on it.
+//! One client updates its shard map only when a change of the members is over: the nodes refuse its misdirected
+//! requests, as those of any client.
 
 mod active_names;
 mod browsers;
@@ -68,7 +70,7 @@ use self::{
     verdict::{find_failures, find_watch_failures, too_little},
 };
 use crate::{
-    cluster::{Cluster, FaultKind, Isolation, Local, NotIsolated},
+    cluster::{Cluster, FaultKind, Local, NotIsolated, Setup},
     run,
     scenarios::{self, ScenarioResult},
     workload::FastRng,
@@ -84,6 +86,8 @@ const CALM: (f64, f64) = (0.8, 2.0);
 const OVERLAP: f64 = 25.0;
 /// If a kind of fault is still too rare, the run continues for up to this many times its duration.
 const LONGER: u32 = 5;
+/// The number of further nodes that may run while the members change.
+const SPARES: u32 = 2;
 /// How long clients may take to finish, and watches to deliver the last events.
 const FINISH: Duration = Duration::from_secs(40);
 
@@ -91,7 +95,8 @@ const EXAMPLES: &str = "\
 Examples:
   wardlock-loadtest chaos --duration 60s
   wardlock-loadtest chaos --nodes 5 --duration 3h --seed 7 --json chaos.json
-  wardlock-loadtest chaos --faults kill,pause,one-way --duration 2m --least 5";
+  wardlock-loadtest chaos --faults kill,pause,one-way --duration 2m --least 5
+  wardlock-loadtest chaos --old ./wardlock-0.1 --duration 10m";
 
 /// Inject all kinds of faults into a cluster, and check the history of each lock, election and path.
 ///
@@ -128,6 +133,10 @@ pub(crate) struct ChaosArgs {
     /// Number of shards.
     #[arg(long, value_name = "COUNT", default_value_t = 8, help_heading = "Cluster", value_parser = clap::value_parser!(u32).range(1..=64))]
     shards: u32,
+    /// An earlier release of `wardlock`. The nodes start with it, and change between the two releases for the first
+    /// third of the run. Then the upgrade is completed, and only then do the members change.
+    #[arg(long, value_name = "PATH", help_heading = "Cluster")]
+    old: Option<PathBuf>,
     #[command(flatten, next_help_heading = "Cluster")]
     local: Local,
 
@@ -161,9 +170,18 @@ pub(crate) async fn command(options: &ChaosArgs) -> anyhow::Result<ExitCode> {
     let seed = options.seed.unwrap_or_else(rand::random);
     let asked = if options.faults.is_empty() { FaultKind::value_variants().to_vec() } else { options.faults.clone() };
     let any = |needs: fn(FaultKind) -> bool| asked.iter().any(|kind| needs(*kind));
-    let own = Isolation { disks: any(FaultKind::needs_disk), clocks: any(FaultKind::needs_clock) };
+    let setup = Setup {
+        nodes: options.nodes,
+        shards: options.shards,
+        spares: if any(FaultKind::changes_members) { SPARES } else { 0 },
+        old: options.old.clone(),
+        proxies: true,
+        disks: any(FaultKind::needs_disk),
+        clocks: any(FaultKind::needs_clock),
+        seed,
+    };
     eprintln!("seed {seed}");
-    let starting = Cluster::start_apart(&options.local, options.nodes, options.shards, own, seed);
+    let starting = Cluster::start_apart(&options.local, setup);
     let scenario = scenarios::run(options.json.as_deref(), starting, async |cluster, client| {
         let unavailable = unavailable(&asked, cluster.not_isolated());
         for (kind, why) in &unavailable {
@@ -215,7 +233,7 @@ async fn chaos(
     let heal = options.heal;
     let mut progress = ChaosProgress::default();
     let stopped = {
-        let mut injector = Injector { cluster: &mut *cluster, client, probes: &probes, heal, rng };
+        let mut injector = Injector { cluster: &mut *cluster, client, pool: &context.pool, probes: &probes, heal, rng };
         let striking = inject_faults(options, kinds, seed, (&context, &checker), &mut injector, &mut progress);
         tokio::select! {
             injected = striking => injected.err(),
@@ -320,7 +338,11 @@ async fn inject_faults(
     injector: &mut Injector<'_>,
     progress: &mut ChaosProgress,
 ) -> anyhow::Result<()> {
-    let mut schedule = Schedule::new(kinds, seed, OVERLAP);
+    let mut is_mixed = options.old.is_some();
+    let mixed: Vec<FaultKind> = kinds.iter().copied().filter(|kind| !kind.changes_members()).collect();
+    // One fault in three changes a node's release.
+    let mixed = [vec![FaultKind::Upgrade; mixed.len() / 2 + 1], mixed].concat();
+    let mut schedule = Schedule::new(if is_mixed { &mixed } else { kinds }, seed, OVERLAP);
     // The clients open their sessions in the first second.
     sleep(Duration::from_secs(1)).await;
     progress.calm(context, LEAD_IN).await;
@@ -332,6 +354,11 @@ async fn inject_faults(
         if checker.found().is_bad() || is_broken(context) {
             eprintln!("{:>7.1} s  a guarantee was broken", injector.probes.now().as_secs_f64());
             return Ok(());
+        }
+        if is_mixed && Instant::now() + options.duration * 2 / 3 >= until {
+            injector.complete_upgrade().await.context("the upgrade is not complete")?;
+            eprintln!("{:>7.1} s  the upgrade is complete", injector.probes.now().as_secs_f64());
+            (is_mixed, schedule) = (false, Schedule::new(kinds, seed, OVERLAP));
         }
         let next = schedule.next();
         let injected = injector.inject(&next).await.with_context(|| format!("after {}", names(&next)))?;

@@ -33,7 +33,7 @@ use self::{
 };
 use crate::{
     bench::{Bench, Observer, OpSample},
-    cluster::{Cluster, Isolation, Local},
+    cluster::{Cluster, Local, Setup},
     page,
     report::Report,
     run,
@@ -169,7 +169,10 @@ pub(crate) async fn command(options: &FaultsArgs) -> anyhow::Result<ExitCode> {
     let starting = async {
         match options.cuts {
             0 => Cluster::start(&options.local, options.nodes, options.shards).await,
-            _ => Cluster::start_apart(&options.local, options.nodes, options.shards, Isolation::default(), 0).await,
+            _ => {
+                let setup = Setup { nodes: options.nodes, shards: options.shards, proxies: true, ..Setup::default() };
+                Cluster::start_apart(&options.local, setup).await
+            }
         }
     };
     let scenario = scenarios::run(options.load.json.as_deref(), starting, async |cluster, client| {
@@ -245,14 +248,7 @@ fn observer(operations: &Arc<Mutex<Vec<OpSample>>>, began: std::time::Instant) -
 
 /// Returns why a run fails (promises 1 and 2).
 fn failures(asked: usize, injected: usize, stopped: Option<anyhow::Error>, report: &Report) -> Vec<String> {
-    let mut failures = Vec::new();
-    if report.safety_violations > 0 {
-        let examples = report.safety_examples.join("; ");
-        failures.push(format!("{} guarantees were broken: {examples}", report.safety_violations));
-    }
-    if report.lost_locks > 0 {
-        failures.push(format!("{} acknowledged locks were lost", report.lost_locks));
-    }
+    let mut failures = scenarios::broken_guarantees(report);
     if injected < asked {
         let why =
             stopped.map_or_else(|| "the load ended before; try a longer --every".to_owned(), |why| why.to_string());

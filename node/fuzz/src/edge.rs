@@ -88,11 +88,11 @@ pub fn config(data: &[u8]) {
         effective.election_max_ms.expect(shape),
     );
     assert!(0 < beat && beat < min && min < max && beat * 5 < (min + max) * 2, "{beat}, {min}, {max}");
-    let Peers(peers) = effective.peers.expect(shape);
+    let peers = effective.peers.map(|Peers(peers)| peers).unwrap_or_default();
     let node = NodeId(effective.node.expect(shape));
-    assert_eq!(peers.get(&node), effective.advertise_quic.as_ref());
+    assert!(peers.get(&node).is_none_or(|listed| Some(listed) == effective.advertise_quic.as_ref()));
     assert!(peers.values().all(|address| split_host_port(address).is_ok()));
-    assert!((1..=peers.len()).contains(&effective.replicas.expect(shape).into()));
+    assert!(effective.replicas.is_none_or(|replicas| (1..=7).contains(&replicas)));
     assert!((1..=1024).contains(&effective.shards.expect(shape)));
 }
 

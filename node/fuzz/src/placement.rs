@@ -59,7 +59,9 @@ fn settle(placement: &mut Placement) {
     };
     let mut observed = Observed { alive: nodes, timeout_over: true, ..Observed::default() };
     observed.leaders = leaders(placement.map());
-    for _ in 0..40 {
+    // Each move needs a plan of its own.
+    let moves = if placement.map().roster.aim.is_some() { placement.map().groups.len() } else { 0 };
+    for _ in 0..40 + moves.min(100) {
         let steps = plan(placement.map(), &goal, &observed);
         if steps.is_empty() {
             return;
@@ -96,6 +98,9 @@ pub fn changes(mut data: &[u8]) {
         let info = Node { quic: format!("h{node}:1"), http: None, domain: (node > 1).then(|| "d".to_owned()) };
         placement.apply(Change::Register { node: NodeId(node), info }).expect("a good node");
     }
+    if data.first().is_some_and(|first| first & 4 != 0) && nodes > 0 {
+        placement.apply(Change::Raise { level: Level::LATEST }).expect("a founded cluster");
+    }
     data = data.get(1..).unwrap_or_default();
     while let Some((length, rest)) = data.split_first_chunk::<2>() {
         let (bytes, rest) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
@@ -121,7 +126,7 @@ pub fn changes(mut data: &[u8]) {
 pub fn maps(data: &[u8]) {
     let Some((kind, body)) = data.split_first() else { return };
     let bytes = match kind % 2 {
-        0 => [&[1], &SipHasher13::new().hash(body).to_le_bytes()[..], body].concat(),
+        0 => [&[1 + kind / 2 % 2], &SipHasher13::new().hash(body).to_le_bytes()[..], body].concat(),
         _ => body.to_vec(),
     };
     let restored = within(ample(bytes.len()), "restoring a map", || Placement::restore(&bytes));

@@ -75,6 +75,7 @@ fn all_messages() -> Vec<Message> {
         Body::Transfer { group, to: NodeId(2) },
         Body::Status,
         Body::Clients,
+        Body::Members(Some(wardlock_placement::Order::Move { group, from: NodeId(1), to: NodeId(2) })),
         Body::Confirm(vec![LeadershipClaim { group, to: ReplicaId(8), vote: VOTE }; 2]),
         Body::Hibernating(vec![IdleGroup { claim: LeadershipClaim { group, to: ReplicaId(8), vote: VOTE }, last: 9 }]),
     ];
@@ -113,6 +114,8 @@ fn all_messages() -> Vec<Message> {
     answers.extend([
         Response::KeptAlive(KeptAlive::Alive),
         Response::Map(Some(placement().map().clone())),
+        Response::map(Some(placement().map().clone())),
+        Response::Members(Ok(Box::default())),
         Response::Status(Status {
             node: NodeId(1),
             version: "0.1.0".into(),

@@ -134,7 +134,7 @@ pub fn raft_messages(data: &[u8]) {
                 }
             }
         }
-        RaftRequest::Snapshot { meta, .. } => {
+        RaftRequest::Snapshot { meta, .. } | RaftRequest::SnapshotEnd { meta, .. } => {
             if let Ok(ours) = types::snapshot_from_wire(meta.clone()) {
                 assert_eq!(types::snapshot_to_wire(&ours), meta);
             }
@@ -142,6 +142,6 @@ pub fn raft_messages(data: &[u8]) {
         RaftRequest::Vote { vote, .. } | RaftRequest::PreVote { vote, .. } => {
             assert_eq!(types::vote_to_wire(&types::vote_from_wire(vote)), vote);
         }
-        RaftRequest::Transfer { .. } => {}
+        RaftRequest::Transfer { .. } | RaftRequest::SnapshotPart { .. } => {}
     }
 }

@@ -117,9 +117,7 @@ impl Machine {
             }
             Command::Tick => self.tick(cx),
 
-            Command::OpenSession { session, holder } => {
-                self.home.open(session, holder, incarnation, self.manager.counters.now, cx)
-            }
+            Command::OpenSession { session, holder } => self.home.open(session, holder, incarnation, cx),
             Command::CloseSession { session } => self
                 .home
                 .close(session, EndReason::SessionClosed, cx)

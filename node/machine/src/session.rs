@@ -125,7 +125,6 @@ impl HomeSessions {
         session: SessionId,
         holder: ClientInfo,
         incarnation: Incarnation,
-        now: Stamp,
         cx: &mut ApplyContext<'_>,
     ) -> Outcome {
         if !fields::holder(&holder) {
@@ -146,10 +145,8 @@ impl HomeSessions {
             return Outcome::Limit(Limit::Sessions);
         }
         let created = cx.wall;
-        let until = Some(now.after(holder.ttl));
         let new = Session { holder, created, remaining: None, until: None, shards: BTreeSet::new(), closing: None };
         self.sessions.insert(session, new);
-        self.end_at(session, until);
         cx.note(|effects| effects.opened.push(session));
         Outcome::Opened { created }
     }

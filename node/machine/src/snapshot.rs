@@ -54,8 +54,8 @@ pub enum RestoreError {
     Broken(&'static str),
 }
 
-/// The state as it is written. Locks and sessions are in the order of their keys, because the order of their tables
-/// differs between replicas.
+/// The state as it is written, before its [`Times`]. Locks and sessions are in the order of their keys, because the
+/// order of their tables differs between replicas.
 #[derive(Serialize)]
 struct Image<'a> {
     counters: &'a Counters,
@@ -70,7 +70,6 @@ struct Image<'a> {
     sets: &'a Sets,
     txns: &'a Txns,
     trails: &'a Trails,
-    times: Times<&'a str>,
 }
 
 /// Times by the shard's clock that version 5 lacks: the lengths of grants, and the ends of silent sessions.
@@ -82,7 +81,7 @@ struct Times<Text> {
     silent: Vec<(SessionId, Stamp)>,
 }
 
-/// An [`Image`] without its times, field for field.
+/// An [`Image`], field for field.
 #[derive(Deserialize)]
 struct Restored {
     counters: Counters,
@@ -107,13 +106,24 @@ impl Machine {
 
     /// Appends a [snapshot](Machine::snapshot) to a buffer, which may have room for it already.
     pub fn snapshot_into(&self, buffer: Vec<u8>) -> Vec<u8> {
-        let manager = &self.manager;
-        let locks = self.locks.sorted();
-        let held = locks.iter().flat_map(|(_, lock)| lock.holders());
+        let image = self.image();
+        let held = image.locks.iter().flat_map(|(_, lock)| lock.holders());
         let renewed = held.filter(|held| held.granted != held.from).map(|held| (held.token, held.granted)).collect();
-        let image = Image {
+        let times = Times { renewed, ended: self.manager.trails.lengths(), silent: self.home.ends() };
+        postcard::to_extend(&(VERSION, image, times), buffer).expect("plain data in memory always encodes")
+    }
+
+    /// Appends a snapshot in the form that the first release reads. A machine that is restored from it has the lengths
+    /// of grants by wall clocks, no reasons of breaks, and later ends of silent sessions.
+    pub fn oldest_snapshot_into(&self, buffer: Vec<u8>) -> Vec<u8> {
+        postcard::to_extend(&(OLDEST, self.image()), buffer).expect("plain data in memory always encodes")
+    }
+
+    fn image(&self) -> Image<'_> {
+        let manager = &self.manager;
+        Image {
             counters: &manager.counters,
-            locks,
+            locks: self.locks.sorted(),
             pending: &manager.pending,
             attachments: manager.attached.sorted(),
             home: &self.home,
@@ -124,9 +134,7 @@ impl Machine {
             sets: &manager.sets,
             txns: &self.txns,
             trails: &manager.trails,
-            times: Times { renewed, ended: manager.trails.lengths(), silent: self.home.ends() },
-        };
-        postcard::to_extend(&(VERSION, image), buffer).expect("plain data in memory always encodes")
+        }
     }
 
     /// Decodes a state that [`Machine::snapshot`] wrote.

@@ -11,6 +11,7 @@ mod expiry;
 mod fairness;
 mod leaders;
 mod lock_delay;
+mod members;
 mod one_holder;
 mod reads;
 mod registry;
@@ -24,11 +25,12 @@ mod watches;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
 use wardlock_machine::{LockId, SessionId};
-use wardlock_placement::{GroupId, NodeId};
+use wardlock_placement::{GroupId, Membership, NodeId, ReplicaId, ShardMap};
 
 use crate::event::Event;
 
@@ -77,6 +79,12 @@ pub struct FinalState {
     pub reads: BTreeMap<String, Vec<LockId>>,
     /// The replicas of every group.
     pub replicas: BTreeMap<GroupId, BTreeMap<NodeId, ReplicaState>>,
+    /// The newest shard map.
+    pub map: Arc<ShardMap>,
+    /// The running replicas, each with its committed membership.
+    pub members: BTreeMap<(NodeId, GroupId), (ReplicaId, Option<Membership>)>,
+    /// The groups with data on the disk of each node.
+    pub stored: BTreeMap<NodeId, BTreeSet<GroupId>>,
     /// The open sessions, as their home shards know them.
     pub homes: BTreeMap<SessionId, Home>,
     /// The shards of each session, as those shards know them.
@@ -102,6 +110,7 @@ pub fn all() -> Vec<Box<dyn Check>> {
         Box::<durable::Durable>::default(),
         Box::<expiry::Expiry>::default(),
         Box::<replicas::Replicas>::default(),
+        Box::<members::Members>::default(),
         Box::<attachments::Attachments>::default(),
         Box::<watches::Watches>::default(),
         Box::<fairness::Fairness>::default(),

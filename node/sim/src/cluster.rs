@@ -18,10 +18,10 @@ use wardlock::{
         log::{Options, SharedLog},
         snapshots::Snapshots,
     },
-    host::{Host, HostService, Parts},
+    host::{Host, HostService, Parts, Start},
 };
 use wardlock_machine::{Answer, Query, SessionView};
-use wardlock_placement::{Goal, GroupId, NodeId, PLACEMENT, ShardMap, founding_replicas};
+use wardlock_placement::{Goal, GroupId, NodeId, PLACEMENT, ReplicaId, ShardMap};
 use wardlock_router::{
     Client, DirectDialer,
     link::{Transport, memory::MemoryNetwork},
@@ -38,13 +38,22 @@ use crate::{
 /// The size and the timing of a cluster.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// The number of nodes.
+    /// The number of nodes that found the cluster.
     pub nodes: u32,
     /// The number of shards.
     pub shards: u32,
     /// The timing of heartbeats and elections.
     pub timing: Timing,
+    /// Whether nodes come and go.
+    pub is_elastic: bool,
+    /// The silence after which a node's replicas are replaced.
+    pub replace_after: Option<Duration>,
 }
+
+/// The highest number of a node.
+pub const LAST_NODE: u32 = 12;
+/// How long a group that the operator has moved does not move for the balance.
+pub const REST: Duration = Duration::from_secs(3);
 
 /// The machine of a node, which survives the node's process.
 pub struct SimNode {
@@ -52,7 +61,16 @@ pub struct SimNode {
     pub clock: Arc<Drifting>,
     /// The disks of the log and of the snapshots.
     pub disks: [Disk; 2],
+    /// Counts the disks that the machine has had.
+    generation: u32,
     running: Option<Running>,
+}
+
+impl SimNode {
+    fn new(random: &mut StdRng) -> SimNode {
+        let clock = Arc::new(Drifting::new(random.random_range(-DRIFT_PPM..=DRIFT_PPM)));
+        SimNode { clock, disks: Default::default(), generation: 0, running: None }
+    }
 }
 
 struct Running {
@@ -69,6 +87,11 @@ pub struct Cluster {
     pub network: MemoryNetwork,
     /// The nodes.
     pub nodes: BTreeMap<NodeId, SimNode>,
+    /// The newest map that any node has had.
+    pub map: Arc<ShardMap>,
+    /// The node and the disk on which each replica has run.
+    homes: BTreeMap<ReplicaId, (NodeId, u32)>,
+    last_node: u32,
     run_log: Arc<RunLog>,
     operator: Arc<dyn Transport>,
     /// Nodes whose process has ended by itself because of a disk error.
@@ -94,14 +117,57 @@ impl Cluster {
     pub fn new(shape: Shape, run_log: Arc<RunLog>, random: &mut StdRng) -> Cluster {
         let network = MemoryNetwork::new();
         network.set_lost_after(Duration::from_millis(500));
-        let machine = |random: &mut StdRng| SimNode {
-            clock: Arc::new(Drifting::new(random.random_range(-DRIFT_PPM..=DRIFT_PPM))),
-            disks: Default::default(),
-            running: None,
-        };
-        let nodes = (1..=shape.nodes).map(|node| (NodeId(node), machine(random))).collect();
+        let nodes = (1..=shape.nodes).map(|node| (NodeId(node), SimNode::new(random))).collect();
         let operator = network.attach_client(OPERATOR);
-        Cluster { shape, network, nodes, run_log, operator, failed: mpsc::unbounded_channel() }
+        let (map, homes, last_node, failed) = (Arc::default(), BTreeMap::new(), shape.nodes, mpsc::unbounded_channel());
+        Cluster { shape, network, nodes, map, homes, last_node, run_log, operator, failed }
+    }
+
+    /// Starts a further machine, which joins. `None`: all numbers are used.
+    pub async fn join(&mut self, random: &mut StdRng) -> Option<NodeId> {
+        let node = NodeId(self.last_node + 1);
+        if node.0 > LAST_NODE {
+            return None;
+        }
+        self.last_node = node.0;
+        self.nodes.insert(node, SimNode::new(random));
+        self.run_log.note(&format!("node {node} joins"));
+        self.start(node).await;
+        Some(node)
+    }
+
+    /// The number of machines that may still join.
+    pub fn unused(&self) -> u32 {
+        LAST_NODE - self.last_node
+    }
+
+    /// Gives a machine that is down empty disks.
+    pub fn wipe(&mut self, node: NodeId) {
+        let machine = self.machine(node);
+        assert!(machine.running.is_none(), "node {node} runs");
+        (machine.disks, machine.generation) = (Default::default(), machine.generation + 1);
+    }
+
+    /// Reads the newest map, and checks that no replica has run on two disks: it would have forgotten its votes.
+    pub fn watch(&mut self) {
+        let mut running = Vec::new();
+        for (node, machine) in &self.nodes {
+            let Some(Running { host, .. }) = &machine.running else { continue };
+            self.map = std::cmp::max_by_key(Arc::clone(&self.map), host.map(), |map| map.version);
+            running
+                .extend(host.status().groups.into_iter().map(|status| (status.replica, (*node, machine.generation))));
+        }
+        for (replica, home) in running {
+            if *self.homes.entry(replica).or_insert(home) != home {
+                self.run_log.violation(format!("replica {replica} runs on a second disk, of node {}", home.0));
+            }
+        }
+    }
+
+    /// The node that leads a group.
+    pub fn leader(&self, group: GroupId) -> Option<NodeId> {
+        let leads = |host: &Host, node| host.status().groups.iter().any(|g| g.group == group && g.leader == Some(node));
+        self.hosts().find(|(node, host)| leads(host, *node)).map(|(node, _)| node)
     }
 
     /// Starts the process of a node.
@@ -141,12 +207,17 @@ impl Cluster {
         let transport = self.network.attach(node, Arc::clone(&service) as _);
         let connected = Arc::new(DirectDialer(Arc::clone(&transport)));
         let client = Client::with_clock(connected, self.seeds(), Arc::clone(&machine.clock) as _);
-        let nodes: BTreeSet<NodeId> = self.nodes.keys().copied().collect();
-        let goal = Goal::new(self.shape.shards, 3.min(self.shape.nodes as u8), nodes.clone());
+        let founders: BTreeSet<NodeId> = (1..=self.shape.nodes).map(NodeId).collect();
+        // A single founder has no node to ask, so it is told to found only once.
+        let founds = founders.contains(&node) && (founders.len() > 1 || machine.generation == 0);
+        let goal =
+            Goal::new(self.shape.shards, 3.min(self.shape.nodes as u8), founders).expect("the shape makes a goal");
+        let mut goal = goal.growing_to(3).replacing_after(self.shape.replace_after);
+        goal.rest = REST;
         let started = Host::start(Parts {
             node,
-            goal: goal.expect("the shape makes a goal"),
-            nodes,
+            goal,
+            start: if founds { Start::Found } else { Start::Join },
             addresses: wardlock_placement::Node { quic: format!("node-{node}:1"), http: None, domain: None },
             timing: self.shape.timing,
             clock: Arc::clone(&machine.clock) as _,
@@ -174,8 +245,7 @@ impl Cluster {
 
     /// Ends the process of a node, if it runs.
     pub async fn stop(&mut self, node: NodeId, how: Stop, random: &mut StdRng) {
-        let machine = self.machine(node);
-        let Some(running) = machine.running.take() else { return };
+        let Some(running) = self.nodes.get_mut(&node).and_then(|machine| machine.running.take()) else { return };
         let lives = how == Stop::Drain && !running.dead.load(Relaxed);
         if lives {
             running.host.shutdown().await;
@@ -218,15 +288,16 @@ impl Cluster {
         self.nodes.iter().filter_map(|(node, machine)| Some((*node, &machine.running.as_ref()?.host)))
     }
 
-    /// The addresses where clients look for the shard map.
+    /// The addresses where clients look for the shard map. Half of them at least are founders, so a client starts soon.
     pub fn seeds(&self) -> impl Iterator<Item = String> + use<> {
-        (1..=self.shape.nodes.min(3)).map(|node| node.to_string())
+        let all = 1..=if self.shape.is_elastic { LAST_NODE } else { 0 };
+        let founders = (1..=self.shape.nodes.min(3)).cycle().take(LAST_NODE as usize);
+        all.chain(founders).map(|node| node.to_string())
     }
 
     /// Asks the leader of a shard to hand it over to this node.
     pub fn transfer(&self, group: GroupId, to: NodeId) {
-        let leads = |host: &Host, node| host.status().groups.iter().any(|g| g.group == group && g.leader == Some(node));
-        if let Some((from, _)) = self.hosts().find(|(node, host)| leads(host, *node)) {
+        if let Some(from) = self.leader(group) {
             // The result does not matter: a transfer is one more disturbance.
             tokio::spawn(self.operator.call(from, Lane::Urgent, Body::Transfer { group, to }));
         }
@@ -271,10 +342,10 @@ impl Cluster {
                 known.2 += 1;
             }
         }
-        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let replicas = |group| match group {
-            PLACEMENT => founding_replicas(&nodes).len() as u32,
-            _ => 3.min(self.shape.nodes),
+            PLACEMENT if self.nodes.len() >= 5 => 5,
+            _ if self.nodes.len() >= 3 => 3,
+            _ => 1,
         };
         self.hosts().count() == self.nodes.len()
             && seen.len() as u32 == self.shape.shards + 1
@@ -305,6 +376,13 @@ impl Cluster {
             }
         }
         end.leads = self.leads();
+        end.map = Arc::clone(&self.map);
+        for (node, host) in self.hosts() {
+            let running = host.status().groups.into_iter();
+            end.members
+                .extend(running.map(|status| ((node, status.group), (status.replica, host.membership(status.group)))));
+            end.stored.insert(node, host.stored_groups());
+        }
     }
 
     /// Adds the grants, waiters, sessions and instances that are left.

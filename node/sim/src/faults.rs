@@ -4,13 +4,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
-use wardlock_placement::{GroupId, NodeId};
+use wardlock_placement::{GroupId, NodeId, PLACEMENT};
 use wardlock_router::link::memory::LinkConditions;
 
 use crate::{
     cluster::{Cluster, Stop},
     disk::Failure,
     event::Event,
+    operator::Operator,
     run_log::RunLog,
 };
 
@@ -36,9 +37,21 @@ pub enum Kind {
     DiskBroken,
     Transfer,
     Compact,
+    Join,
+    Empty,
+    Remove,
+    Replace,
+    Wipe,
+    Move,
+    Resize,
+    KillDriver,
 }
 
-/// All kinds.
+/// The kinds that change the members, or disturb such a change.
+pub const ELASTIC: [Kind; 8] =
+    [Kind::Join, Kind::Empty, Kind::Remove, Kind::Replace, Kind::Wipe, Kind::Move, Kind::Resize, Kind::KillDriver];
+
+/// All other kinds.
 pub const ALL: [Kind; 18] = [
     Kind::Drain,
     Kind::Kill,
@@ -82,6 +95,14 @@ impl Kind {
             Kind::DiskBroken => "fault: disk broken",
             Kind::Transfer => "fault: transfer",
             Kind::Compact => "fault: compact",
+            Kind::Join => "fault: join",
+            Kind::Empty => "fault: drain replicas",
+            Kind::Remove => "fault: remove",
+            Kind::Replace => "fault: replace",
+            Kind::Wipe => "fault: wipe",
+            Kind::Move => "fault: move",
+            Kind::Resize => "fault: resize",
+            Kind::KillDriver => "fault: kill driver",
         }
     }
 }
@@ -97,18 +118,26 @@ pub struct Mix {
 
 impl Mix {
     /// Draws a mix. The odds are random, and the same for each kind.
-    pub fn draw(random: &mut StdRng) -> Mix {
+    pub fn draw(is_elastic: bool, random: &mut StdRng) -> Mix {
         let odds = random.random_range(1..=6);
         let mut kinds: Vec<Kind> = ALL.into_iter().filter(|_| random.random_range(0..8) < odds).collect();
         if kinds.is_empty() {
             kinds.push(*ALL.choose(random).expect("the list is not empty"));
         }
-        Mix { kinds, pause: Duration::from_millis(random.random_range(300..4_000)) }
+        if is_elastic {
+            // About half of the faults, and a join always: most other changes need a spare node.
+            let drawn: Vec<Kind> =
+                ELASTIC.into_iter().filter(|kind| *kind == Kind::Join || random.random_bool(0.6)).collect();
+            kinds.extend(drawn.repeat(kinds.len().div_ceil(drawn.len())));
+        }
+        Mix { kinds, pause: Duration::from_millis(random.random_range(300..if is_elastic { 2_000 } else { 4_000 })) }
     }
 }
 
 /// Injects faults and ends them.
 pub struct Injector {
+    /// The operator.
+    pub operator: Operator,
     conditions: LinkConditions,
     /// The nodes that are down, each with the time of its restart.
     down: BTreeMap<NodeId, Duration>,
@@ -125,17 +154,19 @@ pub const CALM: LinkConditions = LinkConditions {
 
 impl Injector {
     /// An injector that has done nothing yet.
-    pub fn new(cluster: &Cluster) -> Injector {
+    pub fn new(cluster: &Cluster, operator: Operator) -> Injector {
         cluster.network.set_conditions(CALM);
-        Injector { conditions: CALM, down: BTreeMap::new() }
+        Injector { operator, conditions: CALM, down: BTreeMap::new() }
     }
 
     /// Starts the nodes whose time has come, and plans the restart of those that have failed.
     pub async fn restart_nodes(&mut self, cluster: &mut Cluster, run_log: &RunLog, random: &mut StdRng) {
+        cluster.watch();
         while let Some(node) = cluster.failed() {
             cluster.stop(node, Stop::Kill, random).await;
             self.down.insert(node, run_log.at() + Duration::from_millis(random.random_range(100..2_000)));
         }
+        self.down.retain(|node, _| cluster.nodes.contains_key(node));
         let back: Vec<NodeId> =
             self.down.iter().filter(|(_, until)| **until <= run_log.at()).map(|(n, _)| *n).collect();
         for node in back {
@@ -210,8 +241,40 @@ impl Injector {
                 cluster.transfer(shard, node);
             }
             Kind::Compact => cluster.compact(node),
+            Kind::Join => drop(self.operator.join(cluster, random).await),
+            Kind::Empty => self.operator.drain(cluster, node),
+            Kind::Remove => self.operator.remove(node),
+            Kind::Replace => self.operator.replace(cluster, node, random).await,
+            Kind::Wipe if self.operator.condemn(cluster, node) => {
+                self.stop(node, Stop::Kill, cluster, run_log, random).await;
+                cluster.wipe(node);
+            }
+            Kind::Wipe => {}
+            Kind::Move => self.operator.move_replica(cluster, random),
+            Kind::Resize => self.operator.resize(random),
+            Kind::KillDriver => self.kill_driver(cluster, run_log, random).await,
         }
         cluster.network.set_conditions(self.conditions);
+    }
+
+    /// Cuts the power of a node that drives a move, within milliseconds after the next step of any move.
+    async fn kill_driver(&mut self, cluster: &mut Cluster, run_log: &RunLog, random: &mut StdRng) {
+        let steps = |cluster: &Cluster| {
+            let of_group = |id: &GroupId| cluster.hosts().map(|(_, host)| host.membership(*id)).collect::<Vec<_>>();
+            (cluster.map.version, cluster.map.roster.moves.keys().map(of_group).collect::<Vec<_>>())
+        };
+        let before = steps(cluster);
+        for _ in 0..500 {
+            if before.1.is_empty() || steps(cluster) != before {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(3)).await;
+        }
+        let groups: Vec<GroupId> = cluster.map.roster.moves.keys().copied().chain([PLACEMENT]).collect();
+        if let Some(node) = groups.choose(random).and_then(|group| cluster.leader(*group)) {
+            run_log.count("drivers killed during moves", (groups.len() > 1).into());
+            self.stop(node, Stop::PowerOff, cluster, run_log, random).await;
+        }
     }
 
     /// Cuts a node off from all other nodes, but not from its clients.

@@ -19,5 +19,6 @@ pub mod crash;
 pub mod disk;
 pub mod event;
 pub mod faults;
+pub mod operator;
 pub mod run;
 pub mod run_log;

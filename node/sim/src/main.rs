@@ -50,9 +50,12 @@ struct Args {
     /// Stop at the first seed that fails.
     #[arg(long)]
     until_failure: bool,
-    /// Number of nodes. [default: 3 or 5, depending on the seed]
+    /// Number of nodes at the start. [default: 1 to 5, depending on the seed]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=9))]
     nodes: Option<u32>,
+    /// Whether nodes join and leave, lose their disks, and replicas move. [default: in half of the seeds]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    elastic: Option<bool>,
     /// How long faults are injected, in simulated seconds.
     #[arg(long, default_value_t = 30)]
     faults_for: u64,
@@ -81,7 +84,12 @@ fn main() -> ExitCode {
     if let Some(Command::Crash(args)) = &args.command {
         return crash::run(args);
     }
-    let settings = Settings { nodes: args.nodes, faults_for: Duration::from_secs(args.faults_for), traced: args.trace };
+    let settings = Settings {
+        nodes: args.nodes,
+        is_elastic: args.elastic,
+        faults_for: Duration::from_secs(args.faults_for),
+        traced: args.trace,
+    };
     let (first, count) = match (args.seed, args.from) {
         (Some(seed), _) => (seed, 1),
         (None, from) => (from.unwrap_or_else(|| u64::from(rand::random::<u32>())), args.seeds.max(1)),

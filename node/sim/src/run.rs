@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use tokio::{
     runtime::RngSeed,
     sync::watch,
@@ -13,15 +13,15 @@ use tokio::{
 use wardlock::config::Timing;
 use wardlock_machine::Name;
 use wardlock_placement::NodeId;
-use wardlock_router::{Client, DirectDialer};
+use wardlock_router::Client;
 
 use crate::{
     checks::FinalState,
     clients::{self, ClientContext, Phase, diners, hasty, observers, stale, tellers, watchers},
-    clock::Drifting,
     cluster::{Cluster, Shape},
     event::Event,
     faults::{Injector, Mix},
+    operator::Operator,
     run_log::{Record, RunLog},
 };
 
@@ -45,6 +45,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Settings {
     /// The number of nodes. If absent, the seed decides.
     pub nodes: Option<u32>,
+    /// Whether the members change. If absent, the seed decides.
+    pub is_elastic: Option<bool>,
     /// How long faults are injected.
     pub faults_for: Duration,
     /// Whether the trace is kept.
@@ -67,22 +69,28 @@ pub fn run(seed: u64, settings: &Settings) -> (Record, Duration) {
 
 async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     let run_log = Arc::new(RunLog::new(settings.traced));
-    let nodes = settings.nodes.unwrap_or_else(|| if random.random_bool(0.7) { 3 } else { 5 });
-    let shape = Shape { nodes, shards: random.random_range(1..=5), timing: timing(random) };
-    let mix = Mix::draw(random);
+    let is_elastic = settings.is_elastic.unwrap_or_else(|| random.random_bool(0.5));
+    let sizes: &[u32] = if is_elastic { &[1, 3, 3, 4, 5] } else { &[3, 3, 5] };
+    let nodes = settings.nodes.unwrap_or_else(|| sizes[random.random_range(0..sizes.len())]);
+    let replace_after =
+        (is_elastic && random.random_bool(0.5)).then(|| Duration::from_secs(random.random_range(3..12)));
+    let shape = Shape { nodes, shards: random.random_range(1..=5), timing: timing(random), is_elastic, replace_after };
+    let mix = Mix::draw(is_elastic, random);
     run_log.note(&format!("{shape:?} {mix:?}"));
     let mut cluster = Cluster::new(shape, Arc::clone(&run_log), random);
-    let mut injector = Injector::new(&cluster);
+    let mut injector = Injector::new(&cluster, Operator::new(&cluster, Arc::clone(&run_log), random.random_bool(0.25)));
     cluster.network.set_seed(random.random());
     for node in 1..=nodes {
         cluster.start(NodeId(node)).await;
     }
-    let operator = operator(&cluster);
-    if !becomes_healthy(&cluster, true).await || operator.ready(TIMEOUT).await.is_err() {
+    let operator = injector.operator.client.clone();
+    if !becomes_healthy(&cluster, true).await || operator.ready(HEALTHY_WITHIN).await.is_err() {
         run_log.violation(format!("the cluster does not start: {}", describe(&cluster)));
         return run_log.finish(&FinalState::default());
     }
     run_log.record(Event::Healthy);
+    cluster.watch();
+    let replicas = cluster.map.next_replica.0;
 
     let phase = watch::Sender::new(Phase::Busy);
     let names = random.random_range(3..=12);
@@ -127,6 +135,11 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
 
     injector.heal(&mut cluster, &run_log, random).await;
     run_log.record(Event::Healed);
+    if is_elastic && let Err(why) = injector.operator.tidy_up(&mut cluster, random).await {
+        run_log.violation(format!("{why}; {}", describe(&cluster)));
+        return run_log.finish(&FinalState::default());
+    }
+    run_log.count("replicas added by moves", cluster.map.next_replica.0.saturating_sub(replicas));
     let healed = Instant::now();
     if !becomes_healthy(&cluster, false).await {
         run_log.violation(format!("not healthy {HEALTHY_WITHIN:?} after the last fault: {}", describe(&cluster)));
@@ -142,6 +155,7 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
         run_log.violation(format!("not healthy without requests: {}", describe(&cluster)));
         return run_log.finish(&end);
     }
+    cluster.watch();
     cluster.read_replicas(&mut end);
     run_log.record(Event::Healthy);
     for number in (0..names).chain(clients::TREE) {
@@ -238,7 +252,7 @@ async fn comes_true(condition: impl Fn() -> bool) -> bool {
 /// Isolates one node for a while. It must not raise its term meanwhile, because it would depose the leaders when it
 /// comes back. The others must take over its groups, although most of them hibernate.
 async fn isolate_one(injector: &mut Injector, cluster: &Cluster, run_log: &RunLog, random: &mut StdRng) {
-    let alone = NodeId(random.random_range(1..=cluster.shape.nodes));
+    let alone = *cluster.nodes.keys().choose(random).expect("there are nodes");
     injector.isolate(alone, cluster);
     sleep(ISOLATED).await;
     let is_replaced = || {
@@ -248,7 +262,7 @@ async fn isolate_one(injector: &mut Injector, cluster: &Cluster, run_log: &RunLo
     if !comes_true(is_replaced).await {
         run_log.violation(format!("an isolated leader is not replaced: {}", describe(cluster)));
     }
-    let others = (1..=cluster.shape.nodes).map(NodeId).filter(|node| *node != alone);
+    let others = cluster.nodes.keys().copied().filter(|node| *node != alone);
     let others: Vec<_> = others.flat_map(|node| cluster.terms(node)).collect();
     for (group, term) in cluster.terms(alone) {
         let known = others.iter().filter(|(other, _)| *other == group).map(|(_, term)| *term).max();
@@ -260,12 +274,6 @@ async fn isolate_one(injector: &mut Injector, cluster: &Cluster, run_log: &RunLo
     }
     injector.calm(cluster);
     run_log.count("isolated nodes", 1);
-}
-
-/// The client of the operator.
-fn operator(cluster: &Cluster) -> Client {
-    let transport = cluster.network.attach_client((1 << 20) + 1);
-    Client::with_clock(Arc::new(DirectDialer(transport)), cluster.seeds(), Arc::new(Drifting::new(0)))
 }
 
 /// Writes in every part of the name space. Each write must succeed.

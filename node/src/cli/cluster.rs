@@ -1,11 +1,14 @@
-//! `wardlock cluster`: shows nodes, shards and leaders, and moves leaders.
+//! `wardlock cluster`: shows nodes, shards and leaders, and moves leaders. [`members`] has the changes of membership.
+
+pub(super) mod members;
+mod recover;
 
 use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use wardlock_placement::{GroupId, NodeId, PLACEMENT, ShardMap};
+use wardlock_placement::{GroupId, NodeId, NodeState, PLACEMENT, Progress, ShardMap};
 use wardlock_router::Client;
 use wardlock_wire::{GroupStatus, ObservedLeader, Status};
 
@@ -18,7 +21,7 @@ use super::{
 /// How long a node may take to report its status before it counts as silent.
 const STATUS: Duration = Duration::from_secs(2);
 
-/// Show the cluster, and move leaders.
+/// Show the cluster, change its members, and move replicas and leaders.
 #[derive(Args, Debug)]
 pub(super) struct ClusterArgs {
     #[command(flatten)]
@@ -33,13 +36,16 @@ enum ClusterCommand {
     /// Show a summary of the cluster.
     #[command(after_help = "Example:\n  wardlock cluster show")]
     Show,
-    /// List the nodes, and how many shards each leads.
+    /// List the nodes, how many shards each leads, and the replicas that move.
     #[command(after_help = "Example:\n  wardlock cluster nodes -o json")]
     Nodes,
     /// List the shards, their leaders and the lag of their replicas.
     #[command(after_help = "Shard 0 is the placement group.\n\nExample:\n  wardlock cluster shards")]
     Shards,
     Transfer(Transfer),
+    #[command(flatten)]
+    Members(members::MembersCommand),
+    Recover(recover::RecoverArgs),
 }
 
 /// Move the leadership of a shard to another node.
@@ -58,13 +64,19 @@ struct Transfer {
 
 /// Runs the command.
 pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
-    let client = args.server.connect().await?;
-    let output = args.server.output;
+    let (connect, output) = (args.server.connect(), args.server.output);
     match args.command {
-        ClusterCommand::Show => Cluster::read(&client).await.show(output),
-        ClusterCommand::Nodes => Cluster::read(&client).await.nodes(output),
-        ClusterCommand::Shards => Cluster::read(&client).await.shards(output),
+        ClusterCommand::Show => Cluster::read(&connect.await?).await.show(output),
+        ClusterCommand::Nodes => {
+            let client = connect.await?;
+            let (cluster, progress) = tokio::join!(Cluster::read(&client), client.progress(STATUS));
+            cluster.nodes(progress.ok().as_ref(), output)
+        }
+        ClusterCommand::Shards => Cluster::read(&connect.await?).await.shards(output),
+        ClusterCommand::Members(command) => members::run(&connect.await?, command, output).await,
+        ClusterCommand::Recover(args) => recover::run(&args, output).await,
         ClusterCommand::Transfer(Transfer { shard, to }) => {
+            let client = connect.await?;
             let map = client.map();
             let group = map.groups.get(&shard).ok_or_else(|| Failure::error(format!("no such shard: {shard}")))?;
             let replicas: Vec<NodeId> = group.replicas.iter().map(|replica| replica.node).collect();
@@ -144,7 +156,7 @@ impl Cluster {
         output::show(output, document, text)
     }
 
-    fn nodes(&self, output: Format) -> Result<ExitCode, Failure> {
+    fn nodes(&self, progress: Option<&Progress>, output: Format) -> Result<ExitCode, Failure> {
         let mut table = Table::new(["NODE", "STATE", "QUIC", "HTTP", "DOMAIN", "REPLICAS", "LEADS", "VERSION"]);
         let mut all: Vec<Value> = Vec::new();
         for (id, node) in &self.map.nodes {
@@ -153,7 +165,10 @@ impl Cluster {
             let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
             table.row([
                 id.to_string(),
-                if status.is_some() { "answers" } else { "silent" }.to_owned(),
+                match (if status.is_some() { "answers" } else { "silent" }, self.map.state(*id)) {
+                    (heard, NodeState::Active) => heard.to_owned(),
+                    (heard, state) => format!("{heard},{}", state.name()),
+                },
                 node.quic.clone(),
                 or_dash(node.http.clone()),
                 or_dash(node.domain.clone()),
@@ -162,12 +177,15 @@ impl Cluster {
                 or_dash(status.map(|status| status.version.clone())),
             ]);
             all.push(json!({
-                "id": id.0, "reachable": status.is_some(), "quic": node.quic, "http": node.http,
+                "id": id.0, "reachable": status.is_some(), "state": self.map.state(*id).name(), "quic": node.quic, "http": node.http,
                 "domain": node.domain, "replicas": replicas, "leads": self.leads(*id),
                 "version": status.map(|status| &status.version),
             }));
         }
-        output::show(output, || json!({ "nodes": all }), || table.lines())
+        let changes = progress.map(members::describe).unwrap_or_default();
+        let text =
+            || if changes.is_empty() { table.lines() } else { format!("{}\n{}", table.lines(), changes.join("\n")) };
+        output::show(output, || json!({ "nodes": all }), text)
     }
 
     fn shards(&self, output: Format) -> Result<ExitCode, Failure> {

@@ -32,7 +32,7 @@ const CHECKED: u32 = 100;
 
 /// Report problems of the cluster, why they matter and what to do.
 ///
-/// Checks nodes, shards, leaderships, disks, certificates and clocks. It also finds sessions whose TTL is too short
+/// Checks nodes, shards, moves, leaderships, disks, certificates and clocks. It also finds sessions whose TTL is too short
 /// for the pauses of their client, and locks that such sessions keep from others.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -62,8 +62,7 @@ pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
     })
 }
 
-/// Makes all calls at the same time, except the one for client certificates: a node of an older version closes the
-/// connection of a client that asks for them.
+/// Makes all calls at the same time. Only nodes that answer are asked for their clients.
 async fn look(client: &Client) -> Observations {
     let map = client.map();
     let ask = |node: NodeId| async move {
@@ -80,7 +79,7 @@ async fn look(client: &Client) -> Observations {
         let held = crowded.map(|lock| async move { client.object(Key::lock(lock.name), TIMEOUT).await });
         join_all(held).await.into_iter().filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()
     };
-    let (nodes, tight, crowded) = tokio::join!(nodes, tight, crowded);
+    let (nodes, tight, crowded, progress) = tokio::join!(nodes, tight, crowded, client.progress(STATUS));
     let asked = nodes.iter().filter(|(_, look)| look.is_ok()).map(|(node, _)| client.clients(*node, STATUS));
     let clients = join_all(asked).await.into_iter().flatten().reduce(|all, more| [all, more].concat());
     let reported = nodes.iter().filter_map(|(node, look)| Some((*node, look.as_ref().ok()?.status.clone()))).collect();
@@ -89,6 +88,7 @@ async fn look(client: &Client) -> Observations {
         map,
         nodes,
         clients,
+        progress: progress.ok(),
         tight: tight.map_err(|error| error.to_string()),
         crowded: crowded.map_err(|error| error.to_string()),
         now: view::wall_now(),

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode};
 
 use clap::{Args, CommandFactory};
+use wardlock_placement::Rejected;
 
 use super::{
     failure::{Code, Failure, chain},
@@ -11,7 +12,7 @@ use super::{
 };
 use crate::{
     config::{self, Fields, Settings},
-    node::Node,
+    node::{Node, StartError},
     notify,
 };
 
@@ -20,12 +21,19 @@ use crate::{
 #[command(after_help = "\
 Precedence: flag, environment variable, configuration file, default.
 
-Example:
-  wardlock node --config /etc/wardlock/wardlock.toml --node 2")]
+Examples:
+  wardlock node --config /etc/wardlock/wardlock.toml --node 2
+  wardlock node --found --certs certs --data-dir data
+  wardlock node --join wl1:7401 --certs certs --data-dir data --listen-quic 10.0.0.4:7401")]
 pub(super) struct NodeArgs {
     /// Configuration file (TOML). Its fields have the names of the flags below, with `_` instead of `-`.
     #[arg(long, env = "WARDLOCK_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
+
+    /// Found a cluster with this node alone, if the data directory is empty and no node of `join` has a cluster. Use it
+    /// for the first start only: after the loss of the disk it could found a second cluster.
+    #[arg(long)]
+    pub found: bool,
 
     /// Print the effective configuration and exit.
     #[arg(long)]
@@ -63,10 +71,10 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     if args.print_config {
         let text = fields.clone().effective().to_toml();
         output::print(&text)?;
-        fields.check().map_err(usage)?;
+        fields.check_start(args.found).map_err(usage)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let settings = fields.check().map_err(usage)?;
+    let settings = fields.check_start(args.found).map_err(usage)?;
     super::log_to_stderr();
     super::block_on(serve(settings, args.exit_with_stdin))
 }
@@ -75,7 +83,9 @@ async fn serve(settings: Settings, exit_with_stdin: bool) -> Result<ExitCode, Fa
     let mut signals = Signals::to_stop()?;
     let parent_ended = shutdown::stdin_ended(exit_with_stdin);
     let id = settings.node;
-    let node = Node::start(settings).await.map_err(|e| Failure::error(chain(&e)))?;
+    // The status of wrong usage keeps a supervisor from starting the node again and again.
+    let code = |error: &StartError| if matches!(error, StartError::Join(_)) { Code::Usage } else { Code::Error };
+    let node = Node::start(settings).await.map_err(|e| Failure::new(code(&e), chain(&e)))?;
     tokio::spawn(notify::alive());
     tokio::pin!(parent_ended);
     tokio::select! {
@@ -83,10 +93,15 @@ async fn serve(settings: Settings, exit_with_stdin: bool) -> Result<ExitCode, Fa
             tracing::info!(node = %id, "ready");
             notify::ready();
         }
+        () = node.removed() => {
+            drain(node, &mut signals).await?;
+            return Err(Failure::usage(Rejected::Removed(id).to_string()));
+        }
         _ = signals.next() => return drain(node, &mut signals).await,
         () = &mut parent_ended => return drain(node, &mut signals).await,
     }
     tokio::select! {
+        () = node.removed() => tracing::info!("this node is removed from its cluster, and stops"),
         _ = signals.next() => {}
         () = &mut parent_ended => {}
     }

@@ -15,10 +15,12 @@ use wardlock_router::{
 };
 
 use super::{Disk, Error, Fields, Settings, Timing};
-use crate::{cli::failure::chain, dns, hooks};
+use crate::{cli::failure::chain, disk::identity::DataDir, dns, hooks};
 
 /// The most shards of a cluster. Each is a Raft group on several nodes.
 const SHARDS_MAX: u32 = 1024;
+/// The default number of replicas of a shard.
+const REPLICAS: u8 = 3;
 /// The most replicas of a shard. With more, each commit only waits for more disks.
 const REPLICAS_MAX: u8 = 7;
 /// The longest name of a cluster or domain, in bytes.
@@ -37,24 +39,54 @@ impl Fields {
     /// # Errors
     /// [`Error::Field`], for the first field that is wrong.
     pub fn check(self) -> Result<Settings, Error> {
+        self.check_start(false)
+    }
+
+    /// Like [`Fields::check`]. With `found`, a node with an empty data directory founds a cluster alone.
+    ///
+    /// # Errors
+    /// [`Error::Field`], for the first field that is wrong.
+    pub fn check_start(self, found: bool) -> Result<Settings, Error> {
         let fields = self.effective();
         let cluster = name("cluster", required("cluster", fields.cluster)?)?;
-        let node = NodeId(required("node", fields.node)?);
+        let Some(node) = fields.node.map(NodeId) else {
+            return wrong("node", "must be given, unless `certs` has the key of exactly one node");
+        };
         let data_dir = required("data_dir", fields.data_dir)?;
         if node.0 == 0 {
             return wrong("node", "nodes are numbered from 1");
         }
-        let peers = check_peers(required("peers", fields.peers)?.0)?;
-        let Some(listed) = peers.get(&node) else {
-            let all = peers.keys().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
-            return wrong("peers", format!("this node, {node}, is not among them ({all})"));
+        let peers = check_peers(fields.peers.unwrap_or_default().0)?;
+        let join = check_join(fields.join.unwrap_or_default())?;
+        let founders = match () {
+            () if found => BTreeSet::from([node]),
+            () if join.is_empty() => peers.keys().copied().collect(),
+            () => BTreeSet::new(),
         };
+        if !founders.is_empty() && !founders.contains(&node) {
+            let all = peers.keys().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+            return wrong(
+                "peers",
+                format!("this node, {node}, is not among them ({all}); a further node needs `join`"),
+            );
+        }
+        if founders.is_empty() && join.is_empty() && matches!(DataDir::owner(&data_dir), Ok(None)) {
+            return wrong("peers", "must be given for an empty data directory, or else --join HOST:PORT or --found");
+        }
         let listen_quic = required("listen_quic", fields.listen_quic)?;
         if listen_quic.port() == 0 {
             return wrong("listen_quic", "port 0 would change at every start");
         }
-        let advertise_quic = required("advertise_quic", fields.advertise_quic)?;
-        if advertise_quic != *listed {
+        let Some(advertise_quic) = fields.advertise_quic else {
+            return wrong(
+                "advertise_quic",
+                format!("must be given: others cannot reach {listen_quic} by that address"),
+            );
+        };
+        if let Err(why) = split_host_port(&advertise_quic) {
+            return wrong("advertise_quic", why);
+        }
+        if let Some(listed) = peers.get(&node).filter(|listed| **listed != advertise_quic) {
             return wrong(
                 "advertise_quic",
                 format!("{advertise_quic} is not this node's address in peers, which is {listed}"),
@@ -74,11 +106,11 @@ impl Fields {
         if !(1..=SHARDS_MAX).contains(&shards) {
             return wrong("shards", format!("{shards} is not from 1 to {SHARDS_MAX}"));
         }
-        let replicas = required("replicas", fields.replicas)?;
+        let replicas = fields.replicas.unwrap_or(REPLICAS);
         if !(1..=REPLICAS_MAX).contains(&replicas) {
             return wrong("replicas", format!("{replicas} is not from 1 to {REPLICAS_MAX}"));
         }
-        if usize::from(replicas) > peers.len() {
+        if fields.replicas.is_some() && !found && join.is_empty() && (1..replicas.into()).contains(&peers.len()) {
             return wrong("replicas", format!("{replicas} replicas need as many peers, and there are {}", peers.len()));
         }
         let domain = fields.domain.map(|domain| name("domain", domain)).transpose()?;
@@ -104,6 +136,7 @@ impl Fields {
             fields.webhook_retry_s,
         )?;
         let http_identity = fields.listen_http.filter(|at| !at.ip().is_loopback()).map(|_| identity.clone());
+        let seeds = join.into_iter().chain(peers.values().cloned()).filter(|seed| *seed != advertise_quic).collect();
         Ok(Settings {
             cluster,
             node,
@@ -114,9 +147,12 @@ impl Fields {
             advertise_http,
             listen_probes: fields.listen_probes,
             http_origins,
+            seeds,
             peers,
+            founders,
             shards,
             replicas,
+            replace_after: fields.replace_after_s.filter(|seconds| *seconds > 0).map(Duration::from_secs),
             identity,
             http_identity,
             domain,
@@ -173,6 +209,14 @@ fn check_peers(peers: BTreeMap<NodeId, String>) -> Result<BTreeMap<NodeId, Strin
         }
     }
     Ok(peers)
+}
+
+fn check_join(seeds: Vec<String>) -> Result<Vec<String>, Error> {
+    let seeds: Vec<String> = seeds.iter().map(|seed| seed.trim().to_owned()).filter(|seed| !seed.is_empty()).collect();
+    match seeds.iter().find_map(|seed| split_host_port(seed).err()) {
+        Some(why) => wrong("join", format!("{why}; it takes the QUIC addresses of nodes")),
+        None => Ok(seeds),
+    }
 }
 
 fn check_http(listen: Option<SocketAddr>, advertise: Option<String>) -> Result<Option<String>, Error> {
@@ -314,7 +358,7 @@ mod tests {
     #[test]
     fn wrong_values_name_their_field() {
         type Change = fn(&mut Fields);
-        let cases: [(&str, Change); 27] = [
+        let cases: [(&str, Change); 30] = [
             ("certs", |_| ()),
             ("certs", |f| f.certs = None),
             ("cluster", |f| f.cluster = Some("two words".to_owned())),
@@ -324,6 +368,12 @@ mod tests {
             ("peers", |f| f.peers = None),
             ("peers", |f| f.peers = "1=a:7401,2=a:7401".parse().ok()),
             ("peers", |f| f.peers = "1=a".parse().ok()),
+            ("join", |f| f.join = Some(vec!["a".to_owned()])),
+            ("certs", |f| (f.peers, f.join) = (None, Some(vec![" a:7401".to_owned(), String::new()]))),
+            ("advertise_quic", |f| {
+                (f.peers, f.join) = (None, Some(vec!["a:7401".to_owned()]));
+                f.listen_quic = Some(SocketAddr::from(([0, 0, 0, 0], 7401)));
+            }),
             ("data_dir", |f| f.data_dir = None),
             ("listen_quic", |f| f.listen_quic = Some(SocketAddr::from(([0, 0, 0, 0], 0)))),
             ("advertise_quic", |f| f.advertise_quic = Some("b:7401".to_owned())),
@@ -381,10 +431,14 @@ mod tests {
     }
 
     #[test]
-    fn the_default_number_of_replicas_depends_on_the_peers() {
-        let mut fields = good();
-        assert_eq!(fields.clone().effective().replicas, Some(3));
-        fields.peers = "1=a:7401".parse().ok();
-        assert_eq!(fields.effective().replicas, Some(1));
+    fn the_number_is_that_of_the_only_key() {
+        let certs = tempfile::tempdir().unwrap();
+        let node = || Fields { node: None, certs: Some(certs.path().to_owned()), ..good() }.effective().node;
+        for (file, expected) in
+            [("ca.key", None), ("node-4.key", Some(4)), ("node-5.pem", Some(4)), ("node-5.key", None)]
+        {
+            std::fs::write(certs.path().join(file), "").unwrap();
+            assert_eq!(node(), expected, "with {file}");
+        }
     }
 }

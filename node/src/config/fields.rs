@@ -1,6 +1,9 @@
 //! The fields of a node's configuration: one struct for the file, the environment and the flags.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -18,8 +21,8 @@ pub struct Fields {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
 
-    /// This node's number, from 1, as in `peers`. A data directory belongs to one number. A machine that replaces another
-    /// one keeps its number, even if it starts with an empty directory. Required.
+    /// This node's number, from 1. A data directory belongs to one number. [default: that of the only node's key in
+    /// `certs`]
     #[arg(long, env = "WARDLOCK_NODE", value_name = "NUMBER")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<u32>,
@@ -34,7 +37,7 @@ pub struct Fields {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listen_quic: Option<SocketAddr>,
 
-    /// The address by which others reach `listen_quic`. [default: as in `peers`]
+    /// The address by which others reach `listen_quic`. [default: as in `peers`, or `listen_quic`]
     #[arg(long, env = "WARDLOCK_ADVERTISE_QUIC", value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advertise_quic: Option<String>,
@@ -65,8 +68,15 @@ pub struct Fields {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_origins: Option<Vec<String>>,
 
-    /// The QUIC address of every node, this one included; the same list on each node. In the file this is a table:
-    /// `[peers]`, then `1 = "host:port"`. Required.
+    /// The QUIC addresses of some nodes of the cluster. With an empty data directory the node joins that cluster, and
+    /// never founds one without `--found`. [default: none]
+    #[arg(long, env = "WARDLOCK_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub join: Option<Vec<String>>,
+
+    /// The QUIC addresses of the nodes that found a cluster together, this one included; the same list on each of them.
+    /// If one of them has a cluster, the others join it. In the file this is a table: `[peers]`, then
+    /// `1 = "host:port"`. [default: none]
     #[arg(long, env = "WARDLOCK_PEERS", value_name = "1=HOST:PORT,2=…")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peers: Option<Peers>,
@@ -80,11 +90,18 @@ pub struct Fields {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
 
-    /// The number of nodes that keep each shard, fixed at the first start. Three survive the loss of one, five of two.
-    /// Each write waits for a majority of them. [default: 3, or all nodes if there are fewer]
+    /// The number of nodes that keep each shard of a new cluster, as soon as it has that many. Three survive the loss of
+    /// one, five of two. Each write waits for a majority of them. `wardlock cluster replicas` changes it later.
+    /// [default: 3]
     #[arg(long, env = "WARDLOCK_REPLICAS", value_name = "COUNT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
+
+    /// The silence after which a node's replicas are replaced on other nodes, in seconds; the same on each node. With 0
+    /// only operators replace nodes. [default: 600]
+    #[arg(long, env = "WARDLOCK_REPLACE_AFTER_S", value_name = "SECONDS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replace_after_s: Option<u64>,
 
     /// The directory with `ca.pem`, `node-N.pem` and `node-N.key`, as `wardlock certs` writes them. Required.
     #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR")]
@@ -191,6 +208,7 @@ impl Fields {
             cluster: Some("wardlock".to_owned()),
             listen_quic: Some(SocketAddr::from(([127, 0, 0, 1], 7401))),
             shards: Some(16),
+            replace_after_s: Some(wardlock_placement::REPLACE_AFTER.as_secs()),
             heartbeat_ms: Some(150),
             election_min_ms: Some(170),
             election_max_ms: Some(300),
@@ -206,11 +224,13 @@ impl Fields {
     /// Adds the defaults that depend on other fields.
     #[must_use]
     pub fn effective(mut self) -> Fields {
+        self.node = self.node.or_else(|| only_node(self.certs.as_deref()?));
         if let Some(Peers(peers)) = &self.peers {
-            self.replicas = self.replicas.or_else(|| u8::try_from(peers.len().clamp(1, 3)).ok());
             let own = self.node.and_then(|node| peers.get(&wardlock_placement::NodeId(node)));
             self.advertise_quic = self.advertise_quic.or_else(|| own.cloned());
         }
+        let reachable = self.listen_quic.filter(|at| !at.ip().is_unspecified());
+        self.advertise_quic = self.advertise_quic.or(reachable.map(|at| at.to_string()));
         if self.advertise_http.is_none() {
             let reachable = self.listen_http.filter(|at| !at.ip().is_unspecified() && at.port() != 0);
             self.advertise_http = reachable.map(|at| at.to_string());
@@ -239,4 +259,12 @@ impl Fields {
         }
         lines + &tables
     }
+}
+
+/// The number of the only node whose key is in the directory.
+fn only_node(certs: &Path) -> Option<u32> {
+    let number =
+        |file: std::fs::DirEntry| file.file_name().to_str()?.strip_prefix("node-")?.strip_suffix(".key")?.parse().ok();
+    let mut numbers = std::fs::read_dir(certs).ok()?.flatten().filter_map(number);
+    numbers.next().filter(|_| numbers.next().is_none())
 }

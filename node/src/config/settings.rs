@@ -1,6 +1,11 @@
 //! A node's configuration after all checks.
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    path::PathBuf,
+    time::Duration,
+};
 
 use wardlock_placement::NodeId;
 use wardlock_router::{tls::Identity, webhook::Origin};
@@ -26,12 +31,18 @@ pub struct Settings {
     pub listen_probes: Option<SocketAddr>,
     /// Other origins whose pages may call the gateway from a browser.
     pub http_origins: Vec<Origin>,
-    /// The `host:port` for QUIC of every node, this one included.
+    /// The `host:port` for QUIC of the listed nodes.
     pub peers: BTreeMap<NodeId, String>,
+    /// The `host:port` for QUIC of other nodes that may have a cluster already.
+    pub seeds: Vec<String>,
+    /// The nodes that found a cluster if the data directory is empty. None: this node joins one.
+    pub founders: BTreeSet<NodeId>,
     /// The number of shards of a new cluster.
     pub shards: u32,
-    /// The number of replicas of each shard.
+    /// The number of replicas of each shard of a new cluster, once it has enough nodes.
     pub replicas: u8,
+    /// The silence after which a node's replicas are replaced, if they ever are.
+    pub replace_after: Option<Duration>,
     /// The node's certificate and key, and the authority that it trusts.
     pub identity: Identity,
     /// The gateway's certificate and key. `None` on loopback, where it serves plain HTTP.

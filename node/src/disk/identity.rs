@@ -1,13 +1,14 @@
 //! The identity of a data directory: the node that it belongs to, and the process that uses it.
 //!
 //! A plain file beside the databases names the cluster and the node. If a node started on another node's directory, or
-//! on an empty one under its old number, it would forget its votes and acknowledged entries. So it refuses to start.
+//! on its own without the log, it would forget its votes and acknowledged entries. So it refuses to start.
 //!
 //! # Promises
 //! 1. A directory that belongs to one node of one cluster is never used for another.
 //! 2. Once the log was created, the node does not start without it.
 //! 3. Two processes never use one directory at the same time.
 //! 4. Only its own user can read a directory that is created here.
+//! 5. A program refuses a directory whose cluster has a higher level than it reads: the file's format is that level.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -17,13 +18,12 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use wardlock_placement::NodeId;
+use wardlock_placement::{Level, NodeId};
 
 use super::{log, snapshots, sync_dir};
 
 const IDENTITY: &str = "identity";
 const LOCK: &str = "lock";
-const FORMAT: u32 = 1;
 /// The largest identity file: it has only a few names.
 const MAX_BYTES: u64 = 64 << 10;
 
@@ -72,7 +72,7 @@ pub enum ClaimError {
     /// Its log is gone.
     #[error(
         "{} was used by node {node} of cluster {cluster:?}, but its log is missing or empty: the node must not start \
-         without its votes. Restore the directory, or see 'Lost disk' in deploy/OPERATIONS.md",
+         without its votes. Empty the directory: the node then gets new replicas from the others",
         path.display()
     )]
     LogMissing {
@@ -96,7 +96,7 @@ pub enum ClaimError {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Record {
-    format: u32,
+    format: Level,
     cluster: String,
     node: NodeId,
     /// The log was created.
@@ -129,7 +129,7 @@ impl DataDir {
                         return Err(ClaimError::Unclaimed { path: path.into(), name: name.into() });
                     }
                 }
-                let fresh = Record { format: FORMAT, cluster: cluster.into(), node, used: false };
+                let fresh = Record { format: Level::FIRST, cluster: cluster.into(), node, used: false };
                 write(path, &fresh)?;
                 fresh
             }
@@ -146,6 +146,20 @@ impl DataDir {
         write(&self.path, &used)?;
         self.record = used;
         Ok(())
+    }
+
+    /// Notes that the cluster has reached a level. From then on older programs refuse the directory.
+    pub fn raise(&mut self, level: Level) -> Result<(), ClaimError> {
+        if level > self.record.format {
+            self.record.format = level;
+            write(&self.path, &self.record)?;
+        }
+        Ok(())
+    }
+
+    /// The cluster and the node that a directory belongs to. `None`: it is no data directory.
+    pub fn owner(path: &Path) -> Result<Option<(String, NodeId)>, ClaimError> {
+        Ok(read(path)?.map(|record| (record.cluster, record.node)))
     }
 
     /// Whether the log was ever created.
@@ -205,8 +219,9 @@ fn read(dir: &Path) -> Result<Option<Record>, ClaimError> {
     }
     let text = fs::read(&path).map_err(failed(&path))?;
     let record: Record = serde_json::from_slice(&text).map_err(|e| unreadable(e.to_string()))?;
-    if record.format != FORMAT {
-        return Err(unreadable(format!("it has format version {}, this program reads {FORMAT}", record.format)));
+    if !(Level::FIRST..=Level::LATEST).contains(&record.format) {
+        let why = format!("it has format version {}, this program reads up to {}", record.format, Level::LATEST);
+        return Err(unreadable(why));
     }
     Ok(Some(record))
 }

@@ -11,7 +11,8 @@
 //!    keep the order of the calls, within a group and across groups.
 //! 2. After a crash the log of each group is a prefix of its calls that has every confirmed change. A vote survives the
 //!    row that it was written with.
-//! 3. Only `save_vote` waits for the disk. `append` waits for room in the queue, and the other calls do not wait.
+//! 3. Only `save_vote`, `flush` and `erase` wait for the disk. `append` waits for room in the queue, and the other calls
+//!    do not wait.
 //! 4. The size on disk is at most twice that of the live entries, plus a constant and one queue: rows without live
 //!    entries are deleted, and the entries of an idle group move from an old row to the newest one.
 //! 5. After a disk error nothing is confirmed, and [`OnFatal`] is called.

@@ -50,6 +50,9 @@ pub enum SnapshotError {
         /// The damage.
         fault: DecodeError,
     },
+    /// The inventory is damaged.
+    #[error("the node's inventory in {FILE} cannot be used: {0}")]
+    Inventory(DecodeError),
     /// The log was purged beyond the end of the snapshot: the entries in between are lost.
     #[error("the log of group {group} was purged up to entry {purged}, but its snapshot in {FILE} ends at {found:?}")]
     TooOld {
@@ -81,7 +84,7 @@ struct Record {
 /// The snapshots of a node.
 #[derive(Debug)]
 pub struct Snapshots {
-    db: Database,
+    pub(super) db: Database,
 }
 
 impl Snapshots {
@@ -172,6 +175,21 @@ impl Snapshots {
         Ok(Some((record.meta, data.into())))
     }
 
+    /// The groups with a snapshot, in order.
+    pub fn groups(&self) -> Result<Vec<GroupId>, SnapshotError> {
+        let metas = self.db.begin_read()?.open_table(METAS)?;
+        metas.iter()?.map(|row| Ok(GroupId(row?.0.value()))).collect()
+    }
+
+    /// Drops the group's snapshot. When this returns, it is gone from the disk.
+    pub fn erase(&self, group: GroupId) -> Result<(), SnapshotError> {
+        let mut txn = self.db.begin_write()?;
+        txn.set_durability(Durability::Immediate)?;
+        txn.open_table(METAS)?.remove(group.0)?;
+        txn.open_table(CHUNKS)?.retain_in((group.0, 0)..=(group.0, u32::MAX), |_, _| false)?;
+        Ok(txn.commit()?)
+    }
+
     /// Checks that every group's snapshot covers the purged part of its log. A node must do this when it starts, and
     /// must not serve if it fails, because the group has lost state.
     pub fn check_cover(&self, log: &SharedLog) -> Result<(), SnapshotError> {
@@ -210,7 +228,7 @@ fn chunk_key(group: GroupId, at: u32) -> u64 {
     u64::from(group.0) << 32 | u64::from(at)
 }
 
-fn seal(key: u64, value: &mut Vec<u8>) {
+pub(super) fn seal(key: u64, value: &mut Vec<u8>) {
     let crc = checksum(key, value);
     value.extend_from_slice(&crc.to_le_bytes());
 }

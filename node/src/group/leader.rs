@@ -18,9 +18,10 @@ mod shard_results;
 use std::{collections::VecDeque, time::Duration};
 
 use wardlock_machine::{
-    Command, Effects, Machine, Millis, Outcome, RequestId, SessionId, Stamp, Term, TxnId, WallMs, limits,
+    ClientInfo, Command, Effects, EndReason, Incarnation, Machine, Millis, Outcome, RequestId, SessionId, ShardId,
+    Stamp, Term, TxnId, WallMs, limits,
 };
-use wardlock_placement::MapVersion;
+use wardlock_placement::{GroupId, Level, MapVersion};
 use wardlock_router::link::Replier;
 use wardlock_wire::{KeptAlive, Refusal, Response};
 
@@ -55,6 +56,8 @@ pub enum Recipient {
     Waiter(SessionId, RequestId),
     /// The leader, which admits this session.
     Attach(SessionId),
+    /// The leader, which has begun to attach this session in the two steps of the first level.
+    Began(SessionId, Box<ClientInfo>),
     /// The client of a keep-alive that waited until the session's checkpoint of this number was cleared.
     Cleared(SessionId, u64, Replier),
     /// The leader's clock.
@@ -99,6 +102,8 @@ impl LeaderView {
 pub struct Leader {
     /// Its term.
     pub term: Term,
+    /// The level that all replicas are known to read.
+    pub level: Level,
     /// The last applied stamp when the leader began.
     base: Stamp,
     began: Duration,
@@ -128,6 +133,7 @@ impl Leader {
     pub fn new(machine: &Machine, term: Term, now: Duration, metrics: ShardMetrics) -> Leader {
         let mut leader = Leader {
             term,
+            level: Level::FIRST,
             base: machine.now(),
             began: now,
             queue: VecDeque::new(),
@@ -162,6 +168,15 @@ impl Leader {
             leader.shard_calls.finish_txns(machine.untold(id));
         }
         leader
+    }
+
+    /// Ends the sessions from before a recovery in the shard `own`. Their homes may have lost the memory of this shard.
+    pub fn drop_earlier_sessions(&mut self, machine: &Machine, own: GroupId) {
+        if machine.incarnation() > Incarnation(1) {
+            for session in machine.attached().filter(|session| session.incarnation() < machine.incarnation()) {
+                self.shard_calls.drop_session(session, EndReason::SessionExpired, vec![ShardId(own.0)]);
+            }
+        }
     }
 
     /// The shard's clock at `now`.
@@ -219,6 +234,7 @@ impl Leader {
                 Recipient::Reply(reply) => reply.send(respond(outcome)),
                 Recipient::Waiter(session, request) => self.waiters.answered(session, request, outcome),
                 Recipient::Attach(session) => self.admitted(session),
+                Recipient::Began(session, holder) => self.attach_began(session, *holder, outcome),
                 // The outcome of the expiry is still to come, unless the client has closed the session before.
                 Recipient::Cleared(session, _, reply) if self.sessions.is_expiring(session) => {
                     self.sessions.park(session, reply);

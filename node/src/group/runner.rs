@@ -17,7 +17,6 @@ use std::{
 
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{sync::watch, time::Instant};
-use tokio_util::sync::CancellationToken;
 use wardlock_machine::{Batch, Outcome, Term};
 use wardlock_placement::ShardMap;
 use wardlock_router::Client;
@@ -75,8 +74,6 @@ pub struct Runner {
     pub metrics: ShardMetrics,
     /// Called when the consensus library ends by itself: the node must then stop.
     pub on_fatal: OnFatal,
-    /// Ends the task.
-    pub stop: CancellationToken,
     /// Shows the deliverers of webhooks whether this replica leads, and when webhooks have changed.
     pub hooks: watch::Sender<Leads>,
 }
@@ -128,7 +125,7 @@ struct State {
 }
 
 impl Runner {
-    /// Runs until the host stops.
+    /// Runs until the replica closes.
     pub async fn run(mut self) {
         let mut leadership = self.group.raft.leadership();
         let mut state = State {
@@ -145,7 +142,7 @@ impl Runner {
             drained: Arrived::default(),
         };
         // These outlive the turns of the loop, because each new one would cost a registration.
-        let mut stopped = pin!(self.stop.clone().cancelled_owned());
+        let mut stopped = pin!(self.group.stop.clone().cancelled_owned());
         let mut timer = pin!(tokio::time::sleep(RETRY));
         let mut wave = None;
         loop {
@@ -170,7 +167,7 @@ impl Runner {
                 biased;
                 () = &mut stopped => break,
                 runs = leadership.changed() => if !runs {
-                    if !self.stop.is_cancelled() {
+                    if !self.group.stop.is_cancelled() {
                         (self.on_fatal)(&format!("group {} has stopped", self.group.id));
                     }
                     break;

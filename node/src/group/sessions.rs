@@ -3,13 +3,14 @@
 //! Keep-alives are not logged. The leader stores when it heard each session, and proposes an expiry when one has been
 //! silent for its TTL. A new leader does not have that memory, so it must take a session for alive unless the log says
 //! otherwise. Then a dead client could outlive a series of failovers. So the leader logs which sessions are silent: a
-//! session has a *checkpoint* from its opening until it is first heard, when it has been silent for half its TTL, and
-//! when a new leader takes it over without one. A checkpoint is a time of the shard's clock, at which the session ends
-//! unless it is heard before. Each further leader continues from there, and logs the clock as it goes.
+//! session gets a *checkpoint* when it has been silent for half its TTL, and when a new leader takes it over without
+//! one. Its opening makes none, because a leader of the first release would not clear it. A checkpoint is a time of
+//! the shard's clock, at which the session ends unless it is heard before. Each further leader continues from there,
+//! and logs the clock as it goes.
 //!
 //! # The promise
-//! A dead session ends at the latest when leaders have led for one TTL since the first of them that never heard it, or
-//! since it was opened if no leader ever did. Times without a leader do not count. Of each leadership the last tenth,
+//! A dead session ends at the latest when leaders have led for one TTL since the first of them that never heard it.
+//! Times without a leader do not count. Of each leadership the last tenth,
 //! or a tenth of a second, may be lost, because it was not logged. Before that first leader the session may have been
 //! silent for half its TTL, which only a dead leader knew.
 //!
@@ -135,6 +136,7 @@ impl Deadlines {
         let (state, deadline) = match left {
             // One more, because clocks are cut to whole milliseconds.
             Some(left) => (State::Checkpointed(0), now + Duration::from_millis(left.0 + 1)),
+            None if heard.is_some() => (State::Live, now + ttl),
             None => (State::Inherited, now + ttl),
         };
         let entry = Entry { ttl, deadline, heard, state, silence: Silence::default() };

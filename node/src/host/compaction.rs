@@ -8,6 +8,8 @@
 //! 3. A group whose snapshot fails or takes long is left out for a while, so that the others get theirs.
 //! 4. While no snapshot is overdue, there is one for each period. Groups under the same load are due at the same time,
 //!    and this spreads them.
+//! 5. A leader keeps the entries that a follower needs which is catching up, within [`HELD`] shares. Otherwise a
+//!    snapshot that takes long would be followed by the next one, for ever.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,7 +17,7 @@ use tokio::time::Instant;
 use wardlock_placement::GroupId;
 
 use super::Host;
-use crate::group::Group;
+use crate::{group::Group, raft::Voter};
 
 /// How often the groups are checked.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -33,6 +35,10 @@ const ENTRIES: u64 = 10_000;
 const OVERDUE: u64 = 1_500;
 /// The most entries that stay below a snapshot.
 const KEPT: usize = 256;
+/// The most shares that a log may fill for a follower that is catching up.
+const HELD: u64 = 8;
+/// A follower counts as catching up if it has answered within this time.
+const ANSWERED: Duration = Duration::from_secs(2);
 /// How long one snapshot may delay the next.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a group is left out after its snapshot has taken longer than that.
@@ -72,7 +78,7 @@ impl Host {
     /// Takes a snapshot of the replica here and purges the log up to it, even if little is gained. Followers that lag
     /// then get the snapshot. False: there is no such replica here, or the snapshot failed.
     pub async fn compact(&self, group: GroupId) -> bool {
-        let Some(group) = self.groups.get(&group).map(|group| group.clone()) else { return false };
+        let Some(group) = self.group(group) else { return false };
         snapshot(&group).await && group.raft.purge(covered(&group)).await
     }
 }
@@ -128,9 +134,21 @@ async fn snapshot(group: &Group) -> bool {
 /// Purges the entries that the snapshot covers, except those that followers may still need.
 async fn purge(group: &Group, share: u64) {
     if let Some(upto) = group.log.surplus(covered(group), KEPT, share / 4) {
+        let held = needed(group).filter(|_| group.log.bytes() < HELD * share);
         // If the group has stopped, its runner reports that.
-        let _ = group.raft.purge(upto).await;
+        let _ = group.raft.purge(held.map_or(upto, |held| held.min(upto))).await;
     }
+}
+
+/// The last entry that all followers which are catching up have, or will have from a snapshot.
+fn needed(group: &Group) -> Option<u64> {
+    let purged = group.log.purged().map(|purged| purged.index);
+    let has = |follower: Voter| {
+        let answers = !follower.lost && follower.answered.is_some_and(|ago| ago < ANSWERED);
+        let matched = follower.matched.filter(|matched| answers && Some(*matched) >= purged);
+        follower.sending.map(|snapshot| snapshot.last).max(matched)
+    };
+    group.raft.followers().into_iter().filter_map(has).min()
 }
 
 #[cfg(test)]

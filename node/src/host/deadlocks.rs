@@ -13,10 +13,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use metrics::counter;
 use wardlock_machine::{Command, ShardId};
-use wardlock_placement::{GroupId, PLACEMENT};
+use wardlock_placement::GroupId;
 use wardlock_router::deadlock::{self, WaitSnapshot};
 
-use super::{Host, placement_driver::leads, report::FRESH};
+use super::{Host, placement_driver::leads};
+use crate::group::Group;
 
 /// The pause between two reads.
 const PERIOD: Duration = Duration::from_millis(400);
@@ -25,9 +26,8 @@ const PAUSE_PER_WAIT: Duration = Duration::from_micros(50);
 /// How long a shard may take to answer. A shard that takes longer is left out of this read.
 const TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// Looks for deadlocks until the host stops.
-pub(super) async fn run(host: Arc<Host>) {
-    let Some(group) = host.groups.get(&PLACEMENT).map(|group| group.clone()) else { return };
+/// Looks for deadlocks until the placement group's replica closes.
+pub(super) async fn run(host: Arc<Host>, group: Group) {
     let mut before: Option<WaitSnapshot> = None;
     let mut pause = PERIOD;
     loop {
@@ -53,8 +53,8 @@ impl Host {
     fn shards_with_waits(&self) -> BTreeSet<GroupId> {
         let now = self.parts.clock.now();
         let reports = self.reports.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let fresh = reports.values().filter(|(_, at)| now.saturating_sub(*at) < FRESH);
-        fresh.flat_map(|(report, _)| report.waits.iter().copied()).collect()
+        let fresh = reports.values().filter(|heard| heard.is_fresh(now));
+        fresh.flat_map(|heard| heard.presence.report.waits.iter().copied()).collect()
     }
 
     async fn read_waits(&self, shards: BTreeSet<GroupId>) -> WaitSnapshot {

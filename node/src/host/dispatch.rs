@@ -17,7 +17,7 @@ use wardlock_wire::{
 use super::Host;
 use crate::{
     barrier::stands,
-    group::{Group, GroupRequest},
+    group::GroupRequest,
     raft::{Raft, types::vote_to_wire},
 };
 
@@ -56,7 +56,9 @@ impl Host {
     fn dispatch(self: &Arc<Self>, peer: &Peer, body: Body, reply: Replier) {
         match body {
             Body::Shard { group, timeout_ms, op, .. } => self.shard(peer, group, timeout_ms, op, reply),
-            Body::Raft { .. } | Body::Report(_) | Body::Confirm(_) | Body::Hibernating(_) if peer.node.is_none() => {
+            Body::Raft { .. } | Body::Report(_) | Body::Presence(_) | Body::Confirm(_) | Body::Hibernating(_)
+                if peer.node.is_none() =>
+            {
                 reply.send(Err(Refusal::NotAllowed("only nodes may send this".to_owned())));
             }
             Body::Raft { to, request: RaftRequest::Transfer { to: next, .. }, .. }
@@ -64,11 +66,11 @@ impl Host {
             {
                 reply.send(Ok(Response::Raft(RaftReply::TransferRefused("the node is stopping".to_owned()))));
             }
-            Body::Raft { group, to, request, .. } => match self.raft(group, to) {
+            Body::Raft { group, from, to, request } => match self.raft(group, to) {
                 Some(raft) => {
                     // The first poll is here, before the next request is read. In tasks of their own, appends could
                     // overtake each other.
-                    let mut answer = Box::pin(raft.answer(request));
+                    let mut answer = Box::pin(raft.answer(from, request));
                     match (&mut answer).now_or_never() {
                         Some(answer) => reply.send(answer),
                         None => drop(self.tasks.spawn(async move { reply.send(answer.await) })),
@@ -76,13 +78,15 @@ impl Host {
                 }
                 None => reply.send(Err(self.no_replica())),
             },
-            Body::Report(report) if Some(report.node) != peer.node => {
+            Body::Report(_) | Body::Presence(_) if reporter(&body) != peer.node => {
                 reply.send(Err(Refusal::NotAllowed("a node reports for itself only".to_owned())));
             }
             Body::Report(report) => {
                 self.take_report(report);
                 reply.send(Ok(Response::Done));
             }
+            Body::Presence(presence) => reply.send(self.take_presence(*presence)),
+            Body::Members(order) => self.take_order(order, reply),
             Body::Map { known, wait_ms } => self.answer_map(known, wait_ms, reply),
             Body::Transfer { group, to } => self.transfer(group, to, reply),
             Body::Confirm(claims) => {
@@ -104,15 +108,11 @@ impl Host {
         }
     }
 
-    fn group(&self, id: GroupId) -> Option<Group> {
-        self.groups.get(&id).map(|group| group.clone())
-    }
-
     fn raft(&self, id: GroupId, replica: ReplicaId) -> Option<Raft> {
         self.groups.get(&id).filter(|group| group.replica_id == replica).map(|group| group.raft.clone())
     }
 
-    fn no_replica(&self) -> Refusal {
+    pub(super) fn no_replica(&self) -> Refusal {
         Refusal::NoReplica { map: self.map().version }
     }
 
@@ -165,7 +165,7 @@ impl Host {
         let map = self.map();
         if map.version > known || wait_ms == 0 {
             let newer = (map.version > known).then(|| (*map).clone());
-            return reply.send(Ok(Response::Map(newer)));
+            return reply.send(Ok(Response::map(newer)));
         }
         let Ok(permit) = Arc::clone(&self.held_maps).try_acquire_owned() else {
             return reply.send(Ok(Response::Map(None)));
@@ -175,7 +175,7 @@ impl Host {
             let wait = Duration::from_millis(u64::from(wait_ms)).min(MAP_WAIT);
             let newer = tokio::time::timeout(wait, maps.wait_for(|map| map.version > known)).await;
             let newer = newer.ok().and_then(Result::ok).map(|map| (**map).clone());
-            reply.send(Ok(Response::Map(newer)));
+            reply.send(Ok(Response::map(newer)));
             drop(permit);
         });
     }
@@ -189,5 +189,14 @@ impl Host {
             let handed = host.hand_to(&group, to).await;
             reply.send(handed.map(|()| Response::Done));
         });
+    }
+}
+
+/// The node that a report is about.
+fn reporter(body: &Body) -> Option<NodeId> {
+    match body {
+        Body::Report(report) => Some(report.node),
+        Body::Presence(presence) => Some(presence.report.node),
+        _ => None,
     }
 }

@@ -36,6 +36,12 @@ impl Host {
         matches!(timeout(ANSWER, answer).await, Ok(Ok(Response::Status(_))))
     }
 
+    /// Those of the nodes that accept a leadership now.
+    pub(super) async fn takers(&self, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let answers = nodes.into_iter().map(|node| async move { self.accepts_leadership(node).await.then_some(node) });
+        join_all(answers).await.into_iter().flatten().collect()
+    }
+
     /// Ends the deliveries to webhooks, then hands every leadership of this node to a node that accepts it. From now on
     /// this node accepts none.
     pub(super) async fn hand_over(&self) {
@@ -65,10 +71,7 @@ impl Host {
     async fn offer(&self, leading: &[Group], round: usize) -> bool {
         let nodes: BTreeSet<NodeId> =
             leading.iter().flat_map(|group| group.raft.voters()).map(|voter| voter.node).collect();
-        let answers = nodes.into_iter().map(|node| async move { (node, self.accepts_leadership(node).await) });
-        let answers = join_all(answers).await;
-        let takers: BTreeSet<NodeId> =
-            answers.into_iter().filter(|(_, accepts)| *accepts).map(|(node, _)| node).collect();
+        let takers = self.takers(nodes).await;
         for group in leading {
             // If no node is fit for the group now, one may be in the next round.
             self.hand_to_fittest(group, &takers, round + group.id.0 as usize).await;

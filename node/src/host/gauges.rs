@@ -5,7 +5,7 @@ use std::{sync::PoisonError, time::Duration};
 use wardlock_machine::{Health, Machine};
 use wardlock_placement::{PLACEMENT, ShardMap};
 
-use super::{Host, LEADER_TIMEOUT};
+use super::{Host, LEADER_TIMEOUT, placement_driver::Driving};
 use crate::{
     group::{Group, leader::LeaderView},
     metrics::{self, Sample},
@@ -21,6 +21,8 @@ impl Host {
         // A node without replicas or leaderships reports zeros.
         sample.add("wardlock_shards_without_leader", &[], 0.0);
         sample_shard(sample, &Machine::new(), None, now);
+        sample.min("wardlock_cluster_level", &[], map.roster.level.0.into());
+        self.sample_moves(sample, now);
         let groups: Vec<Group> = self.groups.iter().map(|group| group.clone()).collect();
         for group in groups {
             let view = *group.leader_view.lock().unwrap_or_else(PoisonError::into_inner);
@@ -29,6 +31,17 @@ impl Host {
                 group.replica.machine(|machine| sample_shard(sample, machine, view, now));
             }
         }
+    }
+
+    /// Only the placement leader counts, so that a sum over the nodes has each move once.
+    fn sample_moves(&self, sample: &mut Sample, now: Duration) {
+        let leads = self.group(PLACEMENT).is_some_and(|group| self.leader(&group) == Some(group.replica_id));
+        let (idle, driving) = (Driving::default(), self.driving());
+        let Driving { moves, blocked, .. } = if leads { &*driving } else { &idle };
+        sample.add("wardlock_replica_moves", &[("state", "running")], moves.len() as f64);
+        sample.add("wardlock_replica_moves", &[("state", "blocked")], *blocked as f64);
+        let oldest = moves.values().map(|(_, began)| now.saturating_sub(*began)).max().unwrap_or_default();
+        sample.max("wardlock_oldest_seconds", &[("what", "move")], oldest.as_secs_f64());
     }
 
     /// Returns whether the replica leads.
@@ -92,7 +105,8 @@ fn sample_shard(sample: &mut Sample, machine: &Machine, view: Option<LeaderView>
     sample.limit("subscriptions", view.map_or(0.0, |view| view.subscriptions));
 }
 
-/// Counts the leaderships of the placement group that begin or end here. For a shard, its runner does that.
+/// Counts the leaderships of the placement group that begin or end here. For a shard, its runner does that. Returns
+/// when the group has stopped.
 pub(super) async fn count_placement_leaders(raft: Raft) {
     let (changes, mut leadership, mut known) = (metrics::leader_changes(PLACEMENT), raft.leadership(), None);
     loop {

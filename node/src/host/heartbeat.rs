@@ -10,7 +10,7 @@ use std::{
 };
 
 use tokio::time::Instant;
-use wardlock_placement::NodeId;
+use wardlock_placement::{Level, NodeId};
 use wardlock_wire::{Body, IdleGroup, Lane, LeadershipClaim, Response};
 
 use super::Host;
@@ -36,13 +36,14 @@ impl Host {
     fn beat(self: &Arc<Self>, now: Instant) -> Vec<Raft> {
         let (mut awake, mut ends) = (Vec::new(), BTreeMap::new());
         let mut idle: BTreeMap<NodeId, Vec<IdleGroup>> = BTreeMap::new();
+        let may_hibernate = self.level() >= Level::ELASTIC;
         for group in &self.groups {
             let announce = |node, to, vote, last| {
                 idle.entry(node)
                     .or_default()
                     .push(IdleGroup { claim: LeadershipClaim { group: group.id, to, vote }, last });
             };
-            match group.raft.beat(now, announce) {
+            match group.raft.beat(now, may_hibernate, announce) {
                 Beat::Follows(None) => {}
                 Beat::Follows(Some(at)) => {
                     let raft = group.raft.clone();

@@ -1,58 +1,66 @@
-//! Fetches the shard map for a node that has no replica of the placement group, or one that has lost its log. Without
-//! the map such a node cannot open its other replicas.
+//! Fetches the shard map from other nodes. A replica of the placement group is not enough for that: it may not exist
+//! here, and it is never told when it is removed.
 
 use std::{sync::Arc, time::Duration};
 
-use wardlock_placement::PLACEMENT;
+use wardlock_placement::{NodeId, ShardMap};
 use wardlock_router::LogThrottle;
-use wardlock_wire::{Body, Lane, Response};
+use wardlock_wire::{Body, Lane};
 
 use super::Host;
 
-/// How long another node may hold the request until there is a newer map.
-const HOLD: Duration = Duration::from_secs(30);
+/// How long another node may hold the request until there is a newer map. That node may be cut off from the others.
+const HOLD: Duration = Duration::from_secs(2);
 /// How much longer its answer may take.
-const GRACE: Duration = Duration::from_secs(5);
+const GRACE: Duration = Duration::from_secs(1);
 /// The shortest time between two requests.
-const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_millis(100);
 
-/// Asks one node of the placement group after the other, until the host stops or a replica here has the map. Whatever
-/// the answer is, the next request comes no sooner than [`PAUSE`] after the last.
+/// Asks one node after the other, until the host stops. Whatever the answer is, the next request comes no sooner than
+/// [`PAUSE`] after the last.
 pub(super) async fn run(host: Arc<Host>) {
-    let invalid = LogThrottle::new();
     for turn in 0_usize.. {
         let next = tokio::time::Instant::now() + PAUSE;
-        let own = host.groups.get(&PLACEMENT).and_then(|group| group.replica.map());
-        if own.is_some_and(|map| map.is_founded()) {
-            return;
-        }
-        let mut replicas = host.placement_replicas();
-        replicas.retain(|replica| replica.node != host.parts.node);
-        let Some(replica) = replicas.get(turn % replicas.len().max(1)) else { return };
-        let request = Body::Map { known: host.map().version, wait_ms: HOLD.as_millis() as u32 };
-        let answer = host.parts.transport.call(replica.node, Lane::Client, request);
-        if let Ok(Ok(Response::Map(Some(newer)))) = tokio::time::timeout(HOLD + GRACE, answer).await {
-            match newer.check() {
-                Ok(()) => host.update_map(Arc::new(newer)),
-                Err(error) => {
-                    if let Some(suppressed) = invalid.allow(&error.to_string()) {
-                        tracing::warn!(suppressed, "node {} sent an invalid shard map: {error}", replica.node);
-                    }
+        // The client also knows the seeds, which help if all nodes of the map are gone.
+        host.take_map(host.parts.client.map());
+        let map = host.map();
+        let mut others: Vec<NodeId> = match map.is_founded() {
+            true => map.nodes.keys().copied().chain(host.placement_nodes()).collect(),
+            false => host.placement_nodes().into_iter().collect(),
+        };
+        others.retain(|node| *node != host.parts.node);
+        match others.get(turn % others.len().max(1)) {
+            Some(node) => {
+                let request = Body::Map { known: map.version, wait_ms: HOLD.as_millis() as u32 };
+                let answer =
+                    tokio::time::timeout(HOLD + GRACE, host.parts.transport.call(*node, Lane::Client, request));
+                if let Ok(Ok(Ok(Some(newer)))) = answer.await.map(|answer| answer.map(|answer| answer.into_map())) {
+                    host.take_map(Arc::new(newer));
                 }
             }
+            None if map.is_founded() => tokio::time::sleep(HOLD).await,
+            None => {}
         }
         tokio::time::sleep_until(next).await;
     }
 }
 
 impl Host {
-    fn update_map(&self, map: Arc<wardlock_placement::ShardMap>) {
+    /// Takes a map if it is a later one of this node's cluster.
+    pub(super) fn take_map(&self, map: Arc<ShardMap>) {
+        static INVALID: LogThrottle = LogThrottle::new();
         self.parts.maps.send_if_modified(|known| {
-            let newer = map.version > known.version;
-            if newer {
-                *known = map;
+            if map.version <= known.version || known.is_founded() && known.lineage() != map.lineage() {
+                return false;
             }
-            newer
+            if let Err(error) = map.check() {
+                if let Some(suppressed) = INVALID.allow(&error.to_string()) {
+                    tracing::warn!(suppressed, "a node sent an invalid shard map: {error}");
+                }
+                return false;
+            }
+            *known = map;
+            true
         });
     }
 }

@@ -4,21 +4,23 @@
 //! steps, by what the nodes report. It keeps no state that matters, so the next leader of the placement group continues
 //! the work.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use wardlock_machine::Term;
-use wardlock_placement::{Change, GroupId, HashKey, NodeId, Observed, PLACEMENT, Step, plan};
+use wardlock_placement::{Change, GroupId, HashKey, Level, NodeId, Observed, ShardMap, Step, plan};
 use wardlock_router::{LogThrottle, link::CallError};
-use wardlock_wire::{Body, Lane, Refusal};
+use wardlock_wire::{Body, Lane, Refusal, Stage};
 
-use super::{Host, report::FRESH};
+use super::{Host, founding};
 use crate::group::Group;
 
 /// How often the planner is asked.
 const PERIOD: Duration = Duration::from_millis(500);
-/// How long the driver waits for all configured nodes before it creates the shards without the missing ones.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long after its election a leader moves no leaderships: all nodes must report first.
+/// How long after its election a leader moves nothing: all nodes must report first.
 const SETTLING: Duration = Duration::from_secs(2);
 /// How long a transfer may take until the new leader reports it.
 const TRANSFER: Duration = Duration::from_millis(500);
@@ -26,6 +28,19 @@ const TRANSFER: Duration = Duration::from_millis(500);
 const VERDICT: Duration = Duration::from_secs(1);
 /// How long a node that was not fit to lead a group is not asked again.
 const UNFIT: Duration = Duration::from_secs(10);
+
+/// The placement leader's memory, which the driver and the operators' requests share. Times are the node's clock's.
+#[derive(Default)]
+pub(super) struct Driving {
+    /// When this node began to lead.
+    pub(super) since: Duration,
+    /// When this leader first saw each move, with the group's position at that time.
+    pub(super) moves: BTreeMap<GroupId, (u64, Duration)>,
+    /// When operators moved groups.
+    pub(super) ordered: BTreeMap<GroupId, Duration>,
+    /// The number of groups whose move cannot begin.
+    pub(super) blocked: usize,
+}
 
 /// Decides when leaderships may move.
 #[derive(Default)]
@@ -54,20 +69,26 @@ impl Pace {
     /// moves. `oldest` is the time of the oldest report. With older reports the next plan would undo those moves, and
     /// the plan after it would repeat them.
     fn may_move(&self, now: Duration, oldest: Option<Duration>) -> bool {
-        let settled = self.led.is_some_and(|(_, since)| now.saturating_sub(since) >= SETTLING);
         let all_reported = |moved: Duration| oldest.is_some_and(|oldest| oldest >= moved + TRANSFER);
-        settled && self.moved.is_none_or(all_reported)
+        self.has_settled(now) && self.moved.is_none_or(all_reported)
+    }
+
+    fn has_settled(&self, now: Duration) -> bool {
+        self.led.is_some_and(|(_, since)| now.saturating_sub(since) >= SETTLING)
     }
 }
 
-/// Executes steps until the host stops.
-pub(super) async fn run(host: Arc<Host>) {
-    let Some(group) = host.groups.get(&PLACEMENT).map(|group| group.clone()) else { return };
+/// Executes steps until the placement group's replica closes.
+pub(super) async fn run(host: Arc<Host>, group: Group) {
     let (mut pace, refused, declined) = (Pace::default(), LogThrottle::new(), LogThrottle::new());
     let mut timer = tokio::time::interval(PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        timer.tick().await;
+        tokio::select! {
+            biased;
+            _ = timer.tick() => {}
+            () = host.plan_now.notified() => {}
+        }
         let now = host.parts.clock.now();
         if !leads(&group) {
             pace = Pace::default();
@@ -75,19 +96,27 @@ pub(super) async fn run(host: Arc<Host>) {
         }
         let since = pace.leads(group.replica.applied_term(), now);
         let Some(map) = group.replica.map() else { return };
+        host.note_moves(&map, since, now);
+        let (mut observed, oldest) = host.observe(&map);
         if !map.is_founded() {
-            let placement = host.parts.nodes.iter().copied().collect();
-            let hash_key = HashKey(wardlock_router::random::any());
-            change(&group, Change::FoundCluster { hash_key, incarnation: 1, placement }, &refused).await;
+            // A founder that found a map before its own decision would take its empty disk for a lost one.
+            let founders = host.parts.goal.founders();
+            if founders.is_subset(&observed.alive) || observed.timeout_over {
+                let (hash_key, placement) =
+                    (HashKey(wardlock_router::random::any()), founders.iter().copied().collect());
+                host.log_change(&group, Change::FoundCluster { hash_key, incarnation: 1, placement }, &refused).await;
+            }
             continue;
         }
-        let (mut observed, oldest) = host.observe(now.saturating_sub(since) > BOOTSTRAP_TIMEOUT);
+        host.driving().blocked =
+            host.progress(&map, &observed).blocked.iter().map(|blocked| blocked.groups.len()).sum();
         pace.unfit.retain(|_, at| now.saturating_sub(*at) < UNFIT);
         observed.unfit = pace.unfit.keys().copied().collect();
         let may_move = pace.may_move(now, oldest);
         for step in plan(&map, &host.parts.goal, &observed) {
             match step {
-                Step::Log(step) => change(&group, step, &refused).await,
+                Step::Log(Change::BeginMove { .. }) if !pace.has_settled(now) => {}
+                Step::Log(step) => host.log_change(&group, step, &refused).await,
                 Step::Transfer { .. } if !may_move => {}
                 Step::Transfer { group, from, to } => {
                     let answer = host.parts.transport.call(from, Lane::Urgent, Body::Transfer { group, to });
@@ -112,49 +141,110 @@ pub(super) async fn run(host: Arc<Host>) {
     }
 }
 
-/// Whether this replica leads and has applied the first entry of its term. Its map is then the newest.
+/// Whether this replica leads and has applied the first entry of its term. Its state is then the newest.
 pub(super) fn leads(group: &Group) -> bool {
     group.raft.leadership().current().own == Some(Term(group.replica.applied_term()))
-}
-
-async fn change(group: &Group, change: Change, refused: &LogThrottle) {
-    // Without an answer the leadership is lost or the quorum is slow. The next plan repeats the change.
-    let answer = tokio::time::timeout(Duration::from_secs(5), group.raft.propose_change(&change)).await;
-    match answer {
-        Err(_) | Ok(None) => {}
-        // The next plan may repeat it, so the warning is throttled.
-        Ok(Some(Err(why))) => {
-            if let Some(suppressed) = refused.allow(&why) {
-                tracing::warn!(suppressed, "a change of placement was refused: {why}");
-            }
-        }
-        Ok(Some(Ok(()))) => tracing::info!("placement: {}", summary(&change)),
-    }
 }
 
 fn summary(change: &Change) -> String {
     match change {
         Change::FoundCluster { .. } => "the cluster is founded".to_owned(),
-        Change::Register { node, info } => format!("node {node} is reached at {}", info.quic),
+        Change::Register { node, info } | Change::Admit { node, info, .. } => {
+            format!("node {node} is reached at {}", info.quic)
+        }
         Change::CreateShards { assignments } => format!("{} shards are created", assignments.len()),
+        Change::Raise { level } => format!("the cluster has level {level}"),
+        Change::Aim { replicas } => format!("each shard should have {replicas} replicas"),
+        Change::SetState { node, state } => format!("node {node} is {}", state.name()),
+        Change::Remove { node } => format!("node {node} is removed"),
+        Change::Lose { group, replica } => format!("replica {replica} of shard {group} has lost entries"),
+        Change::BeginMove { group, add, remove, .. } => {
+            let nodes: Vec<u32> = add.iter().map(|node| node.0).collect();
+            format!("shard {group} gets replicas on nodes {nodes:?} and gives up {}", remove.len())
+        }
+        Change::CancelMove { group, .. } => format!("the move of shard {group} is cancelled"),
+        Change::EndMove { group, .. } => format!("the move of shard {group} has ended"),
     }
 }
 
 impl Host {
-    /// The content of all valid reports, and when the oldest of them arrived.
-    fn observe(&self, timeout_over: bool) -> (Observed, Option<Duration>) {
-        let now = self.parts.clock.now();
-        let reports = self.reports.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let mut observed = Observed { timeout_over, ..Observed::default() };
-        let mut oldest = None;
-        for (node, (report, at)) in reports.iter() {
-            if now.saturating_sub(*at) >= FRESH {
-                continue;
+    pub(super) fn driving(&self) -> MutexGuard<'_, Driving> {
+        self.driving.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Logs a change, and returns whether it was accepted. `None`: the leadership is lost or the quorum is slow.
+    pub(super) async fn propose(&self, group: &Group, change: &Change) -> Option<Result<(), String>> {
+        let before = self.map().version;
+        let answer = tokio::time::timeout(Duration::from_secs(5), group.raft.propose_change(change)).await.ok()??;
+        if answer.is_ok() && self.map().version > before {
+            tracing::info!("placement: {}", summary(change));
+            self.plan_now.notify_one();
+        }
+        Some(answer)
+    }
+
+    /// Logs a change of a plan. The next plan repeats one that fails, so the warning is throttled.
+    async fn log_change(&self, group: &Group, change: Change, refused: &LogThrottle) {
+        if let Some(Err(why)) = self.propose(group, &change).await
+            && let Some(suppressed) = refused.allow(&why)
+        {
+            tracing::warn!(suppressed, "a change of placement was refused: {why}");
+        }
+    }
+
+    /// Notes the moves that have begun, and measures those that have ended.
+    fn note_moves(&self, map: &ShardMap, since: Duration, now: Duration) {
+        let mut driving = self.driving();
+        if std::mem::replace(&mut driving.since, since) != since {
+            driving.moves.clear();
+        }
+        driving.moves.retain(|id, (at, began)| {
+            let has_ended = map.position(*id) != *at;
+            if has_ended {
+                metrics::histogram!("wardlock_replica_move_seconds").record(now.saturating_sub(*began));
             }
-            oldest = oldest.into_iter().chain([*at]).min();
-            observed.alive.insert(*node);
-            observed.infos.insert(*node, report.addresses.clone());
-            observed.leaders.extend(report.leads.iter().map(|group| (*group, *node)));
+            !has_ended
+        });
+        for id in map.roster.moves.keys() {
+            driving.moves.entry(*id).or_insert((map.position(*id), now));
+        }
+        driving.ordered.retain(|_, at| now.saturating_sub(*at) < self.parts.goal.rest);
+    }
+
+    /// The content of all valid reports, and when the oldest of them arrived.
+    pub(super) fn observe(&self, map: &ShardMap) -> (Observed, Option<Duration>) {
+        let now = self.parts.clock.now();
+        let (since, resting) = {
+            let driving = self.driving();
+            (driving.since, driving.ordered.keys().copied().collect())
+        };
+        let timeout_over = now.saturating_sub(since) > founding::TIMEOUT;
+        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.retain(|node, heard| heard.is_fresh(now) || map.nodes.contains_key(node));
+        let mut observed = Observed { timeout_over, resting, ..Observed::default() };
+        let mut oldest = None;
+        for (&node, heard) in
+            reports.iter().filter(|(node, heard)| heard.is_fresh(now) && !map.roster.removed.contains(node))
+        {
+            let presence = &heard.presence;
+            oldest = oldest.into_iter().chain([heard.at]).min();
+            observed.alive.insert(node);
+            observed.infos.insert(node, presence.report.addresses.clone());
+            observed.leaders.extend(presence.report.leads.iter().map(|group| (*group, node)));
+            observed.disks.extend((presence.level > Level::FIRST).then_some((node, (presence.level, presence.disk))));
+            observed.forgetful.extend(&presence.forgetful);
+            for (group, stage) in &presence.moves {
+                if let Stage::Ended(settled) = stage
+                    && settled.at > map.position(*group)
+                {
+                    observed.settled.insert(*group, settled.clone());
+                }
+            }
+        }
+        // A follower may have been cut off itself, so a silence counts from the begin of the leadership at most.
+        for node in map.nodes.keys().filter(|node| !observed.alive.contains(node)) {
+            let heard = reports.get(node).map_or(since, |heard| heard.at.max(since));
+            observed.silent.insert(*node, now.saturating_sub(heard));
         }
         (observed, oldest)
     }

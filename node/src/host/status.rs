@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use wardlock_placement::{GroupId, NodeId, ReplicaId, ShardMap};
+use wardlock_placement::{GroupId, Membership, ReplicaId, ShardMap};
 use wardlock_wire::{GroupStatus, Status, Vitals};
 
 use super::Host;
@@ -12,6 +12,11 @@ impl Host {
     /// This node's replica of a group, for tests that compare replicas.
     pub fn replica(&self, group: GroupId) -> Option<Arc<Replica>> {
         Some(Arc::clone(&self.groups.get(&group)?.replica))
+    }
+
+    /// The committed membership of a group, as the replica here knows it, for tests.
+    pub fn membership(&self, group: GroupId) -> Option<Membership> {
+        self.groups.get(&group)?.raft.committed_members()
     }
 
     /// The current status of this node and its groups.
@@ -26,10 +31,7 @@ impl Host {
 }
 
 fn group_status(group: &Group, leader: Option<ReplicaId>, map: &ShardMap) -> GroupStatus {
-    let node = |id: ReplicaId| -> Option<NodeId> {
-        let replicas = &map.groups.get(&group.id)?.replicas;
-        replicas.iter().find(|replica| replica.id == id).map(|replica| replica.node)
-    };
+    let node = |id: ReplicaId| group.raft.node_of(id).filter(|_| !map.roster.lost.contains_key(&id));
     let ends = group.raft.ends();
     GroupStatus {
         group: group.id,

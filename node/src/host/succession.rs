@@ -63,9 +63,7 @@ impl Unfit {
 impl fmt::Display for Unfit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unfit::Lost => f.write_str(
-                "has lost its log and gets it again from the next leader: hand the shard to a third node first",
-            ),
+            Unfit::Lost => f.write_str("has lost its log: try again when it has a new replica"),
             Unfit::Silent => f.write_str("does not answer the shard's leader: see whether it runs, and try again"),
             Unfit::Behind(entries) => write!(f, "lacks {entries} entries of the shard's log: try again in a while"),
         }
@@ -101,6 +99,11 @@ impl Host {
         self.ends.lock().unwrap_or_else(std::sync::PoisonError::into_inner).ended(group)
     }
 
+    /// Whether a follower answers and has caught up.
+    pub(super) fn fitness(&self, group: GroupId, follower: &Voter) -> Result<u64, Unfit> {
+        judge(follower, self.ended(group), self.parts.timing.heartbeat)
+    }
+
     /// Hands a group to the fittest of these nodes. False: none is fit now, and nothing has happened.
     pub(super) async fn hand_to_fittest(&self, group: &Group, among: &BTreeSet<NodeId>, turn: usize) -> bool {
         let voters: Vec<Voter> = group.raft.voters().into_iter().filter(|voter| among.contains(&voter.node)).collect();
@@ -118,9 +121,7 @@ impl Host {
         loop {
             if !group.raft.is_leader() {
                 let leader = group.raft.leadership().current().leader;
-                let voters = group.raft.voters();
-                let hint = voters.iter().find(|voter| Some(voter.replica) == leader).map(|voter| voter.node);
-                return Err(Refusal::NotLeader { hint });
+                return Err(Refusal::NotLeader { hint: leader.and_then(|leader| group.raft.node_of(leader)) });
             }
             if to == self.parts.node {
                 return Ok(());
@@ -129,10 +130,10 @@ impl Host {
                 return refused(&"takes no leadership now: it does not answer, or it is stopping");
             }
             let voters = group.raft.voters();
-            let Some(voter) = voters.iter().find(|voter| voter.node == to) else {
+            let Some(voter) = voters.iter().filter(|voter| voter.node == to).max_by_key(|voter| voter.replica) else {
                 return Err(Refusal::Malformed(format!("shard {} has no voting replica on node {to}", group.id)));
             };
-            match judge(voter, self.ended(group.id), heartbeat) {
+            match self.fitness(group.id, voter) {
                 Ok(_) => {
                     return if group.raft.transfer_to(voter.replica).await { Ok(()) } else { Err(Refusal::Stopping) };
                 }
@@ -154,7 +155,14 @@ mod tests {
 
     fn voter(node: u32, answered: u64, matched: u64) -> Voter {
         let answered = Some(Duration::from_millis(answered));
-        Voter { replica: ReplicaId(node.into()), node: NodeId(node), answered, matched: Some(matched), lost: false }
+        Voter {
+            replica: ReplicaId(node.into()),
+            node: NodeId(node),
+            answered,
+            matched: Some(matched),
+            lost: false,
+            sending: None,
+        }
     }
 
     #[test]

@@ -46,13 +46,14 @@ pub(super) async fn run(host: Arc<Host>) {
                 Line::Ends(failed) => tracing::info!(failed, "replicas on node {node} answer again"),
             }
         }
+        host.traffic.drop_abandoned();
         let now_lost = host.lost_logs();
         if now_lost != lost || !now_lost.is_empty() && now.saturating_sub(logged) >= REMINDER {
             logged = now;
             for (node, groups) in &now_lost {
                 let shards: Vec<String> = groups.iter().map(ToString::to_string).collect();
                 tracing::warn!(
-                    "node {node} has lost its log of {} shards that this node leads ({}): `wardlock doctor` says what to do",
+                    "node {node} has lost its log of {} shards that this node leads ({}): it gets new replicas when all nodes run this version",
                     groups.len(),
                     shards.join(", ")
                 );

@@ -11,7 +11,16 @@ pub(super) fn describe() {
         "Replicas that the shard should have, and that its leader finds present"
     );
     describe_gauge!("wardlock_limit_used_ratio", "Part of a hard limit that is in use, where it is fullest");
-    describe_gauge!("wardlock_oldest_seconds", "Age of the oldest wait, contended grant and prepared transaction");
+    describe_gauge!(
+        "wardlock_oldest_seconds",
+        "Age of the oldest wait, contended grant, prepared transaction and move"
+    );
+    describe_gauge!("wardlock_cluster_level", "Level of messages and snapshots that all nodes read");
+    describe_gauge!(
+        "wardlock_replica_moves",
+        "Shards whose replicas move, or need to and cannot; on the placement leader"
+    );
+    describe_histogram!("wardlock_replica_move_seconds", "Time of one move of a shard's replicas");
     describe_histogram!(
         "wardlock_commit_duration_seconds",
         "Time from the arrival of an entry's first write to its apply"

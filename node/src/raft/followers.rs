@@ -11,12 +11,17 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use openraft::raft::{StreamAppendError, StreamAppendResult};
+use tokio::time::Instant;
 use wardlock_placement::ReplicaId;
 
 use super::types::Types;
+
+/// A snapshot counts as on its way for this time after its last part, while the receiver installs it.
+const INSTALLING: Duration = Duration::from_secs(3);
 
 /// The other replicas of one group. This state outlives the connections to them.
 #[derive(Debug, Default)]
@@ -24,7 +29,19 @@ pub struct Followers(Mutex<BTreeMap<ReplicaId, Arc<Follower>>>);
 
 /// Another replica.
 #[derive(Debug, Default)]
-pub struct Follower(Mutex<Known>);
+pub struct Follower(Mutex<Known>, Mutex<Option<Sending>>);
+
+/// A snapshot on its way to another replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sending {
+    /// The last entry in it.
+    pub last: u64,
+    /// The bytes that have arrived.
+    pub sent: u64,
+    /// Its size.
+    pub total: u64,
+    at: Instant,
+}
 
 /// The state of another replica in one term.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,6 +68,17 @@ impl Followers {
         Arc::clone(lock(&self.0).entry(replica).or_default())
     }
 
+    /// The snapshot that is on its way to a replica.
+    pub fn sending(&self, replica: ReplicaId) -> Option<Sending> {
+        let sending = *lock(&lock(&self.0).get(&replica)?.1);
+        sending.filter(|sending| sending.at.elapsed() < INSTALLING)
+    }
+
+    /// Forgets the replicas that the library no longer connects to and that are no members.
+    pub fn retain(&self, is_member: impl Fn(ReplicaId) -> bool) {
+        lock(&self.0).retain(|id, follower| is_member(*id) || Arc::strong_count(follower) > 1);
+    }
+
     /// The replicas that lack entries which they acknowledged in this term, each with the last such entry.
     pub fn lost_entries(&self, term: u64) -> BTreeMap<ReplicaId, u64> {
         let lost = |follower: &Follower| {
@@ -62,6 +90,11 @@ impl Followers {
 }
 
 impl Follower {
+    /// Notes the progress of a snapshot for the follower.
+    pub fn sending(&self, last: u64, sent: u64, total: u64) {
+        *lock(&self.1) = Some(Sending { last, sent, total, at: Instant::now() });
+    }
+
     /// The last entry that the follower has acknowledged to the leader of this term.
     pub fn acknowledged(&self, term: u64) -> Option<u64> {
         let known = lock(&self.0);

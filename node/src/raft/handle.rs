@@ -11,14 +11,16 @@ use openraft::{
     RaftMetrics, ServerState, alias::WatchReceiverOf, async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics,
 };
 use tokio::{sync::watch, time::Instant};
+use tokio_util::task::TaskTracker;
 use wardlock_machine::Term;
 use wardlock_placement::{NodeId, Replica, ReplicaId};
 
 use super::{
     Config,
-    followers::Followers,
+    followers::{Followers, Sending},
     hibernation::{Liveness, acked},
     network::Network,
+    snapshot::Traffic,
     store::Store,
     types::{ReplicaNode, StoredMembership, Types},
 };
@@ -35,6 +37,9 @@ pub struct Raft {
 pub(super) struct Shared {
     pub(super) timing: Timing,
     pub(super) followers: Arc<Followers>,
+    pub(super) traffic: Arc<Traffic>,
+    /// Counts the users of the state machine that may still write a snapshot.
+    writers: TaskTracker,
     pub(super) liveness: Mutex<Liveness>,
     /// Notified when this replica hears a leader after a silence.
     pub(super) news: watch::Sender<()>,
@@ -70,7 +75,7 @@ pub struct LogEnds {
     pub snapshot: Option<u64>,
 }
 
-/// Another voter of a group, as its leader sees it.
+/// Another voter of a group, or a learner, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Voter {
     /// The replica.
@@ -83,6 +88,8 @@ pub struct Voter {
     pub matched: Option<u64>,
     /// It lacks entries that it has acknowledged.
     pub lost: bool,
+    /// The snapshot on its way to it.
+    pub sending: Option<Sending>,
 }
 
 impl Raft {
@@ -97,7 +104,8 @@ impl Raft {
         log: GroupLog,
         store: Store,
     ) -> Result<Raft, String> {
-        let followers = Arc::clone(&network.followers);
+        let (followers, traffic) = (Arc::clone(&network.followers), Arc::clone(&network.traffic));
+        let writers = store.writers();
         let [heartbeat, election_min, election_max] =
             [config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max]
                 .map(Duration::from_millis);
@@ -106,6 +114,8 @@ impl Raft {
         let shared = Arc::new(Shared {
             timing: Timing { heartbeat, election_min, election_max },
             followers,
+            traffic,
+            writers,
             liveness: Mutex::default(),
             news: watch::Sender::new(()),
             metrics: library.metrics(),
@@ -135,12 +145,20 @@ impl Raft {
         }
     }
 
-    /// Stops the replica.
+    /// Stops the replica, and waits until it writes no more. The library's own end does not wait for the state machine.
     ///
     /// # Errors
     /// The reason, if it did not end in order.
     pub async fn stop(&self) -> Result<(), String> {
-        self.library.shutdown().await.map_err(|error| error.to_string())
+        let stopped = self.library.shutdown().await.map_err(|error| error.to_string());
+        self.shared.writers.close();
+        self.shared.writers.wait().await;
+        stopped
+    }
+
+    /// This replica's id.
+    pub fn id(&self) -> ReplicaId {
+        ReplicaId(self.metrics().id)
     }
 
     /// Whether this replica leads, or believes so.
@@ -166,9 +184,12 @@ impl Raft {
         is_there.then_some(ReplicaId(leader))
     }
 
-    /// Shows when [`Self::leader`] may have changed.
+    /// Shows when [`Self::leader`] may have changed since this call.
     pub fn leader_news(&self) -> LeaderNews {
-        LeaderNews { heard: self.shared.news.subscribe(), metrics: self.library.metrics() }
+        // The library's receiver is a clone of one that has seen nothing.
+        let mut metrics = self.library.metrics();
+        drop(metrics.borrow_and_update());
+        LeaderNews { heard: self.shared.news.subscribe(), metrics }
     }
 
     /// Whether a majority has answered this leader within `timeout`.
@@ -204,10 +225,20 @@ impl Raft {
 
     /// The other voters, by the membership in the group's own log.
     pub fn voters(&self) -> Vec<Voter> {
+        self.others(false)
+    }
+
+    /// The other voters and the learners.
+    pub fn followers(&self) -> Vec<Voter> {
+        self.others(true)
+    }
+
+    fn others(&self, with_learners: bool) -> Vec<Voter> {
         let metrics = self.metrics();
         let lost = self.shared.followers.lost_entries(metrics.current_term);
         let members = metrics.membership_config.membership();
-        let others = members.voter_ids().filter(|id| *id != metrics.id);
+        let others = members.voter_ids().chain(members.learner_ids().filter(|_| with_learners));
+        let others = others.filter(|id| *id != metrics.id);
         let voter = |id: u64| {
             let awake = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.map(|at| at.into_inner().0));
             let idle = self.liveness().leading(metrics.current_term).and_then(|leading| leading.agreed(ReplicaId(id)));
@@ -215,7 +246,8 @@ impl Raft {
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.map(|log_id| log_id.index));
             let replica = ReplicaId(id);
             let node = members.get_node(&id)?.0;
-            Some(Voter { replica, node, answered, matched, lost: lost.contains_key(&replica) })
+            let sending = self.shared.followers.sending(replica);
+            Some(Voter { replica, node, answered, matched, lost: lost.contains_key(&replica), sending })
         };
         others.filter_map(voter).collect()
     }
@@ -298,5 +330,5 @@ impl LeaderNews {
 }
 
 fn is_only_voter(metrics: &RaftMetrics<Types>) -> bool {
-    metrics.membership_config.membership().get_joint_config().iter().all(|voters| voters.len() < 2)
+    metrics.membership_config.membership().get_joint_config().iter().flatten().all(|id| *id == metrics.id)
 }

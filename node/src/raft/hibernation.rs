@@ -54,8 +54,13 @@ impl Raft {
     }
 
     /// Takes part in the node's heartbeat. A hibernating leader calls `announce` for each follower, with its vote and
-    /// the index of its last entry.
-    pub fn beat(&self, now: Instant, mut announce: impl FnMut(NodeId, ReplicaId, Vote, u64)) -> Beat {
+    /// the index of its last entry. `may_hibernate` says whether the followers read that.
+    pub fn beat(
+        &self,
+        now: Instant,
+        may_hibernate: bool,
+        mut announce: impl FnMut(NodeId, ReplicaId, Vote, u64),
+    ) -> Beat {
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
             self.liveness().leading = None;
@@ -71,7 +76,12 @@ impl Raft {
         self.switch_timer(&mut liveness, false);
         liveness.leading.take_if(|leading| leading.term != term);
         let leading = liveness.leading.get_or_insert_with(|| Leading::new(term, progress, now));
-        let action = leading.beat(progress, || self.is_replicated(&metrics), self.shared.timing.election_max, now);
+        let action = leading.beat(
+            progress,
+            || may_hibernate && self.is_replicated(&metrics),
+            self.shared.timing.election_max,
+            now,
+        );
         if action == Action::Hibernate {
             for (id, node) in members.nodes().filter(|(id, _)| **id != metrics.id) {
                 announce(node.0, ReplicaId(*id), vote_to_wire(&metrics.vote), progress.last);

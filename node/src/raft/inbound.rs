@@ -1,16 +1,18 @@
 //! Requests of other replicas, handed to the consensus library, and its answers.
 
+use bytes::Bytes;
 use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
     storage::Snapshot,
 };
 use tokio::time::Instant;
+use wardlock_placement::ReplicaId;
 use wardlock_wire::{
     Refusal, Response,
-    raft::{RaftReply, RaftRequest},
+    raft::{self as wire, RaftReply, RaftRequest},
 };
 
-use super::{Raft, liveness::Heard, types::*};
+use super::{Raft, liveness::Heard, snapshot::SnapshotData, types::*};
 
 impl Raft {
     /// Answers one request. The caller runs this as a task, because some requests wait for the disk.
@@ -19,7 +21,7 @@ impl Raft {
     /// other on a current-thread runtime are first polled in that order, and before its first wait an append has taken
     /// its place in the library's queue. Another order would still be safe, only slower, because the library refuses an
     /// append that does not follow its log.
-    pub async fn answer(self, request: RaftRequest) -> Result<Response, Refusal> {
+    pub async fn answer(self, from: ReplicaId, request: RaftRequest) -> Result<Response, Refusal> {
         if matches!(request, RaftRequest::Vote { transfer: false, .. } | RaftRequest::PreVote { .. })
             && let Some(refusal) = self.refuse_vote(Instant::now())
         {
@@ -62,14 +64,24 @@ impl Raft {
                     Err(why) => RaftReply::TransferRefused(why.to_string()),
                 }
             }
-            RaftRequest::Snapshot { vote, meta, data } => {
-                let meta = snapshot_from_wire(meta).map_err(Refusal::Malformed)?;
-                let installed =
-                    library.install_full_snapshot(vote_from_wire(vote), Snapshot { meta, snapshot: data }).await;
-                RaftReply::Installed(vote_to_wire(&installed.map_err(stopped)?.vote))
+            RaftRequest::Snapshot { vote, meta, data } => self.install(vote, meta, data).await?,
+            RaftRequest::SnapshotPart { last, offset, data } => {
+                self.shared.traffic.take_part((self.id(), from, last), offset, &data)?;
+                RaftReply::Received
+            }
+            RaftRequest::SnapshotEnd { vote, meta, checksum } => {
+                let data = self.shared.traffic.finish(self.id(), from, &meta, checksum)?;
+                self.install(vote, meta, data).await?
             }
         };
         Ok(Response::Raft(reply))
+    }
+
+    async fn install(&self, vote: wire::Vote, meta: wire::SnapshotMeta, data: Bytes) -> Result<RaftReply, Refusal> {
+        let meta = snapshot_from_wire(meta).map_err(Refusal::Malformed)?;
+        let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(data) };
+        let installed = self.library.install_full_snapshot(vote_from_wire(vote), snapshot).await;
+        Ok(RaftReply::Installed(vote_to_wire(&installed.map_err(stopped)?.vote)))
     }
 }
 

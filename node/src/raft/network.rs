@@ -10,7 +10,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::{
     OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
@@ -23,16 +22,17 @@ use openraft::{
     },
 };
 use tokio::time::Instant;
-use wardlock_placement::{GroupId, NodeId, ReplicaId};
+use wardlock_placement::{GroupId, Level, NodeId, ReplicaId};
 use wardlock_router::link::{CallError, Transport};
 use wardlock_wire::{
     Body, Lane, Response,
-    raft::{RaftReply, RaftRequest},
+    raft::{self as wire, RaftReply, RaftRequest},
 };
 
 use super::{
     contacts::{Contact, Contacts},
     followers::{Follower, Followers, Meaning},
+    snapshot::{PART_BYTES, PART_TIME, SnapshotData, Traffic},
     types::*,
 };
 
@@ -46,7 +46,9 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// busy group sends its next entries within that time, which saves half of all appends. When a group falls silent, its
 /// followers apply the last entries this much later.
 const COMMIT_LINGER: Duration = Duration::from_millis(20);
-/// How long a snapshot may take to be sent and installed.
+/// How long a part of a snapshot may take.
+const PART_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a snapshot may take to be installed, and to be sent if it is in one piece.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Makes the connections of one replica.
@@ -61,6 +63,8 @@ pub struct Network {
     pub followers: Arc<Followers>,
     /// Results of the calls to other nodes, for the log.
     pub contacts: Contacts,
+    /// The node's snapshots on their way.
+    pub traffic: Arc<Traffic>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -87,6 +91,7 @@ impl Network {
             node,
             follower: self.followers.of(ReplicaId(target)),
             contact: self.contacts.with(node),
+            traffic: Arc::clone(&self.traffic),
             appends,
         }
     }
@@ -102,6 +107,7 @@ pub struct ReplicaClient {
     node: NodeId,
     follower: Arc<Follower>,
     contact: Arc<Contact>,
+    traffic: Arc<Traffic>,
     /// The lane for appends, with and without entries.
     appends: Lane,
 }
@@ -112,7 +118,9 @@ impl ReplicaClient {
             RaftRequest::Append { .. } => RPCTypes::AppendEntries,
             RaftRequest::Vote { .. } | RaftRequest::PreVote { .. } => RPCTypes::Vote,
             RaftRequest::Transfer { .. } => RPCTypes::TransferLeader,
-            RaftRequest::Snapshot { .. } => RPCTypes::InstallSnapshot,
+            RaftRequest::Snapshot { .. } | RaftRequest::SnapshotPart { .. } | RaftRequest::SnapshotEnd { .. } => {
+                RPCTypes::InstallSnapshot
+            }
         };
         let body = Body::Raft { group: self.group, from: self.from, to: self.to, request };
         let error = match tokio::time::timeout(timeout, self.transport.call(self.node, lane, body)).await {
@@ -139,10 +147,49 @@ impl ReplicaClient {
         };
         self.call(self.appends, APPEND_TIMEOUT, request).await
     }
+
+    /// Sends a snapshot as [`snapshot`](super::snapshot) describes, and returns the answer to its last message.
+    async fn send_snapshot(
+        &self,
+        vote: wire::Vote,
+        meta: wire::SnapshotMeta,
+        data: SnapshotData,
+    ) -> Result<RaftReply, RPCError<Types>> {
+        let failed = |why: String| RPCError::Unreachable(Unreachable::from_string(why));
+        let level = self.transport.level(self.node).ok_or_else(|| failed("not connected".to_owned()))?;
+        let (last, index) = (meta.last, meta.last.map_or(0, |last| last.index));
+        let part = |offset: usize, data| {
+            self.call(Lane::Bulk, PART_TIMEOUT, RaftRequest::SnapshotPart { last, offset: offset as u64, data })
+        };
+        if level > Level::FIRST {
+            // A replica that is away must not take the node's turn. Offset 1 only asks whether it is there.
+            part(1, bytes::Bytes::new()).await?;
+        }
+        let _turn = self.traffic.sending.acquire().await;
+        if level > Level::FIRST {
+            part(0, bytes::Bytes::new()).await?;
+        }
+        self.follower.sending(index, 0, 0);
+        let loaded = data.load(last).await.map_err(|error| failed(error.to_string()))?;
+        let data = loaded.ok_or_else(|| failed("there is a newer snapshot".to_owned()))?;
+        if level == Level::FIRST {
+            return self.call(Lane::Bulk, SNAPSHOT_TIMEOUT, RaftRequest::Snapshot { vote, meta, data }).await;
+        }
+        let (began, mut checksum) = (Instant::now(), 0);
+        for (number, offset) in (0..).zip((0..data.len()).step_by(PART_BYTES)) {
+            tokio::time::sleep_until(began + number * PART_TIME).await;
+            let bytes = data.slice(offset..data.len().min(offset + PART_BYTES));
+            checksum = crc32c::crc32c_append(checksum, &bytes);
+            self.follower.sending(index, offset as u64, data.len() as u64);
+            part(offset, bytes).await?;
+        }
+        self.follower.sending(index, data.len() as u64, data.len() as u64);
+        self.call(Lane::Bulk, SNAPSHOT_TIMEOUT, RaftRequest::SnapshotEnd { vote, meta, checksum }).await
+    }
 }
 
 impl RaftNetworkV2<Types> for ReplicaClient {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,
@@ -211,20 +258,16 @@ impl RaftNetworkV2<Types> for ReplicaClient {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: openraft::alias::SnapshotOf<Types, Bytes>,
+        snapshot: openraft::alias::SnapshotOf<Types, SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let last = snapshot.meta.last_log_id.map(|log_id| log_id.index);
-        let request = RaftRequest::Snapshot {
-            vote: vote_to_wire(&vote),
-            meta: snapshot_to_wire(&snapshot.meta),
-            data: snapshot.snapshot,
-        };
+        let sent = self.send_snapshot(vote_to_wire(&vote), snapshot_to_wire(&snapshot.meta), snapshot.snapshot);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            reply = self.call(Lane::Bulk, SNAPSHOT_TIMEOUT, request) => match reply {
+            reply = sent => match reply {
                 Ok(RaftReply::Installed(answered)) => {
                     let answered = vote_from_wire(answered);
                     if answered == vote {
@@ -233,7 +276,8 @@ impl RaftNetworkV2<Types> for ReplicaClient {
                     Ok(SnapshotResponse::new(answered))
                 }
                 Ok(other) => Err(unexpected(&other).into()),
-                Err(error) => Err(error.into()),
+                // The library would repeat any other failure at once.
+                Err(error) => Err(RPCError::Unreachable(Unreachable::new(&error)).into()),
             },
         }
     }
@@ -354,6 +398,7 @@ mod tests {
             from: ReplicaId(1),
             followers: Arc::default(),
             contacts: Contacts::default(),
+            traffic: Arc::default(),
         };
         let entry = Entry {
             log_id: pos_from_wire(wardlock_wire::raft::LogPos { term: 1, index: 1 }),

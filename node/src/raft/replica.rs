@@ -10,7 +10,7 @@ use std::{
 
 use tokio::sync::Notify;
 use wardlock_machine::{Effects, Machine, Millis};
-use wardlock_placement::{GroupId, Placement, ShardMap};
+use wardlock_placement::{GroupId, Level, Placement, ShardMap};
 
 /// The state that a group replicates.
 pub enum StateMachine {
@@ -21,22 +21,27 @@ pub enum StateMachine {
 }
 
 impl StateMachine {
-    pub(super) fn empty(group: GroupId) -> StateMachine {
+    /// The state of a group before its first entry.
+    pub fn empty(group: GroupId) -> StateMachine {
         match group == wardlock_placement::PLACEMENT {
             true => StateMachine::Placement(Box::default()),
             false => StateMachine::Shard(Box::new(Machine::new())),
         }
     }
 
-    /// `last` is the size of the last snapshot. A buffer that grows would leave its earlier sizes with the allocator.
-    pub(super) fn encode(&self, last: u64) -> Vec<u8> {
+    /// A snapshot in a form that `level` reads. `last` is the size of the last one: a buffer that grows would leave its
+    /// earlier sizes with the allocator.
+    pub fn encode(&self, level: Level, last: u64) -> Vec<u8> {
+        let buffer = || Vec::with_capacity(last as usize + (2 << 20));
         match self {
-            StateMachine::Shard(machine) => machine.snapshot_into(Vec::with_capacity(last as usize + (2 << 20))),
+            StateMachine::Shard(machine) if level == Level::FIRST => machine.oldest_snapshot_into(buffer()),
+            StateMachine::Shard(machine) => machine.snapshot_into(buffer()),
             StateMachine::Placement(placement) => placement.snapshot(),
         }
     }
 
-    pub(super) fn restore(group: GroupId, data: &[u8]) -> io::Result<StateMachine> {
+    /// The state in a snapshot.
+    pub fn restore(group: GroupId, data: &[u8]) -> io::Result<StateMachine> {
         match group == wardlock_placement::PLACEMENT {
             true => Placement::restore(data)
                 .map(|placement| StateMachine::Placement(Box::new(placement)))

@@ -24,19 +24,23 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine, Snapshot},
 };
 use tokio::sync::watch;
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 use wardlock_machine::{Batch, Effects, Term};
-use wardlock_placement::{Change, GroupId, ShardMap};
+use wardlock_placement::{Change, GroupId, Level, ShardMap};
 
 use super::{
     replica::{Replica, StateMachine, exclusive, lock, shared},
+    snapshot::SnapshotData,
     types::*,
 };
-use crate::disk::{OnFatal, snapshots::Snapshots};
+use crate::disk::{OnFatal, log::GroupLog, snapshots::Snapshots};
 
 /// The state machine that the library drives, with its snapshots.
 pub struct Store {
     replica: Arc<Replica>,
+    log: GroupLog,
     snapshots: Arc<Snapshots>,
+    writing: TaskTrackerToken,
     applied: Option<LogId>,
     members: StoredMembership,
     maps: watch::Sender<Arc<ShardMap>>,
@@ -46,15 +50,18 @@ pub struct Store {
 impl Store {
     /// Restores the group's replica from its last snapshot, or starts it empty.
     pub async fn open(
-        group: GroupId,
+        log: GroupLog,
         snapshots: Arc<Snapshots>,
         maps: watch::Sender<Arc<ShardMap>>,
         on_fatal: OnFatal,
     ) -> io::Result<(Store, Arc<Replica>)> {
+        let group = log.id();
         let replica = Replica::new(group, StateMachine::empty(group));
         let mut store = Store {
             replica: Arc::clone(&replica),
+            log,
             snapshots,
+            writing: TaskTracker::new().token(),
             applied: None,
             members: StoredMembership::default(),
             maps,
@@ -64,6 +71,11 @@ impl Store {
             store.replace_state(&meta, data).await?;
         }
         Ok((store, replica))
+    }
+
+    /// Counts this store and its builders.
+    pub(super) fn writers(&self) -> TaskTracker {
+        self.writing.task_tracker().clone()
     }
 
     async fn load(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
@@ -110,7 +122,8 @@ impl Store {
         let mut state = exclusive(&self.replica.state);
         match &mut *state {
             StateMachine::Shard(machine) => {
-                let batch: Batch = decode(&proposal.0, "a batch", log_id)?;
+                let batch: Batch =
+                    postcard::from_bytes(&proposal.0).map_err(|error| unreadable("a batch", log_id, &error))?;
                 // Read under the state's lock, because a new leader sets it before it reads the state.
                 if !is_awaited && !self.replica.leading.load(Ordering::SeqCst) {
                     machine.follow(Term(*log_id.leader_id), batch);
@@ -125,10 +138,9 @@ impl Store {
                 Ok(Applied::Outcomes(outcomes))
             }
             StateMachine::Placement(placement) => {
-                let verdict = match Change::decode(&proposal.0) {
-                    Ok(change) => placement.apply(change).map_err(|refused| refused.to_string()),
-                    Err(malformed) => Err(malformed.to_string()),
-                };
+                // To skip a change that another version understands would make the replicas differ.
+                let change = Change::decode(&proposal.0).map_err(|error| unreadable("a change", log_id, &error))?;
+                let verdict = placement.apply(change).map_err(|refused| refused.to_string());
                 drop(state);
                 if verdict.is_ok() {
                     self.publish();
@@ -141,13 +153,12 @@ impl Store {
 
 /// If a committed entry cannot be decoded, other software wrote it, or damage has escaped the log's checksum. The
 /// replica stops.
-fn decode<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8], what: &str, log_id: LogId) -> io::Result<T> {
-    postcard::from_bytes(bytes)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("entry {log_id} is not {what}: {error}")))
+fn unreadable(what: &str, log_id: LogId, error: &dyn std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("entry {log_id} is not {what} that this version reads: {error}"))
 }
 
 impl RaftStateMachine<Types> for Store {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -179,9 +190,9 @@ impl RaftStateMachine<Types> for Store {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let replica = Arc::clone(&self.replica);
+        let (replica, level): (_, Level) = (Arc::clone(&self.replica), self.maps.borrow().roster.level);
         let encode = move || {
-            let data = shared(&replica.state).encode(replica.snapshot_bytes());
+            let data = shared(&replica.state).encode(level, replica.snapshot_bytes());
             replica.snapshot_bytes.store(data.len() as u64, Ordering::Relaxed);
             Bytes::from(data)
         };
@@ -191,19 +202,29 @@ impl RaftStateMachine<Types> for Store {
             on_fatal: Arc::clone(&self.on_fatal),
             meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() },
             data: run_blocking(encode).await,
+            _writing: self.writing.clone(),
         }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+        let data = data.load(meta.last_log_id.map(pos_to_wire)).await?;
+        let data = data.ok_or_else(|| io::Error::other("the snapshot to install is gone"))?;
         self.replace_state(meta, data.clone()).await?;
+        // The library has just truncated the entries that conflict with the snapshot. If a crash brought them back
+        // beside it, the replica would not start.
+        self.log.flush().await?;
         save(&self.snapshots, &self.on_fatal, self.replica.group, meta, data).await?;
         self.replica.applied.notify_one();
         self.replica.progressed.notify_waiters();
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<openraft::alias::SnapshotOf<Types, Bytes>>> {
-        Ok(self.load().await?.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<openraft::alias::SnapshotOf<Types, SnapshotData>>> {
+        // The library calls this in the task that applies, so the data stays on the disk.
+        let (snapshots, group) = (Arc::clone(&self.snapshots), self.replica.group);
+        let meta = run_blocking(move || snapshots.load_meta(group)).await?.map_err(io::Error::other)?;
+        let meta = meta.map(snapshot_from_wire).transpose().map_err(io::Error::other)?;
+        Ok(meta.map(|meta| Snapshot { meta, snapshot: SnapshotData::Stored(Arc::clone(&self.snapshots), group) }))
     }
 }
 
@@ -214,15 +235,19 @@ pub struct Builder {
     on_fatal: OnFatal,
     meta: SnapshotMeta,
     data: io::Result<Bytes>,
+    _writing: TaskTrackerToken,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
 
-    async fn build_snapshot(&mut self) -> io::Result<openraft::alias::SnapshotOf<Types, Bytes>> {
+    async fn build_snapshot(&mut self) -> io::Result<openraft::alias::SnapshotOf<Types, SnapshotData>> {
         let data = std::mem::replace(&mut self.data, Err(io::Error::other("a snapshot is built once")))?;
-        save(&self.snapshots, &self.on_fatal, self.group, &self.meta, data.clone()).await?;
-        Ok(Snapshot { meta: self.meta.clone(), snapshot: data })
+        save(&self.snapshots, &self.on_fatal, self.group, &self.meta, data).await?;
+        Ok(Snapshot {
+            meta: self.meta.clone(),
+            snapshot: SnapshotData::Stored(Arc::clone(&self.snapshots), self.group),
+        })
     }
 }
 
@@ -244,7 +269,7 @@ async fn save(
 
 /// Runs long work beside the runtime, which must go on with the heartbeats. A simulation has only one thread, and there
 /// the work takes no time.
-async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     if wardlock_router::random::is_seeded() {
         return Ok(work());
     }
@@ -259,12 +284,17 @@ mod tests {
     use wardlock_wire::raft::LogPos;
 
     use super::*;
+    use crate::disk::log::{Options, SharedLog};
 
     const G: GroupId = GroupId(3);
 
     async fn store(snapshots: &Arc<Snapshots>) -> (Store, Arc<Replica>) {
         let maps = watch::Sender::new(Arc::new(ShardMap::default()));
-        Store::open(G, Arc::clone(snapshots), maps, Arc::new(|why| panic!("{why}"))).await.unwrap()
+        let on_fatal: OnFatal = Arc::new(|why| panic!("{why}"));
+        let options = Options { journal_pages: 4, ..Options::default() };
+        let (log, writer) = SharedLog::open(InMemoryBackend::new(), options, Arc::clone(&on_fatal)).unwrap();
+        tokio::spawn(writer.run());
+        Store::open(log.group(G), Arc::clone(snapshots), maps, on_fatal).await.unwrap()
     }
 
     fn snapshots() -> Arc<Snapshots> {
@@ -291,14 +321,30 @@ mod tests {
         let snapshots = snapshots();
         let (mut store, replica) = store(&snapshots).await;
         let (meta, data) = state(7, 10);
-        store.install_snapshot(&meta, data).await.unwrap();
+        store.install_snapshot(&meta, SnapshotData::Received(data)).await.unwrap();
         let mut late = store.get_snapshot_builder().await;
         let (meta, data) = state(8, 50);
-        store.install_snapshot(&meta, data.clone()).await.unwrap();
+        store.install_snapshot(&meta, SnapshotData::Received(data.clone())).await.unwrap();
         late.build_snapshot().await.unwrap();
         assert_eq!((epoch(&replica), replica.applied_index()), (8, 50));
         let current = store.get_current_snapshot().await.unwrap().unwrap();
-        assert_eq!((current.meta, current.snapshot), (meta, data));
+        assert_eq!(current.meta, meta);
+        assert_eq!(current.snapshot.load(meta.last_log_id.map(pos_to_wire)).await.unwrap(), Some(data));
+    }
+
+    #[tokio::test]
+    async fn a_truncation_is_on_disk_before_the_snapshot_that_needs_it() {
+        let (snapshots, maps) = (snapshots(), watch::Sender::new(Arc::default()));
+        let options = Options { journal_pages: 4, ..Options::default() };
+        let (log, writer) = SharedLog::open(InMemoryBackend::new(), options, Arc::new(|_| ())).unwrap();
+        let (mut store, _) = Store::open(log.group(G), Arc::clone(&snapshots), maps, Arc::new(|_| ())).await.unwrap();
+        openraft::storage::RaftLogStorage::truncate_after(&mut log.group(G), None).await.unwrap();
+        let (meta, data) = state(7, 10);
+        let mut installing = Box::pin(store.install_snapshot(&meta, SnapshotData::Received(data)));
+        assert!(tokio::time::timeout(std::time::Duration::from_millis(300), &mut installing).await.is_err());
+        assert_eq!(snapshots.load_meta(G).unwrap(), None, "the log's writer has not run");
+        tokio::spawn(writer.run());
+        installing.await.unwrap();
     }
 
     /// The only thread for blocking work is occupied, so long work does not complete, and reads must go on.
@@ -316,7 +362,7 @@ mod tests {
 
             let release = occupy();
             let (meta, data) = state(7, 10);
-            let mut installing = Box::pin(store.install_snapshot(&meta, data));
+            let mut installing = Box::pin(store.install_snapshot(&meta, SnapshotData::Received(data)));
             assert!(poll!(&mut installing).is_pending());
             assert_eq!(epoch(&replica), 0, "readers see the state before");
             drop(release);

@@ -7,6 +7,7 @@ mod hibernation;
 mod idempotency;
 #[path = "../log/support.rs"]
 mod log_support;
+mod members;
 mod nodes;
 mod pacing;
 mod quorum;

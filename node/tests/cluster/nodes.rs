@@ -9,13 +9,14 @@ use std::{
     time::Duration,
 };
 
+use crate::members::settle;
 use crate::support::{Cluster, SHARDS, TIMEOUT, acquire, holder_count, open_session, paused};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wardlock_machine::{Command, Outcome, SessionId};
 use wardlock_placement::{GroupId, NodeId};
 use wardlock_router::{
-    Client, Error,
+    Client,
     link::{CallHandler, Peer, Replier, memory::LinkConditions},
 };
 use wardlock_wire::{Body, Response};
@@ -112,9 +113,9 @@ impl CallHandler for NoNewMap {
 }
 
 #[test]
-fn a_node_without_the_placement_group_asks_for_new_maps_at_a_low_rate() {
+fn a_joining_node_asks_for_the_map_at_a_low_rate() {
     paused(async {
-        let mut cluster = Cluster::unstarted(4);
+        let mut cluster = Cluster::unstarted(3);
         cluster.network.set_conditions(LinkConditions { delay: Duration::from_millis(1), ..LinkConditions::default() });
         let others = Arc::new(NoNewMap::default());
         for node in 1..=3 {
@@ -164,12 +165,6 @@ fn terms(cluster: &Cluster) -> BTreeMap<(NodeId, GroupId), u64> {
     cluster.hosts.iter().flat_map(of).collect()
 }
 
-/// The nodes that have lost a group's log, as the groups' leaders report it.
-fn lost(cluster: &Cluster) -> Vec<(NodeId, GroupId)> {
-    let groups = cluster.hosts.values().flat_map(|(host, _)| host.status().groups);
-    groups.flat_map(|status| status.lost().map(|node| (node, status.group)).collect::<Vec<_>>()).collect()
-}
-
 /// Acquires names of all shards, twenty a second, until `stop` is set. Returns the duration of the slowest write.
 async fn write_on(client: Client, session: SessionId, round: u32, stop: Arc<AtomicBool>) -> Duration {
     let mut slowest = Duration::ZERO;
@@ -187,7 +182,7 @@ async fn write_on(client: Client, session: SessionId, round: u32, stop: Arc<Atom
 }
 
 #[test]
-fn a_node_without_its_data_causes_no_elections_and_recovers_under_new_leaders() {
+fn a_node_without_its_data_causes_no_elections_and_gets_new_replicas() {
     paused(async {
         let mut cluster = Cluster::start().await;
         let client = cluster.client().await;
@@ -197,6 +192,7 @@ fn a_node_without_its_data_causes_no_elections_and_recovers_under_new_leaders() 
             let stop = Arc::new(AtomicBool::new(false));
             let writing = tokio::spawn(write_on(client.clone(), session, round, Arc::clone(&stop)));
             sleep(Duration::from_secs(2)).await;
+            let before_loss = client.map();
             cluster.stop_node(victim).await;
             cluster.disks.insert(victim, Default::default());
             sleep(Duration::from_secs(5)).await;
@@ -214,22 +210,12 @@ fn a_node_without_its_data_causes_no_elections_and_recovers_under_new_leaders() 
             println!("node {victim}: {appends} appends in 10 s, the slowest write took {slowest:?}");
             assert!(slowest < Duration::from_secs(3), "a write took {slowest:?}");
 
-            // A leader that was in office all along cannot restore the node's log, and reports that.
-            let lost = lost(&cluster);
-            assert!(!lost.is_empty() && lost.iter().all(|(node, _)| *node == victim), "{lost:?}");
-            for (_, group) in lost {
-                let refused = client.transfer(group, victim, TIMEOUT).await;
-                let Err(Error::NotAllowed(why)) = refused else { panic!("shard {group}: {refused:?}") };
-                assert!(why.contains("lost its log"), "{why}");
-                let leads = |node: &NodeId| {
-                    cluster.hosts[node].0.status().groups.iter().any(|s| s.group == group && s.leader == Some(*node))
-                };
-                let next =
-                    cluster.hosts.keys().copied().find(|node| *node != victim && !leads(node)).expect("a third node");
-                assert_eq!(client.transfer(group, next, TIMEOUT).await, Ok(()));
-            }
-            sleep(Duration::from_secs(20)).await;
-            assert_eq!(self::lost(&cluster), []);
+            let map = settle(&cluster, &client).await;
+            assert_eq!(map.replicas_on(victim).count(), SHARDS as usize + 1);
+            assert!(
+                map.replicas_on(victim).all(|(_, id)| id >= before_loss.next_replica),
+                "a replica id is used again"
+            );
             let leaders = cluster.leaders();
             assert!(leaders.values().max().unwrap() - leaders.values().min().unwrap() <= 1, "{leaders:?}");
             assert_eq!(leaders.values().sum::<usize>(), SHARDS as usize);

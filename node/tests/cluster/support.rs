@@ -23,12 +23,12 @@ use wardlock::{
         log::{Options, SharedLog},
         snapshots::Snapshots,
     },
-    host::{Host, HostService, Parts},
+    host::{Host, HostService, Parts, Start},
 };
 use wardlock_machine::{
     Acquire, Answer, ClientInfo, Command, Key, Metadata, Millis, Name, Outcome, Query, SessionId, WallMs,
 };
-use wardlock_placement::{Goal, NodeId, ShardMap};
+use wardlock_placement::{Goal, GroupId, NodeId, ShardMap};
 use wardlock_router::{
     Client, DirectDialer,
     client::BootTime,
@@ -73,6 +73,8 @@ pub struct CallCounts {
     pub empty_appends: AtomicU64,
     /// Calls of the read barrier.
     pub confirms: AtomicU64,
+    /// Snapshots that were sent whole.
+    pub snapshots: AtomicU64,
     /// Appends of both kinds, by their receiver.
     pub appends_to: Mutex<BTreeMap<NodeId, u64>>,
 }
@@ -91,6 +93,7 @@ impl Transport for CountingTransport {
                 Some(&self.calls.empty_appends)
             }
             Body::Raft { request: RaftRequest::Append { .. }, .. } => Some(&self.calls.appends),
+            Body::Raft { request: RaftRequest::SnapshotEnd { .. }, .. } => Some(&self.calls.snapshots),
             Body::Confirm(_) => Some(&self.calls.confirms),
             _ => None,
         };
@@ -108,12 +111,16 @@ pub struct Cluster {
     pub nodes: u32,
     /// The number of replicas of each shard.
     pub replicas: u8,
+    /// The number that it grows to when nodes join.
+    pub aim: u8,
     pub network: MemoryNetwork,
     pub clock: Arc<Paused>,
     pub disks: BTreeMap<NodeId, (MemDisk, MemDisk)>,
     /// The calls between the nodes so far.
     pub calls: Arc<CallCounts>,
     pub hosts: BTreeMap<NodeId, (Arc<Host>, SharedLog)>,
+    /// Gets the reason why a node's process would stop.
+    pub on_fatal: wardlock::disk::OnFatal,
 }
 
 impl Cluster {
@@ -125,11 +132,13 @@ impl Cluster {
         Cluster {
             nodes,
             replicas: 3.min(nodes as u8),
+            aim: 3,
             network: MemoryNetwork::new(),
             clock: Arc::new(Paused(Instant::now())),
             disks: (1..=nodes).map(|n| (NodeId(n), Default::default())).collect(),
             calls: Arc::default(),
             hosts: BTreeMap::new(),
+            on_fatal: log_support::never(),
         }
     }
 
@@ -150,10 +159,11 @@ impl Cluster {
         self
     }
 
+    /// Starts a node. One that is not among the founders joins.
     pub async fn start_node(&mut self, node: NodeId) {
-        let (log_disk, snapshot_disk) = &self.disks[&node];
+        let (log_disk, snapshot_disk) = self.disks.entry(node).or_default().clone();
         let fatal = Arc::new(|why: &str| panic!("{why}"));
-        let (log, writer) = SharedLog::open(log_disk.clone(), Options::default(), fatal).expect("the log opens");
+        let (log, writer) = SharedLog::open(log_disk, Options::default(), fatal).expect("the log opens");
         tokio::spawn(writer.run());
         let door = Arc::new(HostService::default());
         let inner = self.network.attach(node, Arc::clone(&door) as _);
@@ -164,8 +174,8 @@ impl Cluster {
         let nodes: BTreeSet<NodeId> = (1..=self.nodes).map(NodeId).collect();
         let host = Host::start(Parts {
             node,
-            goal: Goal::new(SHARDS, self.replicas, nodes.clone()).expect("a goal"),
-            nodes,
+            goal: Goal::new(SHARDS, self.replicas, nodes).expect("a goal").growing_to(self.aim),
+            start: if node.0 > self.nodes { Start::Join } else { Start::Found },
             addresses: wardlock_placement::Node { quic: format!("node-{node}:1"), http: None, domain: None },
             timing: Timing {
                 heartbeat: Duration::from_millis(200),
@@ -176,9 +186,9 @@ impl Cluster {
             transport,
             client,
             log: log.clone(),
-            snapshots: Arc::new(Snapshots::open(snapshot_disk.clone(), 1 << 20).expect("the snapshots open")),
+            snapshots: Arc::new(Snapshots::open(snapshot_disk, 1 << 20).expect("the snapshots open")),
             disk_low: Arc::new(|| false),
-            on_fatal: log_support::never(),
+            on_fatal: Arc::clone(&self.on_fatal),
             maps: watch::Sender::new(Arc::new(ShardMap::default())),
             webhooks: wardlock::hooks::Settings::default(),
             vitals: Arc::new(wardlock_wire::Vitals::default),
@@ -204,6 +214,14 @@ impl Cluster {
         let client = Client::with_clock(Arc::new(DirectDialer(transport)), seeds, Arc::clone(&self.clock) as _);
         client.ready(TIMEOUT).await.expect("a map");
         client
+    }
+
+    /// The node that leads a group.
+    pub fn leader(&self, group: GroupId) -> NodeId {
+        let leads = |node: &NodeId| {
+            self.hosts[node].0.status().groups.iter().any(|g| g.group == group && g.leader == Some(*node))
+        };
+        self.hosts.keys().copied().find(leads).expect("the group has a leader")
     }
 
     /// The number of shards that each node leads.

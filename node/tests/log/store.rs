@@ -20,6 +20,7 @@ use wardlock::{
     raft::types::Types,
 };
 use wardlock_placement::GroupId;
+use wardlock_sim::disk::Survivors;
 use wardlock_wire::raft::{LogPos, Members, SnapshotMeta};
 
 const PAGE: usize = 4096;
@@ -62,6 +63,59 @@ fn a_restart_finds_what_was_written() {
         assert_eq!(a.read_committed().await.unwrap(), Some(id(3, 7)), "written when the log closed");
         assert_eq!(log.bytes(), bytes);
         assert_eq!(log.groups(), [A, B]);
+    });
+}
+
+/// The next replica of the group must find nothing of the last one, wherever the power fails.
+#[test]
+fn an_erased_group_starts_blank_after_a_crash_at_any_point() {
+    for options in [small, journaled] {
+        paused(async {
+            let disk = MemDisk::default();
+            let log = start(&disk, options());
+            let (mut a, mut b) = (log.group(A), log.group(B));
+            a.save_vote(&vote(9)).await.unwrap();
+            append(&mut a, (0..40).map(|index| entry(9, index, 50)).collect()).await.unwrap();
+            a.purge(id(9, 5)).await.unwrap();
+            append(&mut b, vec![entry(1, 0, 5)]).await.unwrap();
+            a.erase().await.unwrap();
+
+            let images = Arc::new(Mutex::new(Vec::new()));
+            let (taken, source) = (images.clone(), disk.clone());
+            disk.watch(Arc::new(move |_| taken.lock().unwrap().push(source.survive(Survivors::Synced))));
+            let mut next = log.group(A);
+            next.save_vote(&vote(2)).await.unwrap();
+            for index in 0..30 {
+                append(&mut next, vec![entry(2, index, 200)]).await.unwrap();
+            }
+            disk.watch(Arc::new(|_| ()));
+            let mut images = std::mem::take(&mut *images.lock().unwrap());
+            images.push(disk.survive(Survivors::Synced));
+            let mut found = Vec::new();
+            for image in images {
+                let log = start(&MemDisk::from(image), options());
+                let (a, b) = (view(&mut log.group(A)).await, view(&mut log.group(B)).await);
+                assert!(a.entries.iter().all(|entry| entry.log_id == id(2, entry.log_id.index)), "{a:?}");
+                assert!(a.vote.is_none_or(|found| found == vote(2)) && log.group(A).purged().is_none(), "{a:?}");
+                assert_eq!(indices(&b), [0]);
+                found.push(a.entries.len());
+            }
+            assert_eq!((found.first(), found.last()), (Some(&0), Some(&30)));
+        });
+    }
+}
+
+/// A snapshot is saved after the entries that contradict it are cut off. They must not return beside it.
+#[test]
+fn a_truncation_is_durable_after_a_flush() {
+    paused(async {
+        let disk = MemDisk::default();
+        let mut a = start(&disk, journaled()).group(A);
+        append(&mut a, (0..10).map(|index| entry(1, index, 50)).collect()).await.unwrap();
+        a.truncate_after(Some(id(1, 3))).await.unwrap();
+        a.flush().await.unwrap();
+        let log = start(&disk.power_off(Survivors::Synced), journaled());
+        assert_eq!(indices(&view(&mut log.group(A)).await), [0, 1, 2, 3]);
     });
 }
 

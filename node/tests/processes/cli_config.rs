@@ -54,7 +54,9 @@ fn a_flag_wins_over_the_environment_that_over_the_file_that_over_the_default() {
     node.says(&["--shards", "10"], &[("WARDLOCK_SHARDS", "9")], "shards = 10\n");
     node.says(&["--peers", "1=h:1,2=h:2"], &[("WARDLOCK_PEERS", "1=g:1")], "advertise_quic = \"h:1\"\n");
     // A list from a flag replaces the list from the file.
-    Node::new(&format!("{FILE}2 = \"127.0.0.1:7402\"\n")).says(&["--peers", "1=h:1"], &[], "replicas = 1\n");
+    let printed = Node::new(&format!("{FILE}2 = \"127.0.0.1:7402\"\n")).run(&["--peers", "1=h:1"], &[]);
+    let printed = String::from_utf8_lossy(&printed.stdout);
+    assert!(printed.contains("1 = \"h:1\"") && !printed.contains("7402"), "{printed}");
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod input;
 mod kills;
 mod lock_run;
 mod manual;
+mod members;
 mod metrics;
 mod pipes;
 mod released;

@@ -66,7 +66,7 @@ fn the_metrics_are_listed() {
 
 #[test]
 fn every_finding_of_the_doctor_has_a_remedy() {
-    let source = read("node/src/cli/doctor/diagnose.rs");
+    let source = read("node/src/cli/doctor/diagnose/members.rs") + &read("node/src/cli/doctor/diagnose.rs");
     let is_code =
         |text: &&str| text.contains('-') && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_lowercase());
     let codes = quoted(source.split("#[cfg(test)]").next().unwrap()).filter(is_code).map(str::to_owned);
@@ -105,7 +105,8 @@ fn the_checks_and_faults_of_the_simulator_and_of_chaos_are_listed() {
     assert_eq!(code(&rows(&page, "### Checks of the simulator"), 1), checks.collect());
 
     let listed = rows(&page, "## Faults");
-    let simulated = faults::ALL.iter().map(|kind| kind.name().trim_start_matches("fault: ").to_owned());
+    let simulated =
+        faults::ALL.iter().chain(&faults::ELASTIC).map(|kind| kind.name().trim_start_matches("fault: ").to_owned());
     assert_eq!(code(&listed, 1), simulated.collect());
     let source = read("loadtest/src/cluster/fault.rs");
     let chaos = source.lines().filter(|line| line.contains("Kind::")).filter_map(|line| line.split_once("=> \""));

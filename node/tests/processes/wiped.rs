@@ -1,5 +1,5 @@
 //! The test kills a node, removes its data directory and restarts it with the printed command. The other nodes keep
-//! stable leaders, writes continue and the logs stay short. The advice of `wardlock doctor` repairs the cluster.
+//! stable leaders, writes continue and the logs stay short. The node gets new replicas by itself.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ const LINES: usize = 150;
 type Writes = Arc<Mutex<Vec<(Instant, Duration)>>>;
 
 #[test]
-fn a_node_that_lost_its_data_disturbs_no_shard_and_the_doctors_advice_repairs_it() {
+fn a_node_that_lost_its_data_disturbs_no_shard_and_gets_new_replicas() {
     let _alone = alone();
     let dir = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(dir.path(), &["--processes", "--shards", &SHARDS.to_string()]);
@@ -46,6 +46,9 @@ fn a_node_that_lost_its_data_disturbs_no_shard_and_the_doctors_advice_repairs_it
     std::fs::remove_dir_all(dir.path().join("node-3")).unwrap();
     let returned = Instant::now();
     dev.restart(3);
+    wait_until("`doctor` names the node", TIMEOUT, || {
+        lost_log(&dev).is_some_and(|what| what.starts_with("node 3 has"))
+    });
     let (mut terms, mut since) = (BTreeMap::new(), Instant::now());
     wait_until("the terms are stable", TIMEOUT, || {
         let now = shards(&dev);
@@ -77,27 +80,7 @@ fn a_node_that_lost_its_data_disturbs_no_shard_and_the_doctors_advice_repairs_it
         assert!(more < LINES, "node {node} logged {more} lines");
     }
 
-    // A leader that has led all along cannot refill the node's log. `doctor` prints a fix that runs as it is.
-    let finding = || -> Option<String> {
-        let output = wardlock().args(["doctor", "--server", &dev.server(), "-o", "json"]).output().unwrap();
-        let told: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        let lost = told["findings"].as_array()?.iter().find(|finding| finding["code"] == "log-lost")?;
-        println!("{lost:#}");
-        assert!(lost["what"].as_str()?.starts_with("node 3 has lost its log of "), "{lost}");
-        Some(lost["do"].as_str()?.to_owned())
-    };
-    let mut cure = finding().expect("the doctor names the node");
-    wait_until("`doctor` reports no lost log", TIMEOUT, || {
-        let program = env!("CARGO_BIN_EXE_wardlock");
-        for command in cure.split('`').skip(1).step_by(2) {
-            let script = format!("wardlock() {{ '{program}' \"$@\"; }}\n{command}");
-            let mut shell = std::process::Command::new("sh");
-            let output = shell.args(["-c", &script]).env("WARDLOCK_SERVER", dev.server()).output().unwrap();
-            println!("{command}: {output:?}");
-        }
-        std::thread::sleep(Duration::from_secs(2));
-        finding().map(|again| cure = again).is_none()
-    });
+    wait_until("`doctor` reports no lost log", TIMEOUT, || lost_log(&dev).is_none());
     wait_until("node 3 leads again", TIMEOUT, || {
         let shards = dev.get("/cluster/shards").json();
         shards["shards"].as_array().is_some_and(|all| all.iter().filter(|shard| shard["leader"] == 3).count() >= 2)
@@ -106,6 +89,14 @@ fn a_node_that_lost_its_data_disturbs_no_shard_and_the_doctors_advice_repairs_it
     stop.store(true, Ordering::Relaxed);
     runtime.block_on(writing).unwrap();
     assert!(dev.stop().success());
+}
+
+/// The doctor's finding of a lost log.
+fn lost_log(dev: &Dev) -> Option<String> {
+    let output = wardlock().args(["doctor", "--server", &dev.server(), "-o", "json"]).output().unwrap();
+    let told: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let lost = told["findings"].as_array()?.iter().find(|finding| finding["code"] == "log-lost")?;
+    Some(lost["what"].as_str()?.to_owned())
 }
 
 /// The leader and the term of each shard that has one.

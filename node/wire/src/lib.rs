@@ -5,13 +5,16 @@
 #![forbid(unsafe_code)]
 
 pub mod frame;
+mod level;
 pub mod message;
 pub mod observed_leader;
+pub mod presence;
 pub mod raft;
 pub mod stats;
 
 pub use message::*;
 pub use observed_leader::ObservedLeader;
+pub use presence::*;
 pub use stats::*;
 
 /// The earlier name of [`LeadershipClaim`].

@@ -8,14 +8,16 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use wardlock_machine::{Answer, Command, Outcome, Query, RangeEpoch, Revision, SessionId};
-use wardlock_placement::{GroupId, MapVersion, NodeId, ReplicaId, ShardMap};
+use wardlock_placement::{GroupId, Lineage, MapVersion, NodeId, Order, Progress, ReplicaId, ShardMap, WholeMap};
 
 use crate::{
+    presence::Presence,
     raft::{RaftReply, RaftRequest, Vote},
     stats::{LeaderAnswer, LeaderQuery, Pulse, Vitals},
 };
 
-/// The version of everything in this crate. Nodes refuse peers with another version.
+/// The number in every [`Hello`]. Peers with another one are refused, so it stays: new messages get a
+/// [`Level`](wardlock_placement::Level), on which the two sides of a connection agree.
 pub const VERSION: u16 = 5;
 
 /// The cluster name of a client that accepts any cluster.
@@ -64,6 +66,8 @@ pub enum Message {
         /// The response, or the refusal.
         result: Result<Response, Refusal>,
     },
+    /// Takes the place of [`Message::Hello`] above the first level, from a node that belongs to a cluster.
+    Greeting(Hello, Lineage),
 }
 
 /// The sender's identity.
@@ -129,6 +133,10 @@ pub enum Body {
     Clients,
     /// A node's heartbeat for all hibernating groups that it leads. Only nodes send it.
     Hibernating(Vec<IdleGroup>),
+    /// Takes the place of [`Body::Report`] above the first level.
+    Presence(Box<Presence>),
+    /// Gives the placement leader an order, if there is one, and asks for the progress of all changes of membership.
+    Members(Option<Order>),
 }
 
 /// A hibernating group, as its leader describes it to a follower.
@@ -218,11 +226,11 @@ pub enum Response {
     },
     /// To [`Op::KeepAlive`].
     KeptAlive(KeptAlive),
-    /// To [`Body::Map`]; `None` if there is no newer one.
+    /// To [`Body::Map`]; `None` if there is no newer one. The map has no roster.
     Map(Option<ShardMap>),
     /// To [`Body::Status`].
     Status(Status),
-    /// To [`Body::Report`] and [`Body::Transfer`].
+    /// To [`Body::Report`], [`Body::Presence`] and [`Body::Transfer`].
     Done,
     /// To [`Body::Confirm`], one for each claim, in order.
     Confirmed(Vec<Standing>),
@@ -249,6 +257,26 @@ pub enum Response {
     Clients(Vec<ClientCertificate>),
     /// To [`Body::Hibernating`]: whether the follower agrees, for each group, in order.
     Hibernating(Vec<bool>),
+    /// To [`Body::Map`]: a newer one, with its roster.
+    WholeMap(Box<WholeMap>),
+    /// To [`Body::Members`]: the progress after the order, or the reason why it was declined.
+    Members(Result<Box<Progress>, String>),
+}
+
+impl Response {
+    /// The answer to [`Body::Map`] with this newer map.
+    pub fn map(newer: Option<ShardMap>) -> Response {
+        newer.map_or(Response::Map(None), |map| Response::WholeMap(Box::new(map.into())))
+    }
+
+    /// The newer map in an answer to [`Body::Map`]. The error is any other response.
+    pub fn into_map(self) -> Result<Option<ShardMap>, Box<Response>> {
+        match self {
+            Response::Map(map) => Ok(map),
+            Response::WholeMap(map) => Ok(Some((*map).into())),
+            other => Err(Box::new(other)),
+        }
+    }
 }
 
 /// The answer to a keep-alive.

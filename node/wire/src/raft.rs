@@ -107,6 +107,25 @@ pub enum RaftRequest {
         /// The bytes of the state machine.
         data: Bytes,
     },
+    /// A part of a snapshot. The first has no data: it asks whether the replica is ready for the others. One without
+    /// data at a later offset only asks whether the replica is there.
+    SnapshotPart {
+        /// The last position in the snapshot.
+        last: Option<LogPos>,
+        /// The number of bytes before this part.
+        offset: u64,
+        /// The bytes.
+        data: Bytes,
+    },
+    /// Installs the snapshot whose parts have arrived.
+    SnapshotEnd {
+        /// The leader's vote.
+        vote: Vote,
+        /// The position and members of the snapshot.
+        meta: SnapshotMeta,
+        /// The CRC-32C of all parts.
+        checksum: u32,
+    },
 }
 
 /// The position and members of a snapshot.
@@ -146,4 +165,6 @@ pub enum RaftReply {
     TransferRefused(String),
     /// The snapshot is installed; the follower's vote.
     Installed(Vote),
+    /// The part of a snapshot has arrived.
+    Received,
 }

@@ -119,6 +119,16 @@ impl Dialer for Endpoint {
         Endpoint::set_peer(self, node, address);
     }
 
+    fn suggest_peer(&self, node: NodeId, address: String) {
+        if !self.keeps(node) {
+            Endpoint::set_peer(self, node, address);
+        }
+    }
+
+    fn remove_peer(&self, node: NodeId) {
+        Endpoint::remove_peer(self, node);
+    }
+
     /// The address can also be that of a gateway, `http://host:port`, which names the nodes.
     fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
         match address.starts_with("http://") {

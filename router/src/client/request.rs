@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use wardlock_machine::{BeginTxn, Change, Command, Configure, Outcome, Query, QueryTarget, RangeEpoch};
-use wardlock_placement::{GroupId, NodeId};
+use wardlock_placement::{GroupId, NodeId, Order, PLACEMENT};
 use wardlock_wire::{Body, Op, Response};
 
 use super::clock::BootTime;
@@ -40,6 +40,11 @@ impl ShardRequest {
     /// A request to move a group's leadership to the replica on node `to`.
     pub(crate) fn transfer(group: GroupId, to: NodeId) -> ShardRequest {
         ShardRequest { body: Body::Transfer { group, to }, group: Some(group) }
+    }
+
+    /// A request for the progress of the members, with an order.
+    pub(crate) fn members(order: Option<Order>) -> ShardRequest {
+        ShardRequest { body: Body::Members(order), group: Some(PLACEMENT) }
     }
 
     /// Returns where the request goes, or `None` if the caller must name the group.

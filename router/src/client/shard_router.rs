@@ -49,6 +49,12 @@ pub trait Dialer: Transport {
     /// Sets the address of a node.
     fn set_peer(&self, node: NodeId, address: String);
 
+    /// Sets the address of a node unless the dialer has one, which may be newer.
+    fn suggest_peer(&self, _: NodeId, _: String) {}
+
+    /// Stops connecting to a node that has left the cluster.
+    fn remove_peer(&self, _: NodeId) {}
+
     /// Connects to an address, and learns from the certificate which node answers there. Calls to that node then work
     /// for a moment at least; [`Dialer::set_peer`] makes them work for long.
     fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>>;
@@ -123,14 +129,20 @@ impl ShardRouter {
         if (map.incarnation, map.version) <= (known.incarnation, known.version) {
             return;
         }
-        if !self.has_old_addresses(&map) {
-            let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
-            for (id, node) in &map.nodes {
-                if peers.get(id) != Some(&node.quic) {
-                    peers.insert(*id, node.quic.clone());
-                    self.dialer.set_peer(*id, node.quic.clone());
-                }
+        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        for (id, node) in &map.nodes {
+            if self.has_old_addresses(&map) {
+                self.dialer.suggest_peer(*id, node.quic.clone());
+            } else if peers.get(id) != Some(&node.quic) {
+                peers.insert(*id, node.quic.clone());
+                self.dialer.set_peer(*id, node.quic.clone());
             }
+        }
+        for id in map.roster.removed.iter().chain(known.nodes.keys()).filter(|id| !map.nodes.contains_key(id)) {
+            peers.remove(id);
+            self.dialer.remove_peer(*id);
+            // A removed node has no newer maps.
+            let _ = self.map_source.compare_exchange(id.0, 0, Ordering::Relaxed, Ordering::Relaxed);
         }
         let next = Arc::new(RouteTable::new(map, Some(&routes)));
         *routes = next;
@@ -209,13 +221,15 @@ impl ShardRouter {
         };
         let body = Body::Map { known, wait_ms: millis(wait) };
         let answered = timeout(wait + SILENCE, self.dialer.call(source, Lane::Client, body)).await;
-        let failed = match answered {
-            Ok(Ok(Response::Map(map))) => {
-                self.map_source.store(source.0, Ordering::Relaxed);
+        let failed = match answered.map(|answered| answered.map(Response::into_map)) {
+            Ok(Ok(Ok(map))) => {
                 self.silent.store(0, Ordering::Relaxed);
                 if let Some(map) = map {
                     self.update_map(Arc::new(map));
                 }
+                // A node outside the map waits to join, and may wait for this client's map itself.
+                let is_member = self.routes().map().nodes.contains_key(&source);
+                self.map_source.store(if is_member { source.0 } else { 0 }, Ordering::Relaxed);
                 return Ok(());
             }
             Ok(Ok(_)) => Error::Malformed(format!("node {source} sent an unexpected answer to a request for the map")),

@@ -16,13 +16,14 @@ use std::{
 use wardlock_machine::{
     Acquire, Answer, Command, Convert, Key, Name, Object, Outcome, Pattern, Query, SessionId, Token, Txn,
 };
-use wardlock_placement::{GroupId, NodeId, ShardMap};
+use wardlock_placement::{GroupId, NodeId, Order, Progress, ShardMap};
 use wardlock_wire::{Heat, Hottest, KeptAlive, Outstanding, Pulse, Status, Tight};
 
 use crate::{
     Client, Error,
     client::{
-        AcquireSetError, AcquiredSet, Committed, LockSetRequest, TxnError, Watch, WatchError, WatchEvent, WatchToken,
+        AcquireSetError, AcquiredSet, Committed, LockSetRequest, OrderError, TxnError, Watch, WatchError, WatchEvent,
+        WatchToken,
     },
     deadlock::{Deadlock, WaitSnapshot},
 };
@@ -152,6 +153,15 @@ pub trait Backend: Send + Sync + 'static {
     fn transfer(&self, group: GroupId, to: NodeId, timeout: Duration)
     -> impl Future<Output = Result<(), Error>> + Send;
 
+    /// Gives the cluster an order about its members, if there is one, and returns the progress of all such changes.
+    fn members(
+        &self,
+        _order: Option<Order>,
+        _timeout: Duration,
+    ) -> impl Future<Output = Result<Progress, OrderError>> + Send {
+        ready(Err(Error::NotAllowed("the members of this cluster are fixed".to_owned()).into()))
+    }
+
     /// A new session id.
     fn new_session_id(&self) -> SessionId;
 
@@ -255,6 +265,13 @@ impl Backend for Client {
 
     async fn transfer(&self, group: GroupId, to: NodeId, timeout: Duration) -> Result<(), Error> {
         Client::transfer(self, group, to, timeout).await
+    }
+
+    async fn members(&self, order: Option<Order>, timeout: Duration) -> Result<Progress, OrderError> {
+        match order {
+            Some(order) => self.order(order, timeout).await,
+            None => Ok(self.progress(timeout).await?),
+        }
     }
 
     fn new_session_id(&self) -> SessionId {

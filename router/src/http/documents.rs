@@ -41,6 +41,7 @@ pub(crate) mod events;
 pub mod exact;
 pub(crate) mod history;
 pub(crate) mod locks;
+pub(crate) mod moves;
 pub(crate) mod services;
 pub(crate) mod sessions;
 pub(crate) mod sets;

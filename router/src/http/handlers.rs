@@ -9,6 +9,7 @@ pub(crate) mod fence;
 pub(crate) mod history;
 pub(crate) mod leader_stream;
 pub(crate) mod locks;
+pub(crate) mod members;
 pub(crate) mod services;
 pub(crate) mod sessions;
 pub(crate) mod sets;

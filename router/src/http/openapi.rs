@@ -35,8 +35,8 @@ use serde_json::{Value, json};
 
 pub(crate) use self::operation::{Operation, delete, get, post, put};
 use super::handlers::{
-    batch, cluster, config, deadlocks, elections, fence, history, locks, services, sessions, sets, trees, txn, watch,
-    webhooks,
+    batch, cluster, config, deadlocks, elections, fence, history, locks, members, services, sessions, sets, trees, txn,
+    watch, webhooks,
 };
 
 /// Every call, in the order of the handlers.
@@ -56,6 +56,7 @@ fn calls() -> Vec<Operation> {
         batch::spec::calls(),
         txn::spec::calls(),
         cluster::spec::calls(),
+        members::spec::calls(),
         sets::spec::calls(),
     ];
     all.into_iter().flatten().collect()

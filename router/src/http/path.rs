@@ -19,7 +19,7 @@ use std::borrow::Cow;
 
 use http::Method;
 use wardlock_machine::{Name, NameError, SessionId, limits};
-use wardlock_placement::GroupId;
+use wardlock_placement::{GroupId, NodeId};
 
 /// The prefix of all calls. Probes, metrics and the API's description are also served at the root.
 pub const PREFIX: &str = "/api/v1";
@@ -73,6 +73,12 @@ pub enum Route {
     Shards,
     Nodes,
     Transfer(GroupId),
+    Moves,
+    MoveReplica(GroupId),
+    Drain(NodeId),
+    Activate(NodeId),
+    RemoveNode(NodeId),
+    SetReplicas,
     Convert(Name),
     Tree,
     Livez,
@@ -132,6 +138,12 @@ impl Route {
             Route::Shards => "shards",
             Route::Nodes => "nodes",
             Route::Transfer(_) => "transfer",
+            Route::Moves => "moves",
+            Route::MoveReplica(_) => "move_replica",
+            Route::Drain(_) => "drain",
+            Route::Activate(_) => "activate",
+            Route::RemoveNode(_) => "remove_node",
+            Route::SetReplicas => "set_replicas",
             Route::Convert(_) => "convert",
             Route::Tree => "tree",
             Route::Livez => "livez",
@@ -229,12 +241,25 @@ pub fn route(method: &Method, path: &str) -> Result<Route, Unroutable> {
         ("cluster", None) => get(method, Route::Cluster),
         ("cluster", Some("shards")) => get(method, Route::Shards),
         ("cluster", Some("nodes")) => get(method, Route::Nodes),
-        ("cluster", Some(tail)) => {
-            let id = tail.strip_prefix("shards/").and_then(|t| t.strip_suffix("/transfer"));
-            let id = id.filter(|id| id.bytes().all(|b| b.is_ascii_digit())).and_then(|id| id.parse().ok());
-            post(method, Route::Transfer(GroupId(id.ok_or(Unroutable::NotFound)?)))
-        }
+        ("cluster", Some("moves")) => get(method, Route::Moves),
+        ("cluster", Some("replicas")) => post(method, Route::SetReplicas),
+        ("cluster", Some(tail)) => post(method, cluster_order(tail).ok_or(Unroutable::NotFound)?),
         _ => Err(Unroutable::NotFound),
+    }
+}
+
+/// `shards/{shard}/{verb}` or `nodes/{node}/{verb}`.
+fn cluster_order(tail: &str) -> Option<Route> {
+    let (kind, rest) = tail.split_once('/')?;
+    let (number, verb) = rest.split_once('/').filter(|(number, _)| number.bytes().all(|b| b.is_ascii_digit()))?;
+    let number = number.parse().ok()?;
+    match (kind, verb) {
+        ("shards", "transfer") => Some(Route::Transfer(GroupId(number))),
+        ("shards", "move") => Some(Route::MoveReplica(GroupId(number))),
+        ("nodes", "drain") => Some(Route::Drain(NodeId(number))),
+        ("nodes", "activate") => Some(Route::Activate(NodeId(number))),
+        ("nodes", "remove") => Some(Route::RemoveNode(NodeId(number))),
+        _ => None,
     }
 }
 

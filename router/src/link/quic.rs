@@ -12,6 +12,7 @@
 //!    unreachable peer ends the connection after the idle timeout, a restarted one at once.
 //! 3. A misbehaving peer can end only its own connection. The resources that it can take are limited: handshakes,
 //!    clients, streams, frames and queues.
+//! 4. A peer gets only messages of the level on which the two sides have agreed in the TLS handshake.
 //!
 //! There is no early data, and each client has one connection to a node, because one is enough.
 
@@ -30,7 +31,7 @@ use std::{
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -38,7 +39,7 @@ use std::{
 
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
-use wardlock_placement::NodeId;
+use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_wire::{Body, ClientCertificate, Hello, Lane, Refusal, VERSION};
 
 use super::{CallError, CallHandler, Peer, PendingReply, Replier, Transport, local, pending::Pending};
@@ -118,6 +119,8 @@ pub struct Endpoint(Arc<Shared>);
 /// The state that the tasks of an endpoint share.
 struct Shared {
     hello: Hello,
+    /// The lineage of this node's cluster and the level that its nodes must read, once they are known.
+    restriction: Mutex<Option<(Lineage, Level)>>,
     service: Arc<dyn CallHandler>,
     config: LinkConfig,
     quic: quinn::Endpoint,
@@ -138,6 +141,10 @@ impl Shared {
     /// Returns the number for a new connection. Zero is that of this process's calls to itself.
     fn number(&self) -> u64 {
         self.connections.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    fn restriction(&self) -> Option<(Lineage, Level)> {
+        *self.restriction.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Updates the metric for the end of this process's certificate.
@@ -205,6 +212,7 @@ impl Endpoint {
         let hello = Hello { version: VERSION, cluster: cluster.to_owned(), node, boot: rand::random() };
         let shared = Arc::new(Shared {
             hello,
+            restriction: Mutex::default(),
             service,
             config,
             quic,
@@ -241,6 +249,11 @@ impl Endpoint {
             self.0.runtime.spawn(dialing_task).abort_handle()
         };
         self.0.table.keep(node, address.clone(), start);
+    }
+
+    /// Returns whether [`Endpoint::set_peer`] has given an address of this node.
+    pub fn keeps(&self, node: NodeId) -> bool {
+        self.0.table.keeps(node)
     }
 
     /// Stops keeping a connection to a node. A connection that the node dialed stays until the node closes it.
@@ -329,6 +342,30 @@ impl Transport for Endpoint {
         clients.sort_unstable_by_key(|client| client.expires);
         clients.truncate(ClientCertificate::MANY);
         clients
+    }
+
+    fn level(&self, node: NodeId) -> Option<Level> {
+        match self.0.hello.node == Some(node) {
+            true => Some(Level::LATEST),
+            false => self.0.table.current(node).map(|connection| connection.level),
+        }
+    }
+
+    fn restrict(&self, lineage: Lineage, level: Level) {
+        let restriction = Some((lineage, level));
+        let mut known = self.0.restriction.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *known, restriction) == restriction {
+            return;
+        }
+        drop(known);
+        for connection in self.0.table.connections() {
+            let Some(node) = connection.peer.node else { continue };
+            if let Err(hello::Unacceptable(code, why)) =
+                hello::admit(node, connection.level, connection.lineage, restriction)
+            {
+                connection.close(code, &why);
+            }
+        }
     }
 }
 

@@ -316,6 +316,7 @@ impl Backend for Fake {
         };
         let all = Range { first: 0, last: u64::MAX };
         Arc::new(ShardMap {
+            roster: Default::default(),
             version: MapVersion(7),
             incarnation: 1,
             hash_key: HashKey(*b"0123456789abcdef"),

@@ -103,6 +103,7 @@ fn map(addresses: [String; 3]) -> ShardMap {
     let group = Group { range: Some(Range { first: 0, last: u64::MAX }), epoch: Epoch(1), replicas };
     let at = |quic| Node { quic, http: None, domain: None };
     ShardMap {
+        roster: Default::default(),
         version: MapVersion(1),
         incarnation: 1,
         hash_key: HashKey([1; 16]),

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use tokio::time::Instant;
 use wardlock_router::Client;
 
-use super::{probe::Probes, schedule::Planned};
+use super::{pool::Pool, probe::Probes, schedule::Planned};
 use crate::{
     cluster::{Cluster, FaultKind, health, outage::outages},
     workload::FastRng,
@@ -16,6 +16,7 @@ use crate::{
 pub(super) struct Injector<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) client: Client,
+    pub(super) pool: &'a Pool,
     pub(super) probes: &'a Probes,
     /// How long the cluster may take to recover.
     pub(super) heal: Duration,
@@ -49,6 +50,9 @@ impl Injector<'_> {
         let began = Instant::now();
         let length = planned.iter().map(|planned| planned.length).max().unwrap_or_default();
         self.cluster.inject(&faults, length).await?;
+        if faults.iter().any(|(kind, _)| kind.changes_members()) {
+            self.pool.refresh_frozen().await?;
+        }
         let lasted = began.elapsed();
         let healing = Instant::now();
         let left = |healing: Instant| self.heal.saturating_sub(healing.elapsed());
@@ -69,6 +73,15 @@ impl Injector<'_> {
             outage_s: outages.iter().map(|outage| outage.seconds).fold(0.0, f64::max),
             shards_out: outages.iter().filter(|outage| outage.seconds > 0.5).count(),
         })
+    }
+
+    /// Gives the new program to the nodes that lack it, one after the other.
+    pub(super) async fn complete_upgrade(&mut self) -> anyhow::Result<()> {
+        for node in self.cluster.outdated() {
+            self.cluster.swap_program(node).await?;
+            health::wait_until_healthy(&self.client, self.heal).await?;
+        }
+        self.cluster.settle().await
     }
 
     /// Chooses a node for each fault.

@@ -1,7 +1,7 @@
 //! Several library clients, each with its own connections and its own knowledge of the cluster.
 //!
 //! When one client knows of a new leader, the others do not yet, so they still ask the old one. One client is
-//! *frozen*: it learns the shard map once, and cannot update it.
+//! *frozen*: it learns the shard map once, and cannot update it by itself.
 
 use std::{
     path::Path,
@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(50);
 
 /// The clients.
-pub(super) struct Pool(Vec<Client>);
+pub(super) struct Pool(Vec<Client>, Arc<Frozen>);
 
 impl Pool {
     /// Connects `count` clients. The last one freezes once it knows all shards.
@@ -44,8 +44,20 @@ impl Pool {
             knows_all(&client, shards).await?;
             clients.push(client);
         }
-        clients.push(frozen(server, certs, shards).await?);
-        Ok(Pool(clients))
+        let (client, dialer) = frozen(server, certs, shards).await?;
+        clients.push(client);
+        Ok(Pool(clients, dialer))
+    }
+
+    /// Lets the frozen client fetch the map once. Otherwise it would never find the replicas that have moved.
+    pub(super) async fn refresh_frozen(&self) -> anyhow::Result<()> {
+        self.1.frozen.store(false, Ordering::Relaxed);
+        let (client, until) = (self.nth(self.0.len() - 1), Instant::now() + TIMEOUT);
+        while let Err(error) = client.refresh().await {
+            ensure!(Instant::now() < until, "a client with an old map gets no new one: {error}");
+        }
+        self.1.frozen.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     pub(super) fn any(&self, rng: &mut FastRng) -> &Client {
@@ -70,7 +82,7 @@ async fn knows_all(client: &Client, shards: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn frozen(server: &str, certs: &Path, shards: u32) -> anyhow::Result<Client> {
+async fn frozen(server: &str, certs: &Path, shards: u32) -> anyhow::Result<(Client, Arc<Frozen>)> {
     let identity = Identity::from_dir(certs, "client")?;
     let endpoint = Endpoint::client(&identity, ANY_CLUSTER, LinkConfig::default())?;
     let dialer = Arc::new(Frozen { endpoint, frozen: AtomicBool::new(false) });
@@ -78,7 +90,7 @@ async fn frozen(server: &str, certs: &Path, shards: u32) -> anyhow::Result<Clien
     client.ready(TIMEOUT).await?;
     knows_all(&client, shards).await?;
     dialer.frozen.store(true, Ordering::Relaxed);
-    Ok(client)
+    Ok((client, dialer))
 }
 
 struct Frozen {

@@ -14,7 +14,7 @@ fn strikes_all(kind: FaultKind) -> bool {
 /// Draws the length of a fault.
 fn length(kind: FaultKind, rng: &mut FastRng) -> Duration {
     let (least, most) = match kind {
-        FaultKind::Restart => return Duration::ZERO,
+        FaultKind::Restart | FaultKind::Upgrade => return Duration::ZERO,
         FaultKind::KillAll | FaultKind::PowerCut => (0.0, 1.0),
         // Both shorter and longer than the election timeout and the sessions' TTL.
         FaultKind::Pause => (0.3, 5.0),
@@ -62,13 +62,17 @@ impl Schedule {
             let length = length(kind, &mut self.rng);
             let busiest = next.is_empty() && self.rng.percent(60.0);
             let first = next.is_empty();
-            if !first && strikes_all(kind) {
+            let is_second = |is: fn(FaultKind) -> bool| is(kind) && next.iter().any(|other| is(other.kind));
+            let is_swap = |kind| kind == FaultKind::Upgrade;
+            if !first && strikes_all(kind) || is_second(FaultKind::changes_members) || is_second(is_swap) {
                 // This kind stays in the bag for the next turn.
                 self.bag.push(kind);
                 break;
             }
             next.push(Planned { kind, length, busiest });
-            if !first || strikes_all(kind) || !self.rng.percent(self.overlap) {
+            // A change of the members is of most interest beside another fault.
+            let overlap = if kind.changes_members() { 3.0 * self.overlap } else { self.overlap };
+            if !first || strikes_all(kind) || !self.rng.percent(overlap) {
                 break;
             }
         }

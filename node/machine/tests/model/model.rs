@@ -263,7 +263,7 @@ impl Model {
             id: session,
             holder: holder.clone(),
             created: self.wall,
-            until: Some(self.now.after(holder.ttl)),
+            until: None,
             shards: Vec::new(),
             closing: None,
         });

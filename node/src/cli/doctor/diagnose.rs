@@ -1,5 +1,7 @@
 //! Finds problems in the observations of a cluster. Pure functions, without calls.
 
+mod members;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -7,7 +9,7 @@ use std::{
 };
 
 use wardlock_machine::{Millis, Object, SessionId, WallMs};
-use wardlock_placement::{GroupId, NodeId, PLACEMENT, ShardMap};
+use wardlock_placement::{GroupId, NodeId, PLACEMENT, Progress, ShardMap};
 use wardlock_wire::{ClientCertificate, Status, Tight};
 
 use crate::cli::{cluster::Cluster, output, view};
@@ -40,6 +42,8 @@ pub(super) struct Observations {
     pub(super) nodes: BTreeMap<NodeId, Result<Look, String>>,
     /// The clients whose certificates expire first, on all nodes together. `None` if no node supports the call.
     pub(super) clients: Option<Vec<ClientCertificate>>,
+    /// The changes of membership. `None` if the placement group has no leader, or one of the first release.
+    pub(super) progress: Option<Progress>,
     /// The sessions that came closest to their end.
     pub(super) tight: Result<Vec<Tight>, String>,
     /// The locks with at least [`MANY`] waiters.
@@ -88,7 +92,7 @@ pub(super) fn diagnose(observed: &Observations) -> Diagnosis {
     if observed.nodes.values().all(Result::is_err) {
         diagnosis.unseen.push("no node answers, so shards and sessions could not be checked".to_owned());
     }
-    let found = [shards, nodes, disks, certificates, clients, clocks, leaderships, sessions, locks];
+    let found = [shards, nodes, members::check, disks, certificates, clients, clocks, leaderships, sessions, locks];
     found.iter().for_each(|look| look(observed, &mut diagnosis));
     diagnosis
 }
@@ -134,8 +138,11 @@ fn shards(observed: &Observations, diagnosis: &mut Diagnosis) {
         let losers: Vec<NodeId> = leader.and_then(|leader| leader.status).iter().flat_map(|s| s.lost()).collect();
         for replica in &group.replicas {
             let Some(Ok(look)) = observed.nodes.get(&replica.node) else { continue };
-            if losers.contains(&replica.node) {
+            if losers.contains(&replica.node) || observed.map.roster.lost.contains_key(&replica.id) {
                 lost.entry(replica.node).or_default().push(*id);
+                continue;
+            }
+            if observed.map.is_moving(*id, replica.id) {
                 continue;
             }
             if !look.status.groups.iter().any(|status| status.group == *id) {
@@ -150,8 +157,10 @@ fn shards(observed: &Observations, diagnosis: &mut Diagnosis) {
         diagnosis.wrong(
             "log-lost",
             format!("node {node} has lost its log of {}", list(groups.iter().map(shard))),
-            "it started without its data; until it has the log again, these shards stop serving at the next failure",
-            refill(observed, node, &groups),
+            "it started without its data, or with an old copy; until it has new replicas, these shards stop serving at \
+             the next failure",
+            "wait: it gets them by itself if all nodes run this version; `wardlock cluster wait` shows the progress"
+                .to_owned(),
         );
     }
     if !missing.is_empty() {
@@ -159,7 +168,8 @@ fn shards(observed: &Observations, diagnosis: &mut Diagnosis) {
             "under-replicated",
             format!("{} replicas are missing: {}", missing.len(), list(&missing)),
             "these shards stop serving at the next failure or two",
-            "read the log of these nodes: they could not open these replicas".to_owned(),
+            "read the log of these nodes: they could not open these replicas, or have just started without their data"
+                .to_owned(),
         );
     }
     if !behind.is_empty() {
@@ -177,36 +187,6 @@ fn shards(observed: &Observations, diagnosis: &mut Diagnosis) {
     );
 }
 
-/// The commands that restore lost logs of a node. Only a new leader sends a log from the beginning.
-fn refill(observed: &Observations, node: NodeId, groups: &[GroupId]) -> String {
-    let mut by_heir: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
-    let mut alone: BTreeSet<NodeId> = BTreeSet::new();
-    for id in groups {
-        let Some(leader) = observed.cluster.leader(*id) else { continue };
-        let places =
-            observed.map.groups.get(id).into_iter().flat_map(|group| &group.replicas).map(|replica| replica.node);
-        let lost: Vec<NodeId> = leader.status.iter().flat_map(|status| status.lost()).collect();
-        let fit =
-            |at: &NodeId| *at != leader.node && !lost.contains(at) && matches!(observed.nodes.get(at), Some(Ok(_)));
-        match places.into_iter().find(fit) {
-            Some(heir) => by_heir.entry(heir).or_default().push(*id),
-            None => drop(alone.insert(leader.node)),
-        }
-    }
-    let mut steps: Vec<String> = Vec::new();
-    for (heir, groups) in by_heir {
-        let all = groups.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-        steps.push(format!("`for shard in {all}; do wardlock cluster transfer $shard --to {heir}; done`"));
-    }
-    if !alone.is_empty() {
-        steps.push(format!("restart node {}, because no other node has these logs", list(alone)));
-    }
-    format!(
-        "move the leadership of these shards, because only a new leader sends node {node} the whole log: {}",
-        steps.join(", then ")
-    )
-}
-
 fn nodes(observed: &Observations, diagnosis: &mut Diagnosis) {
     let before = diagnosis.findings.len();
     for (node, why) in observed.nodes.iter().filter_map(|(node, look)| Some((node, look.as_ref().err()?))) {
@@ -217,7 +197,10 @@ fn nodes(observed: &Observations, diagnosis: &mut Diagnosis) {
             "node-silent",
             format!("node {node} does not answer: {why}"),
             &format!("{replicas} shards have one replica less, and stop serving if they lose their majority"),
-            format!("check whether its process runs and {address} is reachable over UDP; if not, start it again"),
+            format!(
+                "check whether its process runs and {address} is reachable over UDP; if not, start it again; if it is \
+                 lost for good, let another node join and run `wardlock cluster remove {node}`"
+            ),
         );
     }
     diagnosis.fine_since(before, format!("{} nodes answer", observed.nodes.len()));
@@ -323,7 +306,8 @@ fn clocks(observed: &Observations, diagnosis: &mut Diagnosis) {
 }
 
 fn leaderships(observed: &Observations, diagnosis: &mut Diagnosis) {
-    let answering: Vec<NodeId> = looks(observed).map(|(node, _)| node).collect();
+    let has_replicas = |node: &NodeId| observed.map.replicas_on(*node).next().is_some();
+    let answering: Vec<NodeId> = looks(observed).map(|(node, _)| node).filter(has_replicas).collect();
     let led = observed.map.groups.len();
     let fair = led.div_ceil(answering.len().max(1));
     let bunched = answering.iter().map(|node| (*node, observed.cluster.leads(*node))).max_by_key(|(_, leads)| *leads);

@@ -8,15 +8,16 @@ use openraft::{
 };
 use tokio::sync::oneshot;
 use wardlock_placement::GroupId;
+use wardlock_wire::raft as wire;
 
 use super::{
     Handle,
-    queue::{Group, Op, Queued, closed},
+    queue::{Done, Group, Op, Queued, closed},
     state::{State, weight},
 };
 use crate::{
     disk::locked,
-    raft::types::{Entry, LogId, Types, Vote},
+    raft::types::{Entry, LogId, Types, Vote, entry_to_wire},
 };
 
 /// The most bytes of one read for replication.
@@ -66,6 +67,42 @@ impl GroupLog {
     /// The last purged entry. The group's snapshot must cover it.
     pub fn purged(&self) -> Option<LogId> {
         locked(&self.group.state).purged
+    }
+
+    /// All live entries, for tools that work without the consensus library.
+    pub fn entries(&self) -> Vec<wire::Entry> {
+        locked(&self.group.state).read(..).iter().map(entry_to_wire).collect()
+    }
+
+    /// Whether the log has neither a vote nor an entry, and never had one.
+    pub fn is_blank(&self) -> bool {
+        let state = locked(&self.group.state);
+        state.vote.is_none() && state.last().is_none()
+    }
+
+    /// Waits until all earlier changes are on disk.
+    pub async fn flush(&self) -> io::Result<()> {
+        self.durably(|done| Op::Flush { done }, |_| ()).await
+    }
+
+    /// Drops the entries, the vote and the purge point, all or none, and waits for the disk. The replica must have
+    /// stopped. Its snapshot must go afterwards, because a purge point without a snapshot refuses the start.
+    pub async fn erase(&self) -> io::Result<()> {
+        // The next replica gets a state of its own, which no operation in the queue refers to.
+        locked(&self.handle.groups).remove(&self.group.id);
+        let clear = |state: &mut State| *state = State::with_truncations(state.truncating);
+        self.durably(|done| Op::Erase { done }, clear).await
+    }
+
+    /// Saves a vote. See [`RaftLogStorage::save_vote`].
+    pub async fn set_vote(&self, vote: Vote) -> io::Result<()> {
+        self.durably(|done| Op::Vote { vote, done }, |_| ()).await
+    }
+
+    async fn durably(&self, op: impl FnOnce(Done) -> Op, change: impl FnOnce(&mut State)) -> io::Result<()> {
+        let (done, durable) = oneshot::channel();
+        self.change(0, op(done), change)?;
+        durable.await.map_err(|_| closed())?
     }
 
     /// Queues an operation and changes the memory, or does neither.
@@ -118,9 +155,7 @@ impl RaftLogStorage<Types> for GroupLog {
     /// Waits for the disk. From then on readers see the vote: the writer shows it before it wakes the caller, even if
     /// the caller has gone.
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let (done, durable) = oneshot::channel();
-        self.change(0, Op::Vote { vote: *vote, done }, |_| ())?;
-        durable.await.map_err(|_| closed())?
+        self.set_vote(*vote).await
     }
 
     /// Needs no commit of its own: it goes with a later one ([`super::Options::settle_every`]), or with the end of the

@@ -1,8 +1,8 @@
 //! The queue from the groups to the writer, which takes all operations at a time.
 //!
-//! Appends wait for room, in bytes. Votes, truncations and purges never wait. Their number is bounded by the groups: a
-//! group waits for its vote before it does anything else, truncates only entries that it appended, purges once for each
-//! snapshot, and has at most one committed position in the queue.
+//! Appends wait for room, in bytes. The other operations never wait. Their number is bounded by the groups: a
+//! group waits for its vote, flush or erasure before it does anything else, truncates only entries that it appended,
+//! purges once for each snapshot, and has at most one committed position in the queue.
 
 use std::{
     io,
@@ -50,6 +50,14 @@ pub(super) enum Op {
     },
     /// Writes the group's committed position, with its value at that time.
     Committed,
+    /// Confirms that the operations before it are durable.
+    Flush {
+        done: Done,
+    },
+    /// Drops the group's entries and its hard state, in one commit.
+    Erase {
+        done: Done,
+    },
 }
 
 /// An operation in the queue.

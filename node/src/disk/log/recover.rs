@@ -165,6 +165,7 @@ fn read(db: &Database, round: u64) -> Result<Recovered, OpenError> {
     let oldest = rows.first()?.map_or(1, |(row, _)| row.value());
     let mut layout = Layout::starting_at(oldest);
     let mut tails: BTreeMap<GroupId, Tail<Entry>> = BTreeMap::new();
+    let mut gaps = BTreeMap::new();
     for item in rows.iter()? {
         let (row, value) = item?;
         let (row, value) = (row.value(), value.value());
@@ -172,8 +173,12 @@ fn read(db: &Database, round: u64) -> Result<Recovered, OpenError> {
             return Err(OpenError::MissingRow { expected: layout.next_row(), found: row });
         }
         layout.push_row();
-        replay(row, value, &hard_states, &mut layout, &mut tails).map_err(|fault| OpenError::Row { row, fault })?;
+        replay(row, value, &hard_states, &mut layout, &mut tails, &mut gaps)
+            .map_err(|fault| OpenError::Row { row, fault })?;
         layout.seal_row(value.len() as u64);
+    }
+    if let Some((row, fault)) = gaps.into_values().min_by_key(|(row, _)| *row) {
+        return Err(OpenError::Row { row, fault });
     }
 
     let mut states: BTreeMap<GroupId, State> = BTreeMap::new();
@@ -196,12 +201,15 @@ fn read(db: &Database, round: u64) -> Result<Recovered, OpenError> {
     Ok(Recovered { round, layout, hard_states, states })
 }
 
+/// `gaps` has the first gap in each group's entries. It is no fault if an erasure follows, because that has dropped the
+/// purge point which explained it.
 fn replay(
     row: u64,
     value: &[u8],
     hard_states: &BTreeMap<GroupId, HardState>,
     layout: &mut Layout,
     tails: &mut BTreeMap<GroupId, Tail<Entry>>,
+    gaps: &mut BTreeMap<GroupId, (u64, DecodeError)>,
 ) -> Result<(), DecodeError> {
     for record in read_row(row, value)? {
         let record = record?;
@@ -220,7 +228,9 @@ fn replay(
         let tail = tails.entry(group).or_default();
         match record {
             Record::Entries(_, raw) => {
-                tail.append(raw.first, decode(raw)?, floor)?;
+                if let Err(fault) = tail.append(raw.first, decode(raw)?, floor) {
+                    gaps.entry(group).or_insert((row, fault));
+                }
                 layout.append(group, raw.first, u64::from(raw.count), raw.size());
             }
             Record::Truncate(_, from) => {
@@ -229,6 +239,9 @@ fn replay(
             }
             Record::Reset(_, raw) => {
                 *tail = Tail::default();
+                if raw.count == 0 {
+                    gaps.remove(&group);
+                }
                 tail.append(raw.first, decode(raw)?, floor)?;
                 layout.forget(group);
                 layout.append(group, raw.first, u64::from(raw.count), raw.size());

@@ -42,7 +42,7 @@ pub(super) enum Record<'a> {
     Entries(GroupId, RawEntries<'a>),
     /// All entries from this index on were dropped.
     Truncate(GroupId, u64),
-    /// All live entries of the group. They replace its records in older rows.
+    /// All live entries of the group. They replace its records in older rows. Without entries it is an erasure.
     Reset(GroupId, RawEntries<'a>),
 }
 

@@ -41,6 +41,11 @@ pub(super) struct State {
 }
 
 impl State {
+    /// An empty log, for which the queue still has this many truncations.
+    pub(super) fn with_truncations(truncating: u32) -> State {
+        State { truncating, ..State::default() }
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }

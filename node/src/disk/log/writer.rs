@@ -178,6 +178,14 @@ impl LogWriter {
                 Op::Committed => {
                     self.committed_pending.insert(id, Arc::clone(group));
                 }
+                Op::Flush { .. } => {}
+                Op::Erase { .. } => {
+                    self.row.reset(id, 0, &[])?;
+                    self.layout.forget(id);
+                    self.hard_states.remove(&id);
+                    self.committed_pending.remove(&id);
+                    changed.insert(id);
+                }
             }
         }
         self.commits_unflushed = self.commits_unflushed.saturating_add(1);
@@ -259,8 +267,10 @@ impl LogWriter {
         if !changed.is_empty() {
             let mut table = txn.open_table(HARD_STATES)?;
             for &id in changed {
-                let hard_state = self.hard_states.entry(id).or_default();
-                table.insert(id.0, hard_state.encode(id)?.as_slice())?;
+                match self.hard_states.get(&id) {
+                    Some(hard_state) => table.insert(id.0, hard_state.encode(id)?.as_slice())?,
+                    None => table.remove(id.0)?,
+                };
             }
         }
         let round = next_round(&txn)?;
@@ -283,6 +293,7 @@ impl LogWriter {
                     // The vote counts even if the caller has gone.
                     let _ = done.send(Ok(()));
                 }
+                Op::Flush { done } | Op::Erase { done } => drop(done.send(Ok(()))),
                 Op::Truncate { .. } | Op::Purge { .. } | Op::Committed => {}
             }
         }
@@ -318,7 +329,7 @@ fn refuse(batch: Vec<Queued>, why: &str) {
         let failed = Err(io::Error::other(why.to_owned()));
         match queued.op {
             Op::Append { done, .. } => done.io_completed(failed),
-            Op::Vote { done, .. } => {
+            Op::Vote { done, .. } | Op::Flush { done } | Op::Erase { done } => {
                 let _ = done.send(failed);
             }
             Op::Truncate { .. } | Op::Purge { .. } | Op::Committed => {}
@@ -330,8 +341,8 @@ fn refuse(batch: Vec<Queued>, why: &str) {
 fn needs_row(op: &Op) -> bool {
     match op {
         Op::Append { entries, .. } => !entries.is_empty(),
-        Op::Truncate { .. } => true,
-        Op::Vote { .. } | Op::Purge { .. } | Op::Committed => false,
+        Op::Truncate { .. } | Op::Erase { .. } => true,
+        Op::Vote { .. } | Op::Purge { .. } | Op::Committed | Op::Flush { .. } => false,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Results of a leader's calls to other shards: sessions get attached and dropped, transactions end.
 
-use wardlock_machine::{AckTxn, Command, DecisionNotice, Outcome, SessionId};
+use wardlock_machine::{AckTxn, ClientInfo, Command, DecisionNotice, Outcome, SessionId};
+use wardlock_placement::Level;
 use wardlock_wire::{Refusal, Response};
 
 use super::{
@@ -11,17 +12,44 @@ use super::{
 impl Leader {
     /// Acts on the answer of a session's home. `None`: the home did not answer.
     fn home_answered(&mut self, session: SessionId, outcome: Option<Outcome>) {
-        let answer = match outcome {
-            Some(Outcome::Attached(holder)) => match self.unattached.admit(session) {
-                Some(requests) => {
-                    self.queue(Command::AdmitSession { session, holder }, Recipient::Attach(session));
-                    return requests.into_iter().for_each(|(command, reply, _)| self.queue_for_client(command, reply));
-                }
-                None => Ok(Response::Outcome(Outcome::Ended)),
-            },
-            Some(outcome) => Ok(Response::Outcome(outcome)),
-            None => Err(Refusal::NoQuorum),
+        match outcome {
+            Some(Outcome::Attached(holder)) if self.level >= Level::ELASTIC => {
+                self.attach(session, Command::AdmitSession { session, holder });
+            }
+            // The question stays open until this is applied, so an end of the session is still noticed.
+            Some(Outcome::Attached(holder)) => {
+                self.queue(Command::BeginAttach { session }, Recipient::Began(session, Box::new(holder)));
+            }
+            Some(outcome) => self.end_contact(session, &Ok(Response::Outcome(outcome))),
+            None => self.end_contact(session, &Err(Refusal::NoQuorum)),
+        }
+    }
+
+    /// Goes on with a first contact at the first level, which has no command that attaches in one step.
+    pub(super) fn attach_began(&mut self, session: SessionId, holder: ClientInfo, outcome: Outcome) {
+        let Outcome::Pending { nonce } = outcome else {
+            // `Done`: the session is attached already, so the client's next attempt passes.
+            let answer =
+                if outcome == Outcome::Done { Err(Refusal::Overloaded) } else { Ok(Response::Outcome(outcome)) };
+            return self.end_contact(session, &answer);
         };
+        if !self.attach(session, Command::FinishAttach { session, nonce, holder }) {
+            self.queue(Command::AbortAttach { session, nonce }, Recipient::Nobody);
+        }
+    }
+
+    /// Queues the command that attaches a session, and its requests behind it. False: the session has ended.
+    fn attach(&mut self, session: SessionId, command: Command) -> bool {
+        let Some(requests) = self.unattached.admit(session) else {
+            self.end_contact(session, &Ok(Response::Outcome(Outcome::Ended)));
+            return false;
+        };
+        self.queue(command, Recipient::Attach(session));
+        requests.into_iter().for_each(|(command, reply, _)| self.queue_for_client(command, reply));
+        true
+    }
+
+    fn end_contact(&mut self, session: SessionId, answer: &Result<Response, Refusal>) {
         self.unattached.end(session).into_iter().for_each(|(_, reply, _)| reply.send(answer.clone()));
     }
 

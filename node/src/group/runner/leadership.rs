@@ -1,7 +1,6 @@
 //! How a replica becomes its shard's leader, and how it stops being that.
 
 use wardlock_machine::{Command, Incarnation, RangeEpoch};
-use wardlock_placement::{NodeId, ReplicaId};
 use wardlock_wire::Refusal;
 
 use super::{
@@ -20,7 +19,7 @@ impl Runner {
         if leadership.own == known {
             return;
         }
-        let hint = leadership.leader.and_then(|id| self.node_of(id));
+        let hint = leadership.leader.and_then(|id| self.group.raft.node_of(id));
         self.step_down(state, &Refusal::NotLeader { hint });
         self.metrics.leader_changed();
         if let Some(term) = leadership.own {
@@ -28,13 +27,6 @@ impl Runner {
             let now = self.clock.now();
             state.role = Role::Establishing(term, now, now);
         }
-    }
-
-    /// The node on which a replica of this group lives.
-    pub(super) fn node_of(&self, id: ReplicaId) -> Option<NodeId> {
-        let map = self.maps.borrow();
-        let group = map.groups.get(&self.group.id)?;
-        group.replicas.iter().find(|replica| replica.id == id).map(|replica| replica.node)
     }
 
     pub(super) fn step_down(&mut self, state: &mut State, refusal: &Refusal) {
@@ -75,6 +67,8 @@ impl Runner {
         }
         let leader = self.group.replica.machine(|machine| {
             let mut leader = Leader::new(machine, term, now, self.metrics.clone());
+            leader.level = self.maps.borrow().roster.level;
+            leader.drop_earlier_sessions(machine, self.group.id);
             match (machine.range(), self.set_range()) {
                 (None, Some(set_range)) => leader.queue(set_range, Recipient::Range),
                 (None, None) => return None,

@@ -18,7 +18,7 @@ impl Runner {
         match state.role {
             Role::Follower => {
                 let leader = self.group.raft.leadership().current().leader;
-                let hint = leader.and_then(|id| self.node_of(id));
+                let hint = leader.and_then(|id| self.group.raft.node_of(id));
                 self.refuse_all(state, &Refusal::NotLeader { hint });
             }
             // Until then they stay in the bounded inbox, because most leaders are ready within milliseconds.
@@ -52,6 +52,7 @@ impl Runner {
             let has_quorum = self.group.raft.has_quorum(self.quorum_timeout);
             let disk_low = (self.disk_low)();
             let map = Arc::clone(&self.maps.borrow());
+            leader.level = map.roster.level;
             self.group.replica.machine(|machine| {
                 for mut request in drained.requests.drain(..) {
                     let refusal = match () {
@@ -59,6 +60,9 @@ impl Runner {
                         () if request.until <= now || !has_quorum => Some(Refusal::NoQuorum),
                         () if disk_low && matches!(&request.op, Op::Write(command) if command.grows()) => {
                             Some(Refusal::DiskFull)
+                        }
+                        () if matches!(request.op, Op::Write(_)) && request.op.level() > leader.level => {
+                            Some(Refusal::NotAllowed("this works only when all nodes run this version".to_owned()))
                         }
                         () => range_check::check_op(machine.range(), machine.epoch(), &map, &request.op),
                     };

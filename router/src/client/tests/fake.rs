@@ -159,6 +159,7 @@ pub(super) fn map(version: u64, shards: u32) -> ShardMap {
     };
     let node = |n: u32| Node { quic: format!("node-{n}:1"), http: None, domain: None };
     ShardMap {
+        roster: Default::default(),
         version: MapVersion(version),
         incarnation: 7,
         hash_key: HashKey([9; 16]),

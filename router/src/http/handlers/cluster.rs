@@ -46,6 +46,7 @@ impl<B: Backend> Gateway<B> {
             let replicas = map.groups.values().flat_map(|g| &g.replicas).filter(|r| r.node == *id).count();
             Some(NodeDoc {
                 address: Address::new(*id, map.nodes.get(id)?),
+                state: map.state(*id).name(),
                 reachable: status.is_ok(),
                 error: status.as_ref().err().map(ToString::to_string),
                 version: status_ok.map(|s| s.version.as_str()),
@@ -168,6 +169,8 @@ pub(crate) struct Nodes<'a> {
 struct NodeDoc<'a> {
     #[serde(flatten)]
     address: Address<'a>,
+    /// `active`, `draining` or `leaving`.
+    state: &'static str,
     reachable: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,

@@ -97,7 +97,7 @@ impl Operation {
     fn path_parameter(&mut self, name: &'static str) {
         let (schema, example) = match name {
             "sessionId" => (self.schema::<schemas::SessionId>(), json!("00010000000000000000000000009f3c")),
-            "shard" => (json!({"type": "integer", "minimum": 0, "maximum": u32::MAX}), json!(1)),
+            "shard" | "node" => (json!({"type": "integer", "minimum": 0, "maximum": u32::MAX}), json!(1)),
             _ => {
                 self.codes.insert("invalid-name");
                 match name {

@@ -75,7 +75,7 @@ async fn accept_peer(
         Some(_) => None,
         None => Some(ClientSlot::take(shared, &quic)?),
     };
-    let handshake = hello::accepted(&quic, &shared.hello, node).await?;
+    let handshake = hello::accepted(&quic, shared, node).await?;
     let peer = Peer { node, connection: shared.number() };
     Connection::start(shared, quic, peer, false, handshake, slot).await?;
     guard.defuse();

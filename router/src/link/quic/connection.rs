@@ -15,7 +15,8 @@ use std::{
 use bytes::BytesMut;
 use quinn::{ConnectionError, RecvStream, SendStream};
 use tokio::{io::AsyncReadExt, task::JoinSet};
-use wardlock_wire::{Body, ClientCertificate, Lane, Message, frame::Decoder};
+use wardlock_placement::{Level, Lineage};
+use wardlock_wire::{Body, ClientCertificate, Lane, Message, Refusal, frame::Decoder};
 
 use super::{
     DialError, Shared,
@@ -39,6 +40,10 @@ pub(super) struct Connection {
     pub(super) peer: Peer,
     /// The number of the peer's process.
     pub(super) boot: u64,
+    /// The highest level that both sides read.
+    pub(super) level: Level,
+    /// The lineage that the peer named in its hello.
+    pub(super) lineage: Option<Lineage>,
     /// Whether this side dialed.
     pub(super) dialed: bool,
     pub(super) since: Instant,
@@ -80,7 +85,7 @@ impl Connection {
                 None => (open(&quic, lane).await?, false),
             };
             let call_bytes = if shared.hello.node.is_some() { lane.frame_bytes() } else { lane.call_bytes() };
-            let outgoing = Arc::new(Outgoing::new(lane, call_bytes, quic.clone(), announced));
+            let outgoing = Arc::new(Outgoing::new(lane, handshake.level, call_bytes, quic.clone(), announced));
             writers.push((outgoing.clone(), stream));
             lanes[lane as usize] = Some(outgoing);
         }
@@ -88,6 +93,8 @@ impl Connection {
             timeout: peer.node.map(|_| Arc::new(PeerTimeout::new(quic.clone()))),
             peer,
             boot: handshake.hello.boot,
+            level: handshake.level,
+            lineage: handshake.lineage,
             dialed,
             since: Instant::now(),
             quic,
@@ -109,6 +116,10 @@ impl Connection {
         let Some(outgoing) = &self.lanes[lane as usize] else {
             return PendingReply::failed(CallError::NotSent("clients have no such lane".into()));
         };
+        if self.level < Level::LATEST && body.level() > self.level {
+            let why = "the node runs an older version, which cannot do this: upgrade all nodes";
+            return PendingReply::failed(Refusal::NotAllowed(why.into()).into());
+        }
         let waiting = match self.pending.enter() {
             Ok(waiting) => waiting,
             Err(error) => return PendingReply::failed(error),
@@ -154,7 +165,7 @@ impl Connection {
                 self.pending.complete(id, result.map_err(Into::into));
                 Ok(())
             }
-            Message::Hello(_) => Err("a second hello"),
+            Message::Hello(_) | Message::Greeting(..) => Err("a second hello"),
         }
     }
 }

@@ -139,7 +139,7 @@ async fn connect(
     if mode == Dial::Once && shared.table.is_connected(certified) {
         return Ok(certified);
     }
-    let handshake = hello::dialed(&quic, &shared.hello, certified).await?;
+    let handshake = hello::dialed(&quic, shared, certified).await?;
     let peer = Peer { node: Some(certified), connection: shared.number() };
     Connection::start(shared, quic, peer, true, handshake, None).await?;
     guard.defuse();

@@ -4,25 +4,29 @@
 //! gets a hello is connected, and one that is refused learns why.
 
 use bytes::BytesMut;
-use quinn::{Connection, ConnectionError, RecvStream, SendStream};
+use quinn::{Connection, ConnectionError, RecvStream, SendStream, crypto::rustls::HandshakeData};
 use rustls_pki_types::CertificateDer;
 use tokio::io::AsyncReadExt;
-use wardlock_placement::NodeId;
+use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_wire::{
     ANY_CLUSTER, Hello, Lane, Message, VERSION,
     frame::{self, Decoder},
 };
 
 use super::{
-    DialError,
+    DialError, Shared,
     code::{self, CloseCode},
     lane,
 };
-use crate::tls::{holder, peer_node, validity};
+use crate::tls::{PROTOCOLS, holder, peer_node, validity};
 
 /// The urgent streams of both directions, and the peer's hello.
 pub(super) struct Handshake {
     pub(super) hello: Hello,
+    /// The highest level that both sides read.
+    pub(super) level: Level,
+    /// The lineage of the peer's cluster, if it has named one.
+    pub(super) lineage: Option<Lineage>,
     pub(super) sending: SendStream,
     pub(super) receiving: RecvStream,
     /// Bytes that have arrived behind the hello.
@@ -48,31 +52,45 @@ fn shown(connection: &Connection) -> Option<CertificateDer<'static>> {
     chain.into_iter().next()
 }
 
+/// Returns the level on which the TLS handshake has agreed.
+fn level(connection: &Connection) -> Level {
+    let agreed = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok()?.protocol);
+    let above_first = PROTOCOLS.iter().rev().position(|name| Some(*name) == agreed.as_deref());
+    Level(Level::FIRST.0 + above_first.unwrap_or(0) as u16)
+}
+
+/// A hello, and the lineage that came with it.
+type Greeting = (Hello, Option<Lineage>);
+
 /// Exchanges hellos with a node that this side dialed.
-pub(super) async fn dialed(connection: &Connection, own: &Hello, node: NodeId) -> Result<Handshake, DialError> {
+pub(super) async fn dialed(connection: &Connection, own: &Shared, node: NodeId) -> Result<Handshake, DialError> {
     let sending = send_hello(connection, own).await?;
-    let (hello, receiving, buffer) = read_hello(connection).await?;
-    check(connection, &hello, own, Some(node))?;
-    Ok(Handshake { hello, sending, receiving, buffer })
+    let ((hello, lineage), receiving, buffer) = read_hello(connection).await?;
+    check(connection, &hello, lineage, own, Some(node))?;
+    Ok(Handshake { hello, level: level(connection), lineage, sending, receiving, buffer })
 }
 
 /// Exchanges hellos with a peer that dialed this side.
 pub(super) async fn accepted(
     connection: &Connection,
-    own: &Hello,
+    own: &Shared,
     node: Option<NodeId>,
 ) -> Result<Handshake, DialError> {
-    let (hello, receiving, buffer) = read_hello(connection).await?;
-    check(connection, &hello, own, node)?;
+    let ((hello, lineage), receiving, buffer) = read_hello(connection).await?;
+    check(connection, &hello, lineage, own, node)?;
     let sending = send_hello(connection, own).await?;
-    Ok(Handshake { hello, sending, receiving, buffer })
+    Ok(Handshake { hello, level: level(connection), lineage, sending, receiving, buffer })
 }
 
-async fn send_hello(connection: &Connection, own: &Hello) -> Result<SendStream, DialError> {
+async fn send_hello(connection: &Connection, own: &Shared) -> Result<SendStream, DialError> {
     let mut stream = connection.open_uni().await.map_err(DialError::from)?;
     let _ = stream.set_priority(lane::priority(Lane::Urgent));
     let mut bytes = BytesMut::from(&[Lane::Urgent as u8][..]);
-    frame::encode(&Message::Hello(own.clone()), Lane::Urgent.frame_bytes(), &mut bytes)
+    let hello = match own.restriction() {
+        Some((lineage, _)) if level(connection) > Level::FIRST => Message::Greeting(own.hello.clone(), lineage),
+        _ => Message::Hello(own.hello.clone()),
+    };
+    frame::encode(&hello, Lane::Urgent.frame_bytes(), &mut bytes)
         .map_err(|error| DialError::Refused(error.to_string()))?;
     match stream.write_all(&bytes).await {
         Ok(()) => Ok(stream),
@@ -80,7 +98,7 @@ async fn send_hello(connection: &Connection, own: &Hello) -> Result<SendStream, 
     }
 }
 
-async fn read_hello(connection: &Connection) -> Result<(Hello, RecvStream, BytesMut), DialError> {
+async fn read_hello(connection: &Connection) -> Result<(Greeting, RecvStream, BytesMut), DialError> {
     let mut stream = connection.accept_uni().await.map_err(DialError::from)?;
     let first = stream.read_u8().await.map_err(|error| ended(connection, &error))?;
     if Lane::from_number(first) != Some(Lane::Urgent) {
@@ -93,7 +111,8 @@ async fn read_hello(connection: &Connection) -> Result<(Hello, RecvStream, Bytes
     let mut buffer = BytesMut::new();
     loop {
         match decoder.next(&mut buffer) {
-            Ok(Some(Message::Hello(hello))) => return Ok((hello, stream, buffer)),
+            Ok(Some(Message::Hello(hello))) => return Ok(((hello, None), stream, buffer)),
+            Ok(Some(Message::Greeting(hello, lineage))) => return Ok(((hello, Some(lineage)), stream, buffer)),
             Ok(Some(_)) => {
                 let why = "the first message is not a hello".into();
                 return Err(refuse(connection, Unacceptable(CloseCode::Protocol, why)));
@@ -112,8 +131,42 @@ async fn read_hello(connection: &Connection) -> Result<(Hello, RecvStream, Bytes
     }
 }
 
-fn check(connection: &Connection, hello: &Hello, own: &Hello, node: Option<NodeId>) -> Result<(), DialError> {
-    compare(hello, own, node).map_err(|unacceptable| refuse(connection, unacceptable))
+fn check(
+    connection: &Connection,
+    hello: &Hello,
+    lineage: Option<Lineage>,
+    own: &Shared,
+    node: Option<NodeId>,
+) -> Result<(), DialError> {
+    let admitted = |()| node.map_or(Ok(()), |node| admit(node, level(connection), lineage, own.restriction()));
+    compare(hello, &own.hello, node).and_then(admitted).map_err(|unacceptable| refuse(connection, unacceptable))
+}
+
+/// Checks a node against the lineage and the level of this side's cluster. Both sides log the reason.
+pub(super) fn admit(
+    node: NodeId,
+    level: Level,
+    lineage: Option<Lineage>,
+    restriction: Option<(Lineage, Level)>,
+) -> Result<(), Unacceptable> {
+    let Some((own, least)) = restriction else { return Ok(()) };
+    if level < least {
+        let why = format!("node {node} runs an older version than its cluster needs: upgrade it");
+        return Err(Unacceptable(CloseCode::Version, why));
+    }
+    let why = match lineage {
+        Some(other) if other.founding != own.founding => format!(
+            "the data of node {node} and of its peer come from two different clusters of the same name: give the \
+             stranger an empty data directory"
+        ),
+        Some(other) if other.incarnation != own.incarnation => format!(
+            "the cluster was recovered: node {node} has incarnation {}, its peer {}; give the node with the lower one \
+             an empty data directory",
+            other.incarnation, own.incarnation
+        ),
+        _ => return Ok(()),
+    };
+    Err(Unacceptable(CloseCode::Cluster, why))
 }
 
 fn compare(hello: &Hello, own: &Hello, node: Option<NodeId>) -> Result<(), Unacceptable> {

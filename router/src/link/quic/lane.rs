@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::Notify;
+use wardlock_placement::Level;
 use wardlock_wire::{Body, Lane, Message, Refusal, Response, frame};
 
 use super::{
@@ -52,6 +53,8 @@ pub(super) const fn priority(lane: Lane) -> i32 {
 /// The outgoing queue of a lane.
 pub(super) struct Outgoing {
     lane: Lane,
+    /// The highest level that the peer reads.
+    level: Level,
     /// The longest call that the peer accepts.
     call_bytes: usize,
     connection: quinn::Connection,
@@ -88,7 +91,13 @@ pub(super) enum Unqueued {
 
 impl Outgoing {
     /// Creates an empty queue. Unless the lane is `announced` already, the stream starts with its number.
-    pub(super) fn new(lane: Lane, call_bytes: usize, connection: quinn::Connection, announced: bool) -> Outgoing {
+    pub(super) fn new(
+        lane: Lane,
+        level: Level,
+        call_bytes: usize,
+        connection: quinn::Connection,
+        announced: bool,
+    ) -> Outgoing {
         let mut bytes = BytesMut::new();
         if !announced {
             bytes.extend_from_slice(&[lane as u8]);
@@ -96,7 +105,7 @@ impl Outgoing {
         let queue = Mutex::new(Queue { bytes, frames: 0, writing: 0, state: LaneState::Open });
         let wake = Notify::new();
         wake.notify_one();
-        Outgoing { lane, call_bytes, connection, queue, wake }
+        Outgoing { lane, level, call_bytes, connection, queue, wake }
     }
 
     /// Queues a call.
@@ -168,6 +177,7 @@ impl Outgoing {
 
 impl ReplySink for Outgoing {
     fn reply(&self, id: u64, result: Result<Response, Refusal>) {
+        let result = if self.level == Level::FIRST { result.and_then(Response::at_first_level) } else { result };
         let limit = self.lane.frame_bytes();
         let reply = |result| {
             self.push(

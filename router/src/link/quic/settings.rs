@@ -15,7 +15,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use wardlock_wire::Lane;
 
 use super::accept::HANDSHAKES;
-use crate::tls::{ALPN, Identity, TlsError};
+use crate::tls::{Identity, PROTOCOLS, TlsError};
 
 /// The limits and timings of an endpoint.
 #[derive(Clone, Debug)]
@@ -90,12 +90,12 @@ pub(super) fn with_certificates(server: &ServerConfig, identity: &Identity) -> R
 }
 
 fn server_crypto(identity: &Identity) -> Result<Arc<QuicServerConfig>, TlsError> {
-    let tls = QuicServerConfig::try_from(identity.server_config(&[ALPN])?);
+    let tls = QuicServerConfig::try_from(identity.server_config(&PROTOCOLS)?);
     tls.map(Arc::new).map_err(|error| TlsError::Unusable(error.to_string()))
 }
 
 pub(super) fn client(identity: &Identity, config: &LinkConfig) -> Result<ClientConfig, TlsError> {
-    let tls = QuicClientConfig::try_from(identity.client_config(&[ALPN])?)
+    let tls = QuicClientConfig::try_from(identity.client_config(&PROTOCOLS)?)
         .map_err(|error| TlsError::Unusable(error.to_string()))?;
     let mut client = ClientConfig::new(Arc::new(tls));
     client.transport_config(transport(config, NODE_WINDOW)?);

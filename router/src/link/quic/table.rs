@@ -168,6 +168,10 @@ impl PeerTable {
         slot.dial_task = Some(DialTask { address, stop: start(slot.changed.clone()) });
     }
 
+    pub(super) fn keeps(&self, node: NodeId) -> bool {
+        self.lock().slots.get(&node).is_some_and(|slot| slot.dial_task.is_some())
+    }
+
     /// Stops dialing a node, and closes the connection that this side dialed.
     pub(super) fn forget(&self, node: NodeId) {
         let mut peers = self.lock();

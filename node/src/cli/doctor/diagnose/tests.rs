@@ -1,7 +1,7 @@
 //! Each problem by itself, in a cluster that is healthy otherwise.
 
 use wardlock_machine::{Grant, Key, LockId, Metadata, Mode, Name, Object, Revision, SessionId, SessionView, Token};
-use wardlock_placement::{Epoch, Group, Node, Range, Replica, ReplicaId};
+use wardlock_placement::{Birth, Blocked, Epoch, Group, Level, MoveProgress, Node, Range, Replica, ReplicaId};
 use wardlock_wire::{GroupStatus, Pulse, Vitals};
 
 use super::*;
@@ -16,6 +16,7 @@ struct Scene {
     clients: Option<Vec<ClientCertificate>>,
     tight: Vec<Tight>,
     crowded: Vec<Object>,
+    progress: Progress,
 }
 
 /// Three nodes and six shards with three replicas each. The nodes take turns as leaders.
@@ -27,8 +28,9 @@ fn healthy() -> Scene {
     let range = |group: u32| (group > 0).then_some(Range { first: u64::from(group), last: u64::from(group) });
     let group = |group| (GroupId(group), Group { range: range(group), epoch: Epoch(1), replicas: replicas(group) });
     let node = |node: NodeId| (node, Node { quic: format!("wl{node}:7401"), http: None, domain: None });
-    let map =
+    let mut map =
         ShardMap { nodes: nodes.map(node).into(), groups: groups.clone().map(group).collect(), ..ShardMap::default() };
+    map.roster.level = Level::LATEST;
     let status = |node: NodeId| {
         let of = |group: u32| GroupStatus {
             group: GroupId(group),
@@ -55,7 +57,14 @@ fn healthy() -> Scene {
     };
     // One client is connected to two nodes.
     let clients = Some(vec![client(4_242, 100), client(4_243, 200), client(4_242, 100)]);
-    Scene { map, reported, clients, tight: vec![session(3_500, 100)], crowded: Vec::new() }
+    Scene {
+        map,
+        reported,
+        clients,
+        tight: vec![session(3_500, 100)],
+        crowded: Vec::new(),
+        progress: Progress::default(),
+    }
 }
 
 fn session(silence: u64, silent: u64) -> Tight {
@@ -86,6 +95,7 @@ impl Scene {
             clients: self.clients,
             nodes: self.reported.into_iter().map(|(node, status)| (node, status.map(look))).collect(),
             tight: Ok(self.tight),
+            progress: Some(self.progress.clone()),
             crowded: Ok(self.crowded),
             now: NOW,
         })
@@ -161,7 +171,7 @@ fn shards_without_a_leader_or_a_replica_or_with_lag_are_reported() {
 }
 
 #[test]
-fn a_lost_log_is_reported_with_the_commands_that_restore_it() {
+fn a_lost_log_is_reported() {
     let lose = |scene: &mut Scene| {
         // Nodes 1 and 2 lead two of the six shards each, and node 3 acknowledges nothing there.
         for node in [1, 2] {
@@ -177,20 +187,33 @@ fn a_lost_log_is_reported_with_the_commands_that_restore_it() {
     let diagnosis = scene.diagnosis();
     let [finding] = diagnosis.findings.as_slice() else { panic!("{diagnosis:?}") };
     assert_eq!(finding.what, "node 3 has lost its log of shard 1, shard 3, shard 4, shard 6");
-    assert!(
-        finding.act.ends_with(
-            "`for shard in 1 4; do wardlock cluster transfer $shard --to 1; done`, then \
-             `for shard in 3 6; do wardlock cluster transfer $shard --to 2; done`"
-        ),
-        "{finding:?}"
-    );
 
     let mut scene = healthy();
-    lose(&mut scene);
-    scene.reported.insert(NodeId(2), Err("no connection".to_owned()));
+    scene.map.roster.lost.insert(ReplicaId(6), Birth(1));
+    assert_eq!(scene.diagnosis().findings[0].what, "node 3 has lost its log of shard 1");
+}
+
+#[test]
+fn moves_are_reported_if_they_are_blocked_or_slow_and_so_is_an_incomplete_upgrade() {
+    let mut scene = healthy();
+    let moving = |seconds| MoveProgress {
+        from: vec![NodeId(1)],
+        to: vec![NodeId(4)],
+        age: Duration::from_secs(seconds),
+        waits_for: "a leader".to_owned(),
+    };
+    scene.progress.moves.insert(GroupId(2), moving(3));
     let diagnosis = scene.diagnosis();
-    let finding = diagnosis.findings.iter().find(|finding| finding.code == "log-lost").unwrap();
-    assert!(finding.act.ends_with("restart node 1, because no other node has these logs"), "{finding:?}");
+    assert!(diagnosis.findings.is_empty() && diagnosis.fine.iter().any(|fine| fine.contains("shard 2 move")));
+
+    let mut scene = healthy();
+    scene.progress.moves.insert(GroupId(3), moving(300));
+    scene.progress.blocked.push(Blocked { groups: vec![GroupId(4)], why: "no spare".to_owned() });
+    assert_eq!(scene.codes(), ["move-blocked", "move-slow"]);
+
+    let mut scene = healthy();
+    scene.map.roster.level = Level::FIRST;
+    assert_eq!(scene.codes(), ["upgrade-incomplete"]);
 }
 
 #[test]

@@ -76,6 +76,7 @@ fn address() -> Value {
 
 fn node() -> Value {
     let mut node = address();
+    node["state"] = "active".into();
     node["reachable"] = true.into();
     node["version"] = "0.1.0".into();
     node["leads"] = 6.into();

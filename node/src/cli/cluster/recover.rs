@@ -1,0 +1,100 @@
+//! `wardlock cluster recover`: makes a cluster of one node from the disks that are left of another.
+
+use std::{path::PathBuf, process::ExitCode};
+
+use clap::Args;
+use serde_json::{Value, json};
+use wardlock_placement::{GroupId, NodeId, PLACEMENT};
+
+use crate::{
+    cli::{
+        failure::{Failure, chain},
+        output::{self, Format, Table},
+        view,
+    },
+    recover::{Recovery, Source},
+};
+
+/// Make a new cluster from the data that is left after a majority was lost for good.
+///
+/// Works offline, on the data directories of stopped nodes; give all that are left. It takes the longest log of each
+/// shard, says which changes may be missing, and with --force-new writes a directory for a cluster of one node. All
+/// sessions end, with their locks. New fencing tokens are higher than all earlier ones.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock cluster recover --data-dir /var/lib/wardlock --data-dir copy-of-node-2
+  wardlock cluster recover --data-dir /var/lib/wardlock --data-dir copy-of-node-2 --force-new /var/lib/wardlock-new")]
+pub(super) struct RecoverArgs {
+    /// The data directory of a stopped node, or a copy of it. May be repeated. The first one's node number goes on.
+    #[arg(long, value_name = "DIR", required = true)]
+    data_dir: Vec<PathBuf>,
+
+    /// Write the new cluster into this empty directory. Without it, nothing is written.
+    #[arg(long, value_name = "DIR")]
+    force_new: Option<PathBuf>,
+
+    /// The new cluster's incarnation. Give a higher one than that of any earlier recovery from the same data, or their
+    /// tokens repeat. [default: the next one]
+    #[arg(long, value_name = "NUMBER")]
+    incarnation: Option<u16>,
+}
+
+pub(super) async fn run(args: &RecoverArgs, format: Format) -> Result<ExitCode, Failure> {
+    let failed = |error: crate::recover::Error| Failure::error(chain(&error));
+    let recovery = Recovery::read(&args.data_dir, args.incarnation).map_err(failed)?;
+    if let Some(dir) = &args.force_new {
+        recovery.write(dir).await.map_err(failed)?;
+    }
+    let shards =
+        || recovery.sources.iter().filter(|(id, _)| **id != PLACEMENT).map(|(id, source)| (*id, source.as_ref()));
+    let document = || {
+        json!({
+            "node": recovery.node.0, "incarnation": recovery.incarnation, "written": args.force_new,
+            "shards": shards().map(|(id, source)| shard_json(id, source)).collect::<Vec<_>>(),
+        })
+    };
+    let text = || {
+        let mut table = Table::new(["SHARD", "FROM NODE", "COPIES", "ENTRIES", "MAY BE MISSING"]);
+        for (id, source) in shards() {
+            let cell = |text: fn(&Source) -> String| source.map_or_else(|| "-".to_owned(), text);
+            let copies = cell(|source| format!("{} of {}", source.copies, source.voters));
+            let entries = cell(|source| source.last.index.to_string());
+            table.row([id.to_string(), cell(|source| source.node.to_string()), copies, entries, missing(source)]);
+        }
+        format!("{}\n{}", table.lines(), advice(args, recovery.node))
+    };
+    output::show(format, document, text)
+}
+
+fn missing(source: Option<&Source>) -> String {
+    match source {
+        None => "everything: no directory has this shard".to_owned(),
+        Some(source) if source.is_whole => "nothing".to_owned(),
+        Some(Source { changed: Some(wall), .. }) => format!("changes after {}", view::time(*wall)),
+        Some(source) => format!("changes after entry {}", source.last.index),
+    }
+}
+
+fn shard_json(id: GroupId, source: Option<&Source>) -> Value {
+    json!({
+        "id": id.0, "node": source.map(|source| source.node.0), "copies": source.map_or(0, |source| source.copies),
+        "replicas": source.map(|source| source.voters), "lastEntry": source.map(|source| source.last.index),
+        "lastChange": source.and_then(|source| source.changed).map(view::time),
+        "whole": source.is_some_and(|source| source.is_whole),
+    })
+}
+
+fn advice(args: &RecoverArgs, node: NodeId) -> String {
+    let Some(dir) = &args.force_new else {
+        return "Nothing was written. With --force-new DIR this becomes a cluster of one node.".to_owned();
+    };
+    format!(
+        "Changes that were never confirmed may be there. Where changes are missing, a transaction may be there in \
+         part, and versions of values may repeat.\n\
+         1. Make sure that no node of the old cluster runs, and wait for the longest TTL of its sessions.\n\
+         2. Start node {node} with --data-dir {}.\n\
+         3. Start the other nodes with empty data directories and --join.",
+        output::word(&dir.display().to_string())
+    )
+}

@@ -1,0 +1,317 @@
+//! Makes a cluster of one node from the data directories that are left of another one.
+//!
+//! Each group continues from the log with the highest last term and index: by Raft's rule for votes, no other log that
+//! is left has a committed entry which that one lacks. The whole log is applied, and becomes a snapshot with one fresh
+//! replica as its only member. The directories that are read keep their content.
+//!
+//! # Promises
+//! 1. Every new token is higher than all tokens of the old cluster, also of its lost entries: the shards take the next
+//!    incarnation, which ends all sessions and lets the tokens jump.
+//! 2. A node of the old cluster does not join the new one with its data: the incarnation is part of the lineage, and no
+//!    replica id is used again.
+//! 3. The new directory has a log only when it is complete.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use wardlock_machine::{Batch, Command, Incarnation, Machine, RangeEpoch, Term, WallMs};
+use wardlock_placement::{
+    Birth, Change, Disk, GroupId, Level, NodeId, PLACEMENT, Placement, Replica, ReplicaId, Roster, ShardMap,
+};
+use wardlock_router::random;
+use wardlock_wire::raft::{LogPos, Members, Payload, SnapshotMeta, Vote};
+
+use crate::{
+    clock::SystemClock,
+    disk::{
+        identity::{ClaimError, DataDir},
+        inventory::Inventory,
+        log::{Options, SharedLog},
+        snapshots::Snapshots,
+    },
+    raft::{replica::StateMachine, types::vote_from_wire},
+};
+
+/// The map's counters jump by this, past the values that lost entries may have given out.
+const JUMP: u64 = 1 << 24;
+/// The highest incarnation whose first token is below 2⁵³.
+const LAST_INCARNATION: u16 = (1 << 13) - 1;
+const CACHE_BYTES: usize = 1 << 20;
+
+/// The reasons why a recovery fails.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A directory is in use, or cannot be claimed.
+    #[error(transparent)]
+    Dir(#[from] ClaimError),
+    /// A directory cannot be used.
+    #[error("{}: {why}", dir.display())]
+    Unusable {
+        /// The directory.
+        dir: PathBuf,
+        /// The reason.
+        why: String,
+    },
+    /// No directory has a map with shards.
+    #[error("none of the directories has the shard map")]
+    NoMap,
+    /// The incarnation is not higher than the old one, or too high.
+    #[error("the incarnation must be from {0} to {LAST_INCARNATION}")]
+    Incarnation(u32),
+}
+
+/// The log that a group continues from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Source {
+    /// The node that it comes from.
+    pub node: NodeId,
+    /// Its last entry.
+    pub last: LogPos,
+    /// The wall time of its last change, unless that is in a snapshot.
+    pub changed: Option<WallMs>,
+    /// The number of voters whose logs were read.
+    pub copies: usize,
+    /// The number of the group's voters.
+    pub voters: usize,
+    /// Every majority of the voters includes one of those, so no committed entry is missing.
+    pub is_whole: bool,
+}
+
+/// The directories that are left, opened.
+pub struct Recovery {
+    /// The node of the new cluster.
+    pub node: NodeId,
+    /// The incarnation of the new cluster.
+    pub incarnation: u16,
+    /// The source of each group, if any directory has it.
+    pub sources: BTreeMap<GroupId, Option<Source>>,
+    map: ShardMap,
+    survivors: Vec<Survivor>,
+}
+
+struct Survivor {
+    cluster: String,
+    node: NodeId,
+    log: SharedLog,
+    snapshots: Snapshots,
+    inventory: Option<Inventory>,
+    dir: DataDir,
+}
+
+/// The end of one replica's log.
+struct End {
+    last: LogPos,
+    members: Members,
+    changed: Option<WallMs>,
+}
+
+fn unusable<E: ToString>(dir: &Path) -> impl Fn(E) -> Error {
+    move |why| Error::Unusable { dir: dir.to_owned(), why: why.to_string() }
+}
+
+impl Survivor {
+    fn open(path: &Path) -> Result<Survivor, Error> {
+        let (cluster, node) = DataDir::owner(path)?.ok_or("this is no data directory").map_err(unusable(path))?;
+        let dir = DataDir::claim(path, &cluster, node)?;
+        let (log, _) = SharedLog::open_dir(path, Options::default(), Arc::new(|_| ())).map_err(unusable(path))?;
+        let snapshots = Snapshots::open_dir(path, CACHE_BYTES).map_err(unusable(path))?;
+        snapshots.check_cover(&log).map_err(unusable(path))?;
+        let inventory = Inventory::load(&snapshots).map_err(unusable(path))?;
+        Ok(Survivor { cluster, node, log, snapshots, inventory, dir })
+    }
+
+    fn end(&self, id: GroupId) -> Result<Option<End>, Error> {
+        let meta = self.snapshots.load_meta(id).map_err(unusable(self.dir.path()))?;
+        let mut end = meta.and_then(|meta| Some(End { last: meta.last?, members: meta.members, changed: None }));
+        let covered = end.as_ref().map(|end| end.last.index);
+        for entry in self.log.group(id).entries().into_iter().filter(|entry| Some(entry.pos.index) > covered) {
+            let end = end.get_or_insert(End { last: entry.pos, members: Members::default(), changed: None });
+            end.last = entry.pos;
+            match entry.payload {
+                Payload::Members(members) => end.members = members,
+                Payload::Data(data) if id != PLACEMENT => {
+                    end.changed = postcard::from_bytes::<Batch>(&data).ok().map(|batch| batch.wall);
+                }
+                Payload::Data(_) | Payload::Blank => {}
+            }
+        }
+        Ok(end)
+    }
+
+    /// The state after all entries, committed or not.
+    fn replay(&self, id: GroupId) -> Result<StateMachine, Error> {
+        let path = self.dir.path();
+        let (mut state, covered) = match self.snapshots.load(id).map_err(unusable(path))? {
+            Some((meta, data)) => (StateMachine::restore(id, &data).map_err(unusable(path))?, meta.last),
+            None => (StateMachine::empty(id), None),
+        };
+        for entry in self.log.group(id).entries() {
+            let Payload::Data(data) = entry.payload else { continue };
+            match &mut state {
+                _ if covered.is_some_and(|covered| entry.pos.index <= covered.index) => {}
+                StateMachine::Shard(machine) => {
+                    machine.follow(Term(entry.pos.term), postcard::from_bytes(&data).map_err(unusable(path))?);
+                }
+                // A refused change is refused on every replica.
+                StateMachine::Placement(placement) => {
+                    drop(placement.apply(Change::decode(&data).map_err(unusable(path))?))
+                }
+            }
+        }
+        Ok(state)
+    }
+
+    fn map(&self) -> Result<ShardMap, Error> {
+        let stored = self.inventory.as_ref().map(|inventory| inventory.map.clone()).unwrap_or_default();
+        Ok(match self.replay(PLACEMENT)? {
+            StateMachine::Placement(placement) if placement.map().version > stored.version => placement.map().clone(),
+            _ => stored,
+        })
+    }
+
+    /// Whether this directory has the log of one of these voters.
+    fn is_among(&self, id: GroupId, voters: &BTreeSet<ReplicaId>, members: &Members) -> bool {
+        let own = self.inventory.as_ref().and_then(|inventory| inventory.replicas.get(&id));
+        let is_own = |voter: &ReplicaId| own.map_or(members.nodes.get(voter) == Some(&self.node), |own| own == voter);
+        voters.iter().any(is_own)
+    }
+}
+
+impl Recovery {
+    /// Opens the directories, and finds the source of each group. `dirs` must not be empty.
+    pub fn read(dirs: &[PathBuf], incarnation: Option<u16>) -> Result<Recovery, Error> {
+        let survivors = dirs.iter().map(|dir| Survivor::open(dir)).collect::<Result<Vec<_>, _>>()?;
+        let maps = survivors.iter().map(Survivor::map).collect::<Result<Vec<_>, _>>()?;
+        let map = maps.iter().max_by_key(|map| map.version).filter(|map| map.shards().next().is_some());
+        let map = map.ok_or(Error::NoMap)?.clone();
+        for (at, (survivor, own)) in survivors.iter().zip(&maps).enumerate() {
+            let why = match () {
+                () if own.is_founded() && own.lineage() != map.lineage() => "it is of another cluster than the others",
+                () if survivors[..at].iter().any(|other| other.node == survivor.node) => {
+                    "another one is of the same node"
+                }
+                () => continue,
+            };
+            return Err(unusable(survivor.dir.path())(why));
+        }
+        let least = u32::from(map.incarnation) + 1;
+        let incarnation = incarnation.or(least.try_into().ok());
+        let incarnation = incarnation.filter(|next| (least..=LAST_INCARNATION.into()).contains(&(*next).into()));
+        let incarnation = incarnation.ok_or(Error::Incarnation(least))?;
+        let sources = map.groups.keys().map(|id| Ok((*id, source(&survivors, *id)?))).collect::<Result<_, Error>>()?;
+        Ok(Recovery { node: survivors[0].node, incarnation, sources, map, survivors })
+    }
+
+    /// Writes the data directory of the new cluster's only node.
+    pub async fn write(&self, path: &Path) -> Result<(), Error> {
+        if fs::read_dir(path).is_ok_and(|mut files| files.next().is_some()) {
+            return Err(unusable(path)("it is not empty"));
+        }
+        let disk = Disk { birth: Birth(random::within(1..=u64::MAX)), is_original: false };
+        let map = self.next_map(disk.birth);
+        let placement = Placement::of(map.clone()).map_err(unusable(path))?;
+        let mut dir = DataDir::claim(path, &self.survivors[0].cluster, self.node)?;
+        dir.raise(Level::LATEST)?;
+        // From here on a start is refused until the log is there.
+        dir.mark_used()?;
+        let snapshots = Snapshots::open_dir(path, CACHE_BYTES).map_err(unusable(path))?;
+        let mut votes = BTreeMap::new();
+        for (&id, group) in &map.groups {
+            let (last, replica) = (self.end(id), group.replicas[0].id);
+            let state = match id {
+                PLACEMENT => StateMachine::Placement(Box::new(placement.clone())),
+                _ => self.next_state(&map, id)?,
+            };
+            let members = Members { configs: vec![[replica].into()], nodes: [(replica, self.node)].into() };
+            let meta = SnapshotMeta { last: Some(last), members_at: Some(last), members };
+            snapshots.save(id, &meta, &state.encode(Level::LATEST, 0)).map_err(unusable(path))?;
+            votes.insert(id, Vote { term: last.term, replica, committed: false });
+        }
+        let replicas = votes.iter().map(|(id, vote)| (*id, vote.replica)).collect();
+        Inventory { disk, map, replicas }.save(&snapshots).map_err(unusable(path))?;
+        write_votes(path, votes).await
+    }
+
+    /// The position of a group's new snapshot and membership.
+    fn end(&self, id: GroupId) -> LogPos {
+        let last = self.sources[&id].as_ref().map(|source| source.last);
+        LogPos { term: last.map_or(1, |last| last.term.max(1)), index: last.map_or(0, |last| last.index) + 1 }
+    }
+
+    fn next_map(&self, birth: Birth) -> ShardMap {
+        let mut map = self.map.clone();
+        let aim = map.roster.aim.or(map.shards().next().map(|(.., group)| group.replicas.len() as u8));
+        // The node registers its true address when it starts.
+        let info = map.nodes.get(&self.node).or(map.nodes.values().next()).cloned();
+        map.nodes = info.map(|info| (self.node, info)).into_iter().collect();
+        map.version.0 += JUMP * u64::from(self.incarnation - map.incarnation);
+        map.next_replica.0 += JUMP * u64::from(self.incarnation - map.incarnation);
+        map.incarnation = self.incarnation;
+        map.roster = Roster { level: Level::LATEST, aim, births: [(self.node, birth)].into(), ..Roster::default() };
+        for (&id, group) in &mut map.groups {
+            group.replicas = vec![Replica { id: map.next_replica, node: self.node }];
+            group.epoch.0 += u64::from(id != PLACEMENT);
+            map.next_replica.0 += 1;
+            map.roster.positions.insert(id, self.end(id).index);
+        }
+        map
+    }
+
+    fn next_state(&self, map: &ShardMap, id: GroupId) -> Result<StateMachine, Error> {
+        let source = self.sources[&id].as_ref();
+        let survivor = source.and_then(|source| self.survivors.iter().find(|survivor| survivor.node == source.node));
+        let mut state = survivor.map_or_else(|| Ok(StateMachine::empty(id)), |survivor| survivor.replay(id))?;
+        if let (StateMachine::Shard(machine), Some(range)) = (&mut state, map.groups[&id].range) {
+            let wall = SystemClock::shared().wall();
+            // The old incarnation first: in a shard that had none, tokens would start from 1.
+            for (old, incarnation) in [(&self.map, self.map.incarnation), (map, map.incarnation)] {
+                let (epoch, incarnation) = (RangeEpoch(old.groups[&id].epoch.0), Incarnation(incarnation));
+                let command = Command::SetRange { first: range.first, last: range.last, epoch, incarnation };
+                apply(machine, Term(self.end(id).term), wall, command);
+            }
+        }
+        Ok(state)
+    }
+}
+
+fn apply(machine: &mut Machine, term: Term, wall: WallMs, command: Command) {
+    machine.follow(term, Batch { at: machine.now(), wall, epoch: machine.epoch(), commands: vec![command] });
+}
+
+fn source(survivors: &[Survivor], id: GroupId) -> Result<Option<Source>, Error> {
+    let mut ends = Vec::new();
+    for survivor in survivors {
+        ends.extend(survivor.end(id)?.map(|end| (survivor, end)));
+    }
+    let Some((best, End { last, members, changed })) = ends.iter().max_by_key(|(_, end)| end.last) else {
+        return Ok(None);
+    };
+    let copies = |voters| ends.iter().filter(|(survivor, _)| survivor.is_among(id, voters, members)).count();
+    // A later membership would have been committed in a joint one, by a majority of these voters, too.
+    let is_whole =
+        !members.configs.is_empty() && members.configs.iter().all(|voters| 2 * copies(voters) >= voters.len());
+    let (copies, voters) = members.configs.last().map_or((0, 0), |voters| (copies(voters), voters.len()));
+    Ok(Some(Source { node: best.node, last: *last, changed: *changed, copies, voters, is_whole }))
+}
+
+/// Writes a log with a vote in the last term of each group. Without that, a group would go on in term 1.
+async fn write_votes(path: &Path, votes: BTreeMap<GroupId, Vote>) -> Result<(), Error> {
+    let draft = path.join("new");
+    fs::create_dir(&draft).map_err(unusable(path))?;
+    let (log, writer) = SharedLog::open_dir(&draft, Options::default(), Arc::new(|_| ())).map_err(unusable(path))?;
+    let written = async {
+        let votes = votes.into_iter().map(|(id, vote)| (log.group(id), vote_from_wire(vote)));
+        let all = votes.map(|(group, vote)| async move { group.set_vote(vote).await });
+        let written = futures_util::future::try_join_all(all).await;
+        log.close();
+        written
+    };
+    tokio::join!(written, writer.run()).0.map_err(unusable(path))?;
+    let file = crate::disk::log::FILE;
+    let moved = fs::rename(draft.join(file), path.join(file)).and_then(|()| fs::remove_dir(&draft));
+    moved.and_then(|()| fs::File::open(path)?.sync_all()).map_err(unusable(path))
+}

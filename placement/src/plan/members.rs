@@ -1,0 +1,62 @@
+//! The changes that concern nodes: the cluster's level, admissions, addresses and removals.
+
+use super::{Goal, Observed};
+use crate::{change::Change, ids::*, limits, machine::check_registration, map::*, roster::*};
+
+/// The next changes of the members.
+pub(crate) fn changes(map: &ShardMap, goal: &Goal, observed: &Observed) -> Vec<Change> {
+    let has_shards = map.shards().next().is_some();
+    // A founder that has not come in time has no data. It is refused later if it reads too little.
+    let is_excused = |node: &NodeId| !has_shards && observed.timeout_over && !observed.alive.contains(node);
+    let founders = goal.expected.iter().filter(|node| !has_shards && !observed.disks.contains_key(node));
+    let mut holding_back = outdated(map, observed).chain(founders.copied());
+    if map.roster.level < Level::LATEST && !observed.disks.is_empty() && holding_back.all(|node| is_excused(&node)) {
+        return vec![Change::Raise { level: Level::LATEST }];
+    }
+    let mut changes = admissions(map, observed);
+    if map.roster.level >= Level::ELASTIC && has_shards && map.roster.aim.is_none() {
+        // Fewer replicas than nodes were the operators' choice.
+        let present = map.nodes_needed();
+        let replicas = if present < goal.expected.len() { present as u8 } else { goal.aim.max(present as u8) };
+        changes.push(Change::Aim { replicas });
+    }
+    for (&node, state) in &map.roster.states {
+        if matches!(state, NodeState::Leaving { .. }) && map.replicas_on(node).next().is_none() {
+            changes.push(Change::Remove { node });
+        }
+    }
+    changes
+}
+
+/// The nodes that are not known to read the latest level.
+pub(crate) fn outdated<'a>(map: &'a ShardMap, observed: &'a Observed) -> impl Iterator<Item = NodeId> + 'a {
+    let unregistered = map.replicas(PLACEMENT).map(|replica| replica.node).filter(|node| !map.nodes.contains_key(node));
+    let reads = |node: &NodeId| observed.disks.get(node).is_some_and(|(level, _)| *level >= Level::LATEST);
+    map.nodes.keys().copied().chain(unregistered).filter(move |node| !reads(node))
+}
+
+fn admissions(map: &ShardMap, observed: &Observed) -> Vec<Change> {
+    let room = limits::NODES.saturating_sub(map.nodes.len());
+    let mut news = 0;
+    let mut changes = Vec::new();
+    for (&node, info) in &observed.infos {
+        let old = map.nodes.get(&node);
+        let change = match observed.disks.get(&node) {
+            _ if map.roster.level < Level::ELASTIC => {
+                (old != Some(info)).then(|| Change::Register { node, info: info.clone() })
+            }
+            Some(&(level, disk)) if level >= map.roster.level && disk.birth != Birth::NONE => {
+                let is_known = old == Some(info) && map.roster.births.get(&node) == Some(&disk.birth);
+                (!is_known).then(|| Change::Admit { node, info: info.clone(), disk })
+            }
+            _ => None,
+        };
+        // A change that would be refused is not logged, or every plan would log it again.
+        let Some(change) = change.filter(|_| check_registration(map, node, info).is_ok()) else { continue };
+        news += usize::from(old.is_none());
+        if old.is_some() || news <= room {
+            changes.push(change);
+        }
+    }
+    changes
+}

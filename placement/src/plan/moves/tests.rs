@@ -1,0 +1,322 @@
+//! The promises about moves, on a model of the groups' logs.
+
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::{Declined, HashKey, Membership, Order, Placement, Progress, REPLACE_AFTER, Step, obey, plan, reshape};
+
+/// A cluster in which each plan and each step of a leader succeeds.
+struct World {
+    placement: Placement,
+    goal: Goal,
+    observed: Observed,
+    logs: BTreeMap<GroupId, Membership>,
+    /// Every map so far.
+    maps: Vec<ShardMap>,
+    begun: usize,
+}
+
+impl World {
+    fn found(nodes: u32, shards: u32) -> World {
+        let founders: BTreeSet<NodeId> = (1..=nodes).map(NodeId).collect();
+        let mut placement = Placement::default();
+        let (hash_key, list) = (HashKey([1; 16]), founders.iter().copied().collect());
+        placement.apply(Change::FoundCluster { hash_key, incarnation: 1, placement: list }).unwrap();
+        let goal = Goal::new(shards, nodes.min(3) as u8, founders).unwrap().growing_to(3);
+        let mut world =
+            World { placement, goal, observed: Observed::default(), logs: BTreeMap::new(), maps: Vec::new(), begun: 0 };
+        (1..=nodes).for_each(|node| world.start(node, 1, None));
+        world.settle();
+        world
+    }
+
+    fn map(&self) -> &ShardMap {
+        self.placement.map()
+    }
+
+    /// Starts a node with the disk of this number.
+    fn start(&mut self, node: u32, disk: u64, domain: Option<u32>) {
+        let is_original = disk == 1 && self.goal.founders().contains(&NodeId(node));
+        let info = Node { quic: format!("n{node}:1"), http: None, domain: domain.map(|rack| format!("rack-{rack}")) };
+        self.observed.alive.insert(NodeId(node));
+        self.observed.silent.remove(&NodeId(node));
+        self.observed.infos.insert(NodeId(node), info);
+        self.observed.disks.insert(NodeId(node), (Level::LATEST, Disk { birth: Birth(disk), is_original }));
+    }
+
+    fn stop(&mut self, node: u32, silent: Duration) {
+        self.observed.alive.remove(&NodeId(node));
+        self.observed.infos.remove(&NodeId(node));
+        self.observed.disks.remove(&NodeId(node));
+        self.observed.silent.insert(NodeId(node), silent);
+    }
+
+    fn order(&mut self, order: Order) -> Result<(), Declined> {
+        for change in obey(self.map(), &self.observed, order)? {
+            self.placement.apply(change).unwrap();
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, node: u32, state: NodeState) -> Result<(), Declined> {
+        self.order(Order::SetState { node: NodeId(node), state })
+    }
+
+    fn runs(&self, group: GroupId, replica: ReplicaId, node: NodeId) -> bool {
+        let disk = self.observed.disks.get(&node);
+        disk.is_some_and(|(_, disk)| self.map().own_replica(group, node, *disk) == Some(replica))
+    }
+
+    /// Each group with a majority takes one step by the map that `pick` selects. Returns whether any did.
+    fn lead(&mut self, pick: impl Fn(&[ShardMap]) -> &ShardMap) -> bool {
+        let mut has_stepped = false;
+        self.maps.push(self.map().clone());
+        for (id, group) in self.map().groups.clone() {
+            let nodes: BTreeMap<_, _> = group.replicas.iter().map(|replica| (replica.id, replica.node)).collect();
+            let first = Membership { at: 0, voters: vec![nodes.keys().copied().collect()], nodes };
+            let log = self.logs.entry(id).or_insert(first).clone();
+            let runs = |replica: ReplicaId| log.nodes.get(&replica).is_some_and(|node| self.runs(id, replica, *node));
+            let has_quorum = log.voters.iter().all(|set| 2 * set.iter().filter(|id| runs(**id)).count() > set.len());
+            let leader = log.staying().find(|id| runs(*id)).filter(|_| has_quorum).map(|id| log.nodes[&id]);
+            let next = leader.and_then(|_| reshape(pick(&self.maps), id, &log, runs));
+            self.observed.leaders.remove(&id);
+            self.observed.leaders.extend(leader.map(|leader| (id, leader)));
+            if let Some(next) = next {
+                let next = Membership { at: log.at + 1, ..next };
+                self.observed.settled.extend(next.settled().map(|settled| (id, settled)));
+                self.logs.insert(id, next);
+                has_stepped = true;
+            }
+            let known: BTreeSet<ReplicaId> = self.map().replicas(id).map(|replica| replica.id).collect();
+            assert!(self.logs[&id].nodes.keys().all(|id| known.contains(id)), "a member that its node may erase");
+        }
+        has_stepped
+    }
+
+    /// Logs the changes of one plan. Returns whether there were any.
+    fn drive(&mut self) -> bool {
+        let before = self.map().version;
+        for step in plan(self.map(), &self.goal, &self.observed) {
+            let Step::Log(change) = step else { continue };
+            self.begun += usize::from(matches!(change, Change::BeginMove { .. }));
+            assert_eq!(self.placement.apply(change.clone()), Ok(()), "{change:?}");
+        }
+        self.map().version > before
+    }
+
+    fn settle(&mut self) {
+        let is_done = (0..5_000).any(|_| !(self.lead(|maps| maps.last().unwrap()) | self.drive()));
+        assert!(is_done, "invariant 4: the moves do not end");
+    }
+
+    fn nodes(&self, group: u32) -> Vec<u32> {
+        let nodes: BTreeSet<u32> = self.map().replicas(GroupId(group)).map(|replica| replica.node.0).collect();
+        nodes.into_iter().collect()
+    }
+
+    fn loads(&self) -> Vec<usize> {
+        let load = |node| self.map().replicas_on(node).filter(|(group, _)| *group != PLACEMENT).count();
+        self.map().active().map(load).collect()
+    }
+
+    fn progress(&self) -> Progress {
+        Progress::of(self.map(), &self.goal, &self.observed, |_| Default::default())
+    }
+}
+
+const LEAVING: NodeState = NodeState::Leaving { successor: None };
+
+#[test]
+fn one_node_grows_to_three_and_five_and_shrinks_again() {
+    let mut world = World::found(1, 10);
+    world.start(2, 1, None);
+    world.settle();
+    assert_eq!(world.loads(), [10, 0], "two voters would survive no more failures than one");
+    world.start(3, 1, None);
+    world.settle();
+    assert_eq!((world.loads(), world.nodes(0), world.begun), (vec![10; 3], vec![1, 2, 3], 11));
+    world.start(4, 1, None);
+    world.start(5, 1, None);
+    world.settle();
+    assert_eq!((world.loads(), world.nodes(0).len()), (vec![6; 5], 5));
+    assert_eq!(world.begun, 11 + 12 + 1, "no replica moves twice");
+
+    for node in [1, 2] {
+        world.set(node, LEAVING).unwrap();
+    }
+    let refused = world.set(3, NodeState::Draining).unwrap_err();
+    assert_eq!(refused, Rejected::TooFewNodes { node: NodeId(3), left: 2, needed: 3 }.into());
+    world.settle();
+    assert_eq!((world.map().nodes.len(), world.nodes(0)), (3, vec![3, 4, 5]));
+    world.order(Order::Aim { replicas: 1 }).unwrap();
+    for node in [3, 4] {
+        world.set(node, LEAVING).unwrap();
+    }
+    world.settle();
+    assert_eq!((world.loads(), world.nodes(0)), (vec![10], vec![5]));
+    assert!(world.set(5, LEAVING).is_err(), "the last replica stays");
+    assert!(world.progress().is_settled());
+}
+
+#[test]
+fn a_node_with_a_new_disk_gets_fresh_replicas_and_opens_no_old_one() {
+    let mut world = World::found(3, 4);
+    let old: Vec<_> = world.map().replicas_on(NodeId(3)).collect();
+    world.start(3, 2, None);
+    for _ in 0..2 {
+        assert!(old.iter().all(|(group, replica)| !world.runs(*group, *replica, NodeId(3))));
+        world.drive();
+    }
+    assert_eq!(world.progress().nodes[&NodeId(3)].lost.len(), 5);
+    world.settle();
+    let new: Vec<_> = world.map().replicas_on(NodeId(3)).collect();
+    assert!(new.len() == 5 && new.iter().all(|replica| !old.contains(replica)), "{new:?}");
+    assert!(world.map().roster.lost.is_empty());
+}
+
+#[test]
+fn disks_that_return_have_their_replicas_again() {
+    let mut world = World::found(5, 1);
+    let on = world.nodes(1);
+    on[..2].iter().for_each(|node| world.start(*node, 2, None));
+    world.settle();
+    assert!(world.progress().blocked[0].why.starts_with("no leader"));
+    on[..2].iter().for_each(|node| world.start(*node, 1, None));
+    world.settle();
+    assert!(world.progress().is_settled() && world.map().position(GroupId(1)) == 0);
+}
+
+#[test]
+fn a_dead_node_is_replaced_after_its_time_if_there_is_a_spare_and_no_other_is_silent() {
+    let mut world = World::found(3, 4);
+    world.stop(3, REPLACE_AFTER);
+    world.settle();
+    assert_eq!((world.begun, world.progress().blocked[0].groups.len()), (0, 5), "invariant 2");
+    world.stop(3, REPLACE_AFTER / 2);
+    world.start(4, 1, None);
+    world.settle();
+    assert_eq!(world.begun, 0);
+    world.stop(3, REPLACE_AFTER);
+    world.settle();
+    assert_eq!((world.loads(), world.nodes(0)), (vec![4, 4, 0, 4], vec![1, 2, 4]));
+
+    let mut world = World::found(7, 20);
+    world.stop(6, REPLACE_AFTER);
+    world.stop(7, Duration::from_secs(5));
+    world.settle();
+    assert_eq!(world.begun, 0, "invariant 3");
+}
+
+#[test]
+fn a_removed_number_is_refused_until_it_is_freed() {
+    let mut world = World::found(4, 4);
+    world.set(4, LEAVING).unwrap();
+    world.settle();
+    assert!(!world.map().nodes.contains_key(&NodeId(4)), "although it still reports");
+    assert_eq!(world.set(4, LEAVING), Ok(()));
+    world.set(4, NodeState::Active).unwrap();
+    world.settle();
+    assert_eq!(world.loads(), [3; 4]);
+}
+
+#[test]
+fn orders_that_cannot_be_executed_name_the_reason() {
+    let mut world = World::found(5, 1);
+    let (on, group) = (world.nodes(1), GroupId(1));
+    let free: Vec<u32> = (1..=5).filter(|node| !on.contains(node)).collect();
+    let order = |from, to| Order::Move { group, from: NodeId(from), to: NodeId(to) };
+    assert_eq!(world.order(order(on[0], on[1])), Err(Declined::HasReplica(group, NodeId(on[1]))));
+    assert_eq!(world.order(order(free[0], free[1])), Err(Declined::NoReplica(group, NodeId(free[0]))));
+    assert_eq!(world.order(order(on[0], 9)), Err(Rejected::NoSuchNode(NodeId(9)).into()));
+    assert_eq!(world.order(order(on[0], free[0])), Ok(()));
+    assert_eq!(world.order(order(on[0], free[0])), Ok(()), "a repeat");
+    assert_eq!(world.order(order(on[1], free[1])), Err(Rejected::Moving(group).into()));
+    world.settle();
+    world.stop(free[1], Duration::ZERO);
+    world.stop(on[0], Duration::ZERO);
+    assert_eq!(world.order(order(on[1], free[1])), Err(Declined::Silent(NodeId(free[1]))));
+    assert!(matches!(world.set(on[1], NodeState::Draining), Err(Declined::TooFewAlive { left: 2, .. })));
+}
+
+#[test]
+fn the_level_rises_when_all_nodes_read_it_or_the_last_old_one_is_dead_and_removed() {
+    let mut world = World::found(4, 2);
+    world.placement = Placement::of(ShardMap { roster: Roster::default(), ..world.map().clone() }).unwrap();
+    world.observed.disks.remove(&NodeId(4));
+    world.settle();
+    assert_eq!(world.set(4, LEAVING), Err(Rejected::Level.into()));
+    assert!(world.progress().blocked[0].why.contains("node 4"));
+    world.stop(4, Duration::ZERO);
+    world.settle();
+    assert_eq!(world.map().roster.level, Level::FIRST);
+    world.set(4, LEAVING).unwrap();
+    world.settle();
+    assert_eq!((world.map().roster.level, world.loads()), (Level::LATEST, vec![2; 3]));
+}
+
+#[test]
+fn no_voter_is_promoted_before_it_has_caught_up() {
+    let mut world = World::found(1, 1);
+    world.start(2, 1, None);
+    world.start(3, 1, None);
+    while world.drive() {}
+    world.stop(3, Duration::ZERO);
+    world.settle();
+    assert_eq!((world.logs[&GroupId(1)].voters.len(), world.logs[&GroupId(1)].nodes.len()), (1, 3));
+    world.stop(3, GIVE_UP);
+    world.settle();
+    assert_eq!(world.nodes(1), [1], "the move is cancelled");
+}
+
+proptest! {
+    /// Invariant 4, and the first invariant of placing.
+    #[test]
+    fn replicas_spread_over_nodes_and_domains(shards in 1..30u32, more in 2..8u32, racks in 0..5u32) {
+        let mut world = World::found(1, shards);
+        for node in 1..=1 + more {
+            world.start(node, 1, (racks > 0).then(|| node % racks));
+            world.settle();
+        }
+        let loads = world.loads();
+        let is_even = loads.iter().max().unwrap() - loads.iter().min().unwrap() <= 1;
+        prop_assert!(is_even || racks > 0, "{loads:?}");
+        for shard in (1..=shards).filter(|_| racks > 0) {
+            let used: BTreeSet<u32> = world.nodes(shard).iter().map(|node| node % racks).collect();
+            prop_assert_eq!(used.len() as u32, racks.min(3));
+        }
+    }
+
+    /// Leaders act by maps of any age, and everything is interrupted anywhere.
+    #[test]
+    fn the_map_and_the_logs_agree_in_the_end(
+        events in proptest::collection::vec((0..14u8, 1..=6u32, any::<u16>()), 0..150),
+    ) {
+        let mut world = World::found(3, 3);
+        for (kind, node, number) in events {
+            let (to, group) = (NodeId(u32::from(number) % 6 + 1), GroupId(u32::from(number) % 4));
+            match kind {
+                0 | 1 => world.start(node, 1, None),
+                2 => world.stop(node, Duration::from_secs(number.into())),
+                3 => drop(world.set(node, [NodeState::Active, NodeState::Draining, LEAVING][usize::from(number) % 3])),
+                4 => drop(world.order(Order::Move { group, from: NodeId(node), to })),
+                5 => drop(world.order(Order::Aim { replicas: [1, 3, 5][usize::from(number) % 3] })),
+                6..=8 => drop(world.drive()),
+                9 | 10 => drop(world.lead(|maps| &maps[usize::from(number) % maps.len()])),
+                _ => drop(world.lead(|maps| maps.last().unwrap())),
+            }
+            prop_assert_eq!(&Placement::restore(&world.placement.snapshot()).unwrap(), &world.placement);
+        }
+        for node in 1..=6 {
+            world.start(node, 1, None);
+            let _ = world.set(node, NodeState::Active);
+        }
+        world.settle();
+        prop_assert!(world.progress().is_settled(), "{:?}", world.progress());
+        for (id, log) in &world.logs {
+            let voters: BTreeSet<ReplicaId> = world.map().replicas(*id).map(|replica| replica.id).collect();
+            prop_assert_eq!(log.settled(), Some(Settled { at: world.map().position(*id), voters }));
+        }
+    }
+}
