@@ -26,6 +26,9 @@ const SETTLING: Duration = Duration::from_secs(2);
 const TRANSFER: Duration = Duration::from_millis(500);
 /// How long a leader may take to decide about a transfer.
 const VERDICT: Duration = Duration::from_secs(1);
+/// How long a move of replicas holds the leaderships back. The next moves would undo their balance. A move that takes
+/// longer may be stuck.
+const HOLDS_BACK: Duration = Duration::from_secs(10);
 /// How long a node that was not fit to lead a group is not asked again.
 const UNFIT: Duration = Duration::from_secs(10);
 
@@ -47,7 +50,7 @@ pub(super) struct Driving {
 struct Pace {
     /// The term in which this node leads, and when that began.
     led: Option<(u64, Duration)>,
-    /// When the last leadership was moved in that term.
+    /// When the last leadership or replica moved in that term.
     moved: Option<Duration>,
     /// The nodes that were not fit to lead a group, and when that was found.
     unfit: BTreeMap<(GroupId, NodeId), Duration>,
@@ -112,6 +115,9 @@ pub(super) async fn run(host: Arc<Host>, group: Group) {
             host.progress(&map, &observed).blocked.iter().map(|blocked| blocked.groups.len()).sum();
         pace.unfit.retain(|_, at| now.saturating_sub(*at) < UNFIT);
         observed.unfit = pace.unfit.keys().copied().collect();
+        if host.driving().moves.values().any(|(_, began)| now.saturating_sub(*began) < HOLDS_BACK) {
+            pace.moved = Some(now);
+        }
         let may_move = pace.may_move(now, oldest);
         for step in plan(&map, &host.parts.goal, &observed) {
             match step {

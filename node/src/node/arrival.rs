@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::timeout;
 use wardlock_placement::{MapVersion, ShardMap};
 use wardlock_router::link::{
@@ -29,11 +29,20 @@ pub(super) async fn ask_seeds(settings: &Settings) -> Result<bool, String> {
     let config = LinkConfig { handshake_timeout: TIMEOUT, ..LinkConfig::default() };
     let endpoint = Endpoint::bind(address, &settings.identity, &settings.cluster, settings.node, service, config);
     let endpoint = endpoint.map_err(|error| error.to_string())?;
-    let answers = join_all(seeds.iter().map(|seed| ask(&endpoint, settings, seed))).await;
-    let verdict = match answers.iter().flatten().flatten().max_by_key(|map| map.version) {
-        Some(map) => check(&endpoint, settings, map).await.map(|()| true),
-        None => answers.into_iter().find_map(Result::err).map_or(Ok(false), Err),
-    };
+    let mut answers: FuturesUnordered<_> = seeds.iter().map(|seed| ask(&endpoint, settings, seed)).collect();
+    let mut verdict = Ok(false);
+    while let Some(answer) = answers.next().await {
+        match answer {
+            // The first map is enough, so that a dead seed costs no time.
+            Ok(Some(map)) => {
+                verdict = check(&endpoint, settings, &map).await.map(|()| true);
+                break;
+            }
+            Ok(None) => {}
+            Err(why) => verdict = Err(why),
+        }
+    }
+    drop(answers);
     endpoint.close().await;
     verdict
 }
