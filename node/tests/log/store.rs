@@ -8,7 +8,7 @@ use std::{
 use crate::support::*;
 use openraft::{
     RaftLogReader,
-    storage::{IOFlushed, RaftLogStorage},
+    storage::{IOFlushed, RaftLogStorage, RaftStateMachine},
     type_config::TypeConfigExt,
 };
 use redb::{Database, ReadableTable, TableDefinition};
@@ -17,7 +17,7 @@ use wardlock::{
         log::{JournalError, OpenError, Options, SharedLog},
         snapshots::{SnapshotError, Snapshots},
     },
-    raft::types::Types,
+    raft::{snapshot::SnapshotData, store::Store, types::Types},
 };
 use wardlock_placement::GroupId;
 use wardlock_sim::disk::Survivors;
@@ -105,15 +105,29 @@ fn an_erased_group_starts_blank_after_a_crash_at_any_point() {
     }
 }
 
-/// A snapshot is saved after the entries that contradict it are cut off. They must not return beside it.
+/// The entries that contradict a snapshot are cut off before it is installed. A crash must not bring them back beside it.
 #[test]
-fn a_truncation_is_durable_after_a_flush() {
+fn a_snapshot_is_saved_only_when_the_truncation_before_it_is_durable() {
     paused(async {
         let disk = MemDisk::default();
-        let mut a = start(&disk, journaled()).group(A);
-        append(&mut a, (0..10).map(|index| entry(1, index, 50)).collect()).await.unwrap();
-        a.truncate_after(Some(id(1, 3))).await.unwrap();
-        a.flush().await.unwrap();
+        let log = start(&disk, journaled());
+        append(&mut log.group(A), (0..10).map(|index| entry(1, index, 50)).collect()).await.unwrap();
+        let disk = disk.kill();
+        let (log, writer) = open(&disk, journaled()).unwrap();
+        let snapshots = Arc::new(Snapshots::open(MemDisk::default(), 1 << 20).unwrap());
+        let maps = tokio::sync::watch::Sender::default();
+        let (mut store, _) = Store::open(log.group(A), Arc::clone(&snapshots), maps, never()).await.unwrap();
+
+        log.group(A).truncate_after(Some(id(1, 3))).await.unwrap();
+        let installing = tokio::spawn(async move {
+            let meta = wardlock::raft::types::SnapshotMeta { last_log_id: Some(id(2, 7)), ..Default::default() };
+            let data = SnapshotData::Received(wardlock_machine::Machine::new().snapshot().into());
+            store.install_snapshot(&meta, data).await
+        });
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(snapshots.load_meta(A).unwrap().is_none(), "the log's writer has not run yet");
+        tokio::spawn(writer.run());
+        installing.await.unwrap().unwrap();
         let log = start(&disk.power_off(Survivors::Synced), journaled());
         assert_eq!(indices(&view(&mut log.group(A)).await), [0, 1, 2, 3]);
     });

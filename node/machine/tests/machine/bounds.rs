@@ -273,6 +273,7 @@ fn the_snapshot_format_is_stable() {
     }
     let whole: Vec<usize> = (1..bytes.len()).filter(|end| as_version(5, *end).is_ok()).collect();
     assert_eq!(whole.len(), 1, "it ends where the times begin");
+    assert_eq!(shard.machine.oldest_snapshot_into(Vec::new()), [&[5], &bytes[1..whole[0]]].concat());
     assert_eq!(as_version(5, whole[0]), Ok(shard.machine));
     let mut longer = bytes;
     longer.push(0);

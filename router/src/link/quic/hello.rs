@@ -218,3 +218,24 @@ impl From<ConnectionError> for DialError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_refused_below_the_clusters_level_or_with_another_lineage() {
+        let own = Lineage { founding: 7, incarnation: 2 };
+        let why = |level, lineage, least| admit(NodeId(4), level, lineage, Some((own, least))).err().map(|why| why.1);
+        assert_eq!(why(Level::FIRST, None, Level::FIRST), None, "the first release names no lineage");
+        assert_eq!(why(Level::LATEST, None, Level::LATEST), None, "nor does a node that joins");
+        assert_eq!(why(Level::LATEST, Some(own), Level::LATEST), None);
+        for (level, lineage, expected) in [
+            (Level::FIRST, None, "older version"),
+            (Level::LATEST, Some(Lineage { founding: 8, ..own }), "two different clusters"),
+            (Level::LATEST, Some(Lineage { incarnation: 1, ..own }), "recovered"),
+        ] {
+            assert!(why(level, lineage, Level::LATEST).is_some_and(|why| why.contains(expected)), "{expected}");
+        }
+    }
+}
