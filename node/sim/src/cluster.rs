@@ -208,7 +208,7 @@ impl Cluster {
         let connected = Arc::new(DirectDialer(Arc::clone(&transport)));
         let client = Client::with_clock(connected, self.seeds(), Arc::clone(&machine.clock) as _);
         let founders: BTreeSet<NodeId> = (1..=self.shape.nodes).map(NodeId).collect();
-        // A single founder has no node to ask, so it is told to found only once.
+        // A single founder has no peer to ask, so after a wipe it joins: it would found a second cluster.
         let founds = founders.contains(&node) && (founders.len() > 1 || machine.generation == 0);
         let goal =
             Goal::new(self.shape.shards, 3.min(self.shape.nodes as u8), founders).expect("the shape makes a goal");

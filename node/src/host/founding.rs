@@ -1,7 +1,8 @@
 //! Decides whether a node with an empty disk founds a cluster or joins one.
 //!
-//! An empty disk may be new, or may have replaced one with votes and data. So a node founds only if it is told to, or
-//! if the other nodes of its list have no cluster either. A node with a shard has a map, so no data exists then.
+//! An empty disk may be new, or may have replaced one with votes and data. So a node founds only if the operator
+//! passes `--found`, or if the other nodes of `peers` have no cluster either. Every node with a shard has a map, so
+//! nodes without a map have no data to lose.
 
 use std::{sync::Arc, time::Duration};
 

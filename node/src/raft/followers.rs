@@ -74,7 +74,7 @@ impl Followers {
         sending.filter(|sending| sending.at.elapsed() < INSTALLING)
     }
 
-    /// Forgets the replicas that the library no longer connects to and that are no members.
+    /// Keeps the members, and the replicas to which the library holds a connection. Drops the others.
     pub fn retain(&self, is_member: impl Fn(ReplicaId) -> bool) {
         lock(&self.0).retain(|id, follower| is_member(*id) || Arc::strong_count(follower) > 1);
     }

@@ -22,7 +22,7 @@ impl Raft {
         self.shared.followers.lost_entries(self.term()).into_keys().collect()
     }
 
-    /// The node of a member, by the group's own log. The map may not name the member yet, or no longer.
+    /// The node of a member, by the group's own log. During a move, the map can differ from that log.
     pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         let metrics = self.metrics();
         let memberships = [&metrics.membership_config, &metrics.committed_membership_config];

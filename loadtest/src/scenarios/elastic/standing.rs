@@ -155,7 +155,7 @@ impl Standing {
     }
 }
 
-/// Changes a path until it is told to stop, and returns the last version.
+/// Changes a path until `stop` is set, and returns the last version.
 async fn write(client: Client, path: String, delay: Duration, stop: watch::Receiver<bool>) -> anyhow::Result<u64> {
     sleep(delay).await;
     loop {
