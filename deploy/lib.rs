@@ -13,6 +13,7 @@ pub const MONITORING: &[(&str, &str)] = files![
     "grafana/provisioning/datasources/wardlock.yml",
     "grafana/dashboards/overview.json",
     "grafana/dashboards/shards.json",
+    "grafana/dashboards/moves.json",
     "grafana/dashboards/sessions.json",
     "grafana/dashboards/node.json",
 ];

@@ -199,6 +199,9 @@ pub enum Rejected {
     /// The move does not fit the group's voters.
     #[error("the move does not fit the replicas of shard {0}")]
     Move(GroupId),
+    /// The node that leaves is named as its own successor.
+    #[error("node {0} cannot replace itself: after the loss of its disk, start it with an empty data directory")]
+    OwnSuccessor(NodeId),
 }
 
 /// Bytes that are not a change.

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use wardlock_placement::{GroupId, Level, NodeId, ReplicaId};
 use wardlock_router::link::{CallError, Transport};
 use wardlock_wire::{
-    Body, Lane, Response,
+    Body, Lane, Refusal, Response,
     raft::{self as wire, RaftReply, RaftRequest},
 };
 
@@ -36,6 +36,8 @@ use super::{
     types::*,
 };
 
+/// A leader may call a new replica before the replica's node has the map. For this long, that is not logged.
+const REPLICA_START: Duration = Duration::from_secs(2);
 /// The most appends of one group to one replica under way at once. A few let batches overlap with the follower's disk.
 /// More would only queue there.
 const APPENDS_IN_FLIGHT: usize = 4;
@@ -93,6 +95,7 @@ impl Network {
             contact: self.contacts.with(node),
             traffic: Arc::clone(&self.traffic),
             appends,
+            made: Instant::now(),
         }
     }
 }
@@ -110,6 +113,7 @@ pub struct ReplicaClient {
     traffic: Arc<Traffic>,
     /// The lane for appends, with and without entries.
     appends: Lane,
+    made: Instant,
 }
 
 impl ReplicaClient {
@@ -130,6 +134,9 @@ impl ReplicaClient {
             }
             // The link logs these itself.
             Ok(Err(error @ (CallError::NotSent(_) | CallError::Lost))) => return Err(unreachable(error)),
+            Ok(Err(error @ CallError::Refused(Refusal::NoReplica { .. }))) if self.made.elapsed() < REPLICA_START => {
+                return Err(unreachable(error));
+            }
             Ok(Ok(other)) => unexpected(&other),
             Ok(Err(error)) => unreachable(error),
             Err(_elapsed) => RPCError::Timeout(Timeout { action: kind, id: self.from.0, target: self.to.0, timeout }),

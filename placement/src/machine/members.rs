@@ -61,7 +61,7 @@ impl Placement {
         if let NodeState::Leaving { successor: Some(successor) } = state
             && !others.contains(&successor)
         {
-            return Err(Rejected::NotActive(successor));
+            return Err(if successor == node { Rejected::OwnSuccessor(node) } else { Rejected::NotActive(successor) });
         }
         let needed = self.map.nodes_needed();
         if self.map.state(node) == NodeState::Active && others.len() < needed {

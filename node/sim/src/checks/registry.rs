@@ -26,8 +26,8 @@ pub(super) struct Registry {
     lists: Vec<(String, u64, BTreeMap<String, u64>)>,
     /// Acknowledged registrations, and whether their clients believe in them.
     believed: BTreeMap<(Id, SessionId), Believes>,
-    /// The session of each instance, as the watches report it.
-    owners: BTreeMap<Id, SessionId>,
+    /// The sessions that registered each instance, by revision: one watch may be behind another.
+    owners: BTreeMap<Id, BTreeMap<u64, SessionId>>,
     compared: u64,
 }
 
@@ -57,7 +57,7 @@ impl Registry {
             event::Delivered::Registered { instance, session } => {
                 let id = id(instance);
                 if self.note(&id, revision, true)? {
-                    self.owners.insert(id, *session);
+                    self.owners.entry(id).or_default().insert(revision, *session);
                 }
             }
             event::Delivered::Health { instance, .. } => {
@@ -68,7 +68,8 @@ impl Registry {
                 if !self.note(&id, revision, false)? {
                     return Ok(());
                 }
-                let Some(session) = self.owners.remove(&id) else { return Ok(()) };
+                let owner = self.owners.get(&id).and_then(|owners| owners.range(..revision).next_back());
+                let Some((_, &session)) = owner else { return Ok(()) };
                 let lost = matches!(reason, EndReason::SessionExpired | EndReason::SessionClosed);
                 let believed = self.believed.remove(&(id.clone(), session));
                 if lost && believed.is_some_and(|believes| believes.now()) {
@@ -205,6 +206,15 @@ mod tests {
             goes(10, EndReason::SessionExpired),
         ];
         assert_eq!(run(&all), Ok(()));
+    }
+
+    #[test]
+    fn an_end_that_is_delivered_late_belongs_to_the_session_before_it() {
+        let before = delivered(2, event::Delivered::Registered { instance: "i".into(), session: session(2) });
+        let expires = |revision| goes(revision, EndReason::SessionExpired);
+        let events = [before, registered(5, true), comes(5), expires(3), expires(6)];
+        assert_eq!(run(&events[..4]), Ok(()));
+        assert!(run(&events).is_err());
     }
 
     #[test]

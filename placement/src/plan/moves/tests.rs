@@ -148,6 +148,8 @@ fn one_node_grows_to_three_and_five_and_shrinks_again() {
     }
     let refused = world.set(3, NodeState::Draining).unwrap_err();
     assert_eq!(refused, Rejected::TooFewNodes { node: NodeId(3), left: 2, needed: 3 }.into());
+    let refused = world.set(3, NodeState::Leaving { successor: Some(NodeId(3)) }).unwrap_err();
+    assert_eq!(refused, Rejected::OwnSuccessor(NodeId(3)).into());
     world.settle();
     assert_eq!((world.map().nodes.len(), world.nodes(0)), (3, vec![3, 4, 5]));
     world.order(Order::Aim { replicas: 1 }).unwrap();
