@@ -16,6 +16,11 @@ pub(crate) fn is_json(media_type: &str) -> bool {
     essence == "application/json" || suffixed.is_some_and(|word| !word.is_empty())
 }
 
+/// Whether a browser shows the type as text, and runs nothing in it.
+pub(crate) fn is_inert(media_type: &str) -> bool {
+    is_json(media_type) || essence(media_type) == "text/plain"
+}
+
 /// Whether a body of this type is read as a JSON document: JSON, or a form, because `curl -d` sends everything as a
 /// form. Pages of other sites can send forms, too, but they are refused by their origin.
 pub(crate) fn is_document(given: &HeaderValue) -> bool {

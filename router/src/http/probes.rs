@@ -11,8 +11,9 @@
 use std::{future::Future, time::Duration};
 
 use axum::response::Response;
+use bytes::Bytes;
 use http::Method;
-use hyper::body::Incoming;
+use hyper::body::Body;
 use tokio::{net::TcpListener, time::Instant};
 
 use crate::http::{
@@ -51,9 +52,9 @@ impl<B> Clone for Probes<B> {
 
 impl<B: Backend> RequestHandler for Probes<B> {
     const LIMIT: &str = "probe_connections";
-    const UNREAD: Option<Duration> = Some(QUIET);
+    const UNREAD: Duration = QUIET;
 
-    async fn answer(&self, request: hyper::Request<Incoming>) -> Response {
+    async fn answer(&self, request: hyper::Request<impl Body<Data = Bytes, Error: Send> + Send>) -> Response {
         let started = Instant::now();
         let route = probe(request.method(), request.uri().path());
         let op = route.as_ref().map_or("none", Route::op);

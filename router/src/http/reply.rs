@@ -8,7 +8,7 @@ use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 use wardlock_machine::{Name, Version};
 
-use super::{consistency::Age, problem::Problem};
+use super::{consistency::Age, media_type::is_inert, problem::Problem};
 
 /// The type of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,6 +148,9 @@ impl From<Reply> for Response {
         // A 304 is about the copy that the client has, which keeps its type.
         if reply.status != StatusCode::NOT_MODIFIED {
             let media_type = reply.media_type.unwrap_or_else(|| HeaderValue::from_static(reply.content.media_type()));
+            if reply.content == Content::Value && !media_type.to_str().is_ok_and(is_inert) {
+                headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
+            }
             headers.insert(header::CONTENT_TYPE, media_type);
         }
         if reply.content == Content::Value {

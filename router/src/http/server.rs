@@ -5,29 +5,23 @@
 //! 2. A new connection is closed if its first head, or its TLS handshake, takes longer than
 //!    [`ServerConfig::header_timeout`]. Each later head may take [`ServerConfig::idle_timeout`], the silence before it
 //!    included. The gateway limits the time for bodies.
-//! 3. There are at most [`ServerConfig::connections`]; others wait in the kernel's queue.
-//! 4. At shutdown it accepts no more connections, ends the event streams, lets requests finish for
+//! 3. There are at most [`ServerConfig::connections`]; others wait in the kernel's queue. One address cannot keep them
+//!    waiting with connections that are idle or slow: see `slots`.
+//! 4. A connection is closed if its client has read nothing of a response for a minute.
+//! 5. At shutdown it accepts no more connections, ends the event streams, lets requests finish for
 //!    [`ServerConfig::drain`], then closes the rest.
 
-use std::{
-    convert::Infallible,
-    future::Future,
-    io,
-    net::SocketAddr,
-    pin::Pin,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    task::{Context, Poll},
-    time::{Duration, Instant},
-};
+mod read_timer;
+mod slots;
+mod stall;
+
+use std::{convert::Infallible, future::Future, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::response::Response;
+use bytes::Bytes;
 use http::{Request, StatusCode, Version, header::HOST};
 use hyper::{
-    body::Incoming,
-    rt::{Sleep, Timer},
+    body::{Body, Incoming},
     server::conn::http1,
     service::service_fn,
 };
@@ -38,12 +32,11 @@ use hyper_util::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
-    task::JoinSet,
 };
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
+use self::{read_timer::ReadTimer, slots::Slots, stall::Measured};
 use crate::{
     LogThrottle,
     http::{Gateway, backend::Backend, problem::Problem, sites::Sites},
@@ -129,11 +122,14 @@ pub fn check(addr: SocketAddr, tls: Option<&MutualTls>) -> Result<(), ServeError
 pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
     /// The name of the listener's limit of connections in the metrics.
     const LIMIT: &str;
-    /// The time that a client has to read more of a response; `None` for no limit.
-    const UNREAD: Option<Duration> = None;
+    /// The time that a client has to read more of a response.
+    const UNREAD: Duration;
 
     /// Answers one request.
-    fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Response> + Send;
+    fn answer(
+        &self,
+        request: Request<impl Body<Data = Bytes, Error: Send> + Send>,
+    ) -> impl Future<Output = Response> + Send;
 
     /// Ends the responses that have no end of their own.
     fn stop(&self);
@@ -153,8 +149,9 @@ impl<B: Backend> GatewayHandler<B> {
 
 impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
     const LIMIT: &str = "http_connections";
+    const UNREAD: Duration = Duration::from_secs(60);
 
-    async fn answer(&self, request: Request<Incoming>) -> Response {
+    async fn answer(&self, request: Request<impl Body<Data = Bytes, Error: Send> + Send>) -> Response {
         match check_host(&request) {
             Ok(()) => self.gateway.handle_for(&self.sites, request).await,
             Err(problem) => self.gateway.refuse(problem),
@@ -198,26 +195,21 @@ pub(crate) async fn listen<A: RequestHandler>(
     shutdown: impl Future<Output = ()>,
     config: ServerConfig,
 ) {
-    let slots = Arc::new(Semaphore::new(config.connections.min(Semaphore::MAX_PERMITS)));
+    let mut slots = Slots::new(config.connections);
     let graceful = GracefulShutdown::new();
     let warnings = LogThrottle::new();
-    let mut connections = JoinSet::new();
     let mut shutdown = std::pin::pin!(shutdown);
     let used = metrics::gauge!("wardlock_limit_used_ratio", "limit" => A::LIMIT);
     loop {
-        used.set(connections.len() as f64 / config.connections as f64);
-        let accept = async {
-            let slot = Arc::clone(&slots).acquire_owned().await;
-            (listener.accept().await, slot)
-        };
-        let (accepted, slot) = tokio::select! {
+        used.set(slots.used() as f64 / config.connections as f64);
+        let accepted = tokio::select! {
             biased;
             () = &mut shutdown => break,
-            Some(_) = connections.join_next() => continue,
-            accepted = accept => accepted,
+            Some(()) = slots.next_end() => continue,
+            accepted = listener.accept() => accepted,
         };
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 // The connection failed, or the process has no file descriptors left. Both pass.
                 if let Some(suppressed) = warnings.allow(&error.to_string()) {
@@ -227,19 +219,25 @@ pub(crate) async fn listen<A: RequestHandler>(
                 continue;
             }
         };
-        let (handler, tls, watcher) = (handler.clone(), config.tls.clone(), graceful.watcher());
+        tokio::select! {
+            biased;
+            () = &mut shutdown => break,
+            () = slots.make_room() => {}
+        }
         let read_timer = ReadTimer::new(&config);
-        connections.spawn(async move {
-            connection(stream, tls, handler, watcher, read_timer).await;
-            drop(slot);
-        });
+        let stall = Arc::clone(&read_timer.stall);
+        slots.spawn(
+            from.ip(),
+            stall,
+            connection(stream, config.tls.clone(), handler.clone(), graceful.watcher(), read_timer),
+        );
     }
     drop(listener);
     handler.stop();
     if tokio::time::timeout(config.drain, graceful.shutdown()).await.is_err() {
-        tracing::warn!(left = connections.len(), "connections are closed with requests in them");
+        tracing::warn!(left = slots.used(), "connections are closed with requests in them");
     }
-    connections.shutdown().await;
+    slots.close().await;
 }
 
 /// Serves one open connection until it ends, like those that [`serve`] accepts.
@@ -264,14 +262,7 @@ async fn connection<A: RequestHandler>(
         tracing::debug!(%error, "TCP_NODELAY");
     }
     match tls {
-        None => match A::UNREAD {
-            None => exchange(stream, handler, watcher, read_timer).await,
-            Some(unread) => {
-                let mut stream = TimeoutStream::new(stream);
-                stream.set_write_timeout(Some(unread));
-                exchange(Box::pin(stream), handler, watcher, read_timer).await;
-            }
-        },
+        None => exchange(stream, handler, watcher, read_timer).await,
         Some(tls) => match tokio::time::timeout(read_timer.first, tls.accept(stream)).await {
             Ok(Ok(stream)) => exchange(stream, handler, watcher, read_timer).await,
             Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
@@ -285,9 +276,13 @@ where
     A: RequestHandler,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (header_timeout, served) = (read_timer.first, Arc::clone(&read_timer.served));
-    let answer = service_fn(move |request: hyper::Request<Incoming>| {
-        served.store(true, Ordering::Relaxed);
+    let (header_timeout, stall) = (read_timer.first, Arc::clone(&read_timer.stall));
+    let mut stream = TimeoutStream::new(stream);
+    stream.set_write_timeout(Some(A::UNREAD));
+    let stream = Measured(Box::pin(stream), Arc::clone(&stall));
+    let answer = service_fn(move |request: Request<Incoming>| {
+        stall.has_request();
+        let request = request.map(|body| Measured(body, Arc::clone(&stall)));
         let handler = handler.clone();
         async move { Ok::<_, Infallible>(handler.answer(request).await) }
     });
@@ -302,71 +297,3 @@ where
         tracing::debug!(%error, "a connection ended badly");
     }
 }
-
-/// The timer of one connection. hyper has one timeout for the silence before a head and the head itself. This timer
-/// makes it longer once the connection has served a request.
-///
-/// hyper sets the timeout anew for each request. While the deadline only moves away, the sleep behind it stays as it
-/// is, so a busy connection resets a timer only from time to time.
-struct ReadTimer {
-    alarm: Arc<Alarm>,
-    first: Duration,
-    more_when_idle: Duration,
-    served: Arc<AtomicBool>,
-}
-
-impl ReadTimer {
-    fn new(config: &ServerConfig) -> ReadTimer {
-        let first = config.header_timeout;
-        let more_when_idle = config.idle_timeout.saturating_sub(first);
-        ReadTimer { alarm: Arc::default(), first, more_when_idle, served: Arc::default() }
-    }
-
-    fn more(&self) -> Duration {
-        if self.served.load(Ordering::Relaxed) { self.more_when_idle } else { Duration::ZERO }
-    }
-}
-
-impl Timer for ReadTimer {
-    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
-        self.sleep_until(self.now() + duration)
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        Box::pin(Until { due: (deadline + self.more()).into(), alarm: Arc::clone(&self.alarm) })
-    }
-
-    fn now(&self) -> Instant {
-        tokio::time::Instant::now().into()
-    }
-}
-
-/// The sleep that all deadlines of a connection share. It ends at the latest deadline or before.
-type Alarm = Mutex<Option<Pin<Box<tokio::time::Sleep>>>>;
-
-/// Waits until a deadline.
-struct Until {
-    due: tokio::time::Instant,
-    alarm: Arc<Alarm>,
-}
-
-impl Future for Until {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let mut alarm = self.alarm.lock().unwrap_or_else(PoisonError::into_inner);
-        let sleep = alarm.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(self.due)));
-        if sleep.deadline() > self.due {
-            sleep.as_mut().reset(self.due);
-        }
-        while sleep.as_mut().poll(context).is_ready() {
-            if sleep.deadline() >= self.due {
-                return Poll::Ready(());
-            }
-            sleep.as_mut().reset(self.due);
-        }
-        Poll::Pending
-    }
-}
-
-impl Sleep for Until {}

@@ -167,8 +167,28 @@ async fn a_value_is_read_in_a_document_or_raw() {
         let (status, headers, body) = ask(&gateway, "GET", &format!("{PATH}?raw"), &[], b"").await;
         let sent = if content_type.is_empty() { "application/octet-stream" } else { content_type };
         assert_eq!((status, &headers["content-type"], &body[..]), (200, &sent.parse().unwrap(), value));
-        assert_eq!(headers["x-content-type-options"], "nosniff");
         assert_eq!(headers["etag"], "\"3\"");
+    }
+}
+
+#[tokio::test]
+async fn a_browser_runs_no_raw_value_and_shows_only_plain_text_and_json() {
+    for (content_type, is_shown) in [
+        ("Text/Plain; charset=utf-8", true),
+        ("application/json", true),
+        ("application/geo+json", true),
+        ("text/html", false),
+        ("text/xml", false),
+        ("image/svg+xml", false),
+        ("", false),
+    ] {
+        let fake = Fake::new();
+        fake.answers(Answer::Config(Some(view(content_type, b"<script>"))));
+        let (_, headers, _) = ask(&fake.gateway(), "GET", &format!("{PATH}?raw"), &[], b"").await;
+        assert_eq!(headers["x-content-type-options"], "nosniff");
+        assert_eq!(headers["content-security-policy"], "sandbox");
+        let disposition = headers.get("content-disposition").map(|value| value.to_str().unwrap());
+        assert_eq!(disposition, (!is_shown).then_some("attachment"), "{content_type}");
     }
 }
 

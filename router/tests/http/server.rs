@@ -11,7 +11,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 use wardlock_machine::*;
-use wardlock_router::http::{MutualTls, ServeError, ServerConfig, serve, server::check};
+use wardlock_router::http::{
+    Gateway, GatewayInfo, MutualTls, ServeError, ServerConfig, serve,
+    server::{check, serve_stream},
+};
 
 use crate::{
     authority::{Authority, Certs},
@@ -28,13 +31,17 @@ struct Served {
 }
 
 async fn start(fake: &Fake, config: ServerConfig) -> Served {
+    start_gateway(fake.gateway(), config).await
+}
+
+async fn start_gateway(gateway: Gateway<Fake>, config: ServerConfig) -> Served {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
     let shutdown = async {
         let _ = stopped.await;
     };
-    let done = tokio::spawn(serve(listener, fake.gateway(), shutdown, config));
+    let done = tokio::spawn(serve(listener, gateway, shutdown, config));
     Served { addr, stop, done }
 }
 
@@ -186,6 +193,54 @@ async fn connections_beyond_the_cap_wait() {
     assert!(early.is_err(), "the second is served while the first is there");
     drop(first);
     until(&mut second, "alive").await;
+}
+
+/// A response that is larger than the buffers of both sides of a connection.
+fn with_huge_metrics(fake: Fake) -> Gateway<Fake> {
+    let (ready, metrics) = (Arc::new(|| Ok(())), Arc::new(|| "wardlock_up 1\n".repeat(2 << 20)));
+    Gateway::new(fake, GatewayInfo { cluster: "test".to_owned(), certs_hint: None, ready, metrics })
+}
+
+#[tokio::test]
+async fn idle_and_slow_connections_of_one_address_make_room_and_its_streams_stay() {
+    for stalls_after in [
+        "",
+        "GET /livez HTTP/1.1\r\nx-",
+        "GET /livez HTTP/1.1\r\nhost: x\r\n\r\n",
+        "POST /api/v1/sessions HTTP/1.1\r\nhost: x\r\ncontent-length: 9\r\n\r\n{",
+        "GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n",
+    ] {
+        let (fake, (_sender, events)) = (Fake::new(), tokio::sync::mpsc::unbounded_channel());
+        fake.watches.lock().unwrap().push_back(Ok(FakeWatch { events, token: "AQEBAQU0k7EF".parse().unwrap() }));
+        let served =
+            start_gateway(with_huge_metrics(fake), ServerConfig { connections: 3, ..ServerConfig::default() }).await;
+        let send = async |text: &str| {
+            let mut stream = TcpStream::connect(served.addr).await.unwrap();
+            stream.write_all(text.as_bytes()).await.unwrap();
+            stream
+        };
+        let mut watch =
+            send("GET /api/v1/watch?prefix= HTTP/1.1\r\nhost: x\r\naccept: text/event-stream\r\n\r\n").await;
+        until(&mut watch, "\n\n\r\n").await;
+        let _stalled = [send(stalls_after).await, send(stalls_after).await];
+        until(&mut send("GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await, "alive").await;
+        let end = timeout(Duration::from_millis(50), watch.read_to_end(&mut Vec::new())).await;
+        assert!(end.is_err(), "the stream was closed in place of {stalls_after:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_is_cut_off_when_it_has_read_nothing_for_a_minute() {
+    let (mut client, server) = tokio::io::duplex(4_096);
+    let served = async { serve_stream(server, with_huge_metrics(Fake::new()), &ServerConfig::default()).await };
+    let served = tokio::spawn(served);
+    client.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
+    for _ in 0..5 {
+        client.read_exact(&mut [0; 4_096]).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(59)).await;
+        assert!(!served.is_finished(), "a slow reader is served");
+    }
+    timeout(Duration::from_secs(2), served).await.expect("the connection is still open").unwrap();
 }
 
 #[tokio::test]
