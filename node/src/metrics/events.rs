@@ -16,6 +16,7 @@ pub fn start_at_zero() {
     }
     gauge!("wardlock_webhook_outstanding").increment(0);
     drop(histogram!("wardlock_webhook_lag_seconds"));
+    drop(histogram!("wardlock_replica_move_seconds"));
 }
 
 /// Counts the leaderships of a group that begin or end here.
