@@ -16,8 +16,9 @@ use crate::{change::*, ids::*, limits, map::*, roster::*};
 
 /// The most moves under way. Each costs a snapshot and a few entries.
 const MOVES: usize = 4;
-/// The balance can wait, so it begins a move only while fewer than this are under way.
-const MOVES_FOR_BALANCE: usize = 2;
+/// A move that makes no group safer can wait, so it begins only while fewer than this are under way. Each new replica
+/// takes processor time from requests while it catches up.
+const UNHURRIED_MOVES: usize = 2;
 /// The silence of a new replica's node after which its move is cancelled.
 const GIVE_UP: Duration = Duration::from_secs(10);
 
@@ -134,9 +135,13 @@ impl<'a> Survey<'a> {
             return None;
         }
         let needed = self.idle_groups().filter_map(|(id, group)| Some((id, group, self.need(id, group).ok()??)));
-        let needed = needed.min_by_key(|(_, group, _)| group.replicas.iter().all(|replica| self.works(replica)));
+        let is_whole = |group: &Group| group.replicas.iter().all(|replica| self.works(replica));
+        let may_begin = |(_, group, (add, remove)): &(_, &Group, Wish)| {
+            under_way < UNHURRIED_MOVES || !is_whole(group) || add.len() > remove.len()
+        };
+        let needed = needed.filter(may_begin).min_by_key(|(_, group, _)| is_whole(group));
         let needed = needed.map(|(id, _, wish)| (id, wish));
-        let (group, (add, remove)) = needed.or_else(|| (under_way < MOVES_FOR_BALANCE).then(|| self.balance())?)?;
+        let (group, (add, remove)) = needed.or_else(|| (under_way < UNHURRIED_MOVES).then(|| self.balance())?)?;
         Some(Change::BeginMove { group, at: self.map.position(group), add, remove })
     }
 

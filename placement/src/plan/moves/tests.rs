@@ -322,3 +322,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_repair_has_more_moves_at_a_time_than_a_drain() {
+    for (is_dead, most) in [(false, UNHURRIED_MOVES), (true, MOVES)] {
+        let mut world = World::found(5, 16);
+        if is_dead {
+            world.stop(1, Duration::from_secs(5));
+        }
+        world.set(1, LEAVING).unwrap();
+        world.lead(|maps| maps.last().unwrap());
+        while world.drive() {}
+        assert_eq!(world.map().roster.moves.len(), most);
+    }
+}
