@@ -10,9 +10,13 @@ The gateway accepts a number in quotes, and 0 or 1 for a flag. The description n
 generated clients use it. The other forms are not invalid, so the hooks skip requests that use them.
 
 An Idempotency-Key belongs to one request. The hooks make each key unique, including the description's example.
+
+If the variable ANSWERS names a file, each answer is appended to it as a line of JSON. TARGET is the URL for all webhooks.
 """
 
 import itertools
+import json
+import os
 import re
 
 import schemathesis
@@ -102,6 +106,8 @@ def before_call(ctx, case, kwargs):
             case.body["wait"] = LONGEST
     if case.operation.path == "/api/v1/locks/{lockName}/acquire" and isinstance(case.body, dict) and in_hierarchy(case.body):
         case.path_parameters["lockName"] = "{hierarchy}/part"
+    if "TARGET" in os.environ and isinstance(case.body, dict) and "url" in case.body:
+        case.body["url"] = os.environ["TARGET"]
     if case.query:
         stale_or_no_age(case.query)
     patience = number(case.headers.get("X-Wardlock-Timeout", PATIENCE))
@@ -116,3 +122,10 @@ def before_call(ctx, case, kwargs):
         wait = (case.query or {}).get("wait")
         if wait is None or (number(wait) is not None and number(wait) > LONGEST):
             case.query["wait"] = LONGEST
+
+
+@schemathesis.hook
+def after_call(ctx, case, response):
+    if "ANSWERS" in os.environ:
+        with open(os.environ["ANSWERS"], "a") as file:
+            print(json.dumps([case.operation.label, response.status_code, response.content.decode(errors="replace")]), file=file)

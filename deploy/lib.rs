@@ -15,5 +15,6 @@ pub const MONITORING: &[(&str, &str)] = files![
     "grafana/dashboards/shards.json",
     "grafana/dashboards/moves.json",
     "grafana/dashboards/sessions.json",
+    "grafana/dashboards/access.json",
     "grafana/dashboards/node.json",
 ];

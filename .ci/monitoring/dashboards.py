@@ -26,7 +26,7 @@ class WebhookTarget(BaseHTTPRequestHandler):
 def queries():
     """Checks the structure of the dashboards, and yields the place, the text and the legend's labels of each query."""
     dashboards = [json.loads(file.read_text()) for file in sorted(DEPLOY.glob("grafana/dashboards/*.json"))]
-    assert len({dashboard["uid"] for dashboard in dashboards}) == len(dashboards) == 5
+    assert len({dashboard["uid"] for dashboard in dashboards}) == len(dashboards) == 6
     for dashboard in dashboards:
         name, panels = dashboard["title"], dashboard["panels"]
         assert len({panel["id"] for panel in panels}) == len(panels) <= 12, name

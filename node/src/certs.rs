@@ -135,7 +135,16 @@ impl Authority {
     /// Signs a new certificate. `names` are further host names and IP addresses of its holder, which browsers, for
     /// example, check.
     pub fn issue(&self, holder: Holder, validity: Duration, names: &[String]) -> Result<Issued, Error> {
-        let mut all = vec![holder.alternative_name()];
+        self.sign(holder, holder.alternative_name(), validity, names)
+    }
+
+    /// Signs a certificate for a client with an identity of its own.
+    pub fn issue_named(&self, identity: &str, validity: Duration, names: &[String]) -> Result<Issued, Error> {
+        self.sign(Holder::Client, format!("{identity}.{CLIENT_NAME}"), validity, names)
+    }
+
+    fn sign(&self, holder: Holder, name: String, validity: Duration, names: &[String]) -> Result<Issued, Error> {
+        let mut all = vec![name];
         all.extend_from_slice(names);
         let mut params = params(&holder.file_name(), all, validity)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -174,6 +183,12 @@ pub fn write_dir(dir: &Path, name: &str, issued: &Issued, replace: bool) -> Resu
     }
     write(&key, issued.key(), 0o600, replace)?;
     write(&certificate, &issued.certificate, 0o644, replace)
+}
+
+/// Writes a directory for `--certs`: a client's certificate and key, and the authority's certificate.
+pub fn write_client_dir(dir: &Path, authority: &Authority, issued: &Issued) -> Result<(), Error> {
+    write_dir(dir, &Holder::Client.file_name(), issued, false)?;
+    write(&dir.join("ca.pem"), &authority.issued.certificate, 0o644, true)
 }
 
 fn write(path: &Path, text: &str, mode: u32, replace: bool) -> Result<(), Error> {

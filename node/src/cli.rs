@@ -8,7 +8,9 @@
 //! 2. A failure is one line on stderr. Stdout has only the answer.
 //! 3. Hidden characters in names that other people chose are escaped.
 
+mod access;
 pub mod args;
+mod audit;
 pub mod certs;
 mod cluster;
 mod completions;
@@ -37,6 +39,7 @@ pub mod signals;
 mod stale;
 mod status_line;
 pub mod supervise;
+mod text_file;
 mod txn;
 mod view;
 mod watch;
@@ -85,6 +88,8 @@ enum Command {
     Webhook(webhook::WebhookArgs),
     Session(session::SessionArgs),
     Cluster(cluster::ClusterArgs),
+    Access(access::AccessArgs),
+    Audit(audit::AuditArgs),
     Doctor(doctor::DoctorArgs),
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
@@ -106,6 +111,8 @@ pub fn main() -> ExitCode {
         Command::Webhook(args) => block_on(webhook::run(args)),
         Command::Session(args) => block_on(session::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
+        Command::Access(args) => block_on(access::run(args)),
+        Command::Audit(args) => block_on(reader::while_read(audit::run(args))),
         Command::Doctor(args) => block_on(doctor::run(args)),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),

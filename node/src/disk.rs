@@ -24,9 +24,11 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+pub mod audit_file;
 pub mod identity;
 pub mod inventory;
 pub mod log;
+pub mod policy;
 pub mod snapshots;
 pub mod space;
 

@@ -1,6 +1,7 @@
 //! The DNS listener of a process: its settings, and the thread that serves it.
 //!
-//! Its clients have no certificates, so it listens on loopback only, unless a setting allows more.
+//! Its clients have no certificates, so it listens on loopback only, unless a setting allows more. To access control
+//! they are anonymous.
 
 use std::{io, net::SocketAddr, sync::mpsc};
 
@@ -9,6 +10,7 @@ use wardlock_router::{
     Client,
     dns::{self, Listener, Zone, ZoneError},
 };
+use wardlock_wire::access::{Credential, Proof};
 
 /// The default zone.
 pub const ZONE: &str = "wardlock";
@@ -69,6 +71,7 @@ impl DnsThread {
     /// # Errors
     /// If the address cannot be used, or there is no thread.
     pub fn start(settings: Settings, client: Client) -> io::Result<DnsThread> {
+        let client = client.acting_for(Credential::of(Proof::Anonymous));
         let (send, bound) = mpsc::channel();
         let stop = CancellationToken::new();
         let stopped = stop.clone();

@@ -25,7 +25,7 @@ pub mod watches;
 pub mod weight;
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -71,4 +71,11 @@ pub struct Group {
     pub stop: CancellationToken,
     /// The runner's numbers for the metrics, while it leads.
     pub leader_view: Arc<Mutex<Option<leader::LeaderView>>>,
+}
+
+impl Group {
+    /// Whether this replica leads a shard and has applied all entries of earlier leaders.
+    pub fn is_serving(&self) -> bool {
+        self.leader_view.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
 }

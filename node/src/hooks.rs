@@ -14,7 +14,11 @@ mod deliver;
 mod outbox;
 mod questions;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use tokio::{
     sync::{Semaphore, watch},
@@ -28,11 +32,14 @@ use wardlock_router::{
     link::Replier,
     webhook::{Roots, Targets},
 };
+use wardlock_wire::access::{Credential, Proof};
 
-use crate::{clock::Clock, group::Group};
+use crate::{access::Gate, clock::Clock, group::Group};
 
 /// The most deliveries that a node has under way.
 const DELIVERIES: usize = 256;
+/// The most owners whose clients are kept. The next one empties the table.
+const OWNERS: usize = 1_024;
 /// How long the deliverers of a stopping node may take to end. Without a quorum they cannot log anything.
 const CLOSE: Duration = Duration::from_secs(2);
 
@@ -62,6 +69,9 @@ pub struct Deliverers {
     settings: Settings,
     client: Client,
     clock: Arc<dyn Clock>,
+    gate: Arc<Gate>,
+    /// A client for each owner, whose webhooks share its polls.
+    owners: Mutex<BTreeMap<Name, Client>>,
     /// Turns to send.
     turns: Arc<Semaphore>,
     /// Cancelled when the deliverers must end.
@@ -72,16 +82,29 @@ pub struct Deliverers {
 
 impl Deliverers {
     /// The shared parts for a node.
-    pub fn new(settings: Settings, client: Client, clock: Arc<dyn Clock>) -> Arc<Deliverers> {
+    pub fn new(settings: Settings, client: Client, clock: Arc<dyn Clock>, gate: Arc<Gate>) -> Arc<Deliverers> {
         Arc::new(Deliverers {
             settings,
             client,
             clock,
+            gate,
+            owners: Mutex::default(),
             turns: Arc::new(Semaphore::new(DELIVERIES)),
             closing: CancellationToken::new(),
             tasks: TaskTracker::new(),
             questions: questions::Questions::default(),
         })
+    }
+
+    /// The client that watches for a webhook of this owner. One from before the cluster observed has none.
+    fn watcher(&self, owner: Option<&Name>) -> Client {
+        let Some(owner) = owner else { return self.client.clone() };
+        let mut owners = self.owners.lock().unwrap_or_else(PoisonError::into_inner);
+        if owners.len() >= OWNERS {
+            owners.clear();
+        }
+        let acting = || self.client.acting_for(Credential::of(Proof::Owner(owner.clone())));
+        owners.entry(owner.clone()).or_insert_with(acting).clone()
     }
 
     /// Asks the webhook's deliverer for the events that wait.

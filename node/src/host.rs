@@ -15,11 +15,14 @@
 //! - [`placement_driver`] and [`deadlocks`] work where this node leads the placement group: the first executes the
 //!   planner's steps, the second ends deadlocks. [`orders`] takes the operators' orders there.
 //! - [`map_sync`] fetches the shard map from other nodes.
+//! - [`policy_sync`] fetches the policy of access control, by which [`admission`] decides about each call.
+//!   [`policy_calls`] changes it.
 //! - [`trouble`] logs failures between the replicas.
 //!
 //! When the node stops, [`drain`] hands the leaderships to other nodes first. [`succession`] decides about every
 //! transfer of a leadership.
 
+mod admission;
 mod compaction;
 mod deadlocks;
 mod dispatch;
@@ -31,6 +34,8 @@ mod map_sync;
 mod moves;
 mod orders;
 mod placement_driver;
+mod policy_calls;
+mod policy_sync;
 mod replicas;
 mod report;
 mod stale;
@@ -54,12 +59,14 @@ use wardlock_wire::Vitals;
 
 pub use self::{dispatch::HostService, founding::Start};
 use crate::{
+    access::Gate,
     barrier::Barrier,
     clock::Clock,
     config::Timing,
     disk::{
         OnFatal,
         log::SharedLog,
+        policy,
         snapshots::{SnapshotError, Snapshots},
     },
     group::Group,
@@ -115,6 +122,8 @@ pub struct Host {
     barrier: Arc<Barrier>,
     pacer: Arc<Pacer>,
     deliverers: Arc<hooks::Deliverers>,
+    gate: Arc<Gate>,
+    synced: Mutex<policy_sync::Synced>,
     /// The name of this node's disk, once the node has founded a cluster or found one.
     disk: OnceLock<Disk>,
     reports: Mutex<BTreeMap<NodeId, report::Heard>>,
@@ -164,12 +173,23 @@ impl Host {
     /// Starts the placement group's replica, if this node has one, and each replica that the shard map gives this node.
     pub async fn start(parts: Parts) -> Result<Arc<Host>, HostError> {
         let config = raft::config(&parts.timing).map_err(HostError::Timing)?;
+        let gate = Arc::new(Gate::new(parts.node, Arc::clone(&parts.clock)));
+        if let Some(policy) = policy::load(&parts.snapshots)? {
+            gate.install(policy);
+        }
         let host = Arc::new(Host {
             config: Arc::new(config),
             groups: DashMap::default(),
             barrier: Arc::new(Barrier::new(Arc::clone(&parts.transport), parts.timing.election_max)),
             pacer: Arc::default(),
-            deliverers: hooks::Deliverers::new(parts.webhooks.clone(), parts.client.clone(), Arc::clone(&parts.clock)),
+            deliverers: hooks::Deliverers::new(
+                parts.webhooks.clone(),
+                parts.client.clone(),
+                Arc::clone(&parts.clock),
+                Arc::clone(&gate),
+            ),
+            gate,
+            synced: Mutex::default(),
             disk: OnceLock::new(),
             reports: Mutex::default(),
             report_now: Notify::new(),
@@ -197,7 +217,13 @@ impl Host {
         host.spawn(trouble::run(Arc::clone(&host)));
         host.spawn(map_sync::run(Arc::clone(&host)));
         host.spawn(moves::run(Arc::clone(&host)));
+        host.spawn(policy_sync::run(Arc::clone(&host)));
         Ok(host)
+    }
+
+    /// The node's access control.
+    pub fn gate(&self) -> &Arc<Gate> {
+        &self.gate
     }
 
     /// The newest shard map that this node knows.
@@ -262,6 +288,9 @@ impl Host {
         }
         if !self.is_found_by(&map) {
             return Some("the shard map does not have this node's address and disk yet".to_owned());
+        }
+        if self.gate.is_pending() {
+            return Some("this node does not have the policy of access control yet".to_owned());
         }
         let without = self.leaderless().len();
         (without > 0).then(|| format!("{without} groups of this node have no leader"))

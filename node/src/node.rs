@@ -12,6 +12,7 @@ mod arrival;
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
+    path::PathBuf,
     sync::{Arc, Mutex, PoisonError, Weak},
     thread::JoinHandle,
     time::Duration,
@@ -22,17 +23,18 @@ use tokio::{
     sync::{oneshot, watch},
 };
 use tokio_util::sync::CancellationToken;
-use wardlock_placement::{Goal, GoalError, Level, ShardMap};
+use wardlock_placement::{Goal, GoalError, Level, NodeId, ShardMap};
 use wardlock_router::{
     Client,
     http::{Gateway, GatewayInfo, MutualTls, ServeError, ServerConfig, probes::serve_probes, serve},
     link::{
         Transport,
         quic::{BindError, Endpoint, LinkConfig},
+        unix,
     },
     tls::TlsError,
 };
-use wardlock_wire::Vitals;
+use wardlock_wire::{Vitals, access::Credential};
 
 pub use crate::config::Settings;
 use crate::{
@@ -153,6 +155,7 @@ impl Node {
         let maps = watch::Sender::new(Arc::new(ShardMap::default()));
         let dir = Arc::new(Mutex::new(dir));
         tokio::spawn(stop.clone().run_until_cancelled_owned(note_level(Arc::downgrade(&dir), maps.subscribe())));
+        let levels = maps.subscribe();
         let host = Host::start(Parts {
             node: settings.node,
             start,
@@ -196,6 +199,10 @@ impl Node {
             }
         });
         tokio::spawn(stop.clone().run_until_cancelled_owned(watch_space(space)));
+        let audit = disk::audit_file::run(Arc::clone(host.gate()), settings.data_dir.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(audit));
+        let console = serve_console(settings.data_dir.clone(), settings.node, Arc::clone(&endpoint), levels);
+        tokio::spawn(stop.clone().run_until_cancelled_owned(console));
         let draining = CancellationToken::new();
         let info = GatewayInfo {
             cluster: settings.cluster.clone(),
@@ -209,7 +216,9 @@ impl Node {
             },
             metrics: Arc::new(|| exporter.render()),
         };
-        let http = Gateway::with_webhooks(client.clone(), info, settings.webhooks.targets.clone());
+        // The node's own client may do everything, so the gateway gets one that always names a caller.
+        let http =
+            Gateway::with_webhooks(client.acting_for(Credential::default()), info, settings.webhooks.targets.clone());
         let gateway = match settings.listen_http {
             Some(address) => {
                 let tls = settings.http_identity.as_ref().map(MutualTls::new).transpose()?;
@@ -305,6 +314,14 @@ async fn note_level(dir: Weak<Mutex<DataDir>>, mut maps: watch::Receiver<Arc<Sha
             );
         }
         noted = level;
+    }
+}
+
+/// Serves the console from the time at which the cluster has a policy.
+async fn serve_console(dir: PathBuf, node: NodeId, endpoint: Arc<Endpoint>, mut maps: watch::Receiver<Arc<ShardMap>>) {
+    let has_policy = maps.wait_for(|map| map.roster.level >= Level::ACCESS).await.is_ok();
+    if has_policy && let Err(error) = unix::serve(&dir, node, &*endpoint).await {
+        tracing::warn!("{} cannot be opened in {}: {error}", unix::SOCKET, dir.display());
     }
 }
 

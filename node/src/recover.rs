@@ -23,6 +23,7 @@ use wardlock_placement::{
     Birth, Change, Disk, GroupId, Level, NodeId, PLACEMENT, Placement, Replica, ReplicaId, Roster, ShardMap,
 };
 use wardlock_router::random;
+use wardlock_wire::policy::{AccessMode, Policy};
 use wardlock_wire::raft::{LogPos, Members, Payload, SnapshotMeta, Vote};
 
 use crate::{
@@ -90,6 +91,7 @@ pub struct Recovery {
     /// The source of each group, if any directory has it.
     pub sources: BTreeMap<GroupId, Option<Source>>,
     map: ShardMap,
+    policy: Option<Policy>,
     survivors: Vec<Survivor>,
 }
 
@@ -173,6 +175,16 @@ impl Survivor {
         })
     }
 
+    /// The newer of the node's copy of the policy and the one in its log.
+    fn policy(&self) -> Result<Option<Policy>, Error> {
+        let copy = crate::disk::policy::load(&self.snapshots).map_err(unusable(self.dir.path()))?;
+        let logged = match self.replay(PLACEMENT)? {
+            StateMachine::Placement(placement) => Policy::decode(&placement.policy().data),
+            StateMachine::Shard(_) => None,
+        };
+        Ok(copy.into_iter().chain(logged).max_by_key(|policy| policy.version))
+    }
+
     /// Whether this directory has the log of one of these voters.
     fn is_among(&self, id: GroupId, voters: &BTreeSet<ReplicaId>, members: &Members) -> bool {
         let own = self.inventory.as_ref().and_then(|inventory| inventory.replicas.get(&id));
@@ -203,7 +215,12 @@ impl Recovery {
         let incarnation = incarnation.filter(|next| (least..=LAST_INCARNATION.into()).contains(&(*next).into()));
         let incarnation = incarnation.ok_or(Error::Incarnation(least))?;
         let sources = map.groups.keys().map(|id| Ok((*id, source(&survivors, *id)?))).collect::<Result<_, Error>>()?;
-        Ok(Recovery { node: survivors[0].node, incarnation, sources, map, survivors })
+        let policies = survivors.iter().map(Survivor::policy).collect::<Result<Vec<_>, _>>()?;
+        // A cluster whose policy is lost must not come back open. Its console still works.
+        let closed = || Policy { version: 1, mode: AccessMode::On, salt: random::any(), ..Policy::default() };
+        let policy = policies.into_iter().flatten().max_by_key(|policy| policy.version);
+        let policy = policy.or_else(|| (map.roster.level >= Level::ACCESS).then(closed));
+        Ok(Recovery { node: survivors[0].node, incarnation, sources, map, policy, survivors })
     }
 
     /// Writes the data directory of the new cluster's only node.
@@ -213,9 +230,11 @@ impl Recovery {
         }
         let disk = Disk { birth: Birth(random::within(1..=u64::MAX)), is_original: false };
         let map = self.next_map(disk.birth);
-        let placement = Placement::of(map.clone()).map_err(unusable(path))?;
+        let policy = self.policy.as_ref().map(Policy::encode).unwrap_or_default();
+        let placement =
+            Placement::of(map.clone()).map_err(unusable(path))?.with_policy(policy).map_err(unusable(path))?;
         let mut dir = DataDir::claim(path, &self.survivors[0].cluster, self.node)?;
-        dir.raise(Level::LATEST)?;
+        dir.raise(map.roster.level)?;
         // From here on a start is refused until the log is there.
         dir.mark_used()?;
         let snapshots = Snapshots::open_dir(path, CACHE_BYTES).map_err(unusable(path))?;
@@ -228,7 +247,7 @@ impl Recovery {
             };
             let members = Members { configs: vec![[replica].into()], nodes: [(replica, self.node)].into() };
             let meta = SnapshotMeta { last: Some(last), members_at: Some(last), members };
-            snapshots.save(id, &meta, &state.encode(Level::LATEST, 0)).map_err(unusable(path))?;
+            snapshots.save(id, &meta, &state.encode(map.roster.level, 0)).map_err(unusable(path))?;
             votes.insert(id, Vote { term: last.term, replica, committed: false });
         }
         let replicas = votes.iter().map(|(id, vote)| (*id, vote.replica)).collect();
@@ -251,7 +270,8 @@ impl Recovery {
         map.version.0 += JUMP * u64::from(self.incarnation - map.incarnation);
         map.next_replica.0 += JUMP * u64::from(self.incarnation - map.incarnation);
         map.incarnation = self.incarnation;
-        map.roster = Roster { level: Level::LATEST, aim, births: [(self.node, birth)].into(), ..Roster::default() };
+        let level = if self.policy.is_some() { Level::ACCESS } else { Level::UPGRADED };
+        map.roster = Roster { level, aim, births: [(self.node, birth)].into(), ..Roster::default() };
         for (&id, group) in &mut map.groups {
             group.replicas = vec![Replica { id: map.next_replica, node: self.node }];
             group.epoch.0 += u64::from(id != PLACEMENT);

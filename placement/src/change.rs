@@ -96,6 +96,17 @@ pub enum Change {
         /// The result in the group's log.
         settled: Settled,
     },
+    /// Replaces the policy of access control by its next version, and raises the level to [`Level::ACCESS`].
+    SetPolicy(StoredPolicy),
+}
+
+/// The policy of access control. It stands beside the map and not in it, because every client gets the map.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredPolicy {
+    /// Counts the changes; 0 if there is no policy.
+    pub version: u64,
+    /// At most [`limits::POLICY_BYTES`], which only nodes read.
+    pub data: Vec<u8>,
 }
 
 /// A committed membership with one set of voters and no learner.
@@ -202,6 +213,12 @@ pub enum Rejected {
     /// The node that leaves is named as its own successor.
     #[error("node {0} cannot replace itself: after the loss of its disk, start it with an empty data directory")]
     OwnSuccessor(NodeId),
+    /// The policy is not the successor of the present one.
+    #[error("the policy was changed at the same time: try again")]
+    PolicyVersion,
+    /// The policy is too long.
+    #[error("rules, key sets and tokens may take {} KiB together", limits::POLICY_BYTES >> 10)]
+    PolicySize,
 }
 
 /// Bytes that are not a change.

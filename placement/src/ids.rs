@@ -69,8 +69,13 @@ impl Level {
     pub const FIRST: Level = Level(1);
     /// Members that change, hibernation, snapshot form 6.
     pub const ELASTIC: Level = Level(2);
+    /// Access control: the policy, owners, snapshot form 7. A cluster gets this level with its first policy and not
+    /// before, so the map tells each node whether there is one.
+    pub const ACCESS: Level = Level(3);
+    /// The level that a cluster gets by itself, once all its nodes read it.
+    pub const UPGRADED: Level = Level::ELASTIC;
     /// The level of this program.
-    pub const LATEST: Level = Level::ELASTIC;
+    pub const LATEST: Level = Level::ACCESS;
 }
 
 impl Default for Level {

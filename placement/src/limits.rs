@@ -14,7 +14,9 @@ pub const REMOVED: usize = 16_384;
 pub const ADDRESS_BYTES: usize = 255;
 /// Versions and replica ids stay below this: no arithmetic on them overflows.
 pub const COUNTER_END: u64 = 1 << 48;
-/// The longest encoded change. The largest that is valid, [`SHARDS`] lists of [`REPLICAS`] nodes, is 36 KiB.
-pub const CHANGE_BYTES: usize = 64 * 1024;
-/// The longest snapshot. The largest map within the other bounds takes less than 1.6 MB.
+/// The longest encoded policy of access control.
+pub const POLICY_BYTES: usize = 448 * 1024;
+/// The longest encoded change, which sets a policy. The next, [`SHARDS`] lists of [`REPLICAS`] nodes, is 36 KiB.
+pub const CHANGE_BYTES: usize = POLICY_BYTES + 64;
+/// The longest snapshot. The largest map within the other bounds takes less than 1.6 MB, so a policy fits beside it.
 pub const SNAPSHOT_BYTES: usize = 2 * 1024 * 1024;

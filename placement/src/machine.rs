@@ -25,6 +25,7 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
     map: ShardMap,
+    policy: StoredPolicy,
 }
 
 /// The reason why bytes are not a snapshot.
@@ -42,6 +43,9 @@ pub enum Corrupt {
     /// The bytes are intact but not a map.
     #[error("the snapshot holds no map: {0}")]
     Encoding(#[from] postcard::Error),
+    /// The policy is impossible.
+    #[error("the snapshot's policy of access control does not fit its map")]
+    Policy,
     /// The map breaks a promise.
     #[error(transparent)]
     Broken(#[from] Broken),
@@ -51,6 +55,8 @@ pub enum Corrupt {
 /// format, which the first level reads, the map has no roster.
 const FIRST_FORMAT: u8 = 1;
 const FORMAT: u8 = 2;
+/// In this format a policy follows the map.
+const POLICY_FORMAT: u8 = 3;
 const HEAD: usize = 9;
 
 impl Placement {
@@ -64,17 +70,34 @@ impl Placement {
         if map.next_replica.0 >= limits::COUNTER_END / 2 {
             return Err(Broken::ReplicaId(map.next_replica));
         }
-        Ok(Placement { map })
+        Ok(Placement::trusting(map))
+    }
+
+    /// The same machine with this policy.
+    pub fn with_policy(self, policy: StoredPolicy) -> Result<Placement, Corrupt> {
+        let is_possible = match policy.version {
+            0 => policy.data.is_empty(),
+            version => version < limits::COUNTER_END && self.map.roster.level >= Level::ACCESS,
+        };
+        match is_possible && policy.data.len() <= limits::POLICY_BYTES {
+            true => Ok(Placement { policy, ..self }),
+            false => Err(Corrupt::Policy),
+        }
     }
 
     /// A machine with a map that another one has made.
     pub(crate) fn trusting(map: ShardMap) -> Placement {
-        Placement { map }
+        Placement { map, policy: StoredPolicy::default() }
     }
 
     /// The present map.
     pub fn map(&self) -> &ShardMap {
         &self.map
+    }
+
+    /// The present policy of access control.
+    pub fn policy(&self) -> &StoredPolicy {
+        &self.policy
     }
 
     /// Applies a change completely, or not at all.
@@ -96,6 +119,7 @@ impl Placement {
             Change::BeginMove { group, at, add, remove } => self.begin_move(group, at, &add, remove)?,
             Change::CancelMove { group, at } => self.cancel_move(group, at),
             Change::EndMove { group, settled } => self.end_move(group, &settled)?,
+            Change::SetPolicy(policy) => self.set_policy(policy)?,
         };
         if changed {
             self.map.version.0 += 1;
@@ -109,7 +133,7 @@ impl Placement {
     pub fn snapshot(&self) -> Vec<u8> {
         let body = self.body();
         let mut bytes = Vec::with_capacity(HEAD + body.len());
-        bytes.push(if self.is_first_level() { FIRST_FORMAT } else { FORMAT });
+        bytes.push(self.format());
         bytes.extend(digest(&body).to_le_bytes());
         bytes.extend(body);
         assert!(bytes.len() <= limits::SNAPSHOT_BYTES, "the bounds let a snapshot grow to {} bytes", bytes.len());
@@ -122,7 +146,7 @@ impl Placement {
             return Err(Corrupt::Length);
         }
         let (&[format, ref sum @ ..], body) = bytes.split_first_chunk::<HEAD>().ok_or(Corrupt::Length)?;
-        if ![FIRST_FORMAT, FORMAT].contains(&format) {
+        if ![FIRST_FORMAT, FORMAT, POLICY_FORMAT].contains(&format) {
             return Err(Corrupt::Format(format));
         }
         if u64::from_le_bytes(*sum) != digest(body) {
@@ -132,10 +156,14 @@ impl Placement {
             FIRST_FORMAT => postcard::take_from_bytes::<ShardMap>(body)?,
             _ => postcard::take_from_bytes::<WholeMap>(body).map(|(map, rest)| (map.into(), rest))?,
         };
+        let (policy, rest) = match format {
+            POLICY_FORMAT => postcard::take_from_bytes(rest)?,
+            _ => (StoredPolicy::default(), rest),
+        };
         if !rest.is_empty() {
             return Err(Corrupt::Length);
         }
-        Ok(Placement::of(map)?)
+        Placement::of(map)?.with_policy(policy)
     }
 
     /// A digest of the state, to compare replicas: equal states have equal digests.
@@ -144,15 +172,34 @@ impl Placement {
     }
 
     fn body(&self) -> Vec<u8> {
-        let encoded = match self.is_first_level() {
-            true => postcard::to_stdvec(&self.map),
-            false => postcard::to_stdvec(&(&self.map, &self.map.roster)),
+        let encoded = match self.format() {
+            FIRST_FORMAT => postcard::to_stdvec(&self.map),
+            FORMAT => postcard::to_stdvec(&(&self.map, &self.map.roster)),
+            _ => postcard::to_stdvec(&(&self.map, &self.map.roster, &self.policy)),
         };
         encoded.expect("a map has nothing that postcard refuses")
     }
 
-    fn is_first_level(&self) -> bool {
-        self.map.roster.level == Level::FIRST
+    /// The oldest format that holds the state.
+    fn format(&self) -> u8 {
+        match (self.map.roster.level, self.policy.version) {
+            (Level::FIRST, _) => FIRST_FORMAT,
+            (_, 0) => FORMAT,
+            _ => POLICY_FORMAT,
+        }
+    }
+
+    /// Returns whether the map has changed.
+    fn set_policy(&mut self, policy: StoredPolicy) -> Result<bool, Rejected> {
+        if policy.version != self.policy.version + 1 {
+            return Err(Rejected::PolicyVersion);
+        }
+        if policy.data.len() > limits::POLICY_BYTES {
+            return Err(Rejected::PolicySize);
+        }
+        let is_raised = self.raise(Level::ACCESS)?;
+        self.policy = policy;
+        Ok(is_raised)
     }
 
     fn found(&mut self, hash_key: HashKey, incarnation: u16, nodes: Vec<NodeId>) -> Result<bool, Rejected> {

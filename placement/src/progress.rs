@@ -96,7 +96,7 @@ impl Progress {
             has_more: !members::changes(map, goal, observed).is_empty(),
             blocked: Vec::new(),
         };
-        if map.roster.level < Level::LATEST && !progress.has_more {
+        if map.roster.level < Level::UPGRADED && !progress.has_more {
             let nodes: Vec<String> = members::outdated(map, observed).map(|node| node.to_string()).collect();
             let why = format!("the upgrade is not complete: start node {} with this version", nodes.join(", "));
             progress.blocked.push(Blocked { groups: Vec::new(), why });

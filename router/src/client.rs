@@ -34,6 +34,7 @@
 //! This file has the calls to single shards. [`session`](Client::session) leads to the guards and builders that most
 //! programs use.
 
+mod access;
 mod cleanup;
 mod clock;
 mod config;
@@ -64,7 +65,11 @@ mod txn;
 pub(crate) mod unpack;
 mod watch;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::{
     FutureExt,
@@ -74,7 +79,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wardlock_machine::*;
 use wardlock_placement::{GroupId, MapVersion, NodeId, ShardMap};
-use wardlock_wire::{Body, ClientCertificate, KeptAlive, Op, Pulse, Response, Status};
+use wardlock_wire::{Body, ClientCertificate, KeptAlive, Op, Pulse, Response, Status, access::Credential};
 
 pub(crate) use self::election::{LeaderChange, LeaderTracker};
 #[allow(deprecated, reason = "programs written for the earlier names still compile")]
@@ -117,13 +122,16 @@ pub struct Client {
 
 struct Inner {
     router: Arc<ShardRouter>,
-    keep_alives: Arc<KeepAliveLoop>,
+    keep_alives: OnceLock<Arc<KeepAliveLoop>>,
     cleanup: CleanupQueue,
     feeds: watch::Feeds,
     keyed_sets: SingleFlight,
     txn_budget: Arc<Semaphore>,
     /// Stops the tasks when the last handle is dropped.
     _stop: DropGuard,
+    stop: CancellationToken,
+    /// The client that keeps the map fresh, if this one acts for another caller.
+    root: Option<Client>,
 }
 
 impl fmt::Debug for Client {
@@ -147,11 +155,9 @@ impl Client {
     ) -> Client {
         let router = Arc::new(ShardRouter::new(dialer, clock, seeds.into_iter().map(Into::into).collect()));
         let stop = CancellationToken::new();
-        let keep_alives = Arc::new(KeepAliveLoop::default());
         let (stop_token, mapped) = (stop.clone(), router.clone());
         tokio::spawn(async move { stop_token.run_until_cancelled(mapped.keep_map()).await });
-        let (stop_token, kept, keep_alive_loop) = (stop.clone(), router.clone(), keep_alives.clone());
-        tokio::spawn(async move { stop_token.run_until_cancelled(keep_alive_loop.run(&kept)).await });
+        let keep_alives = start_keep_alives(&router, &stop).into();
         let cleanup = CleanupQueue::start(router.clone());
         Client {
             inner: Arc::new(Inner {
@@ -161,7 +167,28 @@ impl Client {
                 feeds: watch::Feeds::default(),
                 keyed_sets: SingleFlight::default(),
                 txn_budget: Arc::new(Semaphore::new(txn::CONCURRENT_KIB)),
-                _stop: stop.drop_guard(),
+                _stop: stop.clone().drop_guard(),
+                stop,
+                root: None,
+            }),
+        }
+    }
+
+    /// Returns a client that makes its calls for another caller, over the same connections. The nodes check the
+    /// credential. It starts no task until it opens a session or a watch.
+    pub fn acting_for(&self, credential: Credential) -> Client {
+        let (router, stop) = (Arc::new(self.router().acting_for(credential)), CancellationToken::new());
+        Client {
+            inner: Arc::new(Inner {
+                keep_alives: OnceLock::new(),
+                cleanup: self.inner.cleanup.through(Arc::clone(&router)),
+                router,
+                feeds: watch::Feeds::default(),
+                keyed_sets: SingleFlight::default(),
+                txn_budget: Arc::clone(&self.inner.txn_budget),
+                _stop: stop.clone().drop_guard(),
+                stop,
+                root: Some(self.inner.root.as_ref().unwrap_or(self).clone()),
             }),
         }
     }
@@ -331,6 +358,17 @@ impl Client {
     fn router(&self) -> &Arc<ShardRouter> {
         &self.inner.router
     }
+
+    fn keep_alives(&self) -> &KeepAliveLoop {
+        self.inner.keep_alives.get_or_init(|| start_keep_alives(self.router(), &self.inner.stop))
+    }
+}
+
+fn start_keep_alives(router: &Arc<ShardRouter>, stop: &CancellationToken) -> Arc<KeepAliveLoop> {
+    let keep_alives = Arc::new(KeepAliveLoop::default());
+    let (stop, router, running) = (stop.clone(), Arc::clone(router), Arc::clone(&keep_alives));
+    tokio::spawn(async move { stop.run_until_cancelled(running.run(&router)).await });
+    keep_alives
 }
 
 // These are no `async fn`s: such a future would store its inner future twice.

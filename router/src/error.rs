@@ -46,9 +46,26 @@ pub enum Error {
     /// No replica could prove in time that its data is as fresh as the caller requires. Retry, or allow a greater age.
     #[error("no replica could prove in time that its data is fresh enough; retry, or allow a greater age")]
     TooStale,
+    /// Nothing was changed: no rule allows the call to the caller's identity. A retry does not help.
+    #[error("access denied: {0}")]
+    Denied(String),
+    /// Nothing was changed: the caller's credential cannot be checked, or is revoked.
+    #[error("not authenticated: {0}")]
+    Unauthenticated(String),
+    /// Nothing was changed: the caller's token or JWT has ended. Retry with a new one.
+    #[error("the credential has expired: get a new token")]
+    CredentialExpired,
+    /// Nothing was changed: a quota of the caller or of the name is used up. Retry after a second.
+    #[error("over quota: {0}")]
+    OverQuota(String),
 }
 
 impl Error {
+    /// Whether the cluster has refused the caller, so that only another credential or rule helps.
+    pub fn is_about_access(&self) -> bool {
+        matches!(self, Error::Denied(_) | Error::Unauthenticated(_) | Error::CredentialExpired)
+    }
+
     /// The time that a shard usually needs to elect a leader.
     pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(1);
 

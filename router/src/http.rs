@@ -12,7 +12,7 @@
 //!
 //! # The way of a request
 //! 1. [`server`] accepts it, and `sites` checks the origin of a browser's page.
-//! 2. [`path`] finds the call. `request`, [`input`], `params` and `consistency` read what the client sent.
+//! 2. [`path`] finds the call. `callers`, `request`, [`input`], `params` and `consistency` read what the client sent.
 //! 3. A module of `handlers` asks the cluster.
 //! 4. [`documents`] turn the answer into JSON. `outcome` and [`problem`] make the refusals, and `reply` writes the
 //!    response.
@@ -21,6 +21,7 @@
 
 pub mod backend;
 mod body;
+mod callers;
 mod consistency;
 pub mod documents;
 mod durations;
@@ -51,6 +52,7 @@ use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use wardlock_placement::NodeState;
+use wardlock_wire::access::Proof;
 
 pub use self::documents::moves::MovesDoc;
 pub use self::{
@@ -59,6 +61,7 @@ pub use self::{
 };
 use self::{
     body::{discard, read},
+    callers::{Acting, Callers, Visitor},
     durations::Durations,
     handlers::{config, txn, watch},
     input::Fields,
@@ -96,17 +99,17 @@ impl fmt::Debug for GatewayInfo {
 
 /// Answers HTTP requests. Cheap to clone.
 #[derive(Debug)]
-pub struct Gateway<B>(Arc<Inner<B>>);
+pub struct Gateway<B>(Arc<Inner<B>>, Arc<Acting<B>>);
 
 impl<B> Clone for Gateway<B> {
     fn clone(&self) -> Gateway<B> {
-        Gateway(Arc::clone(&self.0))
+        Gateway(Arc::clone(&self.0), Arc::clone(&self.1))
     }
 }
 
 #[derive(Debug)]
 struct Inner<B> {
-    backend: B,
+    callers: Callers<B>,
     info: GatewayInfo,
     stopping: CancellationToken,
     durations: Durations,
@@ -133,7 +136,8 @@ impl<B: Backend> Gateway<B> {
         let watches = Arc::new(Semaphore::new(watch::WATCHES));
         watch::start_metrics();
         let durations = Durations::default();
-        Gateway(Arc::new(Inner { backend, info, stopping, durations, values, writes, watches, targets }))
+        let inner = Inner { callers: Callers::default(), info, stopping, durations, values, writes, watches, targets };
+        Gateway(Arc::new(inner), Acting::new(backend))
     }
 
     /// Answers one request. A browser may call for pages of the gateway's own origin only.
@@ -141,10 +145,10 @@ impl<B: Backend> Gateway<B> {
     where
         R: Body<Data = Bytes>,
     {
-        self.handle_for(&Sites::default(), request).await
+        self.handle_for(&Sites::default(), &Visitor::default(), request).await
     }
 
-    async fn handle_for<R>(&self, sites: &Sites, request: Request<R>) -> Response
+    async fn handle_for<R>(&self, sites: &Sites, visitor: &Visitor, request: Request<R>) -> Response
     where
         R: Body<Data = Bytes>,
     {
@@ -153,18 +157,26 @@ impl<B: Backend> Gateway<B> {
         let mut op = "none";
         let answer = async {
             let route = path::route(&head.method, head.uri.path());
-            // A proxy sends the headers of the request that it guards, so their origin does not matter here.
-            if route == Ok(Route::FenceAuth) {
-                op = Route::FenceAuth.op();
-                return Box::pin(self.fence_auth(&head.headers)).await.map(Response::from);
-            }
-            if sites::is_preflight(&head) {
+            if route != Ok(Route::FenceAuth) && sites::is_preflight(&head) {
                 return sites.check(&head).map(|()| sites::preflight(&head));
             }
             let route = route?;
+            let acting = self.acting_for(visitor.credential(&route, &head.headers));
+            let gateway = acting.as_ref().unwrap_or(self);
+            if visitor.proof == Proof::Nothing {
+                Box::pin(gateway.check_stranger()).await?;
+            }
             op = route.op();
+            // A proxy sends the headers of the request that it guards, so their origin does not matter here.
+            if route == Route::FenceAuth {
+                return Box::pin(gateway.fence_auth(&head.headers)).await.map(Response::from);
+            }
             sites.check(&head)?;
             let mut call = ApiRequest::new(&head.headers, head.uri.query())?;
+            call.is_remote = visitor.proof != Proof::Local;
+            if call.has_key() && !head.method.is_safe() && gateway.may_have_policy() {
+                call.key_space = Box::pin(gateway.introduction(call.left())).await?.key_space;
+            }
             if matches!(head.method, Method::POST | Method::PUT)
                 && let Err(problem) = media_type::check_whole(&head.headers)
             {
@@ -206,11 +218,11 @@ impl<B: Backend> Gateway<B> {
             // A future is as large as its largest branch, and it is copied for each request. So only the most frequent
             // call is part of this one.
             match route {
-                Route::Lock(name) => self.lock(name, call).await.map(Response::from),
-                Route::Observe(name) => Box::pin(self.observe(name, call)).await,
-                Route::Watch => Box::pin(self.watch(call)).await,
-                Route::Batch => Box::pin(self.batch(call)).await.map(Response::from),
-                route => Box::pin(self.answer(route, call)).await.map(Response::from),
+                Route::Lock(name) => gateway.lock(name, call).await.map(Response::from),
+                Route::Observe(name) => Box::pin(gateway.observe(name, call)).await,
+                Route::Watch => Box::pin(gateway.watch(call)).await,
+                Route::Batch => Box::pin(gateway.batch(call)).await.map(Response::from),
+                route => Box::pin(gateway.answer(route, call)).await.map(Response::from),
             }
         };
         let mut response = answer.await.unwrap_or_else(refusal);
@@ -280,7 +292,7 @@ impl<B: Backend> Gateway<B> {
             Route::SetReplicas => self.set_replicas(call).await,
             Route::Livez => Reply::ok(&Health { status: "alive" }),
             Route::Readyz => self.ready(),
-            Route::Metrics => Ok(Reply::metrics((self.info().metrics)())),
+            Route::Metrics => self.check_reads_cluster().await.map(|()| Reply::metrics((self.info().metrics)())),
             Route::OpenApi => Ok(Reply::raw_json(openapi::document().to_vec())),
             Route::AcquireSet => self.acquire_set(call).await,
             Route::ReleaseSet => self.release_set(call).await,
@@ -322,7 +334,7 @@ impl<B: Backend> Gateway<B> {
     }
 
     fn backend(&self) -> &B {
-        &self.0.backend
+        &self.1.backend
     }
 
     fn info(&self) -> &GatewayInfo {

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod address_shares;
 pub mod client;
 pub mod deadlock;
 pub mod dns;

@@ -10,16 +10,20 @@ mod local;
 pub mod memory;
 pub(crate) mod pending;
 pub mod quic;
+pub mod unix;
 
 use std::{
+    any::Any,
     fmt,
     future::{Future, poll_fn},
+    net::IpAddr,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Mutex},
     task::{Context, Poll},
 };
 
 use tokio::time::Instant;
+use wardlock_machine::Name;
 use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_wire::{Body, ClientCertificate, Lane, Refusal, Response};
 
@@ -74,6 +78,48 @@ pub struct Peer {
     pub node: Option<NodeId>,
     /// The number of the connection within this process.
     pub connection: u64,
+    /// The certificate and address of a client or a router.
+    pub client: Option<Arc<ClientPeer>>,
+}
+
+/// A client at the other end of a connection.
+pub struct ClientPeer {
+    /// The identity in its certificate, or the reason why that has none.
+    pub identity: Result<Name, String>,
+    /// Its address.
+    pub address: Option<IpAddr>,
+    /// The handler keeps the client's rights here, so that a call needs no table of all connections.
+    pub rights: Mutex<Option<Arc<dyn Any + Send + Sync>>>,
+}
+
+impl ClientPeer {
+    /// A client that has made no call yet.
+    pub fn new(identity: Result<Name, String>, address: Option<IpAddr>) -> ClientPeer {
+        ClientPeer { identity, address, rights: Mutex::default() }
+    }
+}
+
+impl PartialEq for ClientPeer {
+    fn eq(&self, other: &ClientPeer) -> bool {
+        (&self.identity, self.address) == (&other.identity, other.address)
+    }
+}
+
+impl Eq for ClientPeer {}
+
+impl fmt::Debug for ClientPeer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} at {:?}", self.identity, self.address)
+    }
+}
+
+/// The caller that gets a reply, if it may not see everything.
+pub trait Audience: Send + Sync + 'static {
+    /// The handler's own record of the caller.
+    fn caller(&self) -> &dyn Any;
+
+    /// Removes the parts of a response that the caller may not see.
+    fn redact(&self, response: &mut Response);
 }
 
 /// Answers calls. It must not block: it answers at once or passes the [`Replier`] on.
@@ -96,12 +142,23 @@ pub struct Replier {
     sink: Option<Arc<dyn ReplySink>>,
     id: u64,
     connection: u64,
+    audience: Option<Arc<dyn Audience>>,
 }
 
 impl Replier {
     /// Creates the obligation to answer the call `id` of `connection` through `sink`.
     pub fn new(sink: Arc<dyn ReplySink>, id: u64, connection: u64) -> Replier {
-        Replier { sink: Some(sink), id, connection }
+        Replier { sink: Some(sink), id, connection, audience: None }
+    }
+
+    /// Sets the caller, by whose rights the answer is made.
+    pub fn set_audience(&mut self, audience: Arc<dyn Audience>) {
+        self.audience = Some(audience);
+    }
+
+    /// Returns the caller, if one is set.
+    pub fn audience(&self) -> Option<&dyn Audience> {
+        self.audience.as_deref()
     }
 
     /// Returns the connection of the call.
@@ -110,7 +167,10 @@ impl Replier {
     }
 
     /// Sends the answer.
-    pub fn send(mut self, result: Result<Response, Refusal>) {
+    pub fn send(mut self, mut result: Result<Response, Refusal>) {
+        if let (Some(audience), Ok(response)) = (&self.audience, &mut result) {
+            audience.redact(response);
+        }
         if let Some(sink) = self.sink.take() {
             sink.reply(self.id, result);
         }

@@ -1,14 +1,16 @@
 //! Certificates and TLS: the identity of a process on the network.
 //!
 //! One authority signs every certificate of a cluster. The subject alternative names of a certificate name its holder:
-//! `node-7.wardlock` is node 7. A certificate without such a name belongs to a client; the usual name for that is
-//! `client.wardlock`.
+//! `node-7.wardlock` is node 7. A certificate without such a name belongs to a client, whose identity
+//! [`client_identity`] reads. Clients may also have authorities of their own, in [`CLIENT_AUTHORITIES`]: those make no
+//! nodes.
 //!
 //! To renew certificates, replace their files. The authority's file can hold the old and the new authority together
 //! during a change. An [`Identity`] that was read from files reads them again when they change.
 //!
 //! # Promises
-//! 1. Only TLS 1.3 is spoken. Both sides must show a certificate of the authority.
+//! 1. Only TLS 1.3 is spoken. Both sides must show a certificate of the authority; only HTTP clients with a bearer token
+//!    need none.
 //! 2. There is no early data and no resumption: each connection verifies both certificates again.
 //! 3. There is one cryptography provider, chosen here, never the process's default.
 //! 4. The `Debug` output of these types never contains a key.
@@ -35,13 +37,17 @@ use tokio::sync::watch;
 use credentials::Credentials;
 use files::Files;
 pub(crate) use fresh::Fresh;
-pub use names::{CLIENT_NAME, NameError, SEED_NAME, node_name, peer_node};
+pub use names::{CLIENT_NAME, NameError, SEED_NAME, client_identity, is_client_name, node_name, peer_node};
 pub(crate) use names::{holder, validity};
 
 /// The name of the protocol's first level in the TLS handshake.
 pub const ALPN: &[u8] = b"wardlock/1";
 /// The names of all levels, the highest first. A server selects the first that its client offers.
-pub(crate) const PROTOCOLS: [&[u8]; wardlock_placement::Level::LATEST.0 as usize] = [b"wardlock/2", ALPN];
+pub(crate) const PROTOCOLS: [&[u8]; wardlock_placement::Level::LATEST.0 as usize] =
+    [b"wardlock/3", b"wardlock/2", ALPN];
+
+/// The optional file beside the authority's, with further authorities for clients.
+pub const CLIENT_AUTHORITIES: &str = "clients-ca.pem";
 
 /// How long a handshake waits for a check of the files, so that a disk that hangs does not stop connections.
 const LOOK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -150,7 +156,12 @@ impl Identity {
     /// Returns a configuration for accepting connections. Clients must show a certificate of the authority. It has the
     /// current certificates, and does not change with the files.
     pub fn server_config(&self, alpn: &[&[u8]]) -> Result<ServerConfig, TlsError> {
-        self.credentials().server_config(alpn)
+        self.credentials().server_config(alpn, true)
+    }
+
+    /// Like [`Identity::server_config`], but clients may also come without a certificate.
+    pub(crate) fn lenient_server_config(&self, alpn: &[&[u8]]) -> Result<ServerConfig, TlsError> {
+        self.credentials().server_config(alpn, false)
     }
 
     /// Returns a configuration for dialing. If the other side is dialed as [`node_name`], it must be that node; as

@@ -37,6 +37,9 @@ pub(crate) struct AttachedSession {
     /// The session's entry in the histories of its locks, from the first grant that ended.
     #[serde(skip)]
     pub(crate) who: Option<ClientAt>,
+    /// The identity that opened it. The snapshot stores it apart.
+    #[serde(skip)]
+    pub(crate) owner: Option<Name>,
 }
 
 impl AttachedSession {
@@ -51,6 +54,7 @@ impl AttachedSession {
             waits: Links::default(),
             instances: ThinDeque::default(),
             who: None,
+            owner: None,
         }
     }
 

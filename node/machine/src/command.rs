@@ -344,4 +344,31 @@ pub enum Command {
         /// The client, as the home knows it.
         holder: ClientInfo,
     },
+
+    // Owners. A leader proposes these in place of a client's command. The machine stores owners and knows no rules.
+    /// [`Command::OpenSession`] for an identity. The id of another identity's session is taken.
+    OpenOwnedSession {
+        /// The new session's id.
+        session: SessionId,
+        /// The client.
+        holder: ClientInfo,
+        /// The identity.
+        owner: Name,
+    },
+    /// [`Command::AdmitSession`] after [`Outcome::AttachedOwned`].
+    AdmitOwnedSession {
+        /// The session.
+        session: SessionId,
+        /// The client, as the home knows it.
+        holder: ClientInfo,
+        /// The identity that opened the session.
+        owner: Name,
+    },
+    /// [`Command::SetHook`] for an identity. A webhook that has an owner keeps it.
+    SetOwnedHook {
+        /// The webhook.
+        hook: Box<SetHook>,
+        /// The identity.
+        owner: Name,
+    },
 }

@@ -18,6 +18,7 @@ use crate::{
     fields,
     ids::*,
     limits,
+    viewer::Viewer,
 };
 
 /// The newest events of one class.
@@ -129,6 +130,7 @@ impl Events {
     pub(crate) fn page<'a>(
         &self,
         patterns: &[Pattern],
+        viewer: &dyn Viewer,
         after: Revision,
         limit: usize,
         now: Revision,
@@ -145,7 +147,8 @@ impl Events {
         }
         let [mut locks, mut others] = rings.map(|(ring, wanted)| {
             let skip = if wanted { after } else { now };
-            ring.after(skip).filter(|event| patterns.iter().any(|pattern| pattern.fits(&event.key))).peekable()
+            let fitting = ring.after(skip).filter(|event| patterns.iter().any(|pattern| pattern.fits(&event.key)));
+            fitting.filter(|event| viewer.sees_key(&event.key)).peekable()
         });
         let (mut events, mut left) = (Vec::new(), limits::ANSWER_BYTES);
         loop {

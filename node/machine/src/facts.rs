@@ -61,8 +61,10 @@ impl Command {
             Command::OpenSession { session, .. } => CLIENT.session(*session).grows(),
             Command::CloseSession { session } => CLIENT.session(*session),
             Command::Attach { session, .. } | Command::BeginAttach { session } => LEADER.session(*session).grows(),
+            Command::OpenOwnedSession { session, .. } => LEADER.session(*session).grows(),
             Command::Detached { session, .. }
             | Command::FinishAttach { session, .. }
+            | Command::AdmitOwnedSession { session, .. }
             | Command::AdmitSession { session, .. }
             | Command::AbortAttach { session, .. }
             | Command::DropSession { session, .. } => LEADER.session(*session),
@@ -90,6 +92,7 @@ impl Command {
             Command::ReportHealth { key, session, .. } => CLIENT.key(key).session(*session),
 
             Command::SetHook(ask) => CLIENT.key(&ask.key).grows(),
+            Command::SetOwnedHook { hook, .. } => LEADER.key(&hook.key).grows(),
             Command::DropHook { key, .. } => CLIENT.key(key),
             Command::SettleDead(ask) => CLIENT.key(&ask.key),
             Command::Advance(ask) => LEADER.key(&ask.key),
@@ -149,6 +152,9 @@ impl Command {
             Command::OpenSession { holder, .. }
             | Command::FinishAttach { holder, .. }
             | Command::AdmitSession { holder, .. } => holder.client_id.len() + metadata(&holder.metadata),
+            Command::OpenOwnedSession { holder, owner, .. } | Command::AdmitOwnedSession { holder, owner, .. } => {
+                holder.client_id.len() + metadata(&holder.metadata) + owner.as_str().len()
+            }
             Command::ExpireSessions { sessions, .. } => sessions.len() * 20,
             Command::Checkpoint { sessions } => sessions.len() * 32,
             Command::Acquire(ask) => name(&ask.key) + metadata(&ask.metadata) + text(&ask.value),
@@ -185,11 +191,8 @@ impl Command {
             Command::Deregister { key, instance, .. } | Command::ReportHealth { key, instance, .. } => {
                 name(key) + instance.as_str().len()
             }
-            Command::SetHook(ask) => {
-                let pattern = |pattern: &Pattern| limits::REQUEST_FIXED_BYTES + pattern.name.len();
-                let patterns: usize = ask.patterns.iter().map(pattern).sum();
-                name(&ask.key) + ask.url.len() + ask.secret.expose().len() + patterns + positions(&ask.cursor)
-            }
+            Command::SetHook(ask) => set_hook(ask),
+            Command::SetOwnedHook { hook, owner } => set_hook(hook) + owner.as_str().len(),
             Command::SettleDead(ask) => name(&ask.key),
             Command::Advance(ask) => {
                 let dead: usize = ask.dead.iter().map(DeadLetter::weight).sum();
@@ -216,6 +219,10 @@ impl Command {
             Command::OpenSession { holder, .. }
             | Command::FinishAttach { holder, .. }
             | Command::AdmitSession { holder, .. } => fields::holder(holder),
+            Command::OpenOwnedSession { holder, owner, .. } | Command::AdmitOwnedSession { holder, owner, .. } => {
+                fields::holder(holder) && fields::owner(owner)
+            }
+            Command::SetOwnedHook { hook, owner } => fields::set_hook(hook) && fields::owner(owner),
             Command::Acquire(ask) => fields::acquire(ask),
             Command::Reserve(ask) => fields::reserve(ask),
             Command::Renew { lease, .. } => fields::lease(*lease),
@@ -379,6 +386,12 @@ fn text(text: &Option<String>) -> usize {
 
 fn metadata(metadata: &Metadata) -> usize {
     metadata.iter().map(|(key, value)| key.len() + value.len() + 4).sum()
+}
+
+fn set_hook(ask: &SetHook) -> usize {
+    let pattern = |pattern: &Pattern| limits::REQUEST_FIXED_BYTES + pattern.name.len();
+    let patterns: usize = ask.patterns.iter().map(pattern).sum();
+    name(&ask.key) + ask.url.len() + ask.secret.expose().len() + patterns + positions(&ask.cursor)
 }
 
 fn prepare(ask: &PrepareTxn) -> usize {

@@ -29,6 +29,10 @@ pub(crate) fn holder(holder: &ClientInfo) -> bool {
         && metadata(&holder.metadata)
 }
 
+pub(crate) fn owner(owner: &Name) -> bool {
+    label(owner.as_str())
+}
+
 pub(crate) fn lease(lease: Option<Millis>) -> bool {
     lease.is_none_or(|lease| (limits::LEASE_MIN..=limits::LEASE_MAX).contains(&lease))
 }

@@ -50,6 +50,9 @@ pub(crate) struct Hook {
     /// Index: the size of the dead letters in both rows.
     #[serde(skip)]
     dead_bytes: usize,
+    /// The identity that created it. The snapshot stores it apart.
+    #[serde(skip)]
+    pub(crate) owner: Option<Name>,
 }
 
 /// The work of a webhook, as its deliverer reads it.
@@ -154,7 +157,7 @@ impl Hook {
         }
     }
 
-    fn view(&self, name: &Name) -> HookView {
+    pub(crate) fn view(&self, name: &Name) -> HookView {
         HookView {
             name: name.clone(),
             url: self.url.clone(),
@@ -214,18 +217,18 @@ impl Hooks {
         self.hooks.len()
     }
 
-    fn after(&self, after: Option<&str>) -> impl Iterator<Item = (&Name, &Hook)> {
+    pub(crate) fn get(&self, name: &Name) -> Option<&Hook> {
+        self.hooks.get(name)
+    }
+
+    pub(crate) fn get_mut(&mut self, name: &Name) -> Option<&mut Hook> {
+        self.hooks.get_mut(name)
+    }
+
+    pub(crate) fn after(&self, after: Option<&str>) -> impl Iterator<Item = (&Name, &Hook)> {
         use std::ops::Bound;
         let from = after.map_or(Bound::Unbounded, |after| Bound::Excluded(Name::bound(after)));
         self.hooks.range((from, Bound::Unbounded))
-    }
-
-    pub(crate) fn view(&self, name: &Name) -> Option<HookView> {
-        self.hooks.get(name).map(|hook| hook.view(name))
-    }
-
-    pub(crate) fn views(&self, after: Option<&str>) -> impl Iterator<Item = HookView> {
-        self.after(after).map(|(name, hook)| hook.view(name))
     }
 
     /// The dead letters of a webhook: those that wait for another delivery, then the others, oldest first.
@@ -285,9 +288,9 @@ impl Hooks {
         self.epoch
     }
 
-    /// Creates or replaces a webhook. Its dead letters and counts stay.
-    pub(crate) fn set(&mut self, ask: SetHook, at: &ApplyTime) -> (Outcome, bool) {
-        if !fields::set_hook(&ask) {
+    /// Creates or replaces a webhook. Its owner, dead letters and counts stay.
+    pub(crate) fn set(&mut self, ask: SetHook, owner: Option<Name>, at: &ApplyTime) -> (Outcome, bool) {
+        if !fields::set_hook(&ask) || !owner.as_ref().is_none_or(fields::owner) {
             return (Outcome::Limit(Limit::Field), false);
         }
         self.once(ask.request, at, |hooks| {
@@ -308,7 +311,9 @@ impl Hooks {
                 lost: 0,
                 error: None,
                 dead_bytes: 0,
+                owner: None,
             });
+            hook.owner = hook.owner.or(owner);
             (hook.url, hook.patterns, hook.secret, hook.cursor, hook.error) = (url, patterns, secret, cursor, None);
             let bytes = hooks.bytes - before.map_or(0, |before| before.bytes(&name)) + hook.bytes(&name);
             if before.is_none() && hooks.hooks.len() >= limits::HOOKS {

@@ -58,6 +58,7 @@
 //!     releases its reservations in the command in which it loses a member.
 //! 17. In a hierarchy, a session's grant is compatible with the grants of other sessions at the node, above it and below
 //!     it; and no waiter waits that could be granted.
+//! 18. The owner of a session or a webhook never changes.
 //!
 //! # Cost
 //!
@@ -76,12 +77,12 @@
 //! Each module uses only modules before it in this list; `tests/machine/order.rs` checks that.
 //!
 //! - values: `blob` `secret` `small_deque` `thin_deque` `time` `limits` `ids` `counters` `table` `links` `terms` `instance`
-//! - messages: `past` `waits` `event` `command` `effects` `query`
+//! - messages: `past` `waits` `event` `command` `effects` `query` `viewer`
 //! - locks: `dedup` `grant` `holders` `queue` `lock` `tree` `deadlines` `locks`
 //! - checks: `fields` `facts`
 //! - beside the locks: `txns` `session` `events` `config` `hooks`
 //! - sessions and their locks: `attached_session` `sets` `trail` `lock_manager` `services`
-//! - the whole: `machine` `snapshot` `reuse` `usage` `view`
+//! - the whole: `machine` `reuse` `owners` `snapshot` `usage` `view`
 
 #![forbid(unsafe_code)]
 
@@ -108,6 +109,7 @@ mod lock;
 mod lock_manager;
 mod locks;
 mod machine;
+mod owners;
 mod past;
 pub mod query;
 mod queue;
@@ -127,6 +129,7 @@ mod tree;
 mod txns;
 mod usage;
 mod view;
+mod viewer;
 mod waits;
 
 pub use blob::Blob;
@@ -138,14 +141,16 @@ pub use hooks::HookWork;
 pub use ids::*;
 pub use instance::*;
 pub use machine::{Attachment, Machine};
+pub use owners::Holdings;
 pub use past::PastGrant;
 pub use query::*;
-pub use reuse::keyed_request;
+pub use reuse::{KEY_RECORD, keyed_request};
 pub use secret::Secret;
 pub use snapshot::RestoreError;
 pub use terms::*;
 pub use tree::{NoPath, check_path};
 pub use usage::{LimitUse, Usage};
+pub use viewer::{SeesAll, Viewer};
 pub use waits::*;
 
 /// The earlier name of [`ClientInfo`].

@@ -104,7 +104,8 @@ impl Machine {
     /// belongs here. One entry may change the range between its commands.
     fn stale(&self, epoch: RangeEpoch, command: &Command) -> Option<RangeEpoch> {
         let counters = &self.manager.counters;
-        let placed = command.key().is_some() || matches!(command, Command::OpenSession { .. });
+        let placed = command.key().is_some()
+            || matches!(command, Command::OpenSession { .. } | Command::OpenOwnedSession { .. });
         let stale = epoch != counters.epoch;
         (placed && counters.range.is_some() && stale).then_some(counters.epoch)
     }
@@ -117,7 +118,10 @@ impl Machine {
             }
             Command::Tick => self.tick(cx),
 
-            Command::OpenSession { session, holder } => self.home.open(session, holder, incarnation, cx),
+            Command::OpenSession { session, holder } => self.home.open(session, holder, None, incarnation, cx),
+            Command::OpenOwnedSession { session, holder, owner } => {
+                self.home.open(session, holder, Some(owner), incarnation, cx)
+            }
             Command::CloseSession { session } => self
                 .home
                 .close(session, EndReason::SessionClosed, cx)
@@ -144,6 +148,7 @@ impl Machine {
             }
 
             Command::AdmitSession { session, holder } => self.admit_session(session, holder),
+            Command::AdmitOwnedSession { session, holder, owner } => self.admit_owned_session(session, holder, owner),
             Command::BeginAttach { session } => self.begin_attach(session),
             Command::FinishAttach { session, nonce, holder } => self.finish_attach(session, nonce, holder),
             Command::AbortAttach { session, nonce } => self.abort_attach(session, nonce),
@@ -176,7 +181,11 @@ impl Machine {
 
             Command::SetHook(ask) => {
                 let now = self.at(cx);
-                told(self.hooks.set(ask, &now), cx)
+                told(self.hooks.set(ask, None, &now), cx)
+            }
+            Command::SetOwnedHook { hook, owner } => {
+                let now = self.at(cx);
+                told(self.hooks.set(*hook, Some(owner), &now), cx)
             }
             Command::DropHook { request, key } => {
                 let now = self.at(cx);

@@ -14,6 +14,9 @@ use crate::{
     attached_session::AttachedSession, command::*, dedup::DedupTable, ids::*, machine::Machine, queue::Waiter,
 };
 
+/// The beginning of the names of webhooks that are deleted only so that a shard remembers the key of the request.
+pub const KEY_RECORD: &str = "key-";
+
 /// The last bits of an id with a fingerprint.
 const MARK: u128 = 0xa7c5;
 const MARK_BITS: u128 = 0xffff;
@@ -133,7 +136,7 @@ impl Machine {
         Used::of(request, answered.chain(waits))
     }
 
-    fn waits_for(&self, attachment: &AttachedSession, key: &Key) -> Option<&Waiter> {
+    pub(crate) fn waits_for(&self, attachment: &AttachedSession, key: &Key) -> Option<&Waiter> {
         let at = self.locks.find(key)?;
         let (_, waiter) = self.locks.entry(at).1.queue.find(attachment.waits.get(at)?)?;
         Some(waiter)

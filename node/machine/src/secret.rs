@@ -4,10 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The secret that signs the deliveries of a webhook. Neither its `Debug` form nor any answer of the machine shows it,
-/// and it has no `Display`. Log entries and snapshots contain it as it is, in a directory that only the node's own user
-/// may read.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A bearer token, or the secret that signs the deliveries of a webhook. Neither its `Debug` form nor any answer of the
+/// machine shows it, and it has no `Display`. Log entries and snapshots contain a webhook's as it is, in a directory that
+/// only the node's own user may read.
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 

@@ -14,7 +14,7 @@ use crate::{
     ids::*,
     limits,
     query::SessionView,
-    terms::{ClientInfo, EndReason},
+    terms::{ClientInfo, EndReason, OWNER},
 };
 
 /// One session at home.
@@ -32,16 +32,21 @@ pub(crate) struct Session {
     pub(crate) shards: BTreeSet<ShardId>,
     /// The reason, if it is closing.
     pub(crate) closing: Option<EndReason>,
+    /// The identity that opened it. The snapshot stores it apart.
+    #[serde(skip)]
+    pub(crate) owner: Option<Name>,
 }
 
 impl Session {
     pub(crate) fn view(&self, session: SessionId) -> SessionView {
+        let mut metadata = self.holder.metadata.clone();
+        metadata.extend(self.owner.iter().map(|owner| (OWNER.to_owned(), owner.to_string())));
         SessionView {
             session,
             client_id: self.holder.client_id.clone(),
             ttl: self.holder.ttl,
             created: self.created,
-            metadata: self.holder.metadata.clone(),
+            metadata,
             shards: self.shards.iter().copied().collect(),
             closing: self.closing.is_some(),
         }
@@ -73,6 +78,10 @@ impl HomeSessions {
 
     pub(crate) fn get(&self, session: SessionId) -> Option<&Session> {
         self.sessions.get(&session)
+    }
+
+    pub(crate) fn get_mut(&mut self, session: SessionId) -> Option<&mut Session> {
+        self.sessions.get_mut(&session)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (SessionId, &Session)> {
@@ -124,10 +133,11 @@ impl HomeSessions {
         &mut self,
         session: SessionId,
         holder: ClientInfo,
+        owner: Option<Name>,
         incarnation: Incarnation,
         cx: &mut ApplyContext<'_>,
     ) -> Outcome {
-        if !fields::holder(&holder) {
+        if !fields::holder(&holder) || !owner.as_ref().is_none_or(fields::owner) {
             return Outcome::Limit(Limit::Field);
         }
         let ended = self.is_ended(session);
@@ -137,6 +147,7 @@ impl HomeSessions {
         if let Some(known) = self.sessions.get(&session) {
             return match known {
                 Session { closing: Some(_), .. } => Outcome::Closing,
+                Session { owner: Some(first), .. } if owner.is_some_and(|owner| owner != *first) => Outcome::IdTaken,
                 known if known.holder.client_id == holder.client_id => Outcome::Opened { created: known.created },
                 _ => Outcome::IdTaken,
             };
@@ -145,7 +156,8 @@ impl HomeSessions {
             return Outcome::Limit(Limit::Sessions);
         }
         let created = cx.wall;
-        let new = Session { holder, created, remaining: None, until: None, shards: BTreeSet::new(), closing: None };
+        let shards = BTreeSet::new();
+        let new = Session { holder, created, remaining: None, until: None, shards, closing: None, owner };
         self.sessions.insert(session, new);
         cx.note(|effects| effects.opened.push(session));
         Outcome::Opened { created }
@@ -212,7 +224,10 @@ impl HomeSessions {
             return Some(Outcome::Closing);
         }
         known.shards.insert(shard);
-        Some(Outcome::Attached(known.holder.clone()))
+        Some(match known.owner.clone() {
+            Some(owner) => Outcome::AttachedOwned(known.holder.clone(), owner),
+            None => Outcome::Attached(known.holder.clone()),
+        })
     }
 
     /// Records that a shard has dropped a closing session. The last one ends it.

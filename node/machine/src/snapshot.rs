@@ -22,6 +22,7 @@ use crate::{
     lock_manager::LockManager,
     locks::Locks,
     machine::Machine,
+    owners::Owners,
     queue::UPGRADE_PRIORITY,
     services::Services,
     session::HomeSessions,
@@ -32,8 +33,10 @@ use crate::{
     txns::Txns,
 };
 
-/// The version of the form that is written.
-const VERSION: u16 = 6;
+/// The version of a state with [`Owners`], which follow the [`Times`].
+const VERSION: u16 = 7;
+/// The version of a state without owners. Only a cluster whose nodes all read owners makes any.
+const OWNERLESS: u16 = 6;
 /// The oldest version that is read. It has no [`Times`].
 const OLDEST: u16 = 5;
 
@@ -110,12 +113,20 @@ impl Machine {
         let held = image.locks.iter().flat_map(|(_, lock)| lock.holders());
         let renewed = held.filter(|held| held.granted != held.from).map(|held| (held.token, held.granted)).collect();
         let times = Times { renewed, ended: self.manager.trails.lengths(), silent: self.home.ends() };
-        postcard::to_extend(&(VERSION, image, times), buffer).expect("plain data in memory always encodes")
+        let encoded = match self.owners() {
+            owners if owners == Owners::default() => postcard::to_extend(&(OWNERLESS, image, times), buffer),
+            owners => postcard::to_extend(&(VERSION, image, times, owners), buffer),
+        };
+        encoded.expect("plain data in memory always encodes")
     }
 
     /// Appends a snapshot in the form that the first release reads. A machine that is restored from it has the lengths
-    /// of grants by wall clocks, no reasons of breaks, and later ends of silent sessions.
+    /// of grants by wall clocks, no reasons of breaks, and later ends of silent sessions. Owners prove that no
+    /// such release is in the cluster, so a state with owners gets the newest form.
     pub fn oldest_snapshot_into(&self, buffer: Vec<u8>) -> Vec<u8> {
+        if self.owners() != Owners::default() {
+            return self.snapshot_into(buffer);
+        }
         postcard::to_extend(&(OLDEST, self.image()), buffer).expect("plain data in memory always encodes")
     }
 
@@ -150,6 +161,8 @@ impl Machine {
             let (times, rest) = postcard::take_from_bytes::<Times<String>>(rest)?;
             (Some(times), rest)
         };
+        let (owners, rest) =
+            if version == VERSION { postcard::take_from_bytes(rest)? } else { (Owners::default(), rest) };
         if !rest.is_empty() {
             return Err(RestoreError::Trailing(rest.len()));
         }
@@ -179,6 +192,7 @@ impl Machine {
         ensure(total >= manager.grants.len() as u64, "fewer grants were given than are held")?;
         let mut machine = Machine { locks, manager, home, configs, services, hooks, txns };
         ensure(machine.restore_txns(), "the transactions")?;
+        ensure(machine.restore_owners(owners).is_some(), "invariant 18: the owners")?;
         Ok(machine)
     }
 

@@ -9,6 +9,9 @@ use crate::ids::*;
 /// Free entries of a session or a grant: host, pid, user, reason, trace id.
 pub type Metadata = BTreeMap<String, String>;
 
+/// The metadata entry in which the view of a session shows the identity that opened it.
+pub const OWNER: &str = "wardlock/owner";
+
 /// The mode of a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mode {

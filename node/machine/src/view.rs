@@ -2,13 +2,29 @@
 
 use std::ops::Bound;
 
-use crate::{ids::*, limits, lock::Lock, machine::Machine, query::*, queue::SetRole, terms::Mode};
+use crate::{
+    command::DeadLetter,
+    hooks::Hook,
+    ids::*,
+    limits,
+    lock::Lock,
+    machine::Machine,
+    query::*,
+    queue::SetRole,
+    terms::Mode,
+    viewer::{SeesAll, Viewer},
+};
 
 impl Machine {
-    /// Answers a query from the present state.
+    /// Answers a query from the present state, and hides nothing.
     pub fn query(&self, query: &Query) -> Answer {
+        self.query_for(query, &SeesAll)
+    }
+
+    /// Answers a query from the present state, without the things that the viewer may not see.
+    pub fn query_for(&self, query: &Query, viewer: &dyn Viewer) -> Answer {
         match query {
-            Query::Object { key } => Answer::Object(self.object_in(key, &mut AnswerBudget::default())),
+            Query::Object { key } => Answer::Object(self.object_in(key, viewer, &mut AnswerBudget::default())),
             Query::List { kind, prefix, held, session, after, limit } => {
                 let wanted = |lock: &Lock| match held {
                     None => true,
@@ -21,14 +37,14 @@ impl Machine {
                 let list = match session {
                     None => self
                         .named(*kind, prefix, after.as_deref())
-                        .filter(|(_, lock)| wanted(lock))
+                        .filter(|(key, lock)| wanted(lock) && viewer.sees_key(key))
                         .take(page)
                         .map(shown)
                         .collect(),
                     Some(session) => self
                         .of_session(*session, *kind, prefix, after.as_deref())
                         .into_iter()
-                        .filter(|(_, lock)| wanted(lock))
+                        .filter(|(key, lock)| wanted(lock) && viewer.sees_key(key))
                         .take(page)
                         .map(shown)
                         .collect(),
@@ -36,13 +52,18 @@ impl Machine {
                 Answer::List(list)
             }
             Query::Session { session } => Answer::Session(match self.home.get(*session) {
-                Some(known) => Ok(known.view(*session)),
+                // A session without an owner obeys every caller that has its id.
+                Some(known) if known.owner.is_none() || viewer.sees_session(known.owner.as_ref()) => {
+                    Ok(known.view(*session))
+                }
+                Some(_) => Err(SessionGone::Unknown),
                 None if self.is_ended(*session) => Err(SessionGone::Ended),
                 None => Err(SessionGone::Unknown),
             }),
             Query::Sessions { after, limit } => {
                 let mut room = AnswerBudget::default();
-                let views = self.home.after(*after).take(page(*limit)).map(|(id, session)| {
+                let seen = self.home.after(*after).filter(|(_, session)| viewer.sees_session(session.owner.as_ref()));
+                let views = seen.take(page(*limit)).map(|(id, session)| {
                     let mut view = session.view(id);
                     if !room.take(view.size()) {
                         view.metadata.clear();
@@ -70,15 +91,21 @@ impl Machine {
             }
             Query::Events { after, patterns, limit } => {
                 let (limit, now) = (page(*limit), self.revision());
-                Answer::Events(self.manager.events.page(patterns, *after, limit, now, |path, version, revision| {
-                    self.configs.value_at(path, version, revision)
-                }))
+                Answer::Events(self.manager.events.page(
+                    patterns,
+                    viewer,
+                    *after,
+                    limit,
+                    now,
+                    |path, version, revision| self.configs.value_at(path, version, revision),
+                ))
             }
-            Query::Hook { key } => Answer::Hook(self.hooks.view(&key.name).filter(|_| key.kind == Kind::Hook)),
+            Query::Hook { key } => Answer::Hook(self.seen_hook(key, viewer).map(|hook| hook.view(&key.name))),
             Query::Hooks { after, limit } => {
                 let mut room = AnswerBudget::default();
-                let views = self.hooks.views(after.as_deref()).take(page(*limit).min(limits::HOOK_PAGE));
-                let views = views.map(|mut view| {
+                let seen = self.hooks.after(after.as_deref()).filter(|(_, hook)| viewer.sees_hook(hook.owner.as_ref()));
+                let views = seen.take(page(*limit).min(limits::HOOK_PAGE)).map(|(name, hook)| {
+                    let mut view = hook.view(name);
                     if !room.take(view.size()) {
                         view.patterns.clear();
                         view.cursor.positions.clear();
@@ -88,14 +115,18 @@ impl Machine {
                 Answer::Hooks(views.collect())
             }
             Query::DeadLetters { key } => {
-                let letters = self.hooks.letters(&key.name).filter(|_| key.kind == Kind::Hook);
+                let is_seen =
+                    |letter: &&DeadLetter| letter.event.as_ref().is_none_or(|event| viewer.sees_key(&event.key));
+                let letters = self.seen_hook(key, viewer).and_then(|_| self.hooks.letters(&key.name));
+                let letters = letters.map(|letters| letters.filter(is_seen));
                 let mut room = AnswerBudget::default();
                 Answer::DeadLetters(
                     letters.map(|letters| letters.take_while(|letter| room.take(letter.size())).cloned().collect()),
                 )
             }
             Query::Configs { prefix, after, limit } => {
-                let named = self.configs.named(prefix, after.as_deref()).take(page(*limit));
+                let named = self.configs.named(prefix, after.as_deref());
+                let named = named.filter(|(path, _)| viewer.sees(Kind::Config, path)).take(page(*limit));
                 Answer::Configs(named.map(|(path, entry)| entry.view(path, false)).collect())
             }
             Query::Service { key, healthy, tag, after, limit } => {
@@ -103,14 +134,18 @@ impl Machine {
             }
             Query::Instance { key, instance } => Answer::Instance(self.instance(key, instance)),
             Query::Services { prefix, after, limit } => {
-                Answer::Services(self.service_list(prefix, after.as_deref(), page(*limit)))
+                Answer::Services(self.service_list(prefix, after.as_deref(), viewer, page(*limit)))
             }
-            Query::Waits { after } => self.waits(after.as_ref()),
-            Query::Tree { key } => Answer::Tree(self.tree(&key.name)),
-            Query::TxnEnded { id, .. } => Answer::TxnEnded(!self.is_under_way(*id)),
+            Query::Waits { after } => self.waits(after.as_ref(), viewer),
+            Query::Tree { key } => Answer::Tree(self.tree(&key.name, viewer)),
+            Query::TxnEnded { id, .. } => Answer::TxnEnded(self.under_way(*id).is_none()),
             Query::Sample { key, count, seed } => Answer::Sample(self.sample(key, *count, *seed)),
-            Query::Trail { key, limit } => self.trail(key, page(*limit)),
+            Query::Trail { key, limit } => self.trail(key, viewer, page(*limit)),
         }
+    }
+
+    fn seen_hook(&self, key: &Key, viewer: &dyn Viewer) -> Option<&Hook> {
+        self.hooks.get(&key.name).filter(|hook| key.kind == Kind::Hook && viewer.sees_hook(hook.owner.as_ref()))
     }
 
     /// The locks with waiters, one for each waiter.
@@ -124,9 +159,10 @@ impl Machine {
     }
 
     /// One object, as far as it fits the answer. `None` if it is idle.
-    pub(crate) fn object_in(&self, key: &Key, room: &mut AnswerBudget) -> Option<Object> {
+    pub(crate) fn object_in(&self, key: &Key, viewer: &dyn Viewer, room: &mut AnswerBudget) -> Option<Object> {
         let object = self.locks.get(key).map(|lock| self.object(key, lock, limits::PAGE, room));
-        if self.manager.trees.knows_tree(key) { self.with_intents(key, object) } else { object }
+        let has_intents = self.manager.trees.knows_tree(key) && viewer.sees_below(&key.name);
+        if has_intents { self.with_intents(key, object) } else { object }
     }
 
     /// The objects of a kind whose names start with `prefix` and come after `after`.
@@ -211,12 +247,13 @@ impl Machine {
     }
 
     /// A node of a hierarchy and the nodes below it, as many as fit.
-    fn tree(&self, root: &Name) -> TreeView {
+    fn tree(&self, root: &Name, viewer: &dyn Viewer) -> TreeView {
         let trees = &self.manager.trees;
         let (mut nodes, mut room) = (Vec::new(), AnswerBudget::default());
-        for name in std::iter::once(root).chain(trees.names_below(root.as_str())) {
+        let names = std::iter::once(root).chain(trees.names_below(root.as_str()));
+        for name in names.filter(|name| viewer.sees(Kind::Lock, name)) {
             let key = Key::lock(name.clone());
-            let counts = trees.intents(name);
+            let counts = if viewer.sees_below(name) { trees.intents(name) } else { IntentCounts::default() };
             let mut object = match self.locks.get(&key) {
                 // A plain lock does not belong to the hierarchy.
                 Some(lock) if lock.mode_in_use().is_none_or(|mode| matches!(mode, Mode::Tree(_))) => {

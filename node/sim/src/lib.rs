@@ -11,6 +11,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod checks;
 pub mod clients;
 pub mod clock;

@@ -56,6 +56,9 @@ struct Args {
     /// Whether nodes join and leave, lose their disks, and replicas move. [default: in half of the seeds]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     elastic: Option<bool>,
+    /// Change the rules and the mode of access control during the faults.
+    #[arg(long)]
+    access: bool,
     /// How long faults are injected, in simulated seconds.
     #[arg(long, default_value_t = 30)]
     faults_for: u64,
@@ -87,6 +90,7 @@ fn main() -> ExitCode {
     let settings = Settings {
         nodes: args.nodes,
         is_elastic: args.elastic,
+        has_access: args.access,
         faults_for: Duration::from_secs(args.faults_for),
         traced: args.trace,
     };

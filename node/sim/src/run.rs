@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use tokio::{
     runtime::RngSeed,
     sync::watch,
-    task::JoinHandle,
+    task::{JoinHandle, JoinSet},
     time::{Instant, sleep},
 };
 use wardlock::config::Timing;
@@ -16,6 +16,7 @@ use wardlock_placement::NodeId;
 use wardlock_router::Client;
 
 use crate::{
+    access,
     checks::FinalState,
     clients::{self, ClientContext, Phase, diners, hasty, observers, stale, tellers, watchers},
     cluster::{Cluster, Shape},
@@ -47,6 +48,8 @@ pub struct Settings {
     pub nodes: Option<u32>,
     /// Whether the members change. If absent, the seed decides.
     pub is_elastic: Option<bool>,
+    /// Whether the policy of access control changes meanwhile.
+    pub has_access: bool,
     /// How long faults are injected.
     pub faults_for: Duration,
     /// Whether the trace is kept.
@@ -126,11 +129,23 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
         tokio::spawn(tellers::work(ctx(number, random)));
     }
     tokio::spawn(hasty::come_and_go(ctx(701, random)));
+    let mut of_access = JoinSet::new();
+    if settings.has_access {
+        of_access.spawn(access::operate(
+            operator.clone(),
+            Arc::clone(&run_log),
+            StdRng::seed_from_u64(random.random()),
+        ));
+        for number in 0..2 {
+            of_access.spawn(access::visit(&cluster, number, Arc::clone(&run_log)));
+        }
+    }
     sleep(Duration::from_millis(random.random_range(2_000..CALM.as_millis() as u64))).await;
     let lulls =
         random.random_bool(0.3).then(|| tokio::spawn(lulls(phase.clone(), StdRng::seed_from_u64(random.random()))));
     inject_faults(&mut injector, &mut cluster, &run_log, &mix, settings.faults_for, random).await;
     lulls.inspect(JoinHandle::abort);
+    drop(of_access);
     phase.send_replace(Phase::Busy);
 
     injector.heal(&mut cluster, &run_log, random).await;
@@ -157,6 +172,9 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     }
     cluster.watch();
     cluster.read_replicas(&mut end);
+    if let Some(versions) = access::differing_versions(&cluster) {
+        run_log.violation(format!("the nodes have different versions of the policy: {versions:?}"));
+    }
     run_log.record(Event::Healthy);
     for number in (0..names).chain(clients::TREE) {
         let name = clients::name(number);

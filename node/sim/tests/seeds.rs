@@ -7,8 +7,13 @@ use wardlock_sim::run::{Settings, run};
 
 #[test]
 fn a_seed_always_gives_the_same_run_which_keeps_every_promise() {
-    let settings =
-        Settings { nodes: Some(3), is_elastic: Some(true), faults_for: Duration::from_secs(6), traced: true };
+    let settings = Settings {
+        nodes: Some(3),
+        is_elastic: Some(true),
+        has_access: true,
+        faults_for: Duration::from_secs(6),
+        traced: true,
+    };
     let (first, second) = (run(1, &settings), run(1, &settings));
     let difference = first.0.trace.iter().zip(&second.0.trace).find(|(a, b)| a != b);
     assert_eq!(difference, None);
@@ -17,5 +22,6 @@ fn a_seed_always_gives_the_same_run_which_keeps_every_promise() {
     let (record, _) = first;
     assert_eq!(record.violations, Vec::<String>::new());
     let count = |kind| record.counts.get(kind).copied().unwrap_or_default();
+    assert!(count("changes of the policy") > 0, "{:?}", record.counts);
     assert!(count("granted") > 20 && count("faults") > 0, "little happened: {:?}", record.counts);
 }

@@ -9,6 +9,7 @@ use std::{
 
 use clap::Args;
 use wardlock_placement::NodeId;
+use wardlock_router::tls::is_client_name;
 
 use super::{
     failure::{Failure, chain},
@@ -31,7 +32,8 @@ const LIFE: Duration = DAY.saturating_mul(825);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  wardlock certs --dir certs --node 1=wl1.example.net,10.0.0.1 --node 2=wl2.example.net --client")]
+  wardlock certs --dir certs --node 1=wl1.example.net,10.0.0.1 --node 2=wl2.example.net --client
+  wardlock certs --dir certs --client --name payments-api")]
 pub struct CertsArgs {
     /// Directory for the files.
     #[arg(long, value_name = "DIR")]
@@ -45,6 +47,16 @@ pub struct CertsArgs {
     /// addresses that its clients use.
     #[arg(long, value_name = "HOST,…", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     client: Option<Hosts>,
+
+    /// Give the client's certificate this identity for access control, in place of `client`. Its files go into
+    /// DIR/NAME, a directory for `--certs`. May be repeated.
+    #[arg(long, value_name = "NAME", requires = "client", value_parser = identity)]
+    name: Vec<String>,
+}
+
+fn identity(text: &str) -> Result<String, String> {
+    let name = Some(text.to_ascii_lowercase()).filter(|name| is_client_name(name));
+    name.ok_or_else(|| "use at most 63 letters, digits, - _ and ., and neither anonymous nor console".to_owned())
 }
 
 /// Host names and addresses, separated by commas; may be empty.
@@ -83,7 +95,7 @@ impl FromStr for NodeHosts {
 /// Runs the command.
 pub fn run(args: &CertsArgs) -> Result<ExitCode, Failure> {
     let nodes = args.node.iter().map(|NodeHosts(node, hosts)| (Holder::Node(*node), hosts.0.clone()));
-    let client = args.client.iter().map(|hosts| (Holder::Client, hosts.0.clone()));
+    let client = args.client.iter().filter(|_| args.name.is_empty()).map(|hosts| (Holder::Client, hosts.0.clone()));
     let wanted: Vec<_> = nodes.chain(client).collect();
     make(&args.dir, &wanted, Existing::Refuse).map_err(|e| Failure::error(chain(&e)))?;
     let dir = args.dir.display();
@@ -94,6 +106,11 @@ pub fn run(args: &CertsArgs) -> Result<ExitCode, Failure> {
             Holder::Client => (holder.file_name(), "routers and users of the command line".to_owned()),
         };
         text += &format!("  copy ca.pem {name}.pem {name}.key to {user}\n");
+    }
+    for name in &args.name {
+        let hosts = args.client.as_ref().map_or(&[][..], |hosts| &hosts.0);
+        make_named(&args.dir, name, hosts).map_err(|e| Failure::error(chain(&e)))?;
+        text += &format!("  copy the directory {name} to the clients with that identity\n");
     }
     text += "keep ca.key secret: with it, anyone can join the cluster\n";
     output::print(&text)?;
@@ -124,19 +141,27 @@ pub fn make(dir: &Path, wanted: &[(Holder, Vec<String>)], existing: Existing) ->
     if missing.is_empty() {
         return Ok(());
     }
-    let authority = match dir.join("ca.pem").exists() {
-        true => Authority::from_dir(dir)?,
-        false => {
-            let authority = certs::make_ca("Wardlock", AUTHORITY_LIFE)?;
-            certs::write_dir(dir, "ca", authority.issued(), false)?;
-            authority
-        }
-    };
+    let authority = authority(dir)?;
     for (holder, hosts) in missing {
         let issued = authority.issue(*holder, LIFE, hosts)?;
         certs::write_dir(dir, &holder.file_name(), &issued, false)?;
     }
     Ok(())
+}
+
+fn make_named(dir: &Path, name: &str, hosts: &[String]) -> Result<(), certs::Error> {
+    let authority = authority(dir)?;
+    certs::write_client_dir(&dir.join(name), &authority, &authority.issue_named(name, LIFE, hosts)?)
+}
+
+/// The authority in a directory. It is made if there is none.
+fn authority(dir: &Path) -> Result<Authority, certs::Error> {
+    if dir.join("ca.pem").exists() {
+        return Authority::from_dir(dir);
+    }
+    let authority = certs::make_ca("Wardlock", AUTHORITY_LIFE)?;
+    certs::write_dir(dir, "ca", authority.issued(), false)?;
+    Ok(authority)
 }
 
 #[cfg(test)]

@@ -1,15 +1,17 @@
 //! Connects to the cluster that `--server` names.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use clap::Args;
 use wardlock_machine::{Metadata, limits};
-use wardlock_router::{Client, ConnectError, DiscoverError};
+use wardlock_router::{Client, ConnectError, DiscoverError, link::unix::Console};
+use wardlock_wire::access::BEARER_BYTES;
 
 use super::{
     failure::{Failure, chain},
     output::Format,
     status_line::with_status_line,
+    text_file,
 };
 
 /// How long one call to the cluster may take.
@@ -19,7 +21,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Args, Clone, Debug)]
 pub struct Server {
     /// The cluster: `http://HOST:PORT` of a gateway, which knows the nodes' addresses, or some of the nodes' QUIC
-    /// addresses, `HOST:PORT,HOST:PORT`.
+    /// addresses, `HOST:PORT,HOST:PORT`. With access control, `unix:DIR` is the console in a node's data directory.
     #[arg(
         long,
         env = "WARDLOCK_SERVER",
@@ -32,6 +34,10 @@ pub struct Server {
     /// The directory with `ca.pem`, `client.pem` and `client.key`. A gateway on this machine may provide its path.
     #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR", global = true)]
     certs: Option<PathBuf>,
+
+    /// A file with a token or a JWT, whose identity takes the place of the certificate's.
+    #[arg(long, env = "WARDLOCK_TOKEN_FILE", value_name = "FILE", global = true)]
+    token_file: Option<PathBuf>,
 
     /// The cluster's name; nodes of another cluster are refused. [default: the name that the server reports]
     #[arg(long, env = "WARDLOCK_CLUSTER", value_name = "NAME", global = true)]
@@ -48,6 +54,15 @@ impl Server {
     /// # Errors
     /// One line that names the server.
     pub async fn connect(&self) -> Result<Client, Failure> {
+        if let Some(dir) = self.server.strip_prefix("unix:") {
+            return console(dir).await;
+        }
+        let token = self.token_file.as_deref().map(|file| text_file::read(file, BEARER_BYTES)).transpose()?;
+        let client = self.connect_by_certificate().await?;
+        Ok(token.map_or_else(|| client.clone(), |token| client.with_token(token.trim())))
+    }
+
+    async fn connect_by_certificate(&self) -> Result<Client, Failure> {
         let mut builder = Client::builder();
         if let Some(cluster) = &self.cluster {
             builder = builder.cluster(cluster);
@@ -68,6 +83,17 @@ impl Server {
             _ => Failure::error(chain(&error)),
         })
     }
+}
+
+async fn console(dir: &str) -> Result<Client, Failure> {
+    let console = Console::open(dir.as_ref()).await.map_err(|error| {
+        Failure::error(format!(
+            "no console in {dir}: {error}; it needs a running node of a cluster with a policy, and that node's user"
+        ))
+    })?;
+    let client = Client::over(Arc::new(console), [dir]);
+    client.ready(TIMEOUT).await.map_err(Failure::error)?;
+    Ok(client)
 }
 
 /// The name of this process as a client: `host:pid`.

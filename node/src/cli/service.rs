@@ -216,7 +216,7 @@ async fn watch(args: Watch, server: &Server) -> Result<ExitCode, Failure> {
     loop {
         match watch.next().await {
             Ok(endpoints) => print_endpoints(server.output, &name, &endpoints)?,
-            Err(WatchError::Cluster(error)) => {
+            Err(WatchError::Cluster(error)) if !error.is_about_access() => {
                 output::complain(&format!("wardlock: {error}; retrying\n"));
                 tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             }

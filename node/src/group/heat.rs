@@ -6,7 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
-use wardlock_machine::{Contended, Key, Kind, Machine, Millis, Name, limits};
+use wardlock_machine::{Contended, Key, Kind, Machine, Millis, Name, Viewer, limits};
 use wardlock_wire::{Heat, HotLock, Hottest};
 
 use super::sketch::Sketch;
@@ -65,7 +65,7 @@ impl HeatTracker {
     }
 
     /// The most contended locks, hottest first.
-    pub fn hottest(&mut self, machine: &Machine, by: Heat, limit: u32, now: Duration) -> Hottest {
+    pub fn hottest(&mut self, machine: &Machine, viewer: &dyn Viewer, by: Heat, limit: u32, now: Duration) -> Hottest {
         self.rotate(now);
         let windows = || std::iter::once(&self.current).chain(&self.last);
         let began = windows().map(|window| window.began).min().unwrap_or(now);
@@ -84,7 +84,8 @@ impl HeatTracker {
             waiters: machine.queue_length(&Key::lock(name.clone())),
             name: name.clone(),
         };
-        let mut locks: Vec<HotLock> = names.into_iter().map(lock).collect();
+        let mut locks: Vec<HotLock> =
+            names.into_iter().filter(|name| viewer.sees(Kind::Lock, name)).map(lock).collect();
         // The sort is stable, so equals stay in the order of their names.
         locks.sort_by_key(|lock| Reverse(lock.heat(by)));
         locks.truncate((limit as usize).min(limits::PAGE));
@@ -103,7 +104,7 @@ mod tests {
     }
 
     fn names(heat: &mut HeatTracker, by: Heat, now: Duration) -> Vec<(String, u64)> {
-        let found = heat.hottest(&Machine::new(), by, 10, now).locks;
+        let found = heat.hottest(&Machine::new(), &wardlock_machine::SeesAll, by, 10, now).locks;
         found.iter().map(|lock| (lock.name.to_string(), lock.heat(by))).collect()
     }
 

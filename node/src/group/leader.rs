@@ -12,6 +12,7 @@
 //! 5. No session is admitted behind its end in the log. [`unattached`](super::unattached) has the proof.
 
 mod admission;
+mod ownership;
 mod reads;
 mod shard_results;
 
@@ -122,6 +123,7 @@ pub struct Leader {
     txn_waiters: TxnWaiters,
     heat: HeatTracker,
     unattached: UnattachedRequests,
+    reviewed: ownership::Reviewed,
     tick_under_way: bool,
     /// When the last entry was proposed: it had the clock's time.
     logged: Duration,
@@ -148,6 +150,7 @@ impl Leader {
             txn_waiters: TxnWaiters::default(),
             heat: HeatTracker::new(now),
             unattached: UnattachedRequests::default(),
+            reviewed: ownership::Reviewed::default(),
             tick_under_way: false,
             logged: now,
             metrics,
@@ -367,7 +370,7 @@ impl Leader {
 
     /// When [`Self::tick`] has something to do next, by what is known now.
     pub fn next_tick(&self, machine: &Machine) -> Option<Duration> {
-        let next = [self.sessions.next(), self.waiters.next(), self.watches.next()];
+        let next = [self.sessions.next(), self.waiters.next(), self.watches.next(), self.reviewed.again];
         let mut next = next.into_iter().flatten().min();
         let (blocked, in_doubt) = self.txn_waiters.next(machine);
         let in_doubt = in_doubt.map(|at| self.began + Duration::from_millis(at.since(self.base).0));

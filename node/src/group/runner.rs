@@ -29,6 +29,7 @@ use super::{
     shard_calls::{ShardCall, ShardCallResult, run_shard_call},
 };
 use crate::{
+    access::Gate,
     barrier::{Barrier, Question},
     clock::Clock,
     disk::OnFatal,
@@ -76,6 +77,8 @@ pub struct Runner {
     pub on_fatal: OnFatal,
     /// Shows the deliverers of webhooks whether this replica leads, and when webhooks have changed.
     pub hooks: watch::Sender<Leads>,
+    /// The node's access control.
+    pub gate: Arc<Gate>,
 }
 
 /// The earliest time at which a replica may take over. A leader that broke is replaced after a pause, because the
@@ -210,7 +213,11 @@ impl Runner {
         if effects.hooks {
             self.hooks.send_modify(|leads| *leads = leads.map(|number| number + 1));
         }
-        self.group.replica.machine(|machine| leader.effects(machine, effects, now, wall));
+        self.group.replica.machine(|machine| {
+            // First, so that no event goes out by rules that are replaced.
+            leader.review(machine, &self.gate, now);
+            leader.effects(machine, effects, now, wall);
+        });
     }
 
     /// Starts proposals, a read round and calls to other shards, as far as they may.

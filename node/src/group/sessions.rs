@@ -222,13 +222,19 @@ impl Deadlines {
 
     /// The sessions that came closest to their end lately, by the part of their TTL that was left. The closest comes
     /// first.
-    pub fn tightest(&self, limit: usize, now: Duration) -> Vec<(SessionId, Pulse)> {
+    pub fn tightest(
+        &self,
+        limit: usize,
+        is_seen: impl Fn(SessionId) -> bool,
+        now: Duration,
+    ) -> Vec<(SessionId, Pulse)> {
         let left = |(session, entry): (&SessionId, &Entry)| {
             let silent = entry.pulse(now).longest().unwrap_or_default();
             let ttl = entry.ttl.as_millis().max(1);
             ((ttl.saturating_sub(silent.0.into())) * 1_000_000 / ttl, *session)
         };
-        let mut all: Vec<(u128, SessionId)> = self.sessions.iter().map(left).collect();
+        let mut all: Vec<(u128, SessionId)> =
+            self.sessions.iter().filter(|(session, _)| is_seen(**session)).map(left).collect();
         if all.len() > limit {
             all.select_nth_unstable(limit);
             all.truncate(limit);
@@ -395,7 +401,8 @@ mod tests {
         deadlines.heard(session(1), 7 * SECOND, WallMs(7));
         assert_eq!(silence(&deadlines, 1, 8 * SECOND), Some(Millis(4_000)));
         assert_eq!(silence(&deadlines, 3, 8 * SECOND), Some(Millis(8_000)), "it is still silent");
-        let tightest: Vec<SessionId> = deadlines.tightest(2, 8 * SECOND).into_iter().map(|(id, _)| id).collect();
+        let tightest: Vec<SessionId> =
+            deadlines.tightest(2, |_| true, 8 * SECOND).into_iter().map(|(id, _)| id).collect();
         assert_eq!(tightest, [session(3), session(2)]);
         for at in (8..1_300).step_by(2) {
             deadlines.heard(session(2), at * SECOND, WallMs(0));

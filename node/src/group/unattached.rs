@@ -24,9 +24,9 @@
 
 use std::time::Duration;
 
-use wardlock_machine::{Command, SessionId};
+use wardlock_machine::{Command, Name, SessionId};
 use wardlock_router::{link::Replier, random};
-use wardlock_wire::Refusal;
+use wardlock_wire::{Refusal, Response};
 
 /// The most requests of one session.
 const PER_SESSION: usize = 1_024;
@@ -54,6 +54,8 @@ pub enum Stage {
 struct Contact {
     stage: Stage,
     requests: Vec<UnattachedRequest>,
+    /// The session's owner, from the home's yes until the machine has it.
+    owner: Option<Name>,
 }
 
 /// The first contacts of one leader, by session.
@@ -69,6 +71,31 @@ impl UnattachedRequests {
     /// The stage of the session's first contact, if that is under way.
     pub fn stage(&self, session: SessionId) -> Option<Stage> {
         self.contacts.get(&session).map(|contact| contact.stage)
+    }
+
+    /// The owner of a session that is being admitted.
+    pub fn owner(&self, session: SessionId) -> Option<&Name> {
+        self.contacts.get(&session)?.owner.as_ref()
+    }
+
+    /// Notes the owner that the home has named, and answers the requests for which `rebuff` has an answer.
+    pub fn set_owner(
+        &mut self,
+        session: SessionId,
+        owner: &Name,
+        rebuff: impl Fn(&Replier) -> Option<Result<Response, Refusal>>,
+    ) {
+        let Some(contact) = self.contacts.get_mut(&session) else { return };
+        contact.owner = Some(owner.clone());
+        for request in std::mem::take(&mut contact.requests) {
+            match rebuff(&request.1) {
+                Some(answer) => {
+                    request.1.send(answer);
+                    self.count -= 1;
+                }
+                None => contact.requests.push(request),
+            }
+        }
     }
 
     /// The number of first contacts under way.

@@ -142,6 +142,22 @@ impl Waiters {
         }
     }
 
+    /// Refuses the waiters for which `refusal` has one, and returns the commands that cancel their requests.
+    pub fn refuse_where(
+        &mut self,
+        refusal: impl Fn(SessionId, RequestId, &Key, &Replier) -> Option<Refusal>,
+    ) -> Vec<Command> {
+        let refused = self.waiting.iter().filter_map(|(id, waiter)| {
+            Some((*id, waiter.key.clone(), refusal(id.0, id.1, &waiter.key, waiter.reply.as_ref()?)?))
+        });
+        let refused: Vec<_> = refused.collect();
+        let cancel = |((session, request), key, refusal)| {
+            self.remove((session, request))?.send(Err(refusal));
+            Some(Command::Cancel { session, request, key })
+        };
+        refused.into_iter().filter_map(cancel).collect()
+    }
+
     /// When [`Self::due`] must be called next.
     pub fn next(&self) -> Option<Duration> {
         self.orphans.peek().map(|Reverse((at, _))| *at)

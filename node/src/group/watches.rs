@@ -14,9 +14,11 @@ use std::{
     time::Duration,
 };
 
-use wardlock_machine::{Answer, Kind, Machine, NoEvents, Pattern, Query, Revision};
+use wardlock_machine::{Answer, EventPage, Kind, Machine, NoEvents, Pattern, Query, Revision};
 use wardlock_router::{PatternIndex, link::Replier, random};
 use wardlock_wire::{Refusal, Response};
+
+use crate::access::Caller;
 
 /// The most subscriptions that one leader holds.
 const CAPACITY: usize = 10_000;
@@ -64,7 +66,7 @@ impl Watches {
 
     /// Answers at once if there are events already. Otherwise holds the request until there are, or for `wait`.
     pub fn subscribe(&mut self, machine: &Machine, query: Query, wait: Duration, now: Duration, reply: Replier) {
-        let answer = machine.query(&query);
+        let answer = machine.query_for(&query, Caller::viewer(&reply));
         let (Query::Events { after, patterns, limit }, Answer::Events(page)) = (query, &answer) else {
             return reply.send(Err(Refusal::Malformed("this query does not ask for events".to_owned())));
         };
@@ -120,10 +122,12 @@ impl Watches {
         ids.sort_unstable();
         ids.dedup();
         for id in ids {
-            let Some(Subscription { after, patterns, limit, .. }) = self.subscriptions.get(&id) else { continue };
+            let Some(Subscription { after, patterns, limit, reply, .. }) = self.subscriptions.get(&id) else {
+                continue;
+            };
             // Up to `before` there was nothing for it, even if the shard has dropped some events since.
             let query = Query::Events { after: (*after).max(before), patterns: patterns.clone(), limit: *limit };
-            let answer = machine.query(&query);
+            let answer = machine.query_for(&query, Caller::viewer(reply));
             let has_news = match &answer {
                 Answer::Events(Ok(page)) => !page.events.is_empty(),
                 Answer::Events(Err(NoEvents::Ahead { .. })) => false,
@@ -145,7 +149,18 @@ impl Watches {
     fn answer_without_events(&mut self, machine: &Machine, id: u64) {
         let Some(Subscription { after, patterns, limit, reply, .. }) = self.remove(id) else { return };
         let query = Query::Events { after: after.max(self.seen), patterns, limit };
-        reply.send(Ok(Response::Answer(machine.query(&query))));
+        let answer = machine.query_for(&query, Caller::viewer(&reply));
+        reply.send(Ok(Response::Answer(answer)));
+    }
+
+    /// Ends the chosen subscriptions with an empty page, behind which no event is left out.
+    pub fn answer_where(&mut self, is_chosen: impl Fn(&Replier) -> bool) {
+        let chosen = self.subscriptions.iter().filter(|(_, held)| is_chosen(&held.reply));
+        for id in chosen.map(|(id, _)| *id).collect::<Vec<_>>() {
+            let Some(Subscription { after, reply, .. }) = self.remove(id) else { continue };
+            let page = EventPage { events: Vec::new(), upto: after.max(self.seen) };
+            reply.send(Ok(Response::Answer(Answer::Events(Ok(page)))));
+        }
     }
 
     /// Whether there are no subscriptions.

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use metrics::{counter, gauge, histogram};
 use wardlock_machine::{
-    Advance, Command, Cursor, Event, HookEpoch, HookWork, Incarnation, Key, Name, Outcome, Revision, ShardId, WallMs,
-    limits,
+    Advance, Command, Cursor, Event, HookEpoch, HookWork, Incarnation, Key, Machine, Name, Outcome, Revision, ShardId,
+    WallMs, limits,
 };
 use wardlock_placement::GroupId;
 use wardlock_router::{
-    Watch, WatchError, WatchToken,
+    Client, Watch, WatchError, WatchToken,
     http::documents,
     random,
     webhook::{Headers, Target, Undelivered, WebhookClient, sign},
@@ -45,8 +45,11 @@ const LAST: Duration = Duration::from_millis(500);
 /// Delivers until the deliverers are closed, or the webhook is deleted.
 pub(super) async fn run(shared: Arc<Deliverers>, group: Group, name: Name) {
     while !shared.closing.is_cancelled() {
-        let Some(work) = group.replica.machine(|machine| machine.hook_work(&name)).flatten() else { return };
-        let mut deliverer = Deliverer { shared: &shared, shard: group.id, name: &name, epoch: work.epoch };
+        let read = |machine: &Machine| Some((machine.hook_work(&name)?, machine.hook_owner(&name)?.cloned()));
+        let Some((work, owner)) = group.replica.machine(read).flatten() else { return };
+        let watcher = shared.watcher(owner.as_ref());
+        let mut deliverer =
+            Deliverer { shared: &shared, shard: group.id, name: &name, owner, watcher, epoch: work.epoch };
         match shared.settings.targets.check(&work.url) {
             Ok(target) => deliverer.serve(work, target).await,
             Err(refused) => {
@@ -73,6 +76,9 @@ struct Deliverer<'a> {
     shared: &'a Arc<Deliverers>,
     shard: GroupId,
     name: &'a Name,
+    owner: Option<Name>,
+    /// Reads events with the owner's rights.
+    watcher: Client,
     /// The epoch of the webhook's last change that is known here.
     epoch: HookEpoch,
 }
@@ -196,7 +202,7 @@ impl Deliverer<'_> {
         let mut since = WatchToken::from(&work.cursor);
         let mut reported = false;
         loop {
-            let client = &self.shared.client;
+            let client = &self.watcher;
             let watch = work.patterns.iter().cloned().fold(client.watch(), |watch, pattern| watch.pattern(pattern));
             match watch.since(since.clone()).timeout(TIMEOUT).open().await {
                 Ok(watch) => return Some(watch),
@@ -204,7 +210,8 @@ impl Deliverer<'_> {
                     outbox.gap(Cursor::from(&resume));
                     since = resume;
                 }
-                Err(WatchError::Cluster(_) | WatchError::Restored) => tokio::time::sleep(PAUSE).await,
+                Err(WatchError::Cluster(error)) if !error.is_about_access() => tokio::time::sleep(PAUSE).await,
+                Err(WatchError::Restored) => tokio::time::sleep(PAUSE).await,
                 Err(error) => {
                     if !reported && !self.report(work, error.to_string()).await {
                         return None;
@@ -246,7 +253,7 @@ impl Deliverer<'_> {
 
     /// Reads events that the outbox has skipped. It repeats the attempt until it gets an answer.
     fn reread(&self, skipped: Skipped, incarnation: Incarnation) -> Rereading {
-        let client = self.shared.client.clone();
+        let client = self.watcher.clone();
         async move {
             let Skipped { key, shard, after, upto } = skipped;
             let since = WatchToken::from(&Cursor { incarnation, positions: BTreeMap::from([(shard, after)]) });
@@ -279,9 +286,17 @@ impl Deliverer<'_> {
         let (client, clock, turns) =
             (Arc::clone(client), Arc::clone(&self.shared.clock), Arc::clone(&self.shared.turns));
         let (name, secret) = (self.name.clone(), work.secret.clone());
+        let (gate, owner) = (Arc::clone(&self.shared.gate), self.owner.clone());
         async move {
             // The semaphore is never closed.
             let _turn = turns.acquire_owned().await;
+            // A retry or a dead letter may be much older than the rules.
+            if let (Some(owner), Some(event)) = (&owner, &attempt.letter.event)
+                && let Err(refusal) = gate.check_delivery(owner, &event.key)
+            {
+                let why = refusal.to_string().chars().take(limits::LABEL_BYTES / 4).collect();
+                return (attempt, Err(Failed { why, retry_after: None }));
+            }
             let body = Bytes::from(documents::exact::delivery(&name, &attempt.letter).to_string());
             let headers = Headers {
                 webhook: name.to_string(),

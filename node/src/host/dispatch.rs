@@ -6,16 +6,17 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use wardlock_machine::{Limit, Outcome};
+use wardlock_machine::{Limit, Machine, Outcome};
 use wardlock_placement::{GroupId, MapVersion, NodeId, PLACEMENT, ReplicaId};
 use wardlock_router::link::{CallHandler, Peer, Replier};
 use wardlock_wire::{
-    Body, LeaderQuery, LeadershipClaim, Op, Refusal, Response, Standing,
+    Body, LeaderAnswer, LeaderQuery, LeadershipClaim, Op, Refusal, Response, Standing,
     raft::{RaftReply, RaftRequest},
 };
 
-use super::Host;
+use super::{Host, admission::only_nodes};
 use crate::{
+    access::{Caller, rules::Origin},
     barrier::stands,
     group::GroupRequest,
     raft::{Raft, types::vote_to_wire},
@@ -53,14 +54,38 @@ impl CallHandler for HostService {
 }
 
 impl Host {
-    fn dispatch(self: &Arc<Self>, peer: &Peer, body: Body, reply: Replier) {
+    fn dispatch(self: &Arc<Self>, peer: &Peer, body: Body, mut reply: Replier) {
+        let (credential, mut body) = match body {
+            Body::For(credential, call) => (Some(credential), Body::from(*call)),
+            body => (None, body),
+        };
+        // Before anything is queued, logged or recorded.
+        if let Body::Shard { group, op, .. } = &body
+            && let Some(answer) = malformed(peer, *group, op)
+        {
+            return reply.send(answer);
+        }
+        // The map says where the nodes are, and whether there is a policy.
+        let caller =
+            if matches!(body, Body::Map { .. }) { Ok(None) } else { self.gate.caller(peer, credential.as_ref()) };
+        if let Err(refusal) =
+            caller.and_then(|caller| caller.map_or(Ok(()), |caller| self.admit(caller, &mut body, &mut reply)))
+        {
+            return reply.send(Err(refusal));
+        }
         match body {
-            Body::Shard { group, timeout_ms, op, .. } => self.shard(peer, group, timeout_ms, op, reply),
+            Body::Shard { group, timeout_ms, op, .. } => self.shard(group, timeout_ms, op, reply),
             Body::Raft { .. } | Body::Report(_) | Body::Presence(_) | Body::Confirm(_) | Body::Hibernating(_)
                 if peer.node.is_none() =>
             {
-                reply.send(Err(Refusal::NotAllowed("only nodes may send this".to_owned())));
+                reply.send(Err(only_nodes()));
             }
+            Body::PolicySync(request) => {
+                let update = peer.node.map(|node| Response::PolicyUpdate(Box::new(self.answer_sync(node, request))));
+                reply.send(update.ok_or_else(only_nodes));
+            }
+            Body::Access(call) => self.answer_access(Origin::of(peer, credential), *call, reply),
+            Body::For(..) => reply.send(Err(Refusal::Malformed("a call has one caller".to_owned()))),
             Body::Raft { to, request: RaftRequest::Transfer { to: next, .. }, .. }
                 if next == to && self.is_draining() =>
             {
@@ -116,34 +141,7 @@ impl Host {
         Refusal::NoReplica { map: self.map().version }
     }
 
-    fn shard(self: &Arc<Self>, peer: &Peer, id: GroupId, timeout_ms: u32, op: Op, reply: Replier) {
-        if id == PLACEMENT {
-            return reply.send(Err(Refusal::Malformed("the placement group has no locks".to_owned())));
-        }
-        if let Op::Write(command) = &op
-            && !command.is_public()
-            && peer.node.is_none()
-        {
-            return reply.send(Err(Refusal::NotAllowed("only nodes may propose this".to_owned())));
-        }
-        if matches!(op, Op::ReadIndex) && peer.node.is_none() {
-            return reply.send(Err(Refusal::NotAllowed("only nodes may ask for this".to_owned())));
-        }
-        // Before anything is queued or logged.
-        match &op {
-            Op::Write(command) if !command.is_within_bounds() => {
-                return reply.send(Ok(Response::Outcome(Outcome::Limit(Limit::Field))));
-            }
-            Op::Marked(query) if !query.is_list() => {
-                return reply.send(Err(Refusal::Malformed("only a list has a revision".to_owned())));
-            }
-            Op::Read(query) | Op::Marked(query) | Op::Watch { query, .. } | Op::Stale { query, .. }
-                if !query.is_within_bounds() =>
-            {
-                return reply.send(Err(Refusal::Malformed("the query exceeds a limit".to_owned())));
-            }
-            _ => {}
-        }
+    fn shard(self: &Arc<Self>, id: GroupId, timeout_ms: u32, op: Op, reply: Replier) {
         if self.stop.is_cancelled() {
             return reply.send(Err(Refusal::Stopping));
         }
@@ -155,7 +153,13 @@ impl Host {
             return self.stale(&group, query, max_age_ms, timeout, reply);
         }
         if let Op::Recall(LeaderQuery::Outstanding { hook }) = op {
-            return self.deliverers.outstanding(id, hook, reply);
+            let is_seen = |machine: &Machine| {
+                machine.hook_owner(&hook).is_none_or(|owner| Caller::viewer(&reply).sees_hook(owner))
+            };
+            return match group.replica.machine(is_seen) {
+                Some(false) => reply.send(Ok(Response::Recalled(LeaderAnswer::Outstanding(None)))),
+                _ => self.deliverers.outstanding(id, hook, reply),
+            };
         }
         let until = self.parts.clock.now() + timeout;
         group.inbox.push(GroupRequest { op, until, reply });
@@ -190,6 +194,28 @@ impl Host {
             reply.send(handed.map(|()| Response::Done));
         });
     }
+}
+
+/// The answer to an operation that this peer cannot send, whatever its rights are.
+fn malformed(peer: &Peer, id: GroupId, op: &Op) -> Option<Result<Response, Refusal>> {
+    let refusal = match op {
+        _ if id == PLACEMENT => Refusal::Malformed("the placement group has no locks".to_owned()),
+        Op::Write(command) if !command.is_public() && peer.node.is_none() => {
+            Refusal::NotAllowed("only nodes may propose this".to_owned())
+        }
+        Op::ReadIndex if peer.node.is_none() => Refusal::NotAllowed("only nodes may ask for this".to_owned()),
+        Op::Write(command) if !command.is_within_bounds() => {
+            return Some(Ok(Response::Outcome(Outcome::Limit(Limit::Field))));
+        }
+        Op::Marked(query) if !query.is_list() => Refusal::Malformed("only a list has a revision".to_owned()),
+        Op::Read(query) | Op::Marked(query) | Op::Watch { query, .. } | Op::Stale { query, .. }
+            if !query.is_within_bounds() =>
+        {
+            Refusal::Malformed("the query exceeds a limit".to_owned())
+        }
+        _ => return None,
+    };
+    Some(Err(refusal))
 }
 
 /// The node that a report is about.

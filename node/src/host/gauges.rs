@@ -22,6 +22,11 @@ impl Host {
         sample.add("wardlock_shards_without_leader", &[], 0.0);
         sample_shard(sample, &Machine::new(), None, now);
         sample.min("wardlock_cluster_level", &[], map.roster.level.0.into());
+        let present = self.gate.present();
+        let (version, mode) =
+            present.map(|present| (present.rules.policy.version, present.rules.policy.mode)).unwrap_or_default();
+        sample.min("wardlock_access_policy_version", &[], version as f64);
+        sample.min("wardlock_access_mode", &[], f64::from(mode as u8));
         self.sample_moves(sample, now);
         let groups: Vec<Group> = self.groups.iter().map(|group| group.clone()).collect();
         for group in groups {

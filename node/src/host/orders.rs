@@ -13,16 +13,11 @@ use crate::group::Group;
 
 impl Host {
     pub(super) fn take_order(self: &Arc<Self>, order: Option<Order>, reply: Replier) {
-        let Some(group) = self.group(PLACEMENT) else { return reply.send(Err(self.no_replica())) };
-        let leader = self.leader(&group);
-        if !leads(&group) || leader != Some(group.replica_id) {
-            return reply.send(Err(Refusal::NotLeader { hint: leader.and_then(|leader| group.raft.node_of(leader)) }));
-        }
-        let Ok(permit) = Arc::clone(&self.held_orders).try_acquire_owned() else {
-            return reply.send(Err(Refusal::Overloaded));
+        let group = match self.led_placement() {
+            Ok(group) => group,
+            Err(refusal) => return reply.send(Err(refusal)),
         };
-        let host = Arc::clone(self);
-        self.spawn(async move {
+        self.hold_order(reply, async move |host, reply| {
             let answer = match order {
                 Some(order) => host.execute(&group, order).await,
                 None => Ok(Ok(())),
@@ -32,6 +27,30 @@ impl Host {
                 Box::new(host.progress(&map, &host.observe(&map).0))
             };
             reply.send(answer.map(|verdict| Response::Members(verdict.map(progress))));
+        });
+    }
+
+    /// The placement group, if this node leads it.
+    pub(super) fn led_placement(&self) -> Result<Group, Refusal> {
+        let group = self.group(PLACEMENT).ok_or_else(|| self.no_replica())?;
+        let leader = self.leader(&group);
+        if !leads(&group) || leader != Some(group.replica_id) {
+            return Err(Refusal::NotLeader { hint: leader.and_then(|leader| group.raft.node_of(leader)) });
+        }
+        Ok(group)
+    }
+
+    /// Answers an operator's call in a task of its own, if there is room for one more.
+    pub(super) fn hold_order<F>(self: &Arc<Self>, reply: Replier, answer: impl FnOnce(Arc<Host>, Replier) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let Ok(permit) = Arc::clone(&self.held_orders).try_acquire_owned() else {
+            return reply.send(Err(Refusal::Overloaded));
+        };
+        let answering = answer(Arc::clone(self), reply);
+        self.spawn(async move {
+            answering.await;
             drop(permit);
         });
     }

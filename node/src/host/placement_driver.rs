@@ -170,6 +170,7 @@ fn summary(change: &Change) -> String {
         }
         Change::CancelMove { group, .. } => format!("the move of shard {group} is cancelled"),
         Change::EndMove { group, .. } => format!("the move of shard {group} has ended"),
+        Change::SetPolicy(_) => "the cluster has a policy of access control".to_owned(),
     }
 }
 

@@ -16,7 +16,7 @@ use std::{
 };
 
 use tokio::sync::watch;
-use wardlock_placement::{Birth, Disk, GroupId, PLACEMENT, Replica, ReplicaId, ShardMap, founding_replicas};
+use wardlock_placement::{Birth, Disk, GroupId, Level, PLACEMENT, Replica, ReplicaId, ShardMap, founding_replicas};
 use wardlock_router::random;
 use wardlock_wire::raft::Payload;
 
@@ -207,6 +207,9 @@ impl Host {
 
     /// Passes a map to the node's client and its connections.
     fn announce(&self, map: &Arc<ShardMap>) {
+        if map.roster.level >= Level::ACCESS {
+            self.gate.expect_policy();
+        }
         if let Some(lineage) = map.lineage() {
             self.parts.transport.restrict(lineage, map.roster.level);
             // So the client needs no other node to learn the map, which matters most if there is no other node.
@@ -288,6 +291,7 @@ impl Host {
             metrics: ShardMetrics::new(group.id),
             on_fatal: Arc::clone(&self.parts.on_fatal),
             hooks,
+            gate: Arc::clone(&self.gate),
         };
         self.tasks.spawn(runner.run());
     }

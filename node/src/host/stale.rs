@@ -17,6 +17,7 @@ use wardlock_router::{Error, link::Replier};
 use wardlock_wire::{Refusal, Response};
 
 use super::Host;
+use crate::access::Caller;
 use crate::group::{
     Freshness, Group,
     freshness::{Admission, ProvenAge, StaleRead, TooStale},
@@ -77,7 +78,8 @@ impl Host {
             let answer = group.replica.machine(|machine| {
                 let elsewhere = range_check::check_query(machine.range(), machine.epoch(), &map, &read.query);
                 let undecided = machine.query_blocked_by(&read.query).is_some();
-                elsewhere.map_or_else(|| Ok((machine.query(&read.query), undecided)), Err)
+                elsewhere
+                    .map_or_else(|| Ok((machine.query_for(&read.query, Caller::viewer(&read.reply)), undecided)), Err)
             });
             let (answer, undecided): (Answer, bool) = answer.unwrap_or(Err(Refusal::NoReplica { map: map.version }))?;
             // A transaction may be acknowledged although this shard does not know its end yet.

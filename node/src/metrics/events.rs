@@ -14,6 +14,9 @@ pub fn start_at_zero() {
     for result in ["delivered", "retried", "dead", "refused"] {
         counter!("wardlock_webhook_deliveries_total", "result" => result).increment(0);
     }
+    for result in crate::access::audit::REFUSALS {
+        counter!("wardlock_access_refusals_total", "result" => result).increment(0);
+    }
     gauge!("wardlock_webhook_outstanding").increment(0);
     drop(histogram!("wardlock_webhook_lag_seconds"));
     drop(histogram!("wardlock_replica_move_seconds"));

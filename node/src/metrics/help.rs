@@ -77,6 +77,12 @@ pub(super) fn describe() {
         "Time from a change to its delivery to a target, by wall clocks"
     );
     describe_gauge!("wardlock_webhook_outstanding", "Events that wait for delivery to webhook targets");
+    describe_counter!(
+        "wardlock_access_refusals_total",
+        "Calls that access control has refused, or would have, by result"
+    );
+    describe_gauge!("wardlock_access_mode", "The mode of access control: 0 off, 1 observe, 2 on");
+    describe_gauge!("wardlock_access_policy_version", "The version of the access policy that this node uses");
     describe_gauge!("wardlock_lock_waiters", "Queued requests in the shards that this node leads");
     describe_gauge!("wardlock_sessions", "Open sessions in the shards that this node leads");
     describe_counter!("wardlock_session_expired_total", "Sessions that ended, by reason");

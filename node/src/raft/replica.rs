@@ -10,7 +10,7 @@ use std::{
 
 use tokio::sync::Notify;
 use wardlock_machine::{Effects, Machine, Millis};
-use wardlock_placement::{GroupId, Level, Placement, ShardMap};
+use wardlock_placement::{GroupId, Level, Placement, ShardMap, StoredPolicy};
 
 /// The state that a group replicates.
 pub enum StateMachine {
@@ -97,6 +97,14 @@ impl Replica {
     pub fn map(&self) -> Option<Arc<ShardMap>> {
         match &*shared(&self.state) {
             StateMachine::Placement(placement) => Some(Arc::new(placement.map().clone())),
+            StateMachine::Shard(_) => None,
+        }
+    }
+
+    /// The policy of access control, if it is newer than this version. `None` for a shard.
+    pub fn policy_after(&self, version: u64) -> Option<StoredPolicy> {
+        match &*shared(&self.state) {
+            StateMachine::Placement(placement) => Some(placement.policy()).filter(|own| own.version > version).cloned(),
             StateMachine::Shard(_) => None,
         }
     }

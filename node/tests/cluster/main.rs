@@ -1,6 +1,7 @@
 //! Tests of a whole cluster on one thread, with an in-memory network, in-memory disks and tokio's clock paused. The host,
 //! group, session, placement and log code is the same as in a process.
 
+mod access;
 mod deadlocks;
 mod dns;
 mod hibernation;

@@ -2,6 +2,7 @@
 //!
 //! Each test starts its own cluster, and first takes a place for it ([`support::place`]).
 
+mod access;
 mod api_contract;
 mod api_extensions;
 mod cli_config;

@@ -16,6 +16,7 @@ impl Body {
             | Body::Hibernating(_)
             | Body::Presence(_)
             | Body::Members(_) => Level::ELASTIC,
+            Body::For(..) | Body::Access(_) | Body::PolicySync(_) => Level::ACCESS,
             Body::Raft { .. }
             | Body::Map { .. }
             | Body::Report(_)
@@ -32,6 +33,9 @@ impl Op {
         match self {
             Op::Write(Command::BreakGrant { .. } | Command::AdmitSession { .. })
             | Op::Recall(LeaderQuery::Outstanding { .. }) => Level::ELASTIC,
+            Op::Write(
+                Command::OpenOwnedSession { .. } | Command::AdmitOwnedSession { .. } | Command::SetOwnedHook { .. },
+            ) => Level::ACCESS,
             _ => Level::FIRST,
         }
     }
@@ -46,6 +50,20 @@ impl Response {
                 Err(Refusal::Malformed("the idempotency key was used for another request".to_owned()))
             }
             other => Ok(other),
+        }
+    }
+}
+
+impl Refusal {
+    /// This refusal for a caller below [`Level::ACCESS`].
+    pub fn below_access_level(self) -> Refusal {
+        match self {
+            Refusal::Denied(_) | Refusal::Unauthenticated(_) | Refusal::CredentialExpired => {
+                Refusal::NotAllowed(self.to_string())
+            }
+            Refusal::OverQuota(_) => Refusal::Overloaded,
+            Refusal::PolicyUnconfirmed => Refusal::NoQuorum,
+            other => other,
         }
     }
 }

@@ -4,10 +4,12 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod frame;
 mod level;
 pub mod message;
 pub mod observed_leader;
+pub mod policy;
 pub mod presence;
 pub mod raft;
 pub mod stats;

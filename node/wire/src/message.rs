@@ -4,13 +4,14 @@
 //! Replies may come in any order; each has the id of its call. The caller chooses the ids, which are unique on the
 //! connection.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use wardlock_machine::{Answer, Command, Outcome, Query, RangeEpoch, Revision, SessionId};
 use wardlock_placement::{GroupId, Lineage, MapVersion, NodeId, Order, Progress, ReplicaId, ShardMap, WholeMap};
 
 use crate::{
+    access::{AccessAnswer, AccessCall, ClientCall, Credential, PolicySync, PolicyUpdate},
     presence::Presence,
     raft::{RaftReply, RaftRequest, Vote},
     stats::{LeaderAnswer, LeaderQuery, Pulse, Vitals},
@@ -137,6 +138,12 @@ pub enum Body {
     Presence(Box<Presence>),
     /// Gives the placement leader an order, if there is one, and asks for the progress of all changes of membership.
     Members(Option<Order>),
+    /// A call that the sender makes for another caller.
+    For(Arc<Credential>, Box<ClientCall>),
+    /// A call about access control.
+    Access(Box<AccessCall>),
+    /// Asks for a newer policy of access control. Only nodes send it.
+    PolicySync(PolicySync),
 }
 
 /// A hibernating group, as its leader describes it to a follower.
@@ -261,6 +268,10 @@ pub enum Response {
     WholeMap(Box<WholeMap>),
     /// To [`Body::Members`]: the progress after the order, or the reason why it was declined.
     Members(Result<Box<Progress>, String>),
+    /// To [`Body::Access`].
+    Access(Box<AccessAnswer>),
+    /// To [`Body::PolicySync`].
+    PolicyUpdate(Box<PolicyUpdate>),
 }
 
 impl Response {
@@ -410,4 +421,19 @@ pub enum Refusal {
     /// An undecided transaction blocks the request. The next attempt waits for it.
     #[error("a transaction is under way with it")]
     Locked,
+    /// No rule allows this to the caller.
+    #[error("access denied: {0}")]
+    Denied(String),
+    /// The caller's credential cannot be checked, or is revoked.
+    #[error("not authenticated: {0}")]
+    Unauthenticated(String),
+    /// The caller's token or JWT has ended.
+    #[error("the credential has expired")]
+    CredentialExpired,
+    /// A quota of the caller or of the name is used up.
+    #[error("over quota: {0}")]
+    OverQuota(String),
+    /// The node has no policy yet, or none that is confirmed recently enough for this call.
+    #[error("the node cannot confirm that it has the newest access rules")]
+    PolicyUnconfirmed,
 }

@@ -174,3 +174,24 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_policy_follows_its_predecessor_and_raises_the_level() {
+    let mut placement = Placement::default();
+    let set = |version, bytes| Change::SetPolicy(StoredPolicy { version, data: vec![7; bytes] });
+    let (hash_key, nodes) = (HashKey([7; 16]), vec![NodeId(1)]);
+    placement.apply(Change::FoundCluster { hash_key, incarnation: 1, placement: nodes }).unwrap();
+    assert_eq!(placement.apply(set(1, 1)), Err(Rejected::Level));
+    placement.apply(Change::Raise { level: Level::UPGRADED }).unwrap();
+    assert_eq!(placement.snapshot()[0], FORMAT);
+    assert_eq!(placement.apply(set(2, 1)), Err(Rejected::PolicyVersion));
+    assert_eq!(placement.apply(set(1, limits::POLICY_BYTES + 1)), Err(Rejected::PolicySize));
+    assert_eq!(placement.map().roster.level, Level::UPGRADED);
+
+    placement.apply(Change::decode(&set(1, limits::POLICY_BYTES).encode()).unwrap()).unwrap();
+    let map = placement.map().clone();
+    assert_eq!((map.roster.level, placement.apply(set(1, 1))), (Level::ACCESS, Err(Rejected::PolicyVersion)));
+    placement.apply(set(2, 3)).unwrap();
+    assert_eq!(placement.map(), &map, "clients need no new map for new rules");
+    assert_eq!(Placement::restore(&placement.snapshot()), Ok(placement));
+}

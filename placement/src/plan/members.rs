@@ -10,8 +10,8 @@ pub(crate) fn changes(map: &ShardMap, goal: &Goal, observed: &Observed) -> Vec<C
     let is_excused = |node: &NodeId| !has_shards && observed.timeout_over && !observed.alive.contains(node);
     let founders = goal.expected.iter().filter(|node| !has_shards && !observed.disks.contains_key(node));
     let mut holding_back = outdated(map, observed).chain(founders.copied());
-    if map.roster.level < Level::LATEST && !observed.disks.is_empty() && holding_back.all(|node| is_excused(&node)) {
-        return vec![Change::Raise { level: Level::LATEST }];
+    if map.roster.level < Level::UPGRADED && !observed.disks.is_empty() && holding_back.all(|node| is_excused(&node)) {
+        return vec![Change::Raise { level: Level::UPGRADED }];
     }
     let mut changes = admissions(map, observed);
     if map.roster.level >= Level::ELASTIC && has_shards && map.roster.aim.is_none() {
@@ -28,10 +28,10 @@ pub(crate) fn changes(map: &ShardMap, goal: &Goal, observed: &Observed) -> Vec<C
     changes
 }
 
-/// The nodes that are not known to read the latest level.
+/// The nodes that are not known to read [`Level::UPGRADED`].
 pub(crate) fn outdated<'a>(map: &'a ShardMap, observed: &'a Observed) -> impl Iterator<Item = NodeId> + 'a {
     let unregistered = map.replicas(PLACEMENT).map(|replica| replica.node).filter(|node| !map.nodes.contains_key(node));
-    let reads = |node: &NodeId| observed.disks.get(node).is_some_and(|(level, _)| *level >= Level::LATEST);
+    let reads = |node: &NodeId| observed.disks.get(node).is_some_and(|(level, _)| *level >= Level::UPGRADED);
     map.nodes.keys().copied().chain(unregistered).filter(move |node| !reads(node))
 }
 

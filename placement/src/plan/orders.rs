@@ -68,11 +68,11 @@ pub fn obey(map: &ShardMap, observed: &Observed, order: Order) -> Result<Vec<Cha
     let mut changes = Vec::new();
     // A dead node must not block the upgrade that its own removal needs. Its peers refuse it if it returns.
     if let Order::SetState { node, state: NodeState::Leaving { .. } } = order
-        && map.roster.level < Level::LATEST
+        && map.roster.level < Level::UPGRADED
         && !observed.alive.contains(&node)
         && outdated(map, observed).all(|other| other == node)
     {
-        changes.push(Change::Raise { level: Level::LATEST });
+        changes.push(Change::Raise { level: Level::UPGRADED });
     }
     changes.extend(match order {
         Order::SetState { node, state } => Some(Change::SetState { node, state }),

@@ -29,9 +29,13 @@ const RUNNING: usize = 256;
 /// The timeout of one command of a job.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+type Queued = (Arc<ShardRouter>, CleanupJob);
+
 /// The queue of cleanup jobs.
 pub(crate) struct CleanupQueue {
-    jobs: mpsc::Sender<CleanupJob>,
+    jobs: mpsc::Sender<Queued>,
+    /// A job runs as the caller that has queued it, because only that one may release its locks.
+    router: Arc<ShardRouter>,
     /// Whether the queue was full at the last job, so that the log gets one warning and not one for each job.
     full: AtomicBool,
 }
@@ -59,13 +63,18 @@ impl CleanupQueue {
     /// Starts the task.
     pub(crate) fn start(router: Arc<ShardRouter>) -> CleanupQueue {
         let (jobs, queue) = mpsc::channel(QUEUE);
-        tokio::spawn(run(router, queue));
-        CleanupQueue { jobs, full: AtomicBool::new(false) }
+        tokio::spawn(run(queue));
+        CleanupQueue { jobs, router, full: AtomicBool::new(false) }
+    }
+
+    /// Returns the same queue for another caller.
+    pub(crate) fn through(&self, router: Arc<ShardRouter>) -> CleanupQueue {
+        CleanupQueue { jobs: self.jobs.clone(), router, full: AtomicBool::new(false) }
     }
 
     /// Adds a job. Never blocks.
     pub(crate) fn push(&self, job: CleanupJob) {
-        let full = self.jobs.try_send(job).is_err();
+        let full = self.jobs.try_send((Arc::clone(&self.router), job)).is_err();
         if full && !self.full.swap(full, Ordering::Relaxed) {
             tracing::warn!("too many cleanup jobs: dropped locks stay held until their leases or sessions end");
         } else if !full {
@@ -74,14 +83,14 @@ impl CleanupQueue {
     }
 }
 
-async fn run(router: Arc<ShardRouter>, mut queue: mpsc::Receiver<CleanupJob>) {
+async fn run(mut queue: mpsc::Receiver<Queued>) {
     let mut running = FuturesUnordered::new();
     let mut open = true;
     while open || !running.is_empty() {
         tokio::select! {
             biased;
             job = queue.recv(), if open && running.len() < RUNNING => match job {
-                Some(job) => running.push(run_job(&router, job)),
+                Some((router, job)) => running.push(async move { run_job(&router, job).await }),
                 None => open = false,
             },
             Some(()) = running.next() => {}

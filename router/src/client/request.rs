@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use wardlock_machine::{BeginTxn, Change, Command, Configure, Outcome, Query, QueryTarget, RangeEpoch};
 use wardlock_placement::{GroupId, NodeId, Order, PLACEMENT};
-use wardlock_wire::{Body, Op, Response};
+use wardlock_wire::{
+    Body, Op, Response,
+    access::{AccessCall, ClientCall},
+};
 
-use super::clock::BootTime;
+use super::{clock::BootTime, shard_router::ShardRouter};
 use crate::route_table::Target;
 
 /// How long a node may take to answer a call that it has no reason to hold. Calls with a short timeout allow less.
@@ -47,6 +50,16 @@ impl ShardRequest {
         ShardRequest { body: Body::Members(order), group: Some(PLACEMENT) }
     }
 
+    /// A request about access control, to the placement group.
+    pub(crate) fn access(call: AccessCall) -> ShardRequest {
+        ShardRequest { body: Body::Access(Box::new(call)), group: Some(PLACEMENT) }
+    }
+
+    /// This request with the router's credential, if that has one.
+    pub(super) fn for_caller_of(self, router: &ShardRouter) -> ShardRequest {
+        ShardRequest { body: router.for_caller(self.body), group: self.group }
+    }
+
     /// Returns where the request goes, or `None` if the caller must name the group.
     pub(super) fn target(&self) -> Option<Target<'_>> {
         if let Some(group) = self.group {
@@ -67,6 +80,10 @@ impl ShardRequest {
     fn operation(&self) -> Option<&Op> {
         match &self.body {
             Body::Shard { op, .. } => Some(op),
+            Body::For(_, call) => match &**call {
+                ClientCall::Shard(.., op) => Some(op),
+                _ => None,
+            },
             _ => None,
         }
     }
@@ -74,6 +91,10 @@ impl ShardRequest {
     /// Writes the group, epoch and timeout of the next attempt into the request.
     pub(crate) fn address(&mut self, to: GroupId, by: RangeEpoch, timeout: Duration) -> &Body {
         if let Body::Shard { group, epoch, timeout_ms, .. } = &mut self.body {
+            (*group, *epoch, *timeout_ms) = (to, by, millis(timeout));
+        } else if let Body::For(_, call) = &mut self.body
+            && let ClientCall::Shard(group, epoch, timeout_ms, _) = &mut **call
+        {
             (*group, *epoch, *timeout_ms) = (to, by, millis(timeout));
         }
         &self.body

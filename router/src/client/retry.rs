@@ -9,7 +9,7 @@
 //! | a newer map exists | fetch that map, then send again |
 //! | overloaded | the same node, after a pause |
 //! | locked by a transaction | the same node, at once: the call waits there |
-//! | disk full, not allowed, malformed | return the error |
+//! | disk full, not allowed, malformed, access denied, over quota | return the error |
 //! | connection lost, outcome unknown | the *same* command again, if it can be repeated |
 //!
 //! # Promises
@@ -161,7 +161,13 @@ impl Future for CallFuture<'_> {
 impl ShardRouter {
     /// Sends a request, and repeats it until it is answered or `timeout` ends.
     pub(crate) fn run(&self, request: ShardRequest, timeout: Duration) -> CallFuture<'_> {
-        CallFuture { router: self, timeout, request: Some(request), first_attempt: None, retries: None }
+        CallFuture {
+            router: self,
+            timeout,
+            request: Some(request.for_caller_of(self)),
+            first_attempt: None,
+            retries: None,
+        }
     }
 
     /// Sends the request to `node`, or to the node that should lead its group. `None` if the map has no such group.
@@ -326,9 +332,14 @@ impl RetryState {
             Refusal::TooStale => (Error::TooStale, RetryAction::Other),
             // The node already waited for the transaction, or will wait now.
             refusal @ Refusal::Locked => (Error::unavailable(refusal.to_string()), RetryAction::Hint(node)),
-            Refusal::DiskFull => return Err(self.final_error(Error::DiskFull)),
-            Refusal::NotAllowed(why) => return Err(self.final_error(Error::NotAllowed(why))),
-            Refusal::Malformed(why) => return Err(self.final_error(Error::Malformed(why))),
+            refusal @ Refusal::PolicyUnconfirmed => (Error::unavailable(refusal.to_string()), RetryAction::Other),
+            refusal @ (Refusal::DiskFull
+            | Refusal::NotAllowed(_)
+            | Refusal::Malformed(_)
+            | Refusal::Denied(_)
+            | Refusal::Unauthenticated(_)
+            | Refusal::CredentialExpired
+            | Refusal::OverQuota(_)) => return Err(self.final_error(error_of(refusal))),
         };
         self.last = last;
         Ok(next)
@@ -373,19 +384,35 @@ impl RetryState {
     }
 }
 
+/// The error for a refusal. It is [`Error::Unavailable`] if a repeat of the call may succeed.
+fn error_of(refusal: Refusal) -> Error {
+    match refusal {
+        Refusal::DiskFull => Error::DiskFull,
+        Refusal::NotAllowed(why) => Error::NotAllowed(why),
+        Refusal::Malformed(why) => Error::Malformed(why),
+        Refusal::Denied(why) => Error::Denied(why),
+        Refusal::Unauthenticated(why) => Error::Unauthenticated(why),
+        Refusal::CredentialExpired => Error::CredentialExpired,
+        Refusal::OverQuota(why) => Error::OverQuota(why),
+        passing => Error::unavailable(passing.to_string()),
+    }
+}
+
 /// Calls to a given node rather than to a group's leader.
 impl ShardRouter {
     /// Asks `node`, and repeats the call if it was not sent, until `timeout` ends.
     pub(crate) async fn ask(&self, node: NodeId, body: Body, timeout: Duration) -> Result<Response, Error> {
-        let deadline = Instant::now() + timeout.min(FOREVER);
+        let (body, deadline) = (self.for_caller(body), Instant::now() + timeout.min(FOREVER));
         let mut call = RetryState::new(deadline, PAUSE_MAX, "the node does not answer");
         loop {
             let answered = self.dialer.ask(node, Lane::Client, &body).by(call.deadline).await;
             call.last = match answered {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(CallError::NotSent(why))) => Error::Unreachable { why },
-                Some(Err(CallError::Refused(Refusal::NotAllowed(why)))) => return Err(Error::NotAllowed(why)),
-                Some(Err(CallError::Refused(Refusal::Malformed(why)))) => return Err(Error::Malformed(why)),
+                Some(Err(CallError::Refused(refusal))) => match error_of(refusal) {
+                    passing @ Error::Unavailable { .. } => passing,
+                    error => return Err(error),
+                },
                 Some(Err(error)) => Error::unavailable(error.to_string()),
                 None => Error::Unreachable { why: format!("node {node} does not answer") },
             };

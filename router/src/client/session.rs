@@ -101,7 +101,7 @@ impl SessionBuilder {
         if liveness.state() == SessionState::Lost {
             return Err(OpenError::TooSlow);
         }
-        client.inner.keep_alives.keep(liveness.clone());
+        client.keep_alives().keep(liveness.clone());
         let (requests, closed) = (Arc::default(), AtomicBool::new(false));
         let inner = SessionInner { client, liveness, client_id: holder.client_id, requests, closed };
         Ok(Session { inner: Arc::new(inner) })

@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Deref,
     sync::{
         Arc, Mutex, OnceLock, PoisonError, RwLock,
         atomic::{AtomicU32, AtomicU64, Ordering},
@@ -23,7 +24,7 @@ use tokio::{
     time::timeout,
 };
 use wardlock_placement::{MapVersion, NodeId, ShardMap};
-use wardlock_wire::{Body, Lane, Response};
+use wardlock_wire::{Body, Lane, Response, access::Credential};
 
 use super::{
     clock::Clock,
@@ -79,8 +80,23 @@ impl Dialer for DirectDialer {
     }
 }
 
-/// The connections, the clock and the shard map of a client.
+/// Sends the calls of one caller.
 pub(crate) struct ShardRouter {
+    routing: Arc<Routing>,
+    /// The caller, unless it is the client itself.
+    credential: Option<Arc<Credential>>,
+}
+
+impl Deref for ShardRouter {
+    type Target = Routing;
+
+    fn deref(&self) -> &Routing {
+        &self.routing
+    }
+}
+
+/// The connections, the clock and the shard map of a client, which all its callers share.
+pub(crate) struct Routing {
     pub(crate) dialer: Arc<dyn Dialer>,
     pub(crate) clock: Arc<dyn Clock>,
     routes: RwLock<Arc<RouteTable>>,
@@ -102,7 +118,7 @@ pub(crate) struct ShardRouter {
 
 impl ShardRouter {
     pub(crate) fn new(dialer: Arc<dyn Dialer>, clock: Arc<dyn Clock>, seeds: Vec<String>) -> ShardRouter {
-        ShardRouter {
+        let routing = Routing {
             dialer,
             clock,
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
@@ -114,6 +130,20 @@ impl ShardRouter {
             requested: AtomicU64::new(0),
             wake: Notify::new(),
             served: watch::Sender::new((0, Ok(()))),
+        };
+        ShardRouter { routing: Arc::new(routing), credential: None }
+    }
+
+    /// Returns a router over the same connections for another caller.
+    pub(crate) fn acting_for(&self, credential: Credential) -> ShardRouter {
+        ShardRouter { routing: Arc::clone(&self.routing), credential: Some(Arc::new(credential)) }
+    }
+
+    /// Returns the call with the caller's credential, if there is one.
+    pub(crate) fn for_caller(&self, body: Body) -> Body {
+        match &self.credential {
+            Some(credential) => body.on_behalf_of(credential),
+            None => body,
         }
     }
 

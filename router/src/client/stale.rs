@@ -104,7 +104,7 @@ impl ShardRouter {
     ) -> Result<Aged, Error> {
         let deadline = Instant::now() + timeout.min(FOREVER);
         let mut call = RetryState::new(deadline, PAUSE_MAX, "no shard map yet");
-        let mut request = ShardRequest::op(Op::Stale { query: query.clone(), max_age_ms });
+        let mut request = ShardRequest::op(Op::Stale { query: query.clone(), max_age_ms }).for_caller_of(self);
         let (mut next, mut tries, mut answer_timeout) = (None, 0, FIRST_TIMEOUT);
         loop {
             let routes = self.routes();

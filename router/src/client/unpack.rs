@@ -1,7 +1,7 @@
 //! Unpacks the answers of nodes. An answer of an unexpected kind is an error, never a panic.
 
 use wardlock_machine::Answer;
-use wardlock_wire::Response;
+use wardlock_wire::{Response, access::AccessAnswer};
 
 use crate::Error;
 
@@ -33,6 +33,12 @@ impl Received for Answer {
     }
 }
 
+impl Received for AccessAnswer {
+    fn kind(&self) -> &'static str {
+        "the answer to another call about access control"
+    }
+}
+
 impl Received for Response {
     fn kind(&self) -> &'static str {
         match self {
@@ -51,6 +57,7 @@ impl Received for Response {
             Response::Marked { .. } => "a list with its revision",
             Response::Recalled(_) => "statistics of a leader",
             Response::Clients(_) => "a list of clients",
+            Response::Access(_) | Response::PolicyUpdate(_) => "an answer about access control",
         }
     }
 }

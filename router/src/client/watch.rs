@@ -75,7 +75,7 @@ pub enum WatchError {
     /// The request is invalid, or larger than the limits of one watch.
     #[error("{0}")]
     Malformed(String),
-    /// The cluster does not answer.
+    /// The cluster does not answer, or refuses the caller.
     #[error(transparent)]
     Cluster(#[from] Error),
 }
@@ -221,7 +221,7 @@ async fn ask(
     }
 }
 
-type Reading = BoxFuture<'static, (usize, Result<EventPage, NoEvents>)>;
+type Reading = BoxFuture<'static, (usize, Result<Result<EventPage, NoEvents>, Error>)>;
 
 /// An open watch. Dropping it ends it.
 pub struct Watch {
@@ -258,8 +258,8 @@ impl fmt::Debug for Watch {
 }
 
 impl Watch {
-    /// Returns the next event. An error reports a gap, and the watch goes on behind it. Dropping the future is
-    /// harmless: no event is lost.
+    /// Returns the next event. An error reports a gap, and the watch goes on behind it; or the caller has lost the
+    /// right to read one of its patterns. Dropping the future is harmless: no event is lost.
     pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
         loop {
             if self.client.map().incarnation != self.incarnation.0 {
@@ -353,18 +353,20 @@ impl Watch {
         let reading = async move {
             loop {
                 match ask(&router, group, after, &patterns, READING).await {
-                    Ok(answer) => return (number, answer),
-                    Err(_) => tokio::time::sleep(random::within(PAUSE / 2..=PAUSE)).await,
+                    Err(error) if !error.is_about_access() => {
+                        tokio::time::sleep(random::within(PAUSE / 2..=PAUSE)).await;
+                    }
+                    answer => return (number, answer),
                 }
             }
         };
         self.reading.push(reading.boxed());
     }
 
-    fn read(&mut self, number: usize, read: Result<EventPage, NoEvents>) -> Result<(), WatchError> {
+    fn read(&mut self, number: usize, read: Result<Result<EventPage, NoEvents>, Error>) -> Result<(), WatchError> {
         let part = &mut self.parts[number];
         part.reading = false;
-        let now = match read {
+        let now = match read? {
             Ok(page) => {
                 part.has_more = page.events.len() >= PAGE as usize;
                 (part.page, part.upto) = (page.events.into(), page.upto);

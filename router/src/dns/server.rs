@@ -20,12 +20,13 @@ use super::{
     answer::{Over, answer},
     zone::Zone,
 };
+use crate::address_shares::{AddressShares, Place};
 
 /// The most bytes of a query.
 const QUESTION_BYTES: usize = 4_096;
 /// The most concurrent queries over UDP. Further ones wait in the socket's buffer, and are lost if that is full.
 const UDP_AT_ONCE: usize = 512;
-/// The most connections. Further ones are closed.
+/// The most connections, an eighth of them only for addresses that have few. Further ones are closed.
 pub const CONNECTIONS: usize = 128;
 /// How long a connection may be idle, or take for one message.
 pub const IDLE: Duration = Duration::from_secs(10);
@@ -94,14 +95,15 @@ async fn datagrams<D: Directory>(socket: &UdpSocket, zone: &Zone, directory: &D)
 }
 
 async fn connections<D: Directory>(listener: &TcpListener, zone: &Zone, directory: &D) {
-    let mut running = FuturesUnordered::new();
+    let (mut running, places) = (FuturesUnordered::new(), AddressShares::new(CONNECTIONS));
     loop {
         tokio::select! {
             biased;
             Some(()) = running.next(), if !running.is_empty() => {}
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) if running.len() < CONNECTIONS => running.push(converse(stream, zone, directory)),
-                Ok(_) => {}
+                Ok((stream, from)) => {
+                    running.extend(places.take(from.ip()).map(|place| converse(stream, place, zone, directory)));
+                }
                 // For example, there are no more file descriptors.
                 Err(_) => sleep(PAUSE).await,
             },
@@ -110,7 +112,7 @@ async fn connections<D: Directory>(listener: &TcpListener, zone: &Zone, director
 }
 
 /// Serves one connection, query by query.
-async fn converse<D: Directory>(mut stream: TcpStream, zone: &Zone, directory: &D) {
+async fn converse<D: Directory>(mut stream: TcpStream, _place: Place, zone: &Zone, directory: &D) {
     let _ = stream.set_nodelay(true);
     loop {
         let Ok(Some(question)) = timeout(IDLE, read(&mut stream)).await else { return };

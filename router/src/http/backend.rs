@@ -16,8 +16,11 @@ use std::{
 use wardlock_machine::{
     Acquire, Answer, Command, Convert, Key, Name, Object, Outcome, Pattern, Query, SessionId, Token, Txn,
 };
-use wardlock_placement::{GroupId, NodeId, Order, Progress, ShardMap};
-use wardlock_wire::{Heat, Hottest, KeptAlive, Outstanding, Pulse, Status, Tight};
+use wardlock_placement::{GroupId, Level, NodeId, Order, Progress, ShardMap};
+use wardlock_wire::{
+    Heat, Hottest, KeptAlive, Outstanding, Pulse, Status, Tight,
+    access::{Credential, Introduction},
+};
 
 use crate::{
     Client, Error,
@@ -162,6 +165,24 @@ pub trait Backend: Send + Sync + 'static {
         ready(Err(Error::NotAllowed("the members of this cluster are fixed".to_owned()).into()))
     }
 
+    /// The same cluster for the caller with this credential. `None` if this backend knows no callers.
+    fn acting_for(&self, _credential: Credential) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        None
+    }
+
+    /// Whether the cluster has a policy of access control, in any mode.
+    fn has_policy(&self) -> bool {
+        false
+    }
+
+    /// The caller, as the nodes see it.
+    fn introduce(&self, _timeout: Duration) -> impl Future<Output = Result<Introduction, Error>> + Send {
+        ready(Ok(Introduction::default()))
+    }
+
     /// A new session id.
     fn new_session_id(&self) -> SessionId;
 
@@ -272,6 +293,18 @@ impl Backend for Client {
             Some(order) => self.order(order, timeout).await,
             None => Ok(self.progress(timeout).await?),
         }
+    }
+
+    fn acting_for(&self, credential: Credential) -> Option<Client> {
+        Some(Client::acting_for(self, credential))
+    }
+
+    fn has_policy(&self) -> bool {
+        self.map().roster.level >= Level::ACCESS
+    }
+
+    async fn introduce(&self, timeout: Duration) -> Result<Introduction, Error> {
+        Client::introduce(self, timeout).await
     }
 
     fn new_session_id(&self) -> SessionId {

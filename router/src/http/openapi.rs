@@ -159,7 +159,8 @@ Lengths of texts are in bytes of UTF-8.
 `unknown-path`.
 - Reads are linearizable, unless they have `consistency=stale`: then `Wardlock-Age` has the greatest possible age of \
 the data.
-- Client certificates are checked by TLS.
+- Client certificates are checked by TLS. With access control, a token or a JWT in `Authorization: Bearer` can take \
+their place; a client with neither gets 401 for every call.
 
 Browsers may call by an IP address, as `localhost`, or by a host name in the gateway's `http_origins`, for pages of \
 the gateway's own origin and of those origins. Links may be followed from anywhere. Other programs may use any host name.";

@@ -121,6 +121,7 @@ pub(crate) fn refusal(outcome: Outcome) -> Problem {
         | Outcome::Broken(_)
         | Outcome::Opened { .. }
         | Outcome::Attached(_)
+        | Outcome::AttachedOwned(..)
         | Outcome::Pending { .. }
         | Outcome::Configured(_)
         | Outcome::VersionMismatch { .. }

@@ -19,6 +19,7 @@ use tokio::{net::TcpListener, time::Instant};
 use crate::http::{
     Gateway, Health, ServerConfig,
     backend::Backend,
+    callers::Visitor,
     path::{self, Route, Unroutable},
     problem::Problem,
     reply::Reply,
@@ -54,7 +55,11 @@ impl<B: Backend> RequestHandler for Probes<B> {
     const LIMIT: &str = "probe_connections";
     const UNREAD: Duration = QUIET;
 
-    async fn answer(&self, request: hyper::Request<impl Body<Data = Bytes, Error: Send> + Send>) -> Response {
+    async fn answer(
+        &self,
+        _: &Visitor,
+        request: hyper::Request<impl Body<Data = Bytes, Error: Send> + Send>,
+    ) -> Response {
         let started = Instant::now();
         let route = probe(request.method(), request.uri().path());
         let op = route.as_ref().map_or("none", Route::op);
@@ -68,6 +73,10 @@ impl<B: Backend> RequestHandler for Probes<B> {
         let response = Response::from(reply.unwrap_or_else(Reply::from));
         self.0.record(op, response.status(), started);
         response
+    }
+
+    async fn takes_tokens(&self) -> bool {
+        false
     }
 
     /// No response takes long.

@@ -70,6 +70,12 @@ impl Problem {
         Problem::new(StatusCode::CONFLICT, code, title, detail)
     }
 
+    /// 401: the client must bring another credential.
+    fn unauthorized(code: &'static str, title: &'static str, detail: String) -> Problem {
+        Problem::new(StatusCode::UNAUTHORIZED, code, title, detail)
+            .asking(http::header::WWW_AUTHENTICATE, "Bearer realm=\"wardlock\"")
+    }
+
     /// 404.
     pub fn missing(code: &'static str, title: &'static str, detail: impl Into<String>) -> Problem {
         Problem::new(StatusCode::NOT_FOUND, code, title, detail)
@@ -248,6 +254,19 @@ impl From<Error> for Problem {
             ),
             Error::NotAllowed(_) => {
                 Problem::new(StatusCode::FORBIDDEN, "not-allowed", "The cluster does not allow this", detail)
+            }
+            Error::Denied(_) => Problem::new(StatusCode::FORBIDDEN, "access-denied", "No rule allows this", detail),
+            Error::Unauthenticated(_) => {
+                Problem::unauthorized("unauthenticated", "The credential is not accepted", detail)
+            }
+            Error::CredentialExpired => {
+                Problem::unauthorized("credential-expired", "The credential has expired", detail)
+            }
+            Error::OverQuota(_) => {
+                let mut problem =
+                    Problem::new(StatusCode::TOO_MANY_REQUESTS, "over-quota", "A quota is used up", detail);
+                problem.0.retry_after = Some(Duration::from_secs(1));
+                problem
             }
             Error::Malformed(_) => Problem::invalid("invalid", detail),
             Error::TooStale => {

@@ -7,7 +7,7 @@ use http::HeaderMap;
 use serde::Serialize;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use tokio::time::Instant;
-use wardlock_machine::{Command, Key, Millis, Name, Outcome, keyed_request};
+use wardlock_machine::{Command, KEY_RECORD, Key, Millis, Name, Outcome, keyed_request};
 
 use super::{
     Gateway,
@@ -17,6 +17,7 @@ use super::{
     params::Params,
     problem::Problem,
 };
+use crate::Error;
 
 /// The default time that a call may take beyond its `wait`.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,6 +44,10 @@ pub(crate) struct ApiRequest<'a> {
     /// The time of arrival.
     pub(crate) began: Instant,
     key: Option<&'a [u8]>,
+    /// The caller's own part of the key, so that one identity's keys never meet another's.
+    pub(crate) key_space: Option<u128>,
+    /// Whether the client may be on another machine.
+    pub(crate) is_remote: bool,
     /// The index in a batch, so that its calls get different request ids from one key.
     index: u32,
 }
@@ -70,6 +75,8 @@ impl<'a> ApiRequest<'a> {
             timeout,
             began: Instant::now(),
             key,
+            key_space: None,
+            is_remote: false,
             index: 0,
         })
     }
@@ -79,8 +86,8 @@ impl<'a> ApiRequest<'a> {
     where
         'a: 'b,
     {
-        let ApiRequest { headers, timeout, began, key, .. } = *self;
-        ApiRequest { fields, body: Bytes::new(), query, headers, timeout, began, key, index }
+        let ApiRequest { headers, timeout, began, key, key_space, is_remote, .. } = *self;
+        ApiRequest { fields, body: Bytes::new(), query, headers, timeout, began, key, key_space, is_remote, index }
     }
 
     /// The request id for the idempotency key; `None` without a key. `scope` is what the key belongs to, such as a
@@ -99,6 +106,9 @@ impl<'a> ApiRequest<'a> {
         let key = self.key?;
         let index = self.index.to_be_bytes();
         let mut hasher = hasher();
+        if let Some(key_space) = self.key_space {
+            hasher.write(&key_space.to_be_bytes());
+        }
         for part in [key, &index, op.as_bytes()].into_iter().chain(scope.iter().copied()) {
             hasher.write(&(part.len() as u64).to_be_bytes());
             hasher.write(part);
@@ -139,10 +149,13 @@ impl<B: Backend> Gateway<B> {
         content: &impl Serialize,
     ) -> Result<(), Problem> {
         let Some(request) = call.request(op, scope, content) else { return Ok(()) };
-        let name = Name::new(&format!("key-{:020x}", request >> 48)).map_err(|e| Problem::internal(e.to_string()))?;
-        match self.backend().write(Command::DropHook { request, key: Key::hook(name) }, call.left()).await? {
-            Outcome::NoHook => Ok(()),
-            other => Err(outcome::refusal(other)),
+        let name =
+            Name::new(&format!("{KEY_RECORD}{:020x}", request >> 48)).map_err(|e| Problem::internal(e.to_string()))?;
+        match self.backend().write(Command::DropHook { request, key: Key::hook(name) }, call.left()).await {
+            // A caller that has lost all its rules may still release its locks.
+            Ok(Outcome::NoHook) | Err(Error::Denied(_)) => Ok(()),
+            Ok(other) => Err(outcome::refusal(other)),
+            Err(error) => Err(error.into()),
         }
     }
 }

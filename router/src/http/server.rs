@@ -1,7 +1,8 @@
 //! The HTTP server: connections, TLS, timeouts and shutdown.
 //!
 //! # Promises
-//! 1. Beyond loopback it only serves mutual TLS.
+//! 1. Beyond loopback it only serves TLS, to clients with a certificate. While the cluster has access control, a token
+//!    can take its place: without a valid one, a request is refused before its body is read.
 //! 2. A new connection is closed if its first head, or its TLS handshake, takes longer than
 //!    [`ServerConfig::header_timeout`]. Each later head may take [`ServerConfig::idle_timeout`], the silence before it
 //!    included. The gateway limits the time for bodies.
@@ -15,7 +16,14 @@ mod read_timer;
 mod slots;
 mod stall;
 
-use std::{convert::Infallible, future::Future, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    future::Future,
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::response::Response;
 use bytes::Bytes;
@@ -35,12 +43,13 @@ use tokio::{
 };
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use wardlock_wire::access::Proof;
 
 use self::{read_timer::ReadTimer, slots::Slots, stall::Measured};
 use crate::{
     LogThrottle,
-    http::{Gateway, backend::Backend, problem::Problem, sites::Sites},
-    tls::{Fresh, Identity, TlsError},
+    http::{Gateway, backend::Backend, callers::Visitor, problem::Problem, sites::Sites},
+    tls::{Fresh, Identity, TlsError, client_identity},
     webhook::Origin,
 };
 
@@ -81,21 +90,42 @@ impl Default for ServerConfig {
     }
 }
 
-/// TLS that requires a client certificate of its own authority. This type cannot be made in any other way, so a value
-/// proves that other clients stay out.
+/// TLS that requires a client certificate of its own authority, or a token that the nodes accept. This type cannot be
+/// made in any other way, so a value proves that other clients stay out.
 #[derive(Clone, Debug)]
-pub struct MutualTls(Arc<Fresh<Arc<rustls::ServerConfig>>>);
+pub struct MutualTls(Arc<Fresh<Handshakes>>);
+
+/// The configurations for clients that must show a certificate, and for those that may.
+#[derive(Clone)]
+struct Handshakes {
+    strict: Arc<rustls::ServerConfig>,
+    lenient: Arc<rustls::ServerConfig>,
+}
 
 impl MutualTls {
     /// TLS with this identity, for clients of its authority. If its files are replaced, new connections use the new
     /// ones.
     pub fn new(identity: &Identity) -> Result<MutualTls, TlsError> {
-        let config = Fresh::new(identity, |identity| identity.server_config(&[b"http/1.1"]).map(Arc::new))?;
+        let config = Fresh::new(identity, |identity| {
+            let strict = Arc::new(identity.server_config(&[b"http/1.1"])?);
+            Ok(Handshakes { strict, lenient: Arc::new(identity.lenient_server_config(&[b"http/1.1"])?) })
+        })?;
         Ok(MutualTls(Arc::new(config)))
     }
 
-    async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        TlsAcceptor::from(self.0.get().await).accept(stream).await
+    async fn accept(
+        &self,
+        stream: TcpStream,
+        handler: &impl RequestHandler,
+    ) -> io::Result<(TlsStream<TcpStream>, Proof)> {
+        let Handshakes { strict, lenient } = self.0.get().await;
+        let config = if handler.takes_tokens().await { lenient } else { strict };
+        let stream = TlsAcceptor::from(config).accept(stream).await?;
+        let proof = match stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
+            Some(certificate) => client_identity(certificate).map_or_else(Proof::Unnamed, Proof::Certificate),
+            None => Proof::Nothing,
+        };
+        Ok((stream, proof))
     }
 }
 
@@ -128,8 +158,12 @@ pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
     /// Answers one request.
     fn answer(
         &self,
+        visitor: &Visitor,
         request: Request<impl Body<Data = Bytes, Error: Send> + Send>,
     ) -> impl Future<Output = Response> + Send;
+
+    /// Whether clients may connect without a certificate.
+    fn takes_tokens(&self) -> impl Future<Output = bool> + Send;
 
     /// Ends the responses that have no end of their own.
     fn stop(&self);
@@ -151,11 +185,19 @@ impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
     const LIMIT: &str = "http_connections";
     const UNREAD: Duration = Duration::from_secs(60);
 
-    async fn answer(&self, request: Request<impl Body<Data = Bytes, Error: Send> + Send>) -> Response {
+    async fn answer(
+        &self,
+        visitor: &Visitor,
+        request: Request<impl Body<Data = Bytes, Error: Send> + Send>,
+    ) -> Response {
         match check_host(&request) {
-            Ok(()) => self.gateway.handle_for(&self.sites, request).await,
+            Ok(()) => self.gateway.handle_for(&self.sites, visitor, request).await,
             Err(problem) => self.gateway.refuse(problem),
         }
+    }
+
+    async fn takes_tokens(&self) -> bool {
+        self.gateway.takes_tokens().await
     }
 
     fn stop(&self) {
@@ -229,7 +271,7 @@ pub(crate) async fn listen<A: RequestHandler>(
         slots.spawn(
             from.ip(),
             stall,
-            connection(stream, config.tls.clone(), handler.clone(), graceful.watcher(), read_timer),
+            connection(stream, from.ip(), config.tls.clone(), handler.clone(), graceful.watcher(), read_timer),
         );
     }
     drop(listener);
@@ -247,11 +289,12 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let handler = GatewayHandler::new(gateway, config);
-    exchange(stream, handler, GracefulShutdown::new().watcher(), ReadTimer::new(config)).await;
+    exchange(stream, Visitor::default(), handler, GracefulShutdown::new().watcher(), ReadTimer::new(config)).await;
 }
 
 async fn connection<A: RequestHandler>(
     stream: TcpStream,
+    from: IpAddr,
     tls: Option<MutualTls>,
     handler: A,
     watcher: Watcher,
@@ -261,17 +304,18 @@ async fn connection<A: RequestHandler>(
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "TCP_NODELAY");
     }
+    let visitor = |proof| Visitor { proof, address: Some(from.to_canonical()) };
     match tls {
-        None => exchange(stream, handler, watcher, read_timer).await,
-        Some(tls) => match tokio::time::timeout(read_timer.first, tls.accept(stream)).await {
-            Ok(Ok(stream)) => exchange(stream, handler, watcher, read_timer).await,
+        None => exchange(stream, visitor(Proof::Local), handler, watcher, read_timer).await,
+        Some(tls) => match tokio::time::timeout(read_timer.first, tls.accept(stream, &handler)).await {
+            Ok(Ok((stream, proof))) => exchange(stream, visitor(proof), handler, watcher, read_timer).await,
             Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
             Err(_) => tracing::debug!("a TLS handshake took too long"),
         },
     }
 }
 
-async fn exchange<A, S>(stream: S, handler: A, watcher: Watcher, read_timer: ReadTimer)
+async fn exchange<A, S>(stream: S, visitor: Visitor, handler: A, watcher: Watcher, read_timer: ReadTimer)
 where
     A: RequestHandler,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -280,11 +324,11 @@ where
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(A::UNREAD));
     let stream = Measured(Box::pin(stream), Arc::clone(&stall));
+    let (handler, visitor) = (&handler, &visitor);
     let answer = service_fn(move |request: Request<Incoming>| {
         stall.has_request();
         let request = request.map(|body| Measured(body, Arc::clone(&stall)));
-        let handler = handler.clone();
-        async move { Ok::<_, Infallible>(handler.answer(request).await) }
+        async move { Ok::<_, Infallible>(handler.answer(visitor, request).await) }
     });
     let served = http1::Builder::new()
         .timer(read_timer)

@@ -16,7 +16,7 @@ pub(super) fn call(service: &dyn CallHandler, own: &Arc<Pending>, me: NodeId, bo
         Ok(waiting) => waiting,
         Err(error) => return PendingReply::failed(error),
     };
-    let peer = Peer { node: Some(me), connection: CONNECTION };
+    let peer = Peer { node: Some(me), connection: CONNECTION, client: None };
     service.call(&peer, body, Replier::new(own.clone(), waiting.id(), CONNECTION));
     PendingReply::sent(waiting)
 }

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use wardlock_placement::NodeId;
 use wardlock_wire::{Body, Lane, Message, Refusal, Response, frame};
 
-use super::{CallError, CallHandler, Peer, PendingReply, ReplySink, Transport, local, pending::Pending};
+use super::{CallError, CallHandler, ClientPeer, Peer, PendingReply, ReplySink, Transport, local, pending::Pending};
 use delivery::{Call, Parcel};
 
 /// The most messages under way from one party to another.
@@ -78,6 +78,7 @@ struct NetworkState {
 struct Attached {
     connection: u64,
     service: Option<Arc<dyn CallHandler>>,
+    client: Option<Arc<ClientPeer>>,
 }
 
 impl Default for MemoryNetwork {
@@ -111,23 +112,25 @@ impl MemoryNetwork {
         let mut state = self.lock();
         state.connections += 1;
         let connection = state.connections;
-        self.add(state, Party::Node(node), connection, Some(service))
+        self.add(state, Party::Node(node), Attached { connection, service: Some(service), client: None })
     }
 
     /// Attaches a client and returns its transport. Nodes see it as this connection.
     pub fn attach_client(&self, connection: u64) -> Arc<dyn Transport> {
-        self.detach_client(connection);
-        self.add(self.lock(), Party::Client(connection), connection, None)
+        self.attach_named_client(connection, "client")
     }
 
-    fn add(
-        &self,
-        mut state: MutexGuard<'_, NetworkState>,
-        party: Party,
-        connection: u64,
-        service: Option<Arc<dyn CallHandler>>,
-    ) -> Arc<dyn Transport> {
-        state.attached.insert(party, Attached { connection, service });
+    /// Attaches a client whose certificate has this identity.
+    pub fn attach_named_client(&self, connection: u64, identity: &str) -> Arc<dyn Transport> {
+        self.detach_client(connection);
+        let identity = wardlock_machine::Name::new(identity).map_err(|error| error.to_string());
+        let client = Some(Arc::new(ClientPeer::new(identity, None)));
+        self.add(self.lock(), Party::Client(connection), Attached { connection, service: None, client })
+    }
+
+    fn add(&self, mut state: MutexGuard<'_, NetworkState>, party: Party, attached: Attached) -> Arc<dyn Transport> {
+        let connection = attached.connection;
+        state.attached.insert(party, attached);
         Arc::new(Attachment { network: self.clone(), party, connection, own: Pending::new() })
     }
 
@@ -209,7 +212,7 @@ impl MemoryNetwork {
         };
         waiting.iter().for_each(|pending| pending.end());
         for service in others {
-            service.closed(&Peer { node, connection: gone.connection });
+            service.closed(&Peer { node, connection: gone.connection, client: gone.client.clone() });
         }
     }
 

@@ -32,7 +32,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -44,6 +44,7 @@ use wardlock_wire::{Body, ClientCertificate, Hello, Lane, Refusal, VERSION};
 
 use super::{CallError, CallHandler, Peer, PendingReply, Replier, Transport, local, pending::Pending};
 use crate::{
+    address_shares::AddressShares,
     log_throttle::LogThrottle,
     tls::{Fresh, Identity, TlsError, holder},
 };
@@ -130,7 +131,7 @@ struct Shared {
     /// The node's calls to itself.
     own: Arc<Pending>,
     connections: AtomicU64,
-    clients: Arc<AtomicUsize>,
+    clients: AddressShares,
     writers: TaskTracker,
     refusals: LogThrottle,
     /// Limits the warnings about certificates that expire soon.
@@ -214,6 +215,7 @@ impl Endpoint {
             hello,
             restriction: Mutex::default(),
             service,
+            clients: AddressShares::new(config.clients),
             config,
             quic,
             dialing,
@@ -221,7 +223,6 @@ impl Endpoint {
             table: PeerTable::new(node),
             own: Pending::new(),
             connections: AtomicU64::new(0),
-            clients: Arc::default(),
             writers: TaskTracker::new(),
             refusals: LogThrottle::new(),
             expiring: LogThrottle::new(),
@@ -291,7 +292,7 @@ impl Endpoint {
 
     /// Returns the part of [`LinkConfig::clients`] that is in use.
     pub fn clients_used(&self) -> f64 {
-        self.0.clients.load(Ordering::Relaxed) as f64 / self.0.config.clients as f64
+        self.0.clients.taken() as f64 / self.0.config.clients as f64
     }
 
     /// Closes the endpoint in order: refuses new calls, sends what is queued, and informs the peers. Takes at most two

@@ -15,13 +15,15 @@ use super::{
     TlsError, certificates,
     names::{NameError, holder, peer_node, validity},
     provider,
-    verify::AnyNode,
+    verify::{AnyNode, NodesOrClients},
 };
 
 /// A certificate for handshakes, and the authorities that the other side's certificate must be signed by. They never
 /// change.
 pub(super) struct Credentials {
     authorities: Vec<CertificateDer<'static>>,
+    /// Further authorities, which make only clients.
+    pub(super) client_authorities: Vec<CertificateDer<'static>>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     pub(super) node: Option<NodeId>,
@@ -47,7 +49,7 @@ impl Credentials {
             authorities.iter().filter(|one| verify(&chain, std::slice::from_ref(one)).is_ok()).collect();
         let of_authority = !signed_by.is_empty();
         let ends = ends(&chain, &authorities, &signed_by);
-        Ok(Credentials { authorities, chain, key, node, ends, of_authority })
+        Ok(Credentials { authorities, client_authorities: Vec::new(), chain, key, node, ends, of_authority })
     }
 
     pub(super) fn from_pem(authorities: &[u8], chain: &[u8], key: &[u8]) -> Result<Credentials, TlsError> {
@@ -63,6 +65,7 @@ impl Credentials {
     /// Returns whether both have the same certificates and key.
     pub(super) fn is_same(&self, other: &Credentials) -> bool {
         self.authorities == other.authorities
+            && self.client_authorities == other.client_authorities
             && self.chain == other.chain
             && self.key.secret_der() == other.key.secret_der()
     }
@@ -75,7 +78,7 @@ impl Credentials {
         }
         // This fails if the key belongs to another certificate.
         self.client_config(&[])?;
-        self.server_config(&[])?;
+        self.server_config(&[], true)?;
         let (begins, ends) = validity(&self.chain[0])?;
         let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
         if now >= ends {
@@ -94,10 +97,14 @@ impl Credentials {
     }
 
     /// See [`Identity::server_config`](super::Identity::server_config).
-    pub(super) fn server_config(&self, alpn: &[&[u8]]) -> Result<ServerConfig, TlsError> {
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots(&self.authorities)?, provider())
-            .build()
-            .map_err(|error| TlsError::Unusable(error.to_string()))?;
+    pub(super) fn server_config(&self, alpn: &[&[u8]], is_mandatory: bool) -> Result<ServerConfig, TlsError> {
+        let verifier = |authorities: &[CertificateDer<'static>]| {
+            let built = WebPkiClientVerifier::builder_with_provider(roots(authorities)?, provider()).build();
+            built.map_err(|error| TlsError::Unusable(error.to_string()))
+        };
+        let all = [&self.authorities[..], &self.client_authorities].concat();
+        let verifier =
+            Arc::new(NodesOrClients { nodes: verifier(&self.authorities)?, clients: verifier(&all)?, is_mandatory });
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(verifier)

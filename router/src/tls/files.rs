@@ -13,7 +13,7 @@ use std::{
 
 use tokio::sync::MutexGuard;
 
-use super::{TlsError, credentials::Credentials};
+use super::{CLIENT_AUTHORITIES, TlsError, certificates, credentials::Credentials};
 
 /// The shortest time between two checks.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ pub(super) struct Files {
 #[derive(Default)]
 struct Memory {
     /// The files' stamps when the current credentials were read.
-    seen: Option<[Stamp; 3]>,
+    seen: Option<[Stamp; 4]>,
     /// The reason why newer files are not in use.
     complaint: Option<String>,
 }
@@ -104,18 +104,27 @@ impl Files {
     }
 }
 
-fn stamps(paths: &[PathBuf; 3]) -> io::Result<[Stamp; 3]> {
+fn stamps(paths: &[PathBuf; 3]) -> io::Result<[Stamp; 4]> {
     let stamp = |path: &Path| {
         let file = fs::metadata(path)?;
         let times = [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()];
         Ok::<_, io::Error>((file.dev(), file.ino(), file.len(), times))
     };
     let [authorities, chain, key] = paths;
-    Ok([stamp(authorities)?, stamp(chain)?, stamp(key)?])
+    let of_clients = stamp(&authorities.with_file_name(CLIENT_AUTHORITIES)).unwrap_or_default();
+    Ok([stamp(authorities)?, stamp(chain)?, stamp(key)?, of_clients])
 }
 
 fn read(paths: &[PathBuf; 3]) -> Result<Credentials, TlsError> {
     let text = |path: &Path| fs::read(path).map_err(|source| TlsError::Read { path: path.to_owned(), source });
     let [authorities, chain, key] = paths;
-    Credentials::from_pem(&text(authorities)?, &text(chain)?, &text(key)?)
+    let mut credentials = Credentials::from_pem(&text(authorities)?, &text(chain)?, &text(key)?)?;
+    let of_clients = authorities.with_file_name(CLIENT_AUTHORITIES);
+    if of_clients.exists() {
+        credentials.client_authorities = certificates(CLIENT_AUTHORITIES, &text(&of_clients)?)?;
+        if credentials.client_authorities.is_empty() {
+            return Err(TlsError::Empty(CLIENT_AUTHORITIES));
+        }
+    }
+    Ok(credentials)
 }

@@ -1,5 +1,6 @@
 //! The names in certificates.
 
+use wardlock_machine::{Name, limits};
 use wardlock_placement::NodeId;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -46,6 +47,63 @@ pub fn peer_node(certificate: &[u8]) -> Result<Option<NodeId>, NameError> {
         }
     }
     Ok(found)
+}
+
+/// Returns the identity of a client's certificate, or the reason why it has none. Like [`peer_node`] it does not verify
+/// the signature. The subject is never read. The first of these that the certificate has counts, and two of it are an
+/// error:
+///
+/// | name | identity |
+/// |---|---|
+/// | `node-7.wardlock` | `node:7`, which has no rights of its own |
+/// | a URI, which must be `spiffe://…` | the URI |
+/// | `NAME.client.wardlock`, `client.wardlock` | `NAME`, `client` |
+/// | any other DNS name | `dns:HOST` |
+pub fn client_identity(certificate: &[u8]) -> Result<Name, String> {
+    let identity = match peer_node(certificate).map_err(|error| error.to_string())? {
+        Some(node) => format!("node:{node}"),
+        None => {
+            let certificate = parse(certificate).map_err(|error| error.to_string())?;
+            let names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
+            identity_among(names.map_or(&[][..], |names| &names.value.general_names[..]))?
+        }
+    };
+    let is_plain = identity.len() <= limits::LABEL_BYTES && identity.bytes().all(|byte| byte.is_ascii_graphic());
+    let name = Name::new(&identity).ok().filter(|_| is_plain);
+    name.ok_or_else(|| format!("the certificate's name must have at most {} visible characters", limits::LABEL_BYTES))
+}
+
+fn identity_among(names: &[GeneralName<'_>]) -> Result<String, String> {
+    let (mut uris, mut clients, mut hosts) = (Vec::new(), Vec::new(), Vec::new());
+    for name in names {
+        match name {
+            GeneralName::URI(uri) => uris.push(*uri),
+            GeneralName::DNSName(host) => match host.to_ascii_lowercase() {
+                host if host == CLIENT_NAME => clients.push("client".to_owned()),
+                host => match host.strip_suffix(CLIENT_NAME).and_then(|name| name.strip_suffix('.')) {
+                    Some(name) => clients.push(name.to_owned()),
+                    None => hosts.push(host),
+                },
+            },
+            _ => {}
+        }
+    }
+    match (&uris[..], &clients[..], &hosts[..]) {
+        ([uri], ..) if uri.starts_with("spiffe://") => Ok((*uri).to_owned()),
+        ([_], ..) => Err("the certificate's URI is no SPIFFE id".to_owned()),
+        ([], [name], _) if is_client_name(name) => Ok(name.clone()),
+        ([], [_], _) => Err("the certificate has a client's name that is reserved or malformed".to_owned()),
+        ([], [], [host]) => Ok(format!("dns:{host}")),
+        ([], [], []) => Err("the certificate has no subject alternative name".to_owned()),
+        _ => Err("the certificate has two names of the same sort".to_owned()),
+    }
+}
+
+/// Whether a text can be the `NAME` of `NAME.client.wardlock`. It has no colon, so it never passes for a token or a JWT.
+pub fn is_client_name(name: &str) -> bool {
+    let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
+    let starts_well = name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    starts_well && name.len() <= 63 && name.bytes().all(is_plain) && !["anonymous", "console"].contains(&name)
 }
 
 /// Names the holder of a certificate in messages.

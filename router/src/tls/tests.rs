@@ -126,3 +126,69 @@ fn days_left(identity: &Identity) -> i64 {
     // The test takes less time than this rounds away.
     (identity.expires().unwrap() - now + 43_200) / 86_400
 }
+
+#[test]
+fn two_names_are_refused() {
+    let identity = |names: &[&str]| {
+        let name = |name: &&str| match name.contains("://") {
+            true => rcgen::SanType::URI((*name).try_into().unwrap()),
+            false => rcgen::SanType::DnsName((*name).try_into().unwrap()),
+        };
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "admin.client.wardlock");
+        params.subject_alt_names = names.iter().map(name).collect();
+        client_identity(params.self_signed(&KeyPair::generate().unwrap()).unwrap().der())
+            .ok()
+            .map(|name| name.to_string())
+    };
+    for (names, expected) in [
+        (&["client.wardlock", "router.test", "other.test"][..], Some("client")),
+        (&["Payments-API.client.wardlock"], Some("payments-api")),
+        (&["spiffe://prod/api", "a.client.wardlock"], Some("spiffe://prod/api")),
+        (&["api.test"], Some("dns:api.test")),
+        (&["node-2.wardlock", "admin.client.wardlock"], Some("node:2")),
+        (&["spiffe://prod/api", "spiffe://prod/admin"], None),
+        (&["a.client.wardlock", "client.wardlock"], None),
+        (&["a.test", "b.test"], None),
+        (&["https://api.test"], None),
+        (&["token:ci.client.wardlock"], None),
+        (&["console.client.wardlock"], None),
+        (&[], None),
+    ] {
+        assert_eq!(identity(names).as_deref(), expected, "{names:?}");
+    }
+}
+
+#[test]
+fn only_the_nodes_authority_makes_nodes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (of_nodes, of_clients) = (Authority::new("nodes", 100), Authority::new("clients", 100));
+    let (certificate, key) = of_nodes.issue("node-1.wardlock", 10);
+    write(dir.path(), "ca.pem", &of_nodes.0.pem());
+    write(dir.path(), "node.pem", &certificate);
+    write(dir.path(), "node.key", &key);
+    let node = Identity::from_dir(dir.path(), "node").unwrap();
+    let is_accepted = |authority: &Authority, name: &str| {
+        let (certificate, key) = authority.issue(name, 10);
+        let peer = Identity::from_pem(of_nodes.0.pem().as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
+        let dialed = "node-1.wardlock".try_into().unwrap();
+        let mut client = rustls::ClientConnection::new(Arc::new(peer.client_config(&[]).unwrap()), dialed).unwrap();
+        let mut server = rustls::ServerConnection::new(Arc::new(node.server_config(&[]).unwrap())).unwrap();
+        (0..2).all(|_| {
+            let (mut there, mut back) = (Vec::new(), Vec::new());
+            client.write_tls(&mut there).unwrap();
+            server.read_tls(&mut &there[..]).unwrap();
+            let is_well = server.process_new_packets().is_ok();
+            server.write_tls(&mut back).unwrap();
+            if is_well && !back.is_empty() {
+                client.read_tls(&mut &back[..]).unwrap();
+                client.process_new_packets().unwrap();
+            }
+            is_well
+        }) && !server.is_handshaking()
+    };
+    assert!(!is_accepted(&of_clients, "a.client.wardlock"));
+    write(dir.path(), CLIENT_AUTHORITIES, &of_clients.0.pem());
+    assert!(renews(&node) && is_accepted(&of_clients, "a.client.wardlock"));
+    assert!(is_accepted(&of_nodes, "node-2.wardlock") && !is_accepted(&of_clients, "node-2.wardlock"));
+}

@@ -328,7 +328,8 @@ async fn connections_are_bounded_and_a_bad_one_is_closed() {
     let server = server(Fake::of("payments", [instance(1, "10.0.0.1")])).await;
     let asked = question("payments.service.wardlock.", RecordType::A);
     let mut open = Vec::new();
-    for _ in 0..CONNECTIONS {
+    // The rest is for other addresses.
+    for _ in 0..CONNECTIONS / 8 * 7 {
         let mut stream = TcpStream::connect(server.at).await.expect("it listens");
         assert_eq!(tcp(&mut stream, &asked).await.answers.len(), 1);
         open.push(stream);

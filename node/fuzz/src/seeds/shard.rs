@@ -36,6 +36,8 @@ pub(super) fn all_commands() -> Vec<Command> {
         Command::Attach { session, shard: ShardId(3) },
         Command::Detached { session, shard: ShardId(3) },
         Command::AdmitSession { session: machine::session(8), holder: holder.clone() },
+        Command::OpenOwnedSession { session: machine::session(7), holder: holder.clone(), owner: key.name.clone() },
+        Command::AdmitOwnedSession { session: machine::session(7), holder: holder.clone(), owner: key.name.clone() },
         Command::BeginAttach { session: machine::session(9) },
         Command::FinishAttach { session: machine::session(9), nonce: Nonce(5), holder },
         Command::AbortAttach { session: machine::session(9), nonce: Nonce(5) },

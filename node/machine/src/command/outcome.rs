@@ -212,6 +212,8 @@ pub enum Outcome {
     TxnPending,
     /// The request's key belongs to another request; nothing changed.
     KeyReused,
+    /// The shard is attached to the session, which this identity has opened.
+    AttachedOwned(ClientInfo, Name),
 }
 
 /// The bound that a command would exceed.

@@ -37,6 +37,12 @@ impl TxnId {
         TxnId((self.0 & !0xffff) | ((self.0 + 1) & 0xffff))
     }
 
+    /// Stands for all transactions of this one's age. The whole id is enough to read a prepared part and to decide, so
+    /// other callers learn only this.
+    pub fn age_only(self) -> TxnId {
+        TxnId(self.0 | ((1 << 80) - 1))
+    }
+
     /// Whether this transaction started before the other.
     pub fn is_older(self, other: TxnId) -> bool {
         self.0 >> 16 < other.0 >> 16

@@ -25,6 +25,18 @@ impl Machine {
         }
     }
 
+    /// Attaches a session in one step, with its owner.
+    pub(crate) fn admit_owned_session(&mut self, session: SessionId, holder: ClientInfo, owner: Name) -> Outcome {
+        if !fields::owner(&owner) {
+            return Outcome::Limit(Limit::Field);
+        }
+        let outcome = self.admit_session(session, holder);
+        if let (Outcome::Done, Some(at)) = (&outcome, self.manager.attached.find(&session)) {
+            self.manager.attached[at].owner.get_or_insert(owner);
+        }
+        outcome
+    }
+
     /// Records that the session's home is asked.
     pub(crate) fn begin_attach(&mut self, session: SessionId) -> Outcome {
         let manager = &mut self.manager;

@@ -6,13 +6,14 @@ use crate::{
     query::{Answer, AnswerBudget, Trail},
     terms::EndReason,
     trail::EndedGrant,
+    viewer::Viewer,
 };
 
 impl Machine {
     /// The present state of a lock, and its history.
-    pub(crate) fn trail(&self, key: &Key, limit: usize) -> Answer {
+    pub(crate) fn trail(&self, key: &Key, viewer: &dyn Viewer, limit: usize) -> Answer {
         let mut room = AnswerBudget::default();
-        let object = self.object_in(key, &mut room);
+        let object = self.object_in(key, viewer, &mut room);
         let trails = &self.manager.trails;
         let past = trails.of(key);
         // Unfetched and converted grants say nothing about the time for which a lock is needed.

@@ -14,6 +14,7 @@ use crate::{
     queue::{QueueOrder, SetRole, Waiter},
     terms::{Mode, TreeMode},
     tree::{BlockedBy, are_apart},
+    viewer::Viewer,
     waits::{Blockers, BreakDeadlock, Wait, is_serial},
 };
 
@@ -22,14 +23,14 @@ impl Machine {
     /// from its front. Every deadlock is among them, because it reaches each of its locks through a waiting serial
     /// session. In a hierarchy it may reach a lock through a waiter elsewhere, so all waiters of hierarchies are
     /// included.
-    pub(crate) fn waits(&self, after: Option<&Key>) -> Answer {
+    pub(crate) fn waits(&self, after: Option<&Key>, viewer: &dyn Viewer) -> Answer {
         if self.manager.counts.serial_waiters == 0 {
             return Answer::Waits { waits: Vec::new(), more: false };
         }
         let waiting: BTreeSet<&Key> =
             self.manager.deadlines.waits().filter(|key| after.is_none_or(|after| *key > after)).collect();
         let (mut waits, mut room) = (Vec::new(), limits::ANSWER_BYTES);
-        for key in waiting {
+        for key in waiting.into_iter().filter(|key| viewer.sees_key(key)) {
             let Some(lock) = self.locks.get(key) else { continue };
             let counts =
                 |waiter: &Waiter| matches!(waiter.ask.mode, Mode::Tree(_)) || self.manager.is_serial(&waiter.ask);

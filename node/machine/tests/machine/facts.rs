@@ -53,6 +53,11 @@ fn txn() -> Txn {
     }
 }
 
+fn hook() -> SetHook {
+    let (patterns, secret) = (patterns(), Secret::new(text()));
+    SetHook { request: u128::MAX, key: key(), url: text(), patterns, secret, cursor: cursor() }
+}
+
 fn prepare() -> PrepareTxn {
     PrepareTxn { id: TxnId(u128::MAX), part: u8::MAX, key: key(), record: key(), txn: txn() }
 }
@@ -119,14 +124,7 @@ fn commands() -> Vec<Command> {
         }),
         Command::Deregister { request, key: key(), instance: name(), session: Some(session) },
         Command::ReportHealth { request, key: key(), instance: name(), session, health: Health::Critical },
-        Command::SetHook(SetHook {
-            request,
-            key: key(),
-            url: text(),
-            patterns: patterns(),
-            secret: Secret::new(text()),
-            cursor: cursor(),
-        }),
+        Command::SetHook(hook()),
         Command::DropHook { request, key: key() },
         Command::Advance(Advance {
             key: key(),
@@ -179,6 +177,9 @@ fn commands() -> Vec<Command> {
         Command::FinishTxn(FinishTxn { id: TxnId(u128::MAX), key: key(), success: Some(true) }),
         Command::AckTxn(AckTxn { id: TxnId(u128::MAX), record: key(), by: key() }),
         Command::BreakGrant { key: key(), lock_id: lock_id(), reason: text() },
+        Command::OpenOwnedSession { session, holder: holder(), owner: name() },
+        Command::AdmitOwnedSession { session, holder: holder(), owner: name() },
+        Command::SetOwnedHook { hook: Box::new(hook()), owner: name() },
     ]
 }
 

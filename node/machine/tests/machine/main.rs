@@ -10,6 +10,7 @@ mod events;
 mod facts;
 mod hooks;
 mod order;
+mod owners;
 mod properties;
 mod services;
 mod sets;

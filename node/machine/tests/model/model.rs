@@ -185,6 +185,9 @@ impl Model {
                 self.report_health(*request, key, instance, *session, *health)
             }
             Command::SetHook(ask) => self.set_hook(ask),
+            Command::OpenOwnedSession { .. } | Command::AdmitOwnedSession { .. } | Command::SetOwnedHook { .. } => {
+                unreachable!("owners have tests of their own")
+            }
             Command::DropHook { request, key } => self.drop_hook(*request, key),
             Command::Advance(ask) => self.advance(ask),
             Command::SettleDead(ask) => self.settle_dead(ask),

@@ -167,6 +167,7 @@ pub(super) fn tell(outcome: &Outcome) -> String {
             format!("broken [{}]", self::grants(grants))
         }
         Outcome::Opened { created } => format!("opened at +{}", created.0 - 1_000_000),
+        Outcome::AttachedOwned(holder, owner) => format!("attached {} of {owner}", holder.client_id),
         Outcome::Attached(holder) => format!("attached {} ttl={}", holder.client_id, holder.ttl),
         Outcome::Mismatch { mode } => format!("mismatch {mode:?}"),
         Outcome::Pending { nonce } => format!("pending nonce={nonce}"),

@@ -3,15 +3,19 @@
 use std::time::Duration;
 
 use wardlock_machine::{
-    Acquire, Answer, Attachment, Command, Limit, Machine, Millis, Outcome, Query, Register, Reserve, SessionId, WallMs,
+    Acquire, Answer, Attachment, Command, Limit, Machine, Millis, Outcome, Query, Register, Reserve, SessionId, Viewer,
+    WallMs,
 };
 use wardlock_router::link::Replier;
 use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Refusal, Response, Tight};
 
 use super::{
     super::{GroupRequest, sessions::Heard, txn_waiters::BlockedRequest, unattached::Stage, weight},
-    Leader, Read, Recipient, respond,
+    Leader, Read, Recipient,
+    ownership::owned,
+    respond,
 };
+use crate::access::Caller;
 
 /// The most requests that wait in a leader's memory to be proposed or read.
 const BACKLOG: usize = 16_384;
@@ -75,7 +79,7 @@ impl Leader {
                 self.unattached.dropped(session);
                 self.queue(command, Recipient::Reply(reply));
             }
-            Op::Write(command) => self.queue(command, Recipient::Reply(reply)),
+            Op::Write(command) => self.queue(owned(command, Caller::of(&reply)), Recipient::Reply(reply)),
             Op::Read(query) => self.reads.push(Read::Query(query, reply)),
             Op::Marked(query) => self.reads.push(Read::Marked(query, reply)),
             Op::KeepAlive { session } => match self.keep_alive(session, now, wall) {
@@ -92,17 +96,29 @@ impl Leader {
                 self.watches.subscribe(machine, query, Duration::from_millis(u64::from(wait_ms)), now, reply);
             }
             Op::ReadIndex => self.reads.push(Read::Index(reply)),
-            Op::Recall(query) => reply.send(Ok(Response::Recalled(self.answer_from_memory(machine, query, now)))),
+            Op::Recall(query) => {
+                let answer = self.answer_from_memory(machine, query, Caller::viewer(&reply), now);
+                reply.send(Ok(Response::Recalled(answer)));
+            }
             Op::Stale { .. } => reply.send(Err(Refusal::Malformed("a stale read needs no leader".to_owned()))),
         }
     }
 
     /// Answers a query about state that the leader does not log.
-    fn answer_from_memory(&mut self, machine: &Machine, query: LeaderQuery, now: Duration) -> LeaderAnswer {
+    fn answer_from_memory(
+        &mut self,
+        machine: &Machine,
+        query: LeaderQuery,
+        viewer: &dyn Viewer,
+        now: Duration,
+    ) -> LeaderAnswer {
         match query {
-            LeaderQuery::Hottest { by, limit } => LeaderAnswer::Hottest(self.heat.hottest(machine, by, limit, now)),
+            LeaderQuery::Hottest { by, limit } => {
+                LeaderAnswer::Hottest(self.heat.hottest(machine, viewer, by, limit, now))
+            }
             LeaderQuery::Tightest { limit } => {
-                let tightest = self.sessions.tightest((limit as usize).min(SESSIONS_NEAR_EXPIRY), now);
+                let is_seen = |session| viewer.sees_session(machine.session_owner(session));
+                let tightest = self.sessions.tightest((limit as usize).min(SESSIONS_NEAR_EXPIRY), is_seen, now);
                 let view = |(session, pulse)| match machine.query(&Query::Session { session }) {
                     Answer::Session(Ok(session)) => Some(Tight { session, pulse }),
                     _ => None,

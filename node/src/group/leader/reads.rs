@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use wardlock_machine::{Answer, Machine, Query, SessionId};
 use wardlock_router::link::Replier;
-use wardlock_wire::{KeptAlive, Refusal, Response};
+use wardlock_wire::{KeptAlive, Pulse, Refusal, Response};
 
 use super::{super::txn_waiters::BlockedRequest, Leader};
+use crate::access::Caller;
 
 /// The longest list of reads whose memory is kept for the next ones.
 const SPARE_READS: usize = 1_024;
@@ -90,12 +91,15 @@ impl Leader {
         }
         match read {
             Read::Query(query, reply) => {
-                let answer = machine.query(&query);
+                let answer = machine.query_for(&query, Caller::viewer(&reply));
                 if let Answer::Fence(verdicts) = &answer {
                     self.metrics.fenced(verdicts);
                 }
-                let response = match query {
-                    Query::Session { session } => {
+                let response = match (query, &answer) {
+                    (Query::Session { .. }, Answer::Session(Err(_))) => {
+                        Response::Session { answer, pulse: Pulse::default() }
+                    }
+                    (Query::Session { session }, _) => {
                         Response::Session { answer, pulse: self.sessions.pulse(session, now) }
                     }
                     _ => Response::Answer(answer),
@@ -103,7 +107,7 @@ impl Leader {
                 reply.send(Ok(response));
             }
             Read::Marked(query, reply) => {
-                let (revision, answer) = (machine.revision(), machine.query(&query));
+                let (revision, answer) = (machine.revision(), machine.query_for(&query, Caller::viewer(&reply)));
                 reply.send(Ok(Response::Marked { revision, answer }));
             }
             Read::KeepAlive(session, reply) => {

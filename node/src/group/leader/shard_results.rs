@@ -2,17 +2,25 @@
 
 use wardlock_machine::{AckTxn, ClientInfo, Command, DecisionNotice, Outcome, SessionId};
 use wardlock_placement::Level;
+use wardlock_router::link::Replier;
 use wardlock_wire::{Refusal, Response};
 
 use super::{
     super::shard_calls::{ShardCall, ShardCallResult},
     Leader, Recipient,
+    ownership::check_session,
 };
+use crate::access::Caller;
 
 impl Leader {
     /// Acts on the answer of a session's home. `None`: the home did not answer.
     fn home_answered(&mut self, session: SessionId, outcome: Option<Outcome>) {
         match outcome {
+            Some(Outcome::AttachedOwned(holder, owner)) => {
+                let rebuff = |reply: &Replier| check_session(Caller::of(reply)?, &owner);
+                self.unattached.set_owner(session, &owner, rebuff);
+                self.attach(session, Command::AdmitOwnedSession { session, holder, owner });
+            }
             Some(Outcome::Attached(holder)) if self.level >= Level::ELASTIC => {
                 self.attach(session, Command::AdmitSession { session, holder });
             }

@@ -9,6 +9,7 @@ use super::{
     super::{inbox::Arrived, range_check},
     Role, Runner, State,
 };
+use crate::access::Caller;
 
 /// How long requests wait for a new leader's first entry before they are refused.
 const ESTABLISHING: Duration = Duration::from_millis(250);
@@ -55,6 +56,11 @@ impl Runner {
             leader.level = map.roster.level;
             self.group.replica.machine(|machine| {
                 for mut request in drained.requests.drain(..) {
+                    let caller = Caller::of(&request.reply);
+                    if let Some(answer) = caller.and_then(|caller| leader.check_owner(machine, caller, &request.op)) {
+                        request.reply.send(answer);
+                        continue;
+                    }
                     let refusal = match () {
                         // The caller has stopped waiting, and nothing was done.
                         () if request.until <= now || !has_quorum => Some(Refusal::NoQuorum),

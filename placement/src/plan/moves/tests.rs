@@ -43,7 +43,7 @@ impl World {
         self.observed.alive.insert(NodeId(node));
         self.observed.silent.remove(&NodeId(node));
         self.observed.infos.insert(NodeId(node), info);
-        self.observed.disks.insert(NodeId(node), (Level::LATEST, Disk { birth: Birth(disk), is_original }));
+        self.observed.disks.insert(NodeId(node), (Level::UPGRADED, Disk { birth: Birth(disk), is_original }));
     }
 
     fn stop(&mut self, node: u32, silent: Duration) {
@@ -255,7 +255,7 @@ fn the_level_rises_when_all_nodes_read_it_or_the_last_old_one_is_dead_and_remove
     assert_eq!(world.map().roster.level, Level::FIRST);
     world.set(4, LEAVING).unwrap();
     world.settle();
-    assert_eq!((world.map().roster.level, world.loads()), (Level::LATEST, vec![2; 3]));
+    assert_eq!((world.map().roster.level, world.loads()), (Level::UPGRADED, vec![2; 3]));
 }
 
 #[test]

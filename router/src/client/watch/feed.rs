@@ -149,7 +149,13 @@ impl Feed {
                 Ok(Response::Answer(Answer::Events(Err(
                     NoEvents::Compacted { now, .. } | NoEvents::Ahead { now },
                 )))) => self.lock().detach_all(now),
-                _ => {
+                failed => {
+                    // Each watch asks for its own patterns then, and so finds out whether it must end.
+                    if failed.is_err_and(|error| error.is_about_access()) {
+                        let mut state = self.lock();
+                        let position = state.position;
+                        state.detach_all(position);
+                    }
                     tokio::time::sleep(random::within(pause / 2..=pause)).await;
                     pause = (pause * 2).min(PAUSE.1);
                 }

@@ -33,14 +33,14 @@ impl<B: Backend> Gateway<B> {
             incarnation: map.incarnation,
             shards: shards(&map).count(),
             nodes: map.nodes.iter().map(|(id, node)| Address::new(*id, node)).collect(),
-            certs: self.info().certs_hint.as_deref(),
+            certs: self.info().certs_hint.as_deref().filter(|_| !call.is_remote),
         })
     }
 
     pub(crate) async fn nodes(&self, call: ApiRequest<'_>) -> Result<Reply, Problem> {
         call.params()?.finish()?;
         let map = self.backend().map();
-        let statuses = self.statuses(&map).await;
+        let statuses = self.statuses(&map).await?;
         let nodes = statuses.iter().filter_map(|(id, status)| {
             let status_ok = status.as_ref().ok();
             let replicas = map.groups.values().flat_map(|g| &g.replicas).filter(|r| r.node == *id).count();
@@ -60,7 +60,7 @@ impl<B: Backend> Gateway<B> {
     pub(crate) async fn shards(&self, call: ApiRequest<'_>) -> Result<Reply, Problem> {
         call.params()?.finish()?;
         let map = self.backend().map();
-        let statuses = self.statuses(&map).await;
+        let statuses = self.statuses(&map).await?;
         Reply::ok(&Shards {
             map_version: map.version,
             placement: map.groups.get(&PLACEMENT).map(|group| shard(PLACEMENT, group, &statuses)),
@@ -83,9 +83,12 @@ impl<B: Backend> Gateway<B> {
         Reply::ok(&SUCCESS)
     }
 
-    async fn statuses(&self, map: &ShardMap) -> Statuses {
+    async fn statuses(&self, map: &ShardMap) -> Result<Statuses, Error> {
         let statuses = map.nodes.keys().map(|id| async move { (*id, self.backend().status(*id, NODE_TIMEOUT).await) });
-        join_all(statuses).await.into_iter().collect()
+        let statuses: Statuses = join_all(statuses).await.into_iter().collect();
+        let refused =
+            statuses.values().filter_map(|status| status.as_ref().err()).find(|error| error.is_about_access());
+        refused.cloned().map_or(Ok(statuses), Err)
     }
 }
 

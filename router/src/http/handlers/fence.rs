@@ -52,6 +52,7 @@ impl<B: Backend> Gateway<B> {
         match verdicts.as_deref() {
             Ok([true]) => Reply::ok(&SUCCESS),
             Ok([false]) => Err(forbidden("the token belongs to no current grant of this lock")),
+            Err(error) if error.is_about_access() => Err(error.clone().into()),
             Ok(_) | Err(_) => {
                 let after = std::time::Duration::from_secs(1);
                 let detail = "the cluster could not check the token in time";

@@ -57,8 +57,14 @@ impl<B: Backend> Gateway<B> {
                     // The watch's token is newer than the client's if nothing has happened since.
                     let id = tracker.token().unwrap_or(last);
                     let first = stream::opening(&id);
-                    let leaders =
-                        LeaderStream { gateway, key, tracker, keep_alive: StreamKeepAlive::new(id), _slot: slot };
+                    let leaders = LeaderStream {
+                        gateway,
+                        key,
+                        tracker,
+                        keep_alive: StreamKeepAlive::new(id),
+                        _slot: slot,
+                        is_refused: false,
+                    };
                     return Ok(stream::respond(first, leaders));
                 }
                 // The events since that token are lost: the stream starts with the current leader.
@@ -70,7 +76,7 @@ impl<B: Backend> Gateway<B> {
         // This read comes before the headers, so that an error is a plain refusal.
         let update = tracker.next(self.backend(), timeout).await?;
         let keep_alive = StreamKeepAlive::new(update.token.clone());
-        let mut leaders = LeaderStream { gateway, key, tracker, keep_alive, _slot: slot };
+        let mut leaders = LeaderStream { gateway, key, tracker, keep_alive, _slot: slot, is_refused: false };
         let first = stream::opening(&update.token) + &leaders.write(update.news, update.token, update.at).await;
         Ok(stream::respond(first, leaders))
     }
@@ -83,25 +89,36 @@ struct LeaderStream<B: Backend> {
     tracker: LeaderTracker<B::Watch>,
     keep_alive: StreamKeepAlive,
     _slot: Slot,
+    /// The caller has lost its right, and has been told so.
+    is_refused: bool,
 }
 
 impl<B: Backend> StreamSource for LeaderStream<B> {
     async fn next(&mut self) -> Option<Bytes> {
+        if self.is_refused {
+            return None;
+        }
         let stopping = self.gateway.stopping().clone();
         loop {
             let idle = self.tracker.is_idle();
             let next_update = async {
                 loop {
                     match self.tracker.next(self.gateway.backend(), TIMEOUT).await {
-                        Ok(update) => return update,
-                        Err(_) => tokio::time::sleep(RETRY).await,
+                        Err(error) if !error.is_about_access() => tokio::time::sleep(RETRY).await,
+                        update => return update,
                     }
                 }
             };
             tokio::select! {
                 biased;
                 () = stopping.cancelled() => return None,
-                update = next_update => return Some(self.write(update.news, update.token, update.at).await.into()),
+                update = next_update => return Some(match update {
+                    Ok(update) => self.write(update.news, update.token, update.at).await.into(),
+                    Err(refused) => {
+                        self.is_refused = true;
+                        watch::gap_event(refused.into()).0.into()
+                    }
+                }),
                 () = self.keep_alive.wait(idle) => {}
             }
             if let Some(id) = self.keep_alive.due(self.tracker.token()) {

@@ -28,6 +28,7 @@ impl<B: Backend> Gateway<B> {
         let answer = self.members(Some(Order::SetState { node, state }), call.timeout).await;
         // The cluster is asked all the same, because this map may be too old for a node that has just joined.
         match answer {
+            Err(refused) if matches!(refused.status().as_u16(), 401 | 403) => Err(refused),
             Err(_) if !map.nodes.contains_key(&node) && !map.roster.removed.contains(&node) => {
                 Err(Problem::missing("unknown-node", "Unknown node", "see /cluster/nodes for all nodes"))
             }

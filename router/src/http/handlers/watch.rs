@@ -245,7 +245,7 @@ fn gap(error: WatchError) -> Problem {
 }
 
 /// The event for a gap in a stream, and whether the stream ends with it.
-fn gap_event(error: WatchError) -> (String, bool) {
+pub(crate) fn gap_event(error: WatchError) -> (String, bool) {
     let resume = match &error {
         WatchError::Compacted { resume } => Some(resume.to_string()),
         _ => None,

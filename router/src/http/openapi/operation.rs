@@ -66,7 +66,9 @@ const BODY: &[&str] = &[
     "unsupported-transfer",
 ];
 /// Further refusals of a read.
-const READ: &[&str] = &["invalid", "not-allowed", "overloaded", "unavailable"];
+const READ: &[&str] = &["invalid", "not-allowed", "over-quota", "overloaded", "unavailable"];
+/// Further refusals of a call that access control decides.
+const ACCESS: &[&str] = &["access-denied", "credential-expired", "unauthenticated"];
 /// Further refusals of a write.
 const WRITE: &[&str] = &["disk-full", "outcome-unknown", "quota"];
 
@@ -142,7 +144,12 @@ impl Operation {
 
     /// The call asks the cluster.
     pub(crate) fn reads(self) -> Operation {
-        self.refuses(READ)
+        self.guarded().refuses(READ)
+    }
+
+    /// The call needs a right.
+    pub(crate) fn guarded(self) -> Operation {
+        self.refuses(ACCESS)
     }
 
     /// The call reads with the consistency that the client asks for.
@@ -430,13 +437,12 @@ fn refusal(status: u16, codes: &[&str]) -> Value {
     });
     if status == 401 {
         let schema = json!({"type": "string"});
-        refusal["headers"]["WWW-Authenticate"] =
-            json!({"required": true, "schema": schema, "description": "`Wardlock`: send a fencing token."});
+        refusal["headers"]["WWW-Authenticate"] = json!({"required": true, "schema": schema, "description": "`Bearer`: send a token. `Wardlock`: send a fencing token."});
     }
-    if status == 503 {
+    if matches!(status, 429 | 503) {
         let schema = json!({"type": "integer", "minimum": 1});
         refusal["headers"]["Retry-After"] =
-            json!({"required": true, "schema": schema, "description": "Retry after this time, in seconds."});
+            json!({"required": status == 503, "schema": schema, "description": "Retry after this time, in seconds."});
     }
     refusal
 }

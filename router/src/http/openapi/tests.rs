@@ -29,7 +29,8 @@ fn the_described_calls_are_those_that_have_a_path() {
 
 /// The texts in quotes that stand in the place of a problem's code.
 fn codes_in(source: &str) -> BTreeSet<&str> {
-    const MAKERS: [&str; 7] = ["new(", "invalid(", "conflict(", "missing(", "gone(", "unavailable(", "refused("];
+    const MAKERS: [&str; 8] =
+        ["new(", "unauthorized(", "invalid(", "conflict(", "missing(", "gone(", "unavailable(", "refused("];
     let mut codes = BTreeSet::new();
     for maker in MAKERS {
         for (at, _) in source.match_indices(maker) {

@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    net::{IpAddr, Ipv6Addr},
+    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::stall::Stall;
-use crate::LogThrottle;
+use crate::{LogThrottle, address_shares::host_of};
 
 /// An address may keep one in this many slots for stalled connections.
 const SHARE: usize = 16;
@@ -49,7 +49,7 @@ impl Slots {
     /// Serves a connection in a slot that [`Self::make_room`] has freed.
     pub(super) fn spawn(&mut self, from: IpAddr, stall: Arc<Stall>, serve: impl Future<Output = ()> + Send + 'static) {
         let task = self.tasks.spawn(serve);
-        self.open.insert(task.id(), Slot { from: network(from), stall, task });
+        self.open.insert(task.id(), Slot { from: host_of(from), stall, task });
     }
 
     /// Waits until a connection has ended. `None`: there is no connection.
@@ -95,14 +95,6 @@ fn choose<T>(waits: impl Iterator<Item = (IpAddr, Instant, T)>, share: usize, no
     most.into_iter().min_by_key(|(since, _)| *since).map(|(_, slot)| slot)
 }
 
-/// The address that a connection counts for. One IPv6 host can use all addresses of its /64 network.
-fn network(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into(),
-        address => address,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,7 +104,7 @@ mod tests {
         let now = Instant::now() + Duration::from_secs(100);
         let chosen = |waits: &[(&str, u64)]| {
             let wait = |&(from, seconds): &(&str, u64)| {
-                (network(from.parse().unwrap()), now - Duration::from_secs(seconds), seconds)
+                (host_of(from.parse().unwrap()), now - Duration::from_secs(seconds), seconds)
             };
             choose(waits.iter().map(wait), 2, now)
         };

@@ -1,13 +1,9 @@
 //! Accepts connections, within limits.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
-};
+use std::sync::Arc;
 
 use quinn::{Incoming, ServerConfig};
 use rustls_pki_types::UnixTime;
-use tokio::sync::Semaphore;
 
 use super::{
     DialError, Shared,
@@ -16,7 +12,11 @@ use super::{
     dial::CloseOnDrop,
     hello::{self, Unacceptable},
 };
-use crate::{link::Peer, tls::Fresh};
+use crate::{
+    address_shares::{AddressShares, Place},
+    link::{ClientPeer, Peer},
+    tls::Fresh,
+};
 
 /// How many seconds before its end a certificate should be renewed, or a third of its lifetime if that is less.
 const SOON: i64 = 30 * 86_400;
@@ -26,15 +26,15 @@ pub(super) const HANDSHAKES: usize = 256;
 
 /// Accepts connections until the endpoint is closed.
 pub(super) async fn accept(shared: Arc<Shared>, accepting: Arc<Fresh<Arc<ServerConfig>>>) {
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
+    let handshakes = AddressShares::new(HANDSHAKES);
     while let Some(incoming) = shared.quic.accept().await {
-        let crowded = handshakes.available_permits() <= HANDSHAKES / 2;
+        let crowded = handshakes.taken() >= HANDSHAKES / 2;
         if crowded && !incoming.remote_address_validated() && incoming.may_retry() {
             // A retry costs no state. It fails only if the dialer has already proved its address.
             let _ = incoming.retry();
             continue;
         }
-        let Ok(permit) = handshakes.clone().try_acquire_owned() else {
+        let Some(permit) = handshakes.take(incoming.remote_address().ip()) else {
             incoming.refuse();
             continue;
         };
@@ -76,7 +76,9 @@ async fn accept_peer(
         None => Some(ClientSlot::take(shared, &quic)?),
     };
     let handshake = hello::accepted(&quic, shared, node).await?;
-    let peer = Peer { node, connection: shared.number() };
+    let address = quic.remote_address().ip().to_canonical();
+    let client = node.is_none().then(|| Arc::new(ClientPeer::new(hello::identity(&quic), Some(address))));
+    let peer = Peer { node, connection: shared.number(), client };
     Connection::start(shared, quic, peer, false, handshake, slot).await?;
     guard.defuse();
     Ok(())
@@ -84,27 +86,20 @@ async fn accept_peer(
 
 /// One of the places for clients.
 pub(super) struct ClientSlot {
-    taken: Arc<AtomicUsize>,
+    _place: Place,
     /// The end of the client's certificate, in Unix time.
     pub(super) expires: Option<u64>,
 }
 
 impl ClientSlot {
     fn take(shared: &Arc<Shared>, quic: &quinn::Connection) -> Result<ClientSlot, DialError> {
-        let most = shared.config.clients;
-        let more = |taken: usize| (taken < most).then_some(taken + 1);
-        match shared.clients.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more) {
-            Ok(_) => Ok(ClientSlot { taken: shared.clients.clone(), expires: expires(shared, quic) }),
-            Err(_) => {
-                Err(hello::refuse(quic, Unacceptable(CloseCode::Crowded, format!("{most} clients are connected"))))
+        match shared.clients.take(quic.remote_address().ip()) {
+            Some(place) => Ok(ClientSlot { _place: place, expires: expires(shared, quic) }),
+            None => {
+                let why = format!("{} clients are connected", shared.clients.taken());
+                Err(hello::refuse(quic, Unacceptable(CloseCode::Crowded, why)))
             }
         }
-    }
-}
-
-impl Drop for ClientSlot {
-    fn drop(&mut self) {
-        self.taken.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

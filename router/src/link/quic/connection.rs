@@ -16,7 +16,7 @@ use bytes::BytesMut;
 use quinn::{ConnectionError, RecvStream, SendStream};
 use tokio::{io::AsyncReadExt, task::JoinSet};
 use wardlock_placement::{Level, Lineage};
-use wardlock_wire::{Body, ClientCertificate, Lane, Message, Refusal, frame::Decoder};
+use wardlock_wire::{Body, ClientCertificate, Lane, Message, Refusal, access::Proof, frame::Decoder};
 
 use super::{
     DialError, Shared,
@@ -117,6 +117,12 @@ impl Connection {
             return PendingReply::failed(CallError::NotSent("clients have no such lane".into()));
         };
         if self.level < Level::LATEST && body.level() > self.level {
+            // A cluster with such a node has no policy, so all clients with a certificate are equal.
+            if let Body::For(credential, call) = body
+                && credential.proof != Proof::Nothing
+            {
+                return self.call(lane, &Body::from((**call).clone()));
+            }
             let why = "the node runs an older version, which cannot do this: upgrade all nodes";
             return PendingReply::failed(Refusal::NotAllowed(why.into()).into());
         }

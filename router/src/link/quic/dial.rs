@@ -140,7 +140,7 @@ async fn connect(
         return Ok(certified);
     }
     let handshake = hello::dialed(&quic, shared, certified).await?;
-    let peer = Peer { node: Some(certified), connection: shared.number() };
+    let peer = Peer { node: Some(certified), connection: shared.number(), client: None };
     Connection::start(shared, quic, peer, true, handshake, None).await?;
     guard.defuse();
     Ok(certified)

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, crypto::rustls::HandshakeData};
 use rustls_pki_types::CertificateDer;
 use tokio::io::AsyncReadExt;
+use wardlock_machine::Name;
 use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_wire::{
     ANY_CLUSTER, Hello, Lane, Message, VERSION,
@@ -18,7 +19,7 @@ use super::{
     code::{self, CloseCode},
     lane,
 };
-use crate::tls::{PROTOCOLS, holder, peer_node, validity};
+use crate::tls::{PROTOCOLS, client_identity, holder, peer_node, validity};
 
 /// The urgent streams of both directions, and the peer's hello.
 pub(super) struct Handshake {
@@ -40,6 +41,11 @@ pub(super) struct Unacceptable(pub(super) CloseCode, pub(super) String);
 pub(super) fn certified(connection: &Connection) -> Result<Option<NodeId>, DialError> {
     let shown = shown(connection).ok_or_else(|| DialError::Certificate("the peer showed none".into()))?;
     peer_node(&shown).map_err(|error| DialError::Certificate(error.to_string()))
+}
+
+/// Returns the identity in the peer's verified certificate, or the reason why it has none.
+pub(super) fn identity(connection: &Connection) -> Result<Name, String> {
+    client_identity(&shown(connection).ok_or("the peer showed no certificate")?)
 }
 
 /// Returns the period in which the peer's certificate is valid.

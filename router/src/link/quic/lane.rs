@@ -178,6 +178,7 @@ impl Outgoing {
 impl ReplySink for Outgoing {
     fn reply(&self, id: u64, result: Result<Response, Refusal>) {
         let result = if self.level == Level::FIRST { result.and_then(Response::at_first_level) } else { result };
+        let result = if self.level < Level::ACCESS { result.map_err(Refusal::below_access_level) } else { result };
         let limit = self.lane.frame_bytes();
         let reply = |result| {
             self.push(

@@ -20,7 +20,8 @@ use crate::tls::{Identity, PROTOCOLS, TlsError};
 /// The limits and timings of an endpoint.
 #[derive(Clone, Debug)]
 pub struct LinkConfig {
-    /// The most connected clients. A router counts as one client; each takes some tens of kilobytes. Default 4,096.
+    /// The most connected clients, an eighth of them only for addresses that have few. A router counts as one client;
+    /// each takes some tens of kilobytes. Default 4,096.
     pub clients: usize,
     /// The timeout of a new connection, with the hello. Default 4 s.
     pub handshake_timeout: Duration,

@@ -8,6 +8,7 @@ use crate::{
     machine::Machine,
     query::{AnswerBudget, InstanceView, ServicePage, ServiceView},
     services::{Instance, Service},
+    viewer::Viewer,
 };
 
 impl InstanceView {
@@ -78,8 +79,14 @@ impl Machine {
     }
 
     /// A page of the services, in the order of their names.
-    pub(crate) fn service_list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<ServiceView> {
-        let named = self.services.named(prefix, after).take(limit);
+    pub(crate) fn service_list(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        viewer: &dyn Viewer,
+        limit: usize,
+    ) -> Vec<ServiceView> {
+        let named = self.services.named(prefix, after).filter(|(name, _)| viewer.sees(Kind::Service, name)).take(limit);
         let view = |(name, service): (&Name, &Service)| ServiceView {
             service: name.clone(),
             total: service.tally.total() as u32,

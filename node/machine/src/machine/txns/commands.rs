@@ -99,14 +99,15 @@ impl Machine {
                 let mut marks = marks.take_while(|(path, _)| path.as_str().starts_with(prefix.as_str()));
                 marks.find_map(|(path, _)| txns.marked(path, false).next())
             }
-            Query::TxnEnded { id, .. } => Some(*id).filter(|id| self.is_under_way(*id)),
+            Query::TxnEnded { id, .. } => self.under_way(*id),
             _ => None,
         }
     }
 
-    /// Whether a transaction has a prepared part here.
-    pub(crate) fn is_under_way(&self, id: TxnId) -> bool {
-        self.txns.parts.range((id, 0)..=(id, u8::MAX)).next().is_some()
+    /// The transaction with this id, if it has a prepared part here. For [`TxnId::age_only`], the first of that age.
+    pub(crate) fn under_way(&self, id: TxnId) -> Option<TxnId> {
+        let first = if id == id.age_only() { TxnId(id.0 >> 80 << 80) } else { id };
+        self.txns.parts.range((first, 0)..=(id, u8::MAX)).next().map(|((id, _), _)| *id)
     }
 
     /// The parts that were prepared at `before` or earlier, oldest first, each with the question about its decision. If

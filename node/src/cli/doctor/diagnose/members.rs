@@ -12,7 +12,7 @@ const SLOW: Duration = Duration::from_secs(120);
 
 pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
     let blocked = observed.progress.iter().flat_map(|progress| &progress.blocked);
-    if observed.map.is_founded() && observed.map.roster.level < Level::LATEST {
+    if observed.map.is_founded() && observed.map.roster.level < Level::UPGRADED {
         let advice = blocked.clone().find(|blocked| blocked.groups.is_empty()).map(|blocked| blocked.why.clone());
         diagnosis.wrong(
             "upgrade-incomplete",

@@ -30,7 +30,7 @@ fn healthy() -> Scene {
     let node = |node: NodeId| (node, Node { quic: format!("wl{node}:7401"), http: None, domain: None });
     let mut map =
         ShardMap { nodes: nodes.map(node).into(), groups: groups.clone().map(group).collect(), ..ShardMap::default() };
-    map.roster.level = Level::LATEST;
+    map.roster.level = Level::UPGRADED;
     let status = |node: NodeId| {
         let of = |group: u32| GroupStatus {
             group: GroupId(group),

@@ -28,16 +28,16 @@ pub(crate) fn calls() -> Vec<Operation> {
             "The name, the version of the shard map, and the addresses of the nodes.",
             json!({"cluster": "production", "mapVersion": 3, "incarnation": 1, "shards": 16, "nodes": [address()]}),
         ),
-        get("nodes", "/cluster/nodes", "Shows the nodes and whether they are reachable").answers::<Nodes<'_>>(
-            200,
-            "All nodes.",
-            json!({"mapVersion": 3, "nodes": [node()]}),
-        ),
-        get("shards", "/cluster/shards", "Shows the shards with their leaders and replicas").answers::<Shards>(
-            200,
-            "The placement group and all shards.",
-            json!({"mapVersion": 3, "placement": null, "shards": [shard()]}),
-        ),
+        get("nodes", "/cluster/nodes", "Shows the nodes and whether they are reachable")
+            .guarded()
+            .answers::<Nodes<'_>>(200, "All nodes.", json!({"mapVersion": 3, "nodes": [node()]})),
+        get("shards", "/cluster/shards", "Shows the shards with their leaders and replicas")
+            .guarded()
+            .answers::<Shards>(
+                200,
+                "The placement group and all shards.",
+                json!({"mapVersion": 3, "placement": null, "shards": [shard()]}),
+            ),
         post("transfer", "/cluster/shards/{shard}/transfer", "Moves the leadership of a shard to another node")
             .takes::<Transfer>(json!({"to": 2}))
             .reads()
@@ -52,13 +52,11 @@ pub(crate) fn calls() -> Vec<Operation> {
             .about("Also served at the root.")
             .answers::<Health>(200, "The process can serve.", json!({"status": "ready"}))
             .refuses(&["not-ready"]),
-        get("metrics", "/metrics", "Returns the metrics for Prometheus").about("Also served at the root.").answers_as(
-            200,
-            "The metrics in the text format.",
-            "text/plain",
-            text(),
-            json!("wardlock_sessions 3\n"),
-        ),
+        get("metrics", "/metrics", "Returns the metrics for Prometheus")
+            .about("Also served at the root.")
+            .guarded()
+            .refuses(&["unavailable"])
+            .answers_as(200, "The metrics in the text format.", "text/plain", text(), json!("wardlock_sessions 3\n")),
         get("openapi", "/openapi.json", "Returns this document").about("Also served at the root.").answers_as(
             200,
             "The document, in OpenAPI 3.1.",

@@ -60,6 +60,7 @@ pub(crate) fn calls() -> Vec<Operation> {
             .header::<schemas::Name>("X-Wardlock-Lock", true, json!("orders%2F42"), "The lock's name, percent-encoded.")
             .header::<schemas::FencingToken>("X-Wardlock-Token", true, json!(1042), "The fencing token.")
             .answers::<Success>(200, "The token is current: let the request pass.", json!({"success": true}))
+            .guarded()
             .refuses(&["no-token", "stale-token", "unavailable"]),
     ];
     calls.into_iter().map(|call| call.tag("fencing")).collect()

@@ -1,0 +1,218 @@
+//! The policy that a node uses, and the callers that it has made under it. A new version replaces both by one pointer.
+
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError, RwLock,
+        atomic::{AtomicU32, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::sync::Notify;
+use wardlock_machine::{Key, Name};
+use wardlock_placement::NodeId;
+use wardlock_router::{link::Peer, random};
+use wardlock_wire::{
+    Refusal,
+    access::{Credential, Proof},
+    policy::{AccessMode, Policy},
+};
+
+use super::{
+    Caller,
+    audit::{Audit, Record},
+    lock,
+    quota::Meter,
+    rule::{Need, Verb},
+    rules::{Origin, Rules},
+    seen::Summary,
+};
+use crate::clock::Clock;
+
+/// How long a confirmation of the policy's version holds.
+const CONFIRMED: Duration = Duration::from_secs(3);
+/// The most callers that are kept. The next one empties the table.
+const CALLERS: usize = 4_096;
+
+/// The state while the mode is off.
+const OPEN: u64 = 0;
+/// The state while the map says that there is a policy, and this node has none.
+const PENDING: u64 = u64::MAX;
+
+/// The access control of a node.
+pub struct Gate {
+    /// [`OPEN`], [`PENDING`], or the version of the policy.
+    state: AtomicU64,
+    present: RwLock<Option<Arc<Generation>>>,
+    /// The records of the decisions.
+    pub records: Arc<Records>,
+    /// Notified when the node should fetch or save a policy now.
+    pub news: Notify,
+}
+
+/// One version of the policy at work.
+pub struct Generation {
+    /// The rules.
+    pub rules: Arc<Rules>,
+    /// A meter for each of their quotas.
+    pub meters: Vec<Arc<Meter>>,
+    callers: Mutex<random::Map<Origin, Arc<Caller>>>,
+}
+
+/// The state that all callers share, over all versions.
+pub struct Records {
+    /// The audit.
+    pub audit: Audit,
+    pub(super) seen: Mutex<Summary>,
+    /// Rises each second. In each period one call is sampled for each right of each caller.
+    pub(super) period: AtomicU32,
+    pub(super) clock: Arc<dyn Clock>,
+    /// The end of the last confirmation, in milliseconds of the clock.
+    confirmed_until: AtomicU64,
+}
+
+impl Records {
+    /// Whether the placement leader has lately confirmed that this node has the newest policy.
+    pub fn is_confirmed(&self) -> bool {
+        (self.clock.now().as_millis() as u64) < self.confirmed_until.load(Ordering::Relaxed)
+    }
+
+    /// Notes a confirmation that was asked for at this time.
+    pub fn confirm(&self, asked: Duration) {
+        self.confirmed_until.store((asked + CONFIRMED).as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Begins the next second.
+    pub fn next_second(&self) {
+        if self.period.fetch_add(1, Ordering::Relaxed) % 60 == 59 {
+            self.audit.end_minute(self.clock.wall());
+            lock(&self.seen).forget(self.clock.wall());
+        }
+    }
+
+    /// The requests of the last day.
+    pub fn seen(&self) -> wardlock_wire::access::SeenPage {
+        lock(&self.seen).page()
+    }
+}
+
+impl Gate {
+    /// The gate of a node without a policy.
+    pub fn new(node: NodeId, clock: Arc<dyn Clock>) -> Gate {
+        let (audit, seen, period) = (Audit::new(node), Mutex::default(), AtomicU32::new(0));
+        let records = Arc::new(Records { audit, seen, period, clock, confirmed_until: AtomicU64::new(0) });
+        Gate { state: AtomicU64::new(OPEN), present: RwLock::default(), records, news: Notify::new() }
+    }
+
+    /// The policy in use, if the node has one.
+    pub fn present(&self) -> Option<Arc<Generation>> {
+        self.present.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The version of the policy in use; 0 without one.
+    pub fn version(&self) -> u64 {
+        self.present().map_or(0, |present| present.rules.policy.version)
+    }
+
+    /// A number that changes with the policy. It is 0 while no call is checked.
+    pub fn state(&self) -> u64 {
+        self.state.load(Ordering::Acquire)
+    }
+
+    /// Notes that the cluster has a policy. Until this node has one, too, it cannot know which calls are allowed.
+    pub fn expect_policy(&self) {
+        let present = self.present.read().unwrap_or_else(PoisonError::into_inner);
+        if present.is_none() {
+            self.state.store(PENDING, Ordering::Release);
+            self.news.notify_one();
+        }
+    }
+
+    /// Whether the node waits for its first policy.
+    pub fn is_pending(&self) -> bool {
+        self.state() == PENDING
+    }
+
+    /// Uses a policy from now on, if it is newer. Returns whether it is.
+    pub fn install(&self, policy: Policy) -> bool {
+        let mut present = self.present.write().unwrap_or_else(PoisonError::into_inner);
+        if policy.version <= present.as_ref().map_or(0, |present| present.rules.policy.version) {
+            return false;
+        }
+        let (rules, now) = (Arc::new(Rules::of(policy)), self.records.clock.now());
+        let meters = rules.book.quotas.iter().map(|quota| {
+            // A change of other rules must not reset the counts.
+            let same = present.iter().flat_map(|present| &present.meters).find(|meter| meter.quota == *quota);
+            same.cloned().unwrap_or_else(|| Arc::new(Meter::new(quota.clone(), now)))
+        });
+        let meters = meters.collect();
+        let state = if rules.policy.mode == AccessMode::Off { OPEN } else { rules.policy.version };
+        *present = Some(Arc::new(Generation { rules, meters, callers: Mutex::default() }));
+        self.state.store(state, Ordering::Release);
+        self.news.notify_one();
+        true
+    }
+
+    /// The caller of a call. `None` if it may do everything: it is a node, or the mode is off.
+    #[inline]
+    pub fn caller(&self, peer: &Peer, credential: Option<&Arc<Credential>>) -> Result<Option<Arc<Caller>>, Refusal> {
+        let state = self.state();
+        match (credential, &peer.client) {
+            (None, _) if state == OPEN || peer.node.is_some() => Ok(None),
+            (Some(credential), _) if state == OPEN && credential.proof != Proof::Nothing => Ok(None),
+            (None, Some(client)) => {
+                let mut kept = lock(&client.rights);
+                let known = kept.clone().and_then(|kept| kept.downcast::<Caller>().ok());
+                if let Some(caller) = known.filter(|caller| caller.version == state) {
+                    return Ok(Some(caller));
+                }
+                let caller = self.resolve(&Origin::of(peer, None))?;
+                *kept = caller.clone().map(|caller| caller as _);
+                Ok(caller)
+            }
+            _ => self.resolve(&Origin::of(peer, credential.cloned())),
+        }
+    }
+
+    /// The caller with this evidence, under the present policy.
+    pub fn resolve(&self, origin: &Origin) -> Result<Option<Arc<Caller>>, Refusal> {
+        let Some(present) = self.present().filter(|present| present.rules.policy.mode != AccessMode::Off) else {
+            return match self.is_pending() {
+                true => Err(Refusal::PolicyUnconfirmed),
+                false if origin.is_stranger() => Err(Refusal::Unauthenticated("send a client certificate".to_owned())),
+                false => Ok(None),
+            };
+        };
+        let clock = &self.records.clock;
+        let known = lock(&present.callers).get(origin).cloned();
+        if let Some(caller) = known.filter(|caller| caller.expires().is_none_or(|end| clock.wall() < end)) {
+            return Ok(Some(caller));
+        }
+        let identified = match present.rules.identify(origin, clock.wall()) {
+            Err(refusal) if present.rules.policy.mode == AccessMode::On || origin.is_stranger() => {
+                let detail = Some(refusal.to_string());
+                let record = Record { result: "unauthenticated", detail, ..Record::of(origin, None) };
+                self.records.audit.refused(record, clock.wall());
+                return Err(refusal);
+            }
+            identified => identified.map_err(|refusal| refusal.to_string()),
+        };
+        let caller = Arc::new(Caller::new(origin.clone(), identified, &present.rules, &present.meters, &self.records));
+        // Invalid credentials would push the valid ones out.
+        if caller.identity().is_some() {
+            let mut callers = lock(&present.callers);
+            if callers.len() >= CALLERS {
+                callers.clear();
+            }
+            callers.insert(origin.clone(), Arc::clone(&caller));
+        }
+        Ok(Some(caller))
+    }
+
+    /// Decides whether an event of this object may go to a webhook of this owner.
+    pub fn check_delivery(&self, owner: &Name, key: &Key) -> Result<(), Refusal> {
+        let credential = Some(Arc::new(Credential::of(Proof::Owner(owner.clone()))));
+        let caller = self.resolve(&Origin { sender: None, address: None, credential })?;
+        caller.map_or(Ok(()), |caller| caller.check(&Need::on(Verb::Read, key)))
+    }
+}

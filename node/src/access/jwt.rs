@@ -1,0 +1,181 @@
+//! Checks JWTs (RFC 7519) offline, against key sets (RFC 7517) that stand in the policy.
+//!
+//! The signatures are checked by ring, as those of TLS are. The libraries for JWTs would bring a second implementation
+//! of cryptography. Only public keys count, and the key decides about the algorithm, so a token cannot choose `none` or
+//! a shared secret. Keys and URLs in a token's header are never read.
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde::{Deserialize, de::DeserializeOwned};
+use wardlock_machine::{Name, WallMs, limits};
+use wardlock_wire::Refusal;
+
+/// The most keys of an issuer. A token without a key id is tried with each.
+pub const KEYS: usize = 32;
+/// How far an issuer's clock may be ahead, in seconds. The end of a token has no such tolerance.
+const AHEAD: f64 = 60.0;
+
+/// An issuer of JWTs.
+#[derive(Debug)]
+pub struct Issuer {
+    /// Its name in identities.
+    pub name: String,
+    /// The claim `iss` of its tokens.
+    pub issuer: String,
+    /// The claim `aud` of the tokens for this cluster.
+    pub audience: String,
+    /// Its keys.
+    pub keys: Vec<PublicKey>,
+}
+
+/// A key for signatures.
+#[derive(Debug)]
+pub struct PublicKey {
+    id: Option<String>,
+    /// The only algorithm that it may be used with, if its set says so.
+    algorithm: Option<String>,
+    numbers: Numbers,
+}
+
+#[derive(Debug)]
+enum Numbers {
+    Rsa(RsaPublicKeyComponents<Vec<u8>>),
+    P256(Vec<u8>),
+    P384(Vec<u8>),
+    Ed25519(Vec<u8>),
+}
+
+#[derive(Deserialize)]
+struct KeySet {
+    keys: Vec<Jwk>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Jwk {
+    kty: String,
+    crv: String,
+    r#use: Option<String>,
+    kid: Option<String>,
+    alg: Option<String>,
+    n: String,
+    e: String,
+    x: String,
+    y: String,
+    d: Option<String>,
+    k: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+    crit: Option<serde::de::IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct Claims {
+    iss: String,
+    sub: String,
+    aud: Audience,
+    exp: f64,
+    nbf: Option<f64>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Audience {
+    One(String),
+    Many(Vec<String>),
+}
+
+/// Reads a key set. Keys of other types and uses are left out, as RFC 7517 says.
+pub fn keys(text: &str) -> Result<Vec<PublicKey>, String> {
+    let set: KeySet = serde_json::from_str(text).map_err(|error| format!("it is no JSON Web Key Set: {error}"))?;
+    if set.keys.iter().any(|key| key.d.is_some() || key.k.is_some()) {
+        return Err("it has a private key; give only the public ones".to_owned());
+    }
+    let number = |text: &str| {
+        let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok().filter(|bytes| !bytes.is_empty());
+        bytes.ok_or("a number of a key is missing or not in base64url")
+    };
+    // Some issuers put a zero before a number, which ring refuses.
+    let shortest = |bytes: Vec<u8>| bytes.into_iter().skip_while(|byte| *byte == 0).collect();
+    let mut keys = Vec::new();
+    for key in set.keys.into_iter().filter(|key| key.r#use.as_deref().is_none_or(|purpose| purpose == "sig")) {
+        let point = || Ok::<_, &str>([vec![4], number(&key.x)?, number(&key.y)?].concat());
+        let numbers = match (key.kty.as_str(), key.crv.as_str()) {
+            ("RSA", _) => {
+                Numbers::Rsa(RsaPublicKeyComponents { n: shortest(number(&key.n)?), e: shortest(number(&key.e)?) })
+            }
+            ("EC", "P-256") => Numbers::P256(point()?),
+            ("EC", "P-384") => Numbers::P384(point()?),
+            ("OKP", "Ed25519") => Numbers::Ed25519(number(&key.x)?),
+            _ => continue,
+        };
+        keys.push(PublicKey { id: key.kid, algorithm: key.alg, numbers });
+    }
+    Ok(keys)
+}
+
+impl PublicKey {
+    fn has_signed(&self, header: &Header, message: &[u8], signed: &[u8]) -> bool {
+        let is_named = header.kid.is_none() || self.id.is_none() || header.kid == self.id;
+        if !is_named || self.algorithm.as_ref().is_some_and(|only| *only != header.alg) {
+            return false;
+        }
+        let by_curve = |algorithm: &'static dyn signature::VerificationAlgorithm, key| {
+            UnparsedPublicKey::new(algorithm, key).verify(message, signed)
+        };
+        let verified = match (&self.numbers, header.alg.as_str()) {
+            (Numbers::Rsa(key), "RS256") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA256, message, signed),
+            (Numbers::Rsa(key), "RS384") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA384, message, signed),
+            (Numbers::Rsa(key), "RS512") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA512, message, signed),
+            (Numbers::Rsa(key), "PS256") => key.verify(&signature::RSA_PSS_2048_8192_SHA256, message, signed),
+            (Numbers::P256(key), "ES256") => by_curve(&signature::ECDSA_P256_SHA256_FIXED, key),
+            (Numbers::P384(key), "ES384") => by_curve(&signature::ECDSA_P384_SHA384_FIXED, key),
+            (Numbers::Ed25519(key), "EdDSA") => by_curve(&signature::ED25519, key),
+            _ => return false,
+        };
+        verified.is_ok()
+    }
+}
+
+fn part<T: DeserializeOwned>(text: &str) -> Option<T> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
+}
+
+/// The identity that a JWT proves, and the time of its end. No reason repeats a part of the token.
+pub fn check(issuers: &[Issuer], token: &str, now: WallMs) -> Result<(Name, WallMs), Refusal> {
+    let refused = |why: &str| Refusal::Unauthenticated(why.to_owned());
+    let shape = || refused("send `Authorization: Bearer` with a token of this cluster or a JWT");
+    let (message, signed) = token.rsplit_once('.').ok_or_else(shape)?;
+    let (header, claims) = message.split_once('.').ok_or_else(shape)?;
+    let header: Header = part(header).ok_or_else(shape)?;
+    let claims: Claims = part(claims).ok_or_else(|| refused("the JWT needs the claims iss, sub, aud and exp"))?;
+    let issuer = issuers.iter().find(|issuer| issuer.issuer == claims.iss);
+    let issuer = issuer.ok_or_else(|| refused("the rules do not know the JWT's issuer"))?;
+    let signed = URL_SAFE_NO_PAD.decode(signed).unwrap_or_default();
+    if !issuer.keys.iter().any(|key| key.has_signed(&header, message.as_bytes(), &signed)) {
+        return Err(refused("no key of the issuer has signed the JWT"));
+    }
+    let is_for_us = match &claims.aud {
+        Audience::One(audience) => *audience == issuer.audience,
+        Audience::Many(audiences) => audiences.contains(&issuer.audience),
+    };
+    let identity = format!("jwt:{}/{}", issuer.name, claims.sub);
+    let is_plain =
+        !claims.sub.is_empty() && identity.len() <= limits::LABEL_BYTES && !identity.contains(char::is_control);
+    let expires = WallMs((claims.exp * 1e3) as u64);
+    match Name::new(&identity).ok().filter(|_| is_plain) {
+        _ if header.crit.is_some() => Err(refused("the JWT has critical extensions")),
+        _ if !is_for_us => Err(refused("the JWT is for another audience")),
+        _ if claims.nbf.is_some_and(|nbf| nbf > now.0 as f64 / 1e3 + AHEAD) => Err(refused("the JWT is not valid yet")),
+        None => Err(refused("the JWT's subject is empty, too long or has control characters")),
+        Some(_) if expires <= now => Err(Refusal::CredentialExpired),
+        Some(identity) => Ok((identity, expires)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

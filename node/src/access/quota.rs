@@ -1,0 +1,234 @@
+//! Quotas: limits for identities or for a prefix of names.
+//!
+//! Each node counts the things in the shards that it leads, and the placement leader adds the counts up. So no call
+//! waits for a message, and a quota can be exceeded by the work of about a second. Requests a second are limited by a
+//! token bucket on each node, which gets the part of the limit that the node has of the demand.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use wardlock_machine::{Act, BeginTxn, Command, Key, Machine, Millis, Pattern, Query, QueryTarget, Revision, Txn};
+use wardlock_wire::{Op, access::QuotaUse};
+
+use super::{lock, needs, rule::Names};
+
+/// The things that a quota limits, in the order of [`QuotaUse`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limited {
+    /// Open sessions.
+    Sessions,
+    /// Held locks and leaderships.
+    Locks,
+    /// Waiting requests.
+    Waiters,
+    /// Watched names and prefixes. The watches of one client share their polls, so nodes see no single watch.
+    Watches,
+    /// The bytes of configuration values.
+    Bytes,
+    /// Requests a second.
+    Requests,
+}
+
+const WORDS: [&str; 6] = ["sessions", "locks", "waiters", "watches", "bytes", "requests a second"];
+/// How long a watched name counts after its last poll began. A poll lasts 30 seconds.
+const WATCHED: Duration = Duration::from_secs(35);
+/// The most watched names that one quota counts on a node.
+const MOST_WATCHED: usize = 65_536;
+
+/// A quota.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Quota {
+    /// Its name in the rules file.
+    pub name: String,
+    /// The things that count for it.
+    pub scope: Scope,
+    /// Its limits, by [`Limited`].
+    pub limits: [Option<u64>; 6],
+}
+
+/// The things that count for a quota, all together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Those of these identities.
+    Identities(Names),
+    /// Those whose names start with this.
+    Prefix(String),
+}
+
+/// A quota, and its use as far as this node knows.
+#[derive(Debug)]
+pub struct Meter {
+    /// The quota.
+    pub quota: Quota,
+    totals: [AtomicU64; 6],
+    bucket: Mutex<Bucket>,
+    /// The time of the last poll, by connection and pattern.
+    watched: Mutex<BTreeMap<(u64, Pattern), Duration>>,
+}
+
+#[derive(Debug)]
+struct Bucket {
+    /// This node's part of the limit, which is also the most tokens.
+    rate: f64,
+    tokens: f64,
+    filled: Duration,
+    /// The requests since `counted`, the refused ones included.
+    demand: u64,
+    counted: Duration,
+}
+
+impl Meter {
+    /// A meter without use.
+    pub fn new(quota: Quota, now: Duration) -> Meter {
+        let rate = quota.limits[Limited::Requests as usize].unwrap_or(0) as f64;
+        let bucket = Mutex::new(Bucket { rate, tokens: rate, filled: now, demand: 0, counted: now });
+        Meter { quota, totals: Default::default(), bucket, watched: Mutex::default() }
+    }
+
+    /// Whether the calls of this identity can count.
+    pub fn concerns(&self, identity: &str) -> bool {
+        match &self.quota.scope {
+            Scope::Identities(identities) => identities.has_identity(identity),
+            Scope::Prefix(_) => true,
+        }
+    }
+
+    /// Whether the quota limits this.
+    pub fn limits(&self, limited: Limited) -> bool {
+        self.quota.limits[limited as usize].is_some()
+    }
+
+    /// Whether a call for this name counts, if its caller is concerned.
+    fn covers(&self, name: Option<&str>) -> bool {
+        match &self.quota.scope {
+            Scope::Identities(_) => true,
+            Scope::Prefix(prefix) => name.is_some_and(|name| name.starts_with(prefix)),
+        }
+    }
+
+    fn is_full(&self, limited: Limited) -> bool {
+        self.quota.limits[limited as usize].is_some_and(|limit| self.totals[limited as usize].load(Relaxed) >= limit)
+    }
+
+    /// Whether [`Meter::exceeded_by`] can find anything.
+    pub fn is_any_full(&self) -> bool {
+        [Limited::Sessions, Limited::Locks, Limited::Waiters, Limited::Watches, Limited::Bytes]
+            .into_iter()
+            .any(|limited| self.is_full(limited))
+    }
+
+    /// The limit that an operation would exceed. A repeat of one that is in the state already takes no more room.
+    pub fn exceeded_by(&self, op: &Op, machine: &Machine) -> Option<Limited> {
+        let covers = |key: &Key| self.covers(Some(key.name.as_str()));
+        let full = |limited| Some(limited).filter(|limited| self.is_full(*limited));
+        let holds = |session, key: &Key, wait| match covers(key) && !machine.holds_or_waits(session, key) {
+            true => {
+                full(Limited::Locks).or(full(Limited::Waiters).filter(|_| wait > Millis(0) && machine.is_in_use(key)))
+            }
+            false => None,
+        };
+        let puts = |txn: &Txn| {
+            let mut steps = txn.success.iter().chain(&txn.failure);
+            full(Limited::Bytes).filter(|_| steps.any(|step| matches!(step.act, Act::Put(_)) && covers(&step.key)))
+        };
+        match op {
+            Op::Write(Command::OpenSession { session, .. }) if machine.session_ttl(*session).is_none() => {
+                full(Limited::Sessions)
+            }
+            Op::Write(Command::Acquire(ask)) => holds(ask.session, &ask.key, ask.wait),
+            Op::Write(Command::Reserve(ask)) => {
+                ask.members.iter().find_map(|one| holds(ask.session, &one.key, ask.wait))
+            }
+            Op::Write(command @ Command::Configure(ask)) if command.grows() && covers(&ask.key) => full(Limited::Bytes),
+            Op::Write(Command::Transact(ask)) => puts(&ask.txn),
+            Op::Write(Command::BeginTxn(BeginTxn { prepare: ask, .. }) | Command::PrepareTxn(ask)) => puts(&ask.txn),
+            // A new watch begins with this query. One that resumes is never refused.
+            Op::Read(Query::Events { after: Revision(u64::MAX), patterns, .. }) => {
+                full(Limited::Watches).filter(|_| patterns.iter().any(|pattern| self.covers(Some(&pattern.name))))
+            }
+            _ => None,
+        }
+    }
+
+    /// Counts a request, and returns whether the rate allows it.
+    pub fn takes(&self, op: &Op, now: impl FnOnce() -> Duration) -> bool {
+        if !self.limits(Limited::Requests) || !counts_as_request(op) || !self.covers(first_name(op)) {
+            return true;
+        }
+        let (now, mut bucket) = (now(), lock(&self.bucket));
+        let added = now.saturating_sub(bucket.filled).as_secs_f64() * bucket.rate;
+        (bucket.tokens, bucket.filled) = ((bucket.tokens + added).min(bucket.rate.max(1.0)), now);
+        bucket.demand += 1;
+        let has_token = bucket.tokens >= 1.0;
+        bucket.tokens -= f64::from(u8::from(has_token));
+        has_token
+    }
+
+    /// Counts the patterns of a poll.
+    pub fn watches<'a>(&self, connection: u64, patterns: impl Iterator<Item = &'a Pattern>, now: Duration) {
+        let mut watched = lock(&self.watched);
+        for pattern in patterns.filter(|pattern| self.covers(Some(&pattern.name))) {
+            if watched.len() < MOST_WATCHED {
+                watched.insert((connection, pattern.clone()), now);
+            }
+        }
+    }
+
+    /// This node's watches, and its requests a second since the last call.
+    pub fn traffic(&self, now: Duration) -> (u64, u64) {
+        let mut watched = lock(&self.watched);
+        watched.retain(|_, polled| now.saturating_sub(*polled) < WATCHED);
+        let mut bucket = lock(&self.bucket);
+        let seconds = now.saturating_sub(std::mem::replace(&mut bucket.counted, now)).as_secs_f64().max(0.1);
+        (watched.len() as u64, (std::mem::take(&mut bucket.demand) as f64 / seconds).ceil() as u64)
+    }
+
+    /// Takes the sums of all nodes, of which `own` is this node's part.
+    pub fn set_totals(&self, own: &QuotaUse, totals: &QuotaUse) {
+        self.totals.iter().zip(totals).for_each(|(known, total)| known.store(*total, Relaxed));
+        let at = Limited::Requests as usize;
+        let Some(limit) = self.quota.limits[at] else { return };
+        let (limit, own, total) = (limit as f64, own[at] as f64, totals[at].max(own[at]) as f64);
+        lock(&self.bucket).rate = if total <= limit { limit - (total - own) } else { limit * own / total };
+    }
+
+    /// The reason of a refusal.
+    pub fn reason(&self, limited: Limited) -> String {
+        let limit = self.quota.limits[limited as usize].unwrap_or(0);
+        format!("the quota {:?} allows {limit} {}", self.quota.name, WORDS[limited as usize])
+    }
+}
+
+/// Calls that give something up, keep it, or finish work that has begun are never refused.
+fn counts_as_request(op: &Op) -> bool {
+    let finishes = matches!(
+        op,
+        Op::Watch { .. }
+            | Op::Write(
+                Command::Claim { .. } | Command::DecideTxn(_) | Command::Break { .. } | Command::BreakGrant { .. }
+            )
+    );
+    let records_key = matches!(op, Op::Write(Command::DropHook { .. }));
+    !finishes && !records_key && needs::own(op).is_none()
+}
+
+fn first_name(op: &Op) -> Option<&str> {
+    let query = match op {
+        Op::Write(command) => return command.key().map(|key| key.name.as_str()),
+        Op::Read(query) | Op::Marked(query) | Op::Stale { query, .. } => query,
+        _ => return None,
+    };
+    match (query, query.target()) {
+        (Query::List { prefix, .. } | Query::Configs { prefix, .. } | Query::Services { prefix, .. }, _) => {
+            Some(prefix)
+        }
+        (_, QueryTarget::Key(key) | QueryTarget::Fence([(key, _), ..])) => Some(key.name.as_str()),
+        _ => None,
+    }
+}

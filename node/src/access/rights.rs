@@ -1,0 +1,83 @@
+//! The rules of one identity, prepared for lookups in O(log rules).
+
+use super::rule::{Extent, KINDS, Names, Need, Rule, RuleKind, VERBS, Verb};
+
+const LISTS: usize = KINDS.len() * VERBS.len();
+
+/// The names that an identity has each verb and kind for.
+#[derive(Debug)]
+pub struct Rights {
+    /// One sorted list after the other. No entry is within a prefix of its list, so only the last entry at or before a
+    /// name can have the name.
+    names: Vec<Names>,
+    /// The start of each list, and the end of the last.
+    starts: [usize; LISTS + 1],
+}
+
+fn list(verb: Verb, kind: RuleKind) -> usize {
+    kind as usize * VERBS.len() + verb as usize
+}
+
+impl Rights {
+    /// The sum of these rules, without those that they imply.
+    pub fn of(rules: impl Iterator<Item = Rule>) -> Rights {
+        let mut all: Vec<(usize, Names)> = rules.map(|rule| (list(rule.verb, rule.kind), rule.names)).collect();
+        all.sort_unstable_by(|(a, x), (b, y)| (a, &x.text, !x.is_prefix).cmp(&(b, &y.text, !y.is_prefix)));
+        all.dedup_by(|(list, next), (of_kept, kept)| list == of_kept && kept.contains(&next.text));
+        let starts = std::array::from_fn(|number| all.partition_point(|(list, _)| *list < number));
+        Rights { names: all.into_iter().map(|(_, names)| names).collect(), starts }
+    }
+
+    /// The number of entries, below which those of [`Rights::find`] are.
+    pub fn entries(&self) -> usize {
+        self.names.len()
+    }
+
+    /// The number of an entry that meets the need.
+    #[inline]
+    pub fn find(&self, need: &Need<'_>) -> Option<usize> {
+        let number = list(need.verb, need.kind);
+        let start = self.starts[number];
+        let names = &self.names[start..self.starts[number + 1]];
+        let behind = names.partition_point(|names| &*names.text <= need.name);
+        let having = behind.checked_sub(1).filter(|at| names[*at].contains(need.name));
+        let found = match need.extent {
+            Extent::Name => having,
+            Extent::AllWithPrefix => having.filter(|at| names[*at].is_prefix),
+            Extent::AnyWithPrefix => {
+                having.or_else(|| names.get(behind)?.text.starts_with(need.name).then_some(behind))
+            }
+            Extent::Subtree => having.filter(|at| names[*at].is_prefix || self.has_all_below(need)),
+        };
+        Some(start + found?)
+    }
+
+    fn has_all_below(&self, need: &Need<'_>) -> bool {
+        self.find(&Need { name: &format!("{}/", need.name), extent: Extent::AllWithPrefix, ..*need }).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    proptest! {
+        /// Over a small alphabet, every name that a prefix stands for can be tried.
+        #[test]
+        fn a_lookup_agrees_with_trying_each_rule(rules in vec(("[ab/]{0,3}", any::<bool>()), 0..8), name in "[ab/]{0,3}") {
+            let names: Vec<Names> = rules.iter().map(|(text, is_prefix)| Names { text: (**text).into(), is_prefix: *is_prefix }).collect();
+            let rule = |names: &Names| Rule { verb: Verb::Read, kind: RuleKind::Lock, names: names.clone() };
+            let rights = Rights::of(names.iter().map(rule));
+            let has = |name: &str| names.iter().any(|names| names.contains(name));
+            let finds = |extent| rights.find(&Need { verb: Verb::Read, kind: RuleKind::Lock, name: &name, extent }).is_some();
+            prop_assert_eq!(finds(Extent::Name), has(&name));
+            prop_assert_eq!(finds(Extent::AllWithPrefix), has(&format!("{name}z")));
+            prop_assert_eq!(finds(Extent::Subtree), has(&name) && has(&format!("{name}/z")));
+            let has_any = has(&name) || names.iter().any(|names| names.text.starts_with(&name));
+            prop_assert_eq!(finds(Extent::AnyWithPrefix), has_any);
+            prop_assert_eq!(rights.find(&Need::named(Verb::Write, RuleKind::Lock, &name)), None);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Ownership: a session with all that it holds, and a webhook, obey only the identity that made them. Ids are no secrets,
+//! because lists show them. Other callers need the verb `break`.
+//!
+//! A session from before the cluster observed has no owner, and obeys every caller that has the rule for the call.
+
+use std::time::Duration;
+
+use wardlock_machine::{Command, Key, Machine, Name, Outcome, Register, SessionId, SetHook, SettleDead};
+use wardlock_wire::{KeptAlive, Op, Refusal, Response, policy::AccessMode};
+
+use super::{Leader, Recipient};
+use crate::access::{
+    Caller, Gate,
+    needs::to_hold,
+    rule::{Need, RuleKind, Verb},
+};
+
+/// The time after a change of the policy at which the leader looks again, for the requests that were on their way.
+const SECOND_LOOK: Duration = Duration::from_millis(400);
+
+/// The answer to a request that is not executed.
+type Rebuff = Result<Response, Refusal>;
+
+/// The policy by which a leader has last checked the requests that wait.
+#[derive(Default)]
+pub(super) struct Reviewed {
+    state: u64,
+    pub(super) again: Option<Duration>,
+}
+
+/// Decides whether a caller may use a thing of this owner. `unknown` is the answer for a thing that does not exist, if
+/// the request names nothing else.
+fn check(caller: &Caller, kind: RuleKind, owner: Option<&Name>, unknown: Option<Response>) -> Option<Rebuff> {
+    if owner.is_some() && owner == caller.identity() {
+        return None;
+    }
+    match caller.check(&Need::owned(Verb::Break, kind, owner)).err()? {
+        Refusal::Denied(_) => Some(unknown.ok_or_else(|| {
+            Refusal::Denied("this belongs to the session of another identity, and takes \"break session\"".to_owned())
+        })),
+        refusal => Some(Err(refusal)),
+    }
+}
+
+/// Decides about a request that needs its session attached.
+pub(super) fn check_session(caller: &Caller, owner: &Name) -> Option<Rebuff> {
+    check(caller, RuleKind::Session, Some(owner), Some(Response::Outcome(Outcome::UnknownSession)))
+}
+
+impl Leader {
+    /// The answer to an operation on another identity's session, instance or webhook.
+    pub fn check_owner(&self, machine: &Machine, caller: &Caller, op: &Op) -> Option<Rebuff> {
+        let command = match op {
+            Op::KeepAlive { session } => {
+                let unknown = Response::KeptAlive(KeptAlive::Unknown);
+                return check(caller, RuleKind::Session, Some(machine.session_owner(*session)?), Some(unknown));
+            }
+            Op::Write(command) => command,
+            // The machine hides the things of others from queries.
+            _ => return None,
+        };
+        let owner = command.session().and_then(|session| self.owner(machine, session));
+        let of_session = owner.and_then(|owner| match command {
+            // The machine answers that the id is taken.
+            Command::OpenSession { .. } => None,
+            Command::CloseSession { .. } | Command::Acquire(_) | Command::Reserve(_) | Command::Register(_) => {
+                check_session(caller, owner)
+            }
+            Command::Deregister { key, .. } => check_instance(caller, key, owner),
+            _ => check(caller, RuleKind::Session, Some(owner), None),
+        });
+        of_session.or_else(|| match command {
+            Command::Register(Register { key, instance, .. })
+            | Command::Deregister { key, instance, session: None, .. } => {
+                check_instance(caller, key, machine.instance_owner(&key.name, instance)?)
+            }
+            Command::SetHook(SetHook { key, .. })
+            | Command::DropHook { key, .. }
+            | Command::SettleDead(SettleDead { key, .. }) => {
+                let unknown = Response::Outcome(Outcome::NoHook);
+                check(caller, RuleKind::Webhook, machine.hook_owner(&key.name)?, Some(unknown))
+            }
+            _ => None,
+        })
+    }
+
+    fn owner<'a>(&'a self, machine: &'a Machine, session: SessionId) -> Option<&'a Name> {
+        machine.session_owner(session).or_else(|| self.unattached.owner(session))
+    }
+
+    /// Checks the waiters, the watches and the sessions by a policy that has changed.
+    pub fn review(&mut self, machine: &Machine, gate: &Gate, now: Duration) {
+        let state = gate.state();
+        let is_news = state != self.reviewed.state;
+        if gate.is_pending() || !is_news && self.reviewed.again.is_none_or(|again| now < again) {
+            return;
+        }
+        self.reviewed = Reviewed { state, again: is_news.then_some(now + SECOND_LOOK) };
+        let Some(present) = gate.present().filter(|present| present.rules.policy.mode != AccessMode::Off) else {
+            return;
+        };
+        // The client polls again at once, and the gate decides about that poll.
+        self.watches.answer_where(|reply| Caller::of(reply).is_none_or(|caller| caller.version != state));
+        let refused = self.waiters.refuse_where(|session, request, key, reply| {
+            let caller = Caller::of(reply).filter(|caller| caller.version != state)?;
+            let awaited = Some(machine.awaited(session, request, key)).filter(|awaited| !awaited.is_empty())?;
+            let may_hold =
+                |caller: &Caller| awaited.iter().try_for_each(|(key, mode)| caller.check(&to_hold(key, *mode)));
+            gate.resolve(&caller.origin).and_then(|caller| caller.as_deref().map_or(Ok(()), may_hold)).err()
+        });
+        refused.into_iter().for_each(|cancel| self.queue(cancel, Recipient::Nobody));
+        let policy = &present.rules.policy;
+        if policy.mode == AccessMode::On && !policy.revoked.is_empty() {
+            for (session, _) in machine.owned_sessions().filter(|(_, owner)| policy.revoked.contains(*owner)) {
+                self.queue(Command::CloseSession { session }, Recipient::Nobody);
+            }
+        }
+    }
+}
+
+/// Another identity's instance takes `break` on its service, or on its owner's sessions.
+fn check_instance(caller: &Caller, service: &Key, owner: &Name) -> Option<Rebuff> {
+    let of_service = Need::named(Verb::Break, RuleKind::Service, service.name.as_str());
+    match Some(owner) != caller.identity() && caller.has(&of_service) {
+        true => caller.check(&of_service).err().map(Err),
+        false => check(caller, RuleKind::Session, Some(owner), None),
+    }
+}
+
+/// The command with its caller as the owner of the thing that it makes.
+pub(super) fn owned(command: Command, caller: Option<&Caller>) -> Command {
+    match (command, caller.and_then(Caller::identity)) {
+        (Command::OpenSession { session, holder }, Some(owner)) => {
+            Command::OpenOwnedSession { session, holder, owner: owner.clone() }
+        }
+        (Command::SetHook(hook), Some(owner)) => Command::SetOwnedHook { hook: Box::new(hook), owner: owner.clone() },
+        (command, _) => command,
+    }
+}

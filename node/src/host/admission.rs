@@ -1,0 +1,134 @@
+//! Decides whether a caller may make a call, before anything is queued.
+
+use std::sync::Arc;
+
+use wardlock_machine::{Acquire, Command, Convert, Machine, Mode, OWNER, Query, Reserve};
+use wardlock_placement::{GroupId, hash_name};
+use wardlock_router::link::{Audience, Replier};
+use wardlock_wire::{Body, Op, Refusal, access::AccessCall};
+
+use super::Host;
+use crate::access::{
+    Caller,
+    needs::{self, ADMINISTER, Demand, Own, READ_CLUSTER},
+    quota::Limited,
+};
+
+impl Host {
+    /// Decides about a call, and gives its reply the caller.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub(super) fn admit(&self, caller: Arc<Caller>, body: &mut Body, reply: &mut Replier) -> Result<(), Refusal> {
+        match body {
+            Body::Shard { group, op, .. } => {
+                self.check_rules(&caller, *group, op)?;
+                if !caller.meters.is_empty() {
+                    self.check_quotas(&caller, *group, op, reply.connection())?;
+                }
+                reply.set_audience(self.fit_to_caller(caller, op));
+                return Ok(());
+            }
+            Body::Transfer { .. } | Body::Members(Some(_)) => caller.check(&ADMINISTER)?,
+            Body::Status | Body::Clients | Body::Members(None) => caller.check(&READ_CLUSTER)?,
+            // A change of the policy gets its line in the audit where it is made.
+            Body::Access(call) if **call != AccessCall::Introduce => caller.require(&ADMINISTER)?,
+            // No client finds a node without the map.
+            Body::Access(_) | Body::Map { .. } => {}
+            Body::Raft { .. }
+            | Body::Report(_)
+            | Body::Confirm(_)
+            | Body::Hibernating(_)
+            | Body::Presence(_)
+            | Body::For(..)
+            | Body::PolicySync(_) => return Err(only_nodes()),
+        }
+        reply.set_audience(caller);
+        Ok(())
+    }
+
+    fn check_rules(&self, caller: &Caller, group: GroupId, op: &Op) -> Result<(), Refusal> {
+        let need = match needs::of(op) {
+            Demand::Nodes => return Err(only_nodes()),
+            Demand::Each(needs) => return needs.iter().try_for_each(|need| caller.check(need)),
+            Demand::One(need) => need,
+            // The leader records a break of another's session or webhook, when it knows the owner.
+            Demand::Either(first, second) if !caller.has(&first) && caller.has(&second) => {
+                return caller.require(&second);
+            }
+            Demand::Either(first, _) => first,
+        };
+        match needs::own(op) {
+            Some(own) if !caller.has(&need) && self.is_owner(caller, group, own)? => Ok(()),
+            _ => caller.check(&need),
+        }
+    }
+
+    fn is_owner(&self, caller: &Caller, id: GroupId, own: Own<'_>) -> Result<bool, Refusal> {
+        let group = self.group(id).ok_or_else(|| self.no_replica())?;
+        let owns = |machine: &Machine| {
+            let owner = match own {
+                Own::Session(session) => machine.session_owner(session),
+                Own::Instance(service, instance) => machine.instance_owner(service, instance),
+            };
+            owner.is_some() && owner == caller.identity()
+        };
+        match group.replica.machine(owns) {
+            // Only the leader's state is sure to have the session.
+            Some(false) if !group.is_serving() => {
+                Err(Refusal::NotLeader { hint: self.leader(&group).and_then(|leader| group.raft.node_of(leader)) })
+            }
+            owns => Ok(owns == Some(true)),
+        }
+    }
+
+    fn check_quotas(&self, caller: &Caller, id: GroupId, op: &Op, connection: u64) -> Result<(), Refusal> {
+        for meter in &caller.meters {
+            if meter.is_any_full()
+                && let Some(group) = self.group(id)
+                && let Some(limited) = group.replica.machine(|machine| meter.exceeded_by(op, machine)).flatten()
+            {
+                caller.exceeds(meter, limited)?;
+            }
+            if !meter.takes(op, || self.parts.clock.now()) {
+                caller.exceeds(meter, Limited::Requests)?;
+            }
+            if let (Op::Watch { query: Query::Events { patterns, .. }, .. }, true) =
+                (op, meter.limits(Limited::Watches))
+            {
+                // A pattern may go to all shards, and counts at the one that owns its text.
+                let map = self.map();
+                let range = map.groups.get(&id).and_then(|group| group.range);
+                let is_here = |hash| range.is_some_and(|range| (range.first..=range.last).contains(&hash));
+                let here = patterns.iter().filter(|pattern| is_here(hash_name(&map.hash_key, &pattern.name)));
+                meter.watches(connection, here, self.parts.clock.now());
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes out of an operation the parts that its caller must not choose, and returns the audience of its answer.
+    fn fit_to_caller(&self, caller: Arc<Caller>, op: &mut Op) -> Arc<dyn Audience> {
+        match op {
+            Op::Write(Command::OpenSession { holder, .. }) => drop(holder.metadata.remove(OWNER)),
+            Op::Write(Command::Acquire(Acquire { metadata, .. }) | Command::Reserve(Reserve { metadata, .. })) => {
+                metadata.remove(OWNER);
+            }
+            // The next poll is checked again, so a watch ends with its token.
+            Op::Watch { wait_ms, .. } => {
+                let left = caller.expires().map(|end| end.0.saturating_sub(self.parts.clock.wall().0));
+                *wait_ms = left.map_or(*wait_ms, |left| left.min((*wait_ms).into()) as u32);
+            }
+            _ => {}
+        }
+        match op {
+            Op::Write(
+                Command::Acquire(Acquire { key, mode: Mode::Tree(_), .. })
+                | Command::Convert(Convert { key, mode: Mode::Tree(_), .. }),
+            ) => caller.below(key),
+            _ => caller,
+        }
+    }
+}
+
+pub(super) fn only_nodes() -> Refusal {
+    Refusal::NotAllowed("only nodes may send this".to_owned())
+}

@@ -1,0 +1,167 @@
+//! The console: a Unix socket in a node's data directory, through which a client reaches the whole cluster with all
+//! rights. It is the way in when the rules let no operator in. Only the node's user can open it, who can read the data
+//! anyway.
+//!
+//! Each call has a connection of its own. The node sends its number, the client the number of the node to call and one
+//! frame, and the node one frame.
+
+use std::{
+    fs::{self, File, Permissions},
+    io,
+    os::{fd::AsRawFd, unix::fs::PermissionsExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::BytesMut;
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{UnixListener, UnixStream},
+    time::{sleep, timeout},
+};
+use wardlock_placement::NodeId;
+use wardlock_wire::{
+    Body, Lane, Message, Refusal,
+    access::{Credential, Proof},
+    frame::{self, Decoder},
+};
+
+use super::{CallError, CallResult, PendingReply, Transport, pending::Pending};
+use crate::Dialer;
+
+/// The socket's name in the data directory.
+pub const SOCKET: &str = "console.sock";
+/// The most calls at once: one for each shard, and some more.
+const CALLS: usize = 1_100;
+/// The longest time of one call.
+const LONGEST: Duration = Duration::from_secs(70);
+/// The pause after an error of the socket.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// A path of the socket that fits the 108 bytes of a socket's address. It is valid while `dir` is open.
+fn short_path(dir: &File) -> PathBuf {
+    format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()).into()
+}
+
+/// Serves the console of the node `own` in `dir`, until the future is dropped. The caller has locked the directory.
+pub async fn serve(dir: &Path, own: NodeId, transport: &dyn Transport) -> io::Result<()> {
+    let dir = File::open(dir)?;
+    let path = short_path(&dir);
+    // The socket of the last process may be there.
+    let _ = fs::remove_file(&path);
+    let listener = UnixListener::bind(&path)?;
+    fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+    let credential = Arc::new(Credential::of(Proof::Console));
+    let mut running = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(_) = running.next(), if !running.is_empty() => {}
+            accepted = listener.accept(), if running.len() < CALLS => match accepted {
+                Ok((stream, _)) => running.push(timeout(LONGEST, forward(stream, own, transport, &credential))),
+                Err(_) => sleep(PAUSE).await,
+            },
+        }
+    }
+}
+
+async fn forward(
+    mut stream: UnixStream,
+    own: NodeId,
+    transport: &dyn Transport,
+    credential: &Arc<Credential>,
+) -> io::Result<()> {
+    // The socket exists for a moment before it has its mode.
+    if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
+        return Ok(());
+    }
+    stream.write_u32(own.0).await?;
+    let to = NodeId(stream.read_u32().await?);
+    let Message::Call { id, body } = read(&mut stream).await? else { return Ok(()) };
+    let result = match body.on_behalf_of(credential) {
+        body @ (Body::For(..) | Body::Map { .. }) => transport.call(to, Lane::Client, body).await,
+        _ => Err(Refusal::NotAllowed("only nodes may send this".to_owned()).into()),
+    };
+    let result = result.map_err(|error| match error {
+        CallError::Refused(refusal) => refusal,
+        CallError::NotSent(_) => Refusal::NoQuorum,
+        CallError::Lost => Refusal::OutcomeUnknown,
+    });
+    write(&mut stream, &Message::Reply { id, result }).await
+}
+
+async fn read(stream: &mut UnixStream) -> io::Result<Message> {
+    let (decoder, mut buffer) = (Decoder::new(Lane::Client.frame_bytes()), BytesMut::new());
+    loop {
+        if let Some(message) = decoder.next(&mut buffer).map_err(io::Error::other)? {
+            return Ok(message);
+        }
+        buffer.reserve(32 << 10);
+        if stream.read_buf(&mut buffer).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+}
+
+async fn write(stream: &mut UnixStream, message: &Message) -> io::Result<()> {
+    let mut bytes = BytesMut::new();
+    frame::encode(message, Lane::Client.frame_bytes(), &mut bytes).map_err(io::Error::other)?;
+    stream.write_all(&bytes).await
+}
+
+/// The client's side of a console.
+pub struct Console {
+    dir: Arc<File>,
+    pending: Arc<Pending>,
+}
+
+impl Console {
+    /// Opens the console in a node's data directory.
+    pub async fn open(dir: &Path) -> io::Result<Console> {
+        let dir = Arc::new(File::open(dir)?);
+        connect(&dir).await?;
+        Ok(Console { dir, pending: Pending::new() })
+    }
+}
+
+async fn connect(dir: &File) -> io::Result<(UnixStream, NodeId)> {
+    let mut stream = UnixStream::connect(short_path(dir)).await?;
+    let node = NodeId(stream.read_u32().await?);
+    Ok((stream, node))
+}
+
+async fn exchange(dir: &File, to: NodeId, body: Body) -> CallResult {
+    let (mut stream, _) = connect(dir).await.map_err(|error| CallError::NotSent(error.to_string()))?;
+    let answered = async {
+        stream.write_u32(to.0).await?;
+        write(&mut stream, &Message::Call { id: 0, body }).await?;
+        read(&mut stream).await
+    };
+    match answered.await {
+        Ok(Message::Reply { result, .. }) => Ok(result?),
+        _ => Err(CallError::Lost),
+    }
+}
+
+impl Transport for Console {
+    fn call(&self, to: NodeId, _: Lane, body: Body) -> PendingReply {
+        let waiting = match self.pending.enter() {
+            Ok(waiting) => waiting,
+            Err(error) => return PendingReply::failed(error),
+        };
+        let (dir, pending, id) = (Arc::clone(&self.dir), Arc::clone(&self.pending), waiting.id());
+        tokio::spawn(async move { pending.complete(id, exchange(&dir, to, body).await) });
+        PendingReply::sent(waiting)
+    }
+}
+
+impl Dialer for Console {
+    fn set_peer(&self, _: NodeId, _: String) {}
+
+    fn connect_seed<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
+        let connected = connect(&self.dir);
+        connected.map(|done| done.map(|(_, node)| node).map_err(|error| CallError::NotSent(error.to_string()))).boxed()
+    }
+}
