@@ -380,8 +380,9 @@ async fn wait_until_ready(client: &Client, plan: &Plan) -> Result<(), Failure> {
     let is_terminal = std::io::stderr().is_terminal();
     let began = Instant::now();
     loop {
-        let (known, led) = ClusterView::read(client).await.led();
         let shards = plan.shards as usize;
+        // The rules of a kept cluster may hide its leaders from this client.
+        let (known, led) = ClusterView::read(client).await.map_or((shards, shards), |cluster| cluster.led());
         if is_terminal {
             let seconds = began.elapsed().as_secs();
             output::complain(&format!("\rbootstrapping: {led} of {shards} shards have a leader ({seconds} s)\x1b[K"));

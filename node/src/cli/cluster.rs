@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use wardlock_placement::{GroupId, NodeId, NodeState, PLACEMENT, Progress, ShardMap};
-use wardlock_router::Client;
+use wardlock_router::{Client, Error};
 use wardlock_wire::{GroupStatus, ObservedLeader, Status};
 
 use super::{
@@ -66,13 +66,13 @@ struct Transfer {
 pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
     let (connect, output) = (args.server.connect(), args.server.output);
     match args.command {
-        ClusterCommand::Show => Cluster::read(&connect.await?).await.show(output),
+        ClusterCommand::Show => Cluster::read(&connect.await?).await.map_err(Failure::error)?.show(output),
         ClusterCommand::Nodes => {
             let client = connect.await?;
             let (cluster, progress) = tokio::join!(Cluster::read(&client), client.progress(STATUS));
-            cluster.nodes(progress.ok().as_ref(), output)
+            cluster.map_err(Failure::error)?.nodes(progress.ok().as_ref(), output)
         }
-        ClusterCommand::Shards => Cluster::read(&connect.await?).await.shards(output),
+        ClusterCommand::Shards => Cluster::read(&connect.await?).await.map_err(Failure::error)?.shards(output),
         ClusterCommand::Members(command) => members::run(&connect.await?, command, output).await,
         ClusterCommand::Recover(args) => recover::run(&args, output).await,
         ClusterCommand::Transfer(Transfer { shard, to }) => {
@@ -93,6 +93,11 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
     }
 }
 
+/// Returns the first refusal by access control. A node that refuses the caller must not pass for a silent one.
+pub(super) fn check_access<'a>(mut errors: impl Iterator<Item = &'a Error>) -> Result<(), Error> {
+    errors.find(|error| error.is_about_access()).cloned().map_or(Ok(()), Err)
+}
+
 /// The shard map, and the status that each node reports.
 pub struct Cluster {
     map: std::sync::Arc<ShardMap>,
@@ -105,13 +110,14 @@ impl Cluster {
         Cluster { map, reported }
     }
 
-    /// Asks all nodes for their status at the same time.
-    pub async fn read(client: &Client) -> Cluster {
+    /// Asks all nodes for their status at the same time. Fails only if the caller may not see it.
+    pub async fn read(client: &Client) -> Result<Cluster, Error> {
         let map = client.map();
         let ask = |node: NodeId| async move { (node, client.status(node, STATUS).await) };
         let reported = join_all(map.nodes.keys().copied().map(ask)).await;
+        check_access(reported.iter().filter_map(|(_, status)| status.as_ref().err()))?;
         let reported = reported.into_iter().filter_map(|(node, status)| Some((node, status.ok()?))).collect();
-        Cluster { map, reported }
+        Ok(Cluster { map, reported })
     }
 
     /// The number of shards, and how many of them have a leader.

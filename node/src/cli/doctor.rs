@@ -17,7 +17,7 @@ use wardlock_wire::Heat;
 
 use self::diagnose::{Diagnosis, Finding, Look, MANY, Observations};
 use super::{
-    cluster::Cluster,
+    cluster::{Cluster, check_access},
     connect::{Server, TIMEOUT},
     failure::{Code, Failure},
     output, view,
@@ -49,10 +49,10 @@ pub(super) struct DoctorArgs {
 pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
     let unknown = |failure: Failure| Failure::new(Code::Usage, failure.message);
     let client = args.server.connect().await.map_err(unknown)?;
-    let mut diagnosis = diagnose::diagnose(&look(&client).await);
+    let mut diagnosis = diagnose::diagnose(&look(&client).await.map_err(unknown)?);
     if !diagnosis.findings.is_empty() {
         tokio::time::sleep(AGAIN).await;
-        diagnosis = diagnose::diagnose(&look(&client).await);
+        diagnosis = diagnose::diagnose(&look(&client).await.map_err(unknown)?);
     }
     output::show(args.server.output, || document(&diagnosis), || text(&diagnosis)).map_err(unknown)?;
     Ok(match diagnosis {
@@ -63,11 +63,11 @@ pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
 }
 
 /// Makes all calls at the same time. Only nodes that answer are asked for their clients.
-async fn look(client: &Client) -> Observations {
+async fn look(client: &Client) -> Result<Observations, Failure> {
     let map = client.map();
     let ask = |node: NodeId| async move {
         let before = view::wall_now();
-        let status = client.status(node, STATUS).await.map_err(|error| error.to_string());
+        let status = client.status(node, STATUS).await;
         let after = view::wall_now();
         (node, status.map(|status| Look { status, before, after }))
     };
@@ -80,19 +80,20 @@ async fn look(client: &Client) -> Observations {
         join_all(held).await.into_iter().filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()
     };
     let (nodes, tight, crowded, progress) = tokio::join!(nodes, tight, crowded, client.progress(STATUS));
+    check_access(nodes.values().filter_map(|look| look.as_ref().err())).map_err(Failure::error)?;
     let asked = nodes.iter().filter(|(_, look)| look.is_ok()).map(|(node, _)| client.clients(*node, STATUS));
     let clients = join_all(asked).await.into_iter().flatten().reduce(|all, more| [all, more].concat());
     let reported = nodes.iter().filter_map(|(node, look)| Some((*node, look.as_ref().ok()?.status.clone()))).collect();
-    Observations {
+    Ok(Observations {
         cluster: Cluster::of(map.clone(), reported),
         map,
-        nodes,
+        nodes: nodes.into_iter().map(|(node, look)| (node, look.map_err(|error| error.to_string()))).collect(),
         clients,
         progress: progress.ok(),
         tight: tight.map_err(|error| error.to_string()),
         crowded: crowded.map_err(|error| error.to_string()),
         now: view::wall_now(),
-    }
+    })
 }
 
 fn document(diagnosis: &Diagnosis) -> Value {

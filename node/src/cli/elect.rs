@@ -267,6 +267,7 @@ async fn observe(args: Observe, server: &Server) -> Result<ExitCode, Failure> {
     loop {
         match watch.next().await {
             Ok(leader) => print_leader(server.output, leader.as_ref())?,
+            Err(e) if e.is_about_access() => return Err(Failure::error(e)),
             Err(e) => {
                 output::complain(&format!("wardlock: {e}; retrying\n"));
                 tokio::time::sleep(Duration::from_secs(1)).await;

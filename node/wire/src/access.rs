@@ -57,6 +57,7 @@ pub enum Proof {
 /// The calls that a client can make for a caller. It is no [`Body`], because the decoder of nested values would recurse
 /// as deep as the sender likes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "it is always in a box, and nearly always the large variant")]
 pub enum ClientCall {
     /// [`Body::Shard`], with its fields in their order.
     Shard(GroupId, RangeEpoch, u32, Op),

@@ -231,6 +231,7 @@ async fn follow(
                 }
                 (summary, describe(&progress))
             }
+            Err(error) if error.is_about_access() => return Err(Failure::error(error)),
             Err(error) => (error.to_string(), Vec::new()),
         };
         let state = output::printable(&[summary].into_iter().chain(lines).collect::<Vec<_>>().join("; "));

@@ -184,6 +184,12 @@ fn a_nodes_own_entrances_have_no_rights_and_its_records_no_secrets() {
     );
     assert_eq!((status("/locks/x", &token).status, look_up()), (404, ResponseCode::Refused));
 
+    fs::write(dir.path().join("token"), ok("access token create none")).unwrap();
+    for words in ["doctor", "cluster show", "cluster shards", "cluster wait"] {
+        let output = run(&format!("{words} --token-file token"));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("no rule gives token:none"), "{words}: {output:?}");
+    }
+
     let wrong = format!("{token}0");
     let refusals = [status("/locks/x", &wrong).body, status("/config/a%0A%7B%22forged%22:1%7D", "").body];
     ok("lock acquire --ttl 600 line\nbreak");
