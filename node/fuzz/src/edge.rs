@@ -8,7 +8,7 @@ use wardlock_machine::{Key, KeyTag, LockId, Name, SessionId, limits};
 use wardlock_placement::{HashKey, NodeId, hash_name, hash_tag};
 use wardlock_router::{
     split_host_port,
-    tls::{ALPN, Identity, node_name, peer_node},
+    tls::{ALPN, Identity, client_identity, node_name, peer_node},
 };
 
 use crate::within;
@@ -109,6 +109,8 @@ pub fn certificates(data: &[u8]) {
         let stands = data.windows(name.len()).any(|window| window == name.as_bytes());
         assert!(stands, "{name} is nowhere in the certificate");
     }
+    let client = within(60 * data.len() + (1 << 20), "reading an identity", || client_identity(data));
+    assert!(client.ok().is_none_or(|name| !name.as_str().starts_with("token:") && !name.as_str().starts_with("jwt:")));
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(KEY.clone()));
     let certificate = CertificateDer::from(data.to_vec());
     if let Ok(identity) = Identity::from_der(vec![certificate.clone()], vec![certificate], key) {

@@ -21,6 +21,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod edge;
 pub mod http;
 pub mod image;
@@ -71,6 +72,7 @@ targets! {
     names: edge::names, seeds::names;
     config: edge::config, seeds::config;
     certificates: edge::certificates, seeds::certificates;
+    access: access::texts, access::seeds;
 }
 
 /// Writes the seeds to `DIR/<name>/` before the first execution, if the environment has `WARDLOCK_FUZZ_SEEDS=DIR`. Each

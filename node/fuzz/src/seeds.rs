@@ -15,7 +15,9 @@ use wardlock_wire::{
     ANY_CLUSTER, Body, ClientCertificate, GroupStatus, Heat, Hello, IdleGroup, KeptAlive, Lane, LeaderAnswer,
     LeaderQuery, LeadershipClaim, Message, Op, Outstanding, Refusal, Report, Response, Standing, Status, VERSION,
     Vitals,
+    access::{AccessCall, Credential, PolicySync, Proof},
     frame::encode,
+    policy::{Edit, RulesFile},
     raft::{Entry, LogPos, Members, Payload, RaftReply, RaftRequest, SnapshotMeta, Vote},
 };
 
@@ -90,6 +92,12 @@ fn all_messages() -> Vec<Message> {
     bodies.extend(all_queries().into_iter().filter(Query::is_list).map(|query| shard(Op::Marked(query))));
     bodies.push(shard(Op::KeepAlive { session }));
     bodies.push(shard(Op::Watch { query: events(3, vec![("a", Kind::Lock, true)]), wait_ms: 50 }));
+    let credential =
+        Credential { bearer: Some(Secret::new("token")), ..Credential::of(Proof::Certificate(machine::key(0).name)) };
+    let rules = RulesFile { text: "[role.a]".into(), key_sets: [("keys".into(), "{}".into())].into() };
+    let change = Body::Access(Box::new(AccessCall::Policy(Some((7, Edit::Apply { rules, after: 1 })))));
+    bodies.extend([shard(Op::KeepAlive { session }), change].map(|body| body.on_behalf_of(&credential.clone().into())));
+    bodies.push(Body::PolicySync(PolicySync { known: 1, used: vec![[1; 6]] }));
     let (from, to) = (ReplicaId(7), ReplicaId(8));
     bodies.extend(requests().into_iter().map(|request| Body::Raft { group, from, to, request }));
 

@@ -110,13 +110,19 @@ impl Caller {
     /// Like [`Caller::check`], but an allowed call gets no line in the audit, whatever its verb is.
     #[inline]
     pub fn require(&self, need: &Need<'_>) -> Result<(), Refusal> {
-        let Some(entry) = self.rights.find(need) else { return self.refuse(need) };
+        if self.allows(need) { Ok(()) } else { self.refuse(need) }
+    }
+
+    /// Whether a rule meets the need. Only an allowed call is recorded, as a sample.
+    #[inline]
+    pub fn allows(&self, need: &Need<'_>) -> bool {
+        let Some(entry) = self.rights.find(need) else { return false };
         let period = self.records.period.load(Relaxed);
         if self.sampled[entry].load(Relaxed) != period {
             self.sampled[entry].store(period, Relaxed);
             self.note(need, true);
         }
-        Ok(())
+        true
     }
 
     /// Breaks and changes are rare and final, and a dismissed operator is the case to fear. So they need rules that are

@@ -10,12 +10,23 @@ pub struct Rights {
     /// One sorted list after the other. No entry is within a prefix of its list, so only the last entry at or before a
     /// name can have the name.
     names: Vec<Names>,
+    /// The [`head`] of each entry. Most comparisons end here, without a look at the text.
+    heads: Vec<u64>,
     /// The start of each list, and the end of the last.
     starts: [usize; LISTS + 1],
 }
 
 fn list(verb: Verb, kind: RuleKind) -> usize {
     kind as usize * VERBS.len() + verb as usize
+}
+
+/// The first eight bytes of a text, filled with zeros. Texts with different heads are in the order of these.
+#[inline]
+fn head(text: &str) -> u64 {
+    match text.as_bytes().first_chunk() {
+        Some(first) => u64::from_be_bytes(*first),
+        None => text.bytes().zip((0..8).rev()).fold(0, |head, (byte, place)| head | u64::from(byte) << (8 * place)),
+    }
 }
 
 impl Rights {
@@ -25,7 +36,8 @@ impl Rights {
         all.sort_unstable_by(|(a, x), (b, y)| (a, &x.text, !x.is_prefix).cmp(&(b, &y.text, !y.is_prefix)));
         all.dedup_by(|(list, next), (of_kept, kept)| list == of_kept && kept.contains(&next.text));
         let starts = std::array::from_fn(|number| all.partition_point(|(list, _)| *list < number));
-        Rights { names: all.into_iter().map(|(_, names)| names).collect(), starts }
+        let heads = all.iter().map(|(_, names)| head(&names.text)).collect();
+        Rights { heads, names: all.into_iter().map(|(_, names)| names).collect(), starts }
     }
 
     /// The number of entries, below which those of [`Rights::find`] are.
@@ -39,7 +51,12 @@ impl Rights {
         let number = list(need.verb, need.kind);
         let start = self.starts[number];
         let names = &self.names[start..self.starts[number + 1]];
-        let behind = names.partition_point(|names| &*names.text <= need.name);
+        let (heads, own) = (&self.heads[start..start + names.len()], head(need.name));
+        let mut behind = heads.partition_point(|head| *head <= own);
+        if behind > 0 && heads[behind - 1] == own {
+            let first = heads[..behind].partition_point(|head| *head < own);
+            behind = first + names[first..behind].partition_point(|names| &*names.text <= need.name);
+        }
         let having = behind.checked_sub(1).filter(|at| names[*at].contains(need.name));
         let found = match need.extent {
             Extent::Name => having,
@@ -64,10 +81,14 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Over a small alphabet, every name that a prefix stands for can be tried.
+        /// Over a small alphabet, every name that a prefix stands for can be tried. The stem moves the differences
+        /// into and beyond the head.
         #[test]
-        fn a_lookup_agrees_with_trying_each_rule(rules in vec(("[ab/]{0,3}", any::<bool>()), 0..8), name in "[ab/]{0,3}") {
-            let names: Vec<Names> = rules.iter().map(|(text, is_prefix)| Names { text: (**text).into(), is_prefix: *is_prefix }).collect();
+        fn a_lookup_agrees_with_trying_each_rule(
+            stem in "s{0,9}", rules in vec(("[a\0/]{0,3}", any::<bool>()), 0..8), name in "[a\0/]{0,3}"
+        ) {
+            let name = format!("{stem}{name}");
+            let names: Vec<Names> = rules.iter().map(|(text, is_prefix)| Names { text: format!("{stem}{text}").into(), is_prefix: *is_prefix }).collect();
             let rule = |names: &Names| Rule { verb: Verb::Read, kind: RuleKind::Lock, names: names.clone() };
             let rights = Rights::of(names.iter().map(rule));
             let has = |name: &str| names.iter().any(|names| names.contains(name));

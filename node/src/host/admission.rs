@@ -12,6 +12,7 @@ use crate::access::{
     Caller,
     needs::{self, ADMINISTER, Demand, Own, READ_CLUSTER},
     quota::Limited,
+    rule::Verb,
 };
 
 impl Host {
@@ -56,8 +57,11 @@ impl Host {
             }
             Demand::Either(first, _) => first,
         };
+        if need.verb < Verb::Break && caller.allows(&need) {
+            return Ok(());
+        }
         match needs::own(op) {
-            Some(own) if !caller.has(&need) && self.is_owner(caller, group, own)? => Ok(()),
+            Some(own) if self.is_owner(caller, group, own)? => Ok(()),
             _ => caller.check(&need),
         }
     }
@@ -108,6 +112,7 @@ impl Host {
     /// Takes out of an operation the parts that its caller must not choose, and returns the audience of its answer.
     fn fit_to_caller(&self, caller: Arc<Caller>, op: &mut Op) -> Arc<dyn Audience> {
         match op {
+            Op::Read(_) => return caller,
             Op::Write(Command::OpenSession { holder, .. }) => drop(holder.metadata.remove(OWNER)),
             Op::Write(Command::Acquire(Acquire { metadata, .. }) | Command::Reserve(Reserve { metadata, .. })) => {
                 metadata.remove(OWNER);

@@ -56,11 +56,10 @@ impl Leader {
                 return check(caller, RuleKind::Session, Some(machine.session_owner(*session)?), Some(unknown));
             }
             Op::Write(command) => command,
-            // The machine hides the things of others from queries.
             _ => return None,
         };
         let owner = command.session().and_then(|session| self.owner(machine, session));
-        let of_session = owner.and_then(|owner| match command {
+        let of_session = owner.filter(|owner| Some(*owner) != caller.identity()).and_then(|owner| match command {
             // The machine answers that the id is taken.
             Command::OpenSession { .. } => None,
             Command::CloseSession { .. } | Command::Acquire(_) | Command::Reserve(_) | Command::Register(_) => {

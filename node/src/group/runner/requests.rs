@@ -56,7 +56,8 @@ impl Runner {
             leader.level = map.roster.level;
             self.group.replica.machine(|machine| {
                 for mut request in drained.requests.drain(..) {
-                    let caller = Caller::of(&request.reply);
+                    // The machine hides the things of others from reads.
+                    let caller = if matches!(request.op, Op::Read(_)) { None } else { Caller::of(&request.reply) };
                     if let Some(answer) = caller.and_then(|caller| leader.check_owner(machine, caller, &request.op)) {
                         request.reply.send(answer);
                         continue;
