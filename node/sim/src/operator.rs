@@ -137,9 +137,10 @@ impl Operator {
             };
             let aim = (map.roster.aim != Some(3)).then_some(Order::Aim { replicas: 3 });
             let orders: Vec<Order> = map.nodes.keys().filter_map(state).chain(aim).collect();
+            let mut failed = Vec::new();
             for order in &orders {
                 // One that is declined is given again in the next turn.
-                let _ = self.client.order(*order, TIMEOUT).await;
+                failed.extend(self.client.order(*order, TIMEOUT).await.err());
             }
             let progress = self.client.progress(TIMEOUT).await;
             let is_known = |node: &NodeId| map.nodes.contains_key(node) || map.roster.removed.contains(node);
@@ -150,7 +151,7 @@ impl Operator {
             if is_done && orders.is_empty() && cluster.map == map && cluster.nodes.keys().all(is_known) {
                 return end_removed(cluster, random).await;
             }
-            last = format!("{progress:?}");
+            last = format!("{failed:?}; {progress:?}");
             sleep(Duration::from_millis(500)).await;
         }
         Err(format!("the members have not settled {SETTLED_WITHIN:?} after the last fault: {last}"))

@@ -19,6 +19,7 @@ use std::{
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::{mpsc, watch};
+use wardlock_machine::Name;
 use wardlock_placement::NodeId;
 use wardlock_wire::{Body, Lane, Message, Refusal, Response, frame};
 
@@ -78,7 +79,21 @@ struct NetworkState {
 struct Attached {
     connection: u64,
     service: Option<Arc<dyn CallHandler>>,
-    client: Option<Arc<ClientPeer>>,
+    client: Option<Arc<ClientEnds>>,
+}
+
+/// A client as each node sees it. Nodes keep their own state in a [`ClientPeer`], so two never share one.
+struct ClientEnds {
+    identity: Result<Name, String>,
+    by_node: Mutex<BTreeMap<u64, Arc<ClientPeer>>>,
+}
+
+impl ClientEnds {
+    fn at(&self, node: &Attached) -> Arc<ClientPeer> {
+        let mut by_node = self.by_node.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = || Arc::new(ClientPeer::new(self.identity.clone(), None));
+        Arc::clone(by_node.entry(node.connection).or_insert_with(new))
+    }
 }
 
 impl Default for MemoryNetwork {
@@ -123,8 +138,8 @@ impl MemoryNetwork {
     /// Attaches a client whose certificate has this identity.
     pub fn attach_named_client(&self, connection: u64, identity: &str) -> Arc<dyn Transport> {
         self.detach_client(connection);
-        let identity = wardlock_machine::Name::new(identity).map_err(|error| error.to_string());
-        let client = Some(Arc::new(ClientPeer::new(identity, None)));
+        let identity = Name::new(identity).map_err(|error| error.to_string());
+        let client = Some(Arc::new(ClientEnds { identity, by_node: Mutex::default() }));
         self.add(self.lock(), Party::Client(connection), Attached { connection, service: None, client })
     }
 
@@ -212,7 +227,7 @@ impl MemoryNetwork {
         };
         waiting.iter().for_each(|pending| pending.end());
         for service in others {
-            service.closed(&Peer { node, connection: gone.connection, client: gone.client.clone() });
+            service.closed(&Peer { node, connection: gone.connection, client: None });
         }
     }
 

@@ -105,7 +105,8 @@ fn deliver(network: &MemoryNetwork, from: Party, to: Party, mut parcel: Parcel) 
                 Party::Node(node) => Some(node),
                 Party::Client(_) => None,
             };
-            let peer = Peer { node, connection: sender.connection, client: sender.client };
+            let client = sender.client.map(|client| client.at(&receiver));
+            let peer = Peer { node, connection: sender.connection, client };
             let sink = Arc::new(ReplyPath { network: network.clone(), from: to, to: from, lane, pending });
             if let Some(service) = receiver.service {
                 service.call(&peer, body, Replier::new(sink, id, sender.connection));
