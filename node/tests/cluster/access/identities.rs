@@ -1,5 +1,7 @@
 //! The identity of a caller, directly and through a router.
 
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use wardlock_machine::Secret;
 use wardlock_wire::access::{Credential, Proof};
 
@@ -77,6 +79,39 @@ fn a_token_ends_on_time() {
         assert_eq!(code(&short).await, "credential-expired");
         guarded.edit(Edit::RemoveToken(id)).await;
         assert_eq!(code(&revoked).await, "unauthenticated");
+    });
+}
+
+#[test]
+fn a_jwt_counts_until_it_ends_or_its_key_is_withdrawn() {
+    paused(async {
+        let guarded = Guarded::on("").await;
+        let keys = [1, 2].map(|seed| Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap());
+        let text = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
+        let trust = async |keys: &[Ed25519KeyPair]| {
+            let rules = "[issuer.k8s]\nissuer = 'k'\naudience = 'wardlock'\nkeys = ['keys']
+                [role.a]\nmembers = ['jwt:k8s/a']\nrules = ['read lock a/*']";
+            let jwk =
+                |key: &Ed25519KeyPair| json!({"kty": "OKP", "crv": "Ed25519", "x": text(key.public_key().as_ref())});
+            let key_sets =
+                [("keys".to_owned(), json!({"keys": Value::from_iter(keys.iter().map(jwk))}).to_string())].into();
+            let after = guarded.admin.policy(TIMEOUT).await.unwrap().policy.version;
+            guarded.edit(Edit::Apply { rules: RulesFile { text: format!("{ADMIN}{rules}"), key_sets }, after }).await;
+        };
+        let (gateway, now) = (Http::over(guarded.client("admin").await), guarded.cluster.clock.wall().0 / 1_000);
+        let code = async |key: &Ed25519KeyPair, subject: &str| {
+            let claims = json!({"iss": "k", "sub": subject, "aud": "wardlock", "exp": now + 10}).to_string();
+            let message = format!("{}.{}", text(br#"{"alg": "EdDSA"}"#), text(claims.as_bytes()));
+            let jwt = format!("{message}.{}", text(key.sign(message.as_bytes()).as_ref()));
+            gateway.bearer(&jwt).call("GET /locks/a/x", Value::Null).await.1["code"].clone()
+        };
+        trust(&keys).await;
+        assert_eq!([code(&keys[0], "a").await, code(&keys[1], "a").await], ["lock-free"; 2]);
+        assert_eq!(code(&keys[0], "admin").await, "access-denied");
+        trust(&keys[1..]).await;
+        assert_eq!([code(&keys[0], "a").await, code(&keys[1], "a").await], ["unauthenticated", "lock-free"]);
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(code(&keys[1], "a").await, "credential-expired");
     });
 }
 
