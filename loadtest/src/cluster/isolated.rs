@@ -6,7 +6,8 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write,
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -33,6 +34,8 @@ use crate::workload::FastRng;
 const CLUSTER: &str = "chaos";
 /// The free space below which a node takes no new grants, in MiB.
 const LOW_MARK_MIB: u32 = 64;
+/// The ports of nodes. The ephemeral ports of Linux begin above them.
+const PORTS: RangeInclusive<u16> = 31_100..=32_767;
 
 /// The size of a cluster, and the parts of the machine that each node gets for itself.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +64,8 @@ pub(super) struct Layout {
     pub(super) public: BTreeMap<u32, SocketAddr>,
     /// The operator's client.
     pub(super) operator: Option<Client>,
+    /// See [`ports`].
+    _claims: Vec<TcpListener>,
 }
 
 impl Layout {
@@ -119,7 +124,7 @@ impl Cluster {
         let program = program::find(local.wardlock.as_deref())?;
         let old = setup.old.as_deref().map(program::old).transpose()?;
         let data = create_data_dir(local.data_dir.as_deref())?;
-        let listen = ports(nodes + setup.spares)?;
+        let (listen, claims) = ports(nodes + setup.spares)?;
         let net = setup.proxies.then(|| Net::start(&listen, seed)).transpose()?;
         let dirs: BTreeMap<u32, _> =
             listen.keys().map(|node| (*node, data.path().join(format!("node-{node}")))).collect();
@@ -136,7 +141,7 @@ impl Cluster {
         let public = net.as_ref().map_or(&listen, Net::public).clone();
         let server = public.values().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
         let outdated = (1..=nodes).filter(|_| old.is_some()).collect();
-        let layout = Layout { program, old, outdated, shards, listen, public, operator: None };
+        let layout = Layout { program, old, outdated, shards, listen, public, operator: None, _claims: claims };
         let mut all = BTreeMap::new();
         for id in 1..=nodes {
             let mut node = layout.prepare(data.path(), id, nodes)?;
@@ -211,17 +216,21 @@ impl Cluster {
     }
 }
 
-/// Finds free ports on loopback. All are held at the same time so that none is found twice, and then released for the
-/// nodes.
-fn ports(nodes: u32) -> anyhow::Result<BTreeMap<u32, SocketAddr>> {
-    let mut held = Vec::new();
-    let mut listen = BTreeMap::new();
-    for node in 1..=nodes {
-        let socket = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).context("there is no free port")?;
-        listen.insert(node, socket.local_addr()?);
-        held.push(socket);
+/// Finds a free UDP port on loopback for each node, and claims it by a listener on the same TCP port.
+///
+/// A node's port is unused until it joins, and while it is down. So it is not one that the kernel gives to other sockets,
+/// and the claim keeps other runs away.
+fn ports(nodes: u32) -> anyhow::Result<(BTreeMap<u32, SocketAddr>, Vec<TcpListener>)> {
+    let claim = |port| {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let claim = TcpListener::bind(address).ok()?;
+        UdpSocket::bind(address).ok().map(|_| (address, claim))
+    };
+    let (addresses, claims): (Vec<_>, Vec<_>) = PORTS.filter_map(claim).take(nodes as usize).unzip();
+    if addresses.len() < nodes as usize {
+        bail!("there are no {nodes} free ports from {} to {}", PORTS.start(), PORTS.end());
     }
-    Ok(listen)
+    Ok(((1..).zip(addresses).collect(), claims))
 }
 
 async fn make_certificates(program: &Path, dir: &Path, nodes: impl Iterator<Item = &u32>) -> anyhow::Result<()> {
@@ -258,6 +267,7 @@ mod tests {
             listen: [(1, at(8)), (2, at(9)), (3, at(10))].into(),
             public: [(1, at(71)), (2, at(72)), (3, at(73))].into(),
             operator: None,
+            _claims: Vec::new(),
         };
         assert!(layout.command(Path::new("/d"), 1).starts_with("'old' node"));
         assert!(layout.command(Path::new("/d"), 2).starts_with("'new' node"));
@@ -266,6 +276,12 @@ mod tests {
         assert!(!text.contains(":73"), "a spare is no founder: {text}");
         assert!(text.contains("listen_quic = \"127.0.0.1:9\"") && text.contains("2 = \"127.0.0.1:72\""), "{text}");
         assert!(text.contains("data_dir = \"/d/node-2\""), "{text}");
+    }
+
+    #[test]
+    fn two_runs_get_different_ports_before_their_nodes_start() {
+        let (first, second) = (ports(3).unwrap(), ports(3).unwrap());
+        assert_eq!(first.0.values().chain(second.0.values()).collect::<BTreeSet<_>>().len(), 6);
     }
 
     #[test]
