@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::timeout;
 use wardlock_placement::{MapVersion, ShardMap};
 use wardlock_router::link::{
-    Transport,
+    CallError, Transport,
     quic::{DialError, Endpoint, LinkConfig},
 };
 use wardlock_wire::{Body, Lane};
@@ -18,6 +18,9 @@ use crate::{config::Settings, host::HostService};
 
 /// How long a seed may take to accept a connection, and then to send its map.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a seed is asked that closes the connection. A seed keeps one connection for each number, so a running node
+/// with this one's number takes it back at once, maybe before the answer.
+const ATTEMPTS: usize = 20;
 
 /// Returns whether a seed has a cluster. Seeds that do not answer may start later, so they are no error.
 pub(super) async fn ask_seeds(settings: &Settings) -> Result<bool, String> {
@@ -48,21 +51,34 @@ pub(super) async fn ask_seeds(settings: &Settings) -> Result<bool, String> {
 }
 
 async fn ask(endpoint: &Endpoint, settings: &Settings, seed: &str) -> Result<Option<ShardMap>, String> {
-    let node = match endpoint.connect_seed(seed).await {
-        Ok(node) => node,
-        Err(DialError::Myself) => return Err(taken(settings, seed)),
-        Err(DialError::Certificate(why)) => {
-            return Err(format!(
-                "{seed} and this node do not accept each other's certificates ({why}); make the node's certificate with \
-                 `wardlock certs` in the directory that has the cluster's ca.key"
-            ));
+    let mut verdict = Ok(None);
+    for _ in 0..ATTEMPTS {
+        let node = match endpoint.connect_seed(seed).await {
+            Ok(node) => node,
+            Err(DialError::Myself) => return Err(taken(settings, seed)),
+            Err(DialError::Certificate(why)) => {
+                return Err(format!(
+                    "{seed} and this node do not accept each other's certificates ({why}); make the node's certificate \
+                     with `wardlock certs` in the directory that has the cluster's ca.key"
+                ));
+            }
+            Err(DialError::Refused(why)) => {
+                verdict = Err(format!("{seed} refuses it: {why}"));
+                continue;
+            }
+            Err(_) => return Ok(None),
+        };
+        let question = endpoint.call(node, Lane::Client, Body::Map { known: MapVersion(0), wait_ms: 0 });
+        match timeout(TIMEOUT, question).await {
+            Ok(Ok(answer)) => return Ok(answer.into_map().ok().flatten()),
+            Ok(Err(CallError::Refused(_))) | Err(_) => return Ok(None),
+            Ok(Err(CallError::Lost | CallError::NotSent(_))) => {
+                verdict =
+                    Err(format!("{seed} keeps dropping the connection: does node {} run already?", settings.node));
+            }
         }
-        Err(DialError::Refused(why)) => return Err(format!("{seed} refuses it: {why}")),
-        Err(_) => return Ok(None),
-    };
-    let answer =
-        timeout(TIMEOUT, endpoint.call(node, Lane::Client, Body::Map { known: MapVersion(0), wait_ms: 0 })).await;
-    Ok(answer.ok().and_then(Result::ok).and_then(|answer| answer.into_map().ok()?))
+    }
+    verdict
 }
 
 async fn check(endpoint: &Endpoint, settings: &Settings, map: &ShardMap) -> Result<(), String> {

@@ -6,7 +6,7 @@ use std::{
     fs,
     path::PathBuf,
     process::{Child, Command, Output, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use serde_json::{Value, json};
@@ -56,8 +56,15 @@ impl Fleet {
 
     /// Runs a command that must fail, and returns its message.
     fn fails(&self, words: &str) -> String {
-        let Output { status, stderr, .. } = self.command(words).output().unwrap();
-        assert!(!status.success(), "{words}");
+        let mut child = self.command(words).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let began = Instant::now();
+        // A node that is not refused runs for good.
+        while child.try_wait().unwrap().is_none() && began.elapsed() < TIMEOUT {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        let _ = child.kill();
+        let Output { status, stderr, .. } = child.wait_with_output().unwrap();
+        assert!(status.code().is_some_and(|code| code != 0), "{words}: {status}");
         String::from_utf8(stderr).unwrap()
     }
 
