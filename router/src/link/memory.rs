@@ -223,11 +223,13 @@ impl MemoryNetwork {
                 }
                 stays
             });
-            (gone, state.attached.values().filter_map(|other| other.service.clone()).collect::<Vec<_>>(), waiting)
+            (gone, state.attached.values().cloned().collect::<Vec<_>>(), waiting)
         };
         waiting.iter().for_each(|pending| pending.end());
-        for service in others {
-            service.closed(&Peer { node, connection: gone.connection, client: None });
+        for other in &others {
+            let Some(service) = &other.service else { continue };
+            let client = gone.client.as_ref().map(|client| client.at(other));
+            service.closed(&Peer { node, connection: gone.connection, client });
         }
     }
 
