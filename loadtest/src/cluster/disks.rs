@@ -90,9 +90,11 @@ impl Disks {
         Ok(())
     }
 
-    /// Frees the space again.
+    /// Frees the space again, durably: otherwise a power cut brings the filler back.
     pub(super) fn empty(&self, node: u32) -> anyhow::Result<()> {
-        std::fs::remove_file(self.of(node)?.join("filler")).context("the filler cannot be removed")
+        let at = self.of(node)?;
+        let removed = std::fs::remove_file(at.join("filler")).and_then(|()| File::open(at)?.sync_all());
+        removed.context("the filler cannot be removed")
     }
 
     /// Freezes the disk again and again for `length`.
@@ -184,7 +186,10 @@ mod tests {
         disks.fill(1).unwrap();
         let stat = rustix::fs::statvfs(&at).unwrap();
         assert!(stat.f_bavail * stat.f_frsize <= LEFT + (1 << 20));
+        File::open(at.join("filler")).unwrap().sync_all().unwrap();
         disks.empty(1).unwrap();
+        disks.cut_power(1).unwrap();
+        assert!(!at.join("filler").exists(), "the disk is full again");
 
         std::fs::write(at.join("synced"), "kept").unwrap();
         File::open(at.join("synced")).unwrap().sync_all().unwrap();
