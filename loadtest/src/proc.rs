@@ -5,6 +5,8 @@
 
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
+use serde::Serialize;
+
 use crate::report::Env;
 
 /// The kind of sockets to search.
@@ -81,6 +83,44 @@ pub(crate) fn own_cpu() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
+/// The time of all cores since the machine started, in ticks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MachineTime {
+    busy: u64,
+    stolen: u64,
+    idle: u64,
+}
+
+/// The use of all cores in an interval.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub(crate) struct MachineUse {
+    pub(crate) busy_percent: f64,
+    /// The time in which the host of a virtual machine kept a core waiting.
+    pub(crate) stolen_percent: f64,
+}
+
+impl MachineTime {
+    pub(crate) fn now() -> Option<MachineTime> {
+        MachineTime::parse(&fs::read_to_string("/proc/stat").ok()?)
+    }
+
+    /// The fields after these count the time of guests, which `user` and `nice` contain already.
+    fn parse(stat: &str) -> Option<MachineTime> {
+        let fields = stat.strip_prefix("cpu ")?.split_whitespace().take(8);
+        let ticks: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;
+        let [user, nice, system, idle, iowait, irq, softirq, stolen] = ticks[..] else { return None };
+        Some(MachineTime { busy: user + nice + system + irq + softirq, stolen, idle: idle + iowait })
+    }
+
+    /// Returns `None` if not a tick has passed.
+    pub(crate) fn since(self, before: MachineTime) -> Option<MachineUse> {
+        let (busy, stolen) = (self.busy.saturating_sub(before.busy), self.stolen.saturating_sub(before.stolen));
+        let all = busy + stolen + self.idle.saturating_sub(before.idle);
+        let percent = |ticks: u64| 100.0 * ticks as f64 / all as f64;
+        (all > 0).then(|| MachineUse { busy_percent: percent(busy), stolen_percent: percent(stolen) })
+    }
+}
+
 /// Returns the largest resident memory of these processes, in bytes.
 pub(crate) fn memory(pids: &[u32]) -> Option<u64> {
     pids.iter().filter_map(|pid| kib(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmRSS:")).max()
@@ -127,6 +167,17 @@ mod tests {
         let stat = "42 (a) R (b) S 1 2 3 4 5 6 7 8 9 10 700 33 0 0 20 0 1 0 100 1 1 1";
         assert_eq!(cpu_ticks(stat), Some(733));
         assert_eq!(cpu_ticks("42 (a"), None);
+    }
+
+    #[test]
+    fn stolen_time_is_neither_busy_nor_idle() {
+        let at = |stat| MachineTime::parse(stat).expect("a whole line");
+        let before = at("cpu  100 100 100 100 100 100 100 100 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n");
+        let after = at("cpu  160 110 120 140 110 104 106 150 60 0\n");
+        assert_eq!(after.since(before), Some(MachineUse { busy_percent: 50.0, stolen_percent: 25.0 }));
+        assert_eq!(before.since(before), None);
+        assert!(MachineTime::parse("cpu  1 2 3 4\ncpu0 1 2 3 4\n").is_none());
+        assert!(MachineTime::now().is_some());
     }
 
     #[test]

@@ -14,7 +14,7 @@ mod steps;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::{Context, ensure};
+use anyhow::{bail, ensure};
 use clap::Args;
 use serde::Serialize;
 use wardlock_router::Client;
@@ -26,6 +26,7 @@ use self::{
 use crate::{
     bench::Bench,
     cluster::{Cluster, Local, Setup},
+    proc::MachineTime,
     ramp::{
         judge::judge,
         search::{Next, Search, Tried},
@@ -42,6 +43,8 @@ const SCHEMA: u32 = 1;
 const SHARE: f64 = 0.6;
 /// How long each rate is tried in the search for the knee.
 const TRIAL: Duration = Duration::from_secs(4);
+/// The lowest rate that can be the knee. At this rate a short step has 750 operations, and a p99 needs hundreds.
+const KNEE_MIN: f64 = 250.0;
 /// The longest time for all steps.
 const LONGEST: Duration = Duration::from_secs(1_800);
 /// The number of concurrent operations. Those that wait for one shard must not hold up the others.
@@ -58,7 +61,8 @@ Examples:
 ///
 /// Starts three nodes on this machine, and fills them with held locks, waiters and watches. Under a load of 60 % of the
 /// measured knee it then upgrades them one by one (with --old), grows to five nodes, drains and removes one, kills one
-/// and replaces it. It reports the time and the latency of each step.
+/// and replaces it. It reports the time and the latency of each step, and how much of this machine's CPU time was busy,
+/// or stolen by the host of a virtual machine.
 ///
 /// Exit status: 0, or 1 if a grant, a waiter or an event was lost, a token fell, a step was too slow for its clients or
 /// did not end.
@@ -167,10 +171,24 @@ async fn elastic(options: &ElasticArgs, cluster: &mut Cluster, client: Client) -
 /// Returns the highest rate that meets the objective, within a tenth.
 async fn find_knee(bench: &Bench, slo: &Slo) -> anyhow::Result<f64> {
     let (search, mut tried) = (Search { first: 4_000.0, most: 1e6, precision: 0.1 }, Vec::new());
+    let before = MachineTime::now();
     loop {
         let rate = match search.next(&tried) {
-            Next::Try(rate) => rate,
-            Next::Done(knee) => return knee.with_context(|| format!("no rate meets {slo}: give --slo or --rate")),
+            Next::Try(rate) if rate >= KNEE_MIN => rate,
+            Next::Done(Some(knee)) => return Ok(knee),
+            Next::Try(_) | Next::Done(None) => {
+                let used = before.and_then(|before| MachineTime::now()?.since(before));
+                let used = used.map(|used| {
+                    format!(
+                        " ({:.0} % of the CPU time was busy, {:.0} % stolen)",
+                        used.busy_percent, used.stolen_percent
+                    )
+                });
+                bail!(
+                    "not even {KNEE_MIN} operations/s meet {slo}{}: use a quieter machine, or give --slo or --rate",
+                    used.unwrap_or_default()
+                );
+            }
         };
         let report = bench.measure(Some(rate), CLIENTS, bench.workload().reads, TRIAL).await?;
         let broken = scenarios::broken_guarantees(&report);

@@ -16,6 +16,7 @@ use wardlock_router::Client;
 use crate::{
     bench::{Observer, OpSample, histogram},
     cluster::{Cluster, health, members::set_state},
+    proc::{MachineTime, MachineUse},
     scenarios::HEALTHY,
     stats::Latency,
 };
@@ -30,7 +31,8 @@ const KILL: &str = "kill, failover";
 const BETWEEN_RESTARTS: Duration = Duration::from_secs(4);
 
 /// The head of the table whose rows are [`Step`]s.
-pub(super) const HEAD: &str = "step               seconds  operations  unanswered   p50 ms   p99 ms  worst ms";
+pub(super) const HEAD: &str =
+    "step               seconds  operations  unanswered   p50 ms   p99 ms  worst ms  CPU busy  stolen";
 
 /// Executes all steps.
 pub(super) async fn run(cluster: &mut Cluster, client: &Client, timeline: &Timeline) -> anyhow::Result<()> {
@@ -82,6 +84,8 @@ struct Span {
     name: &'static str,
     from: Duration,
     until: Option<Duration>,
+    machine_before: Option<MachineTime>,
+    machine: Option<MachineUse>,
     latency: Histogram<u64>,
     unanswered: u64,
 }
@@ -98,13 +102,21 @@ impl Timeline {
     fn begin(&self, name: &'static str) {
         eprintln!("{name}");
         self.end();
-        let from = self.began.elapsed();
-        locked(&self.spans).push(Span { name, from, until: None, latency: histogram(3), unanswered: 0 });
+        locked(&self.spans).push(Span {
+            name,
+            from: self.began.elapsed(),
+            until: None,
+            machine_before: MachineTime::now(),
+            machine: None,
+            latency: histogram(3),
+            unanswered: 0,
+        });
     }
 
     fn end(&self) {
-        if let Some(last) = locked(&self.spans).last_mut() {
-            last.until.get_or_insert(self.began.elapsed());
+        if let Some(last) = locked(&self.spans).last_mut().filter(|last| last.until.is_none()) {
+            last.until = Some(self.began.elapsed());
+            last.machine = last.machine_before.and_then(|before| MachineTime::now()?.since(before));
         }
     }
 
@@ -130,6 +142,7 @@ impl Timeline {
             operations: span.latency.len(),
             unanswered: span.unanswered,
             latency: Latency::of(&span.latency),
+            machine: span.machine,
         };
         locked(&self.spans).iter().map(step).collect()
     }
@@ -143,6 +156,8 @@ pub(super) struct Step {
     operations: u64,
     unanswered: u64,
     latency: Latency,
+    /// All nodes and the generator share the machine, so a step may be slow for lack of a free core.
+    machine: Option<MachineUse>,
 }
 
 impl Step {
@@ -159,8 +174,13 @@ impl Step {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Step { name, seconds, operations, unanswered, latency: Latency { p50_ms, p99_ms, worst_ms } } = self;
-        write!(f, "{name:<18}{seconds:>8.1}{operations:>12}{unanswered:>12}{p50_ms:>9.1}{p99_ms:>9.1}{worst_ms:>10.0}")
+        let Step { name, seconds, operations, unanswered, latency: Latency { p50_ms, p99_ms, worst_ms }, machine } =
+            self;
+        write!(
+            f,
+            "{name:<18}{seconds:>8.1}{operations:>12}{unanswered:>12}{p50_ms:>9.1}{p99_ms:>9.1}{worst_ms:>10.0}"
+        )?;
+        machine.map_or(Ok(()), |used| write!(f, "{:>8.0} %{:>6.0} %", used.busy_percent, used.stolen_percent))
     }
 }
 
