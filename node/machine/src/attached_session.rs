@@ -5,12 +5,17 @@
 //! [`Outcome::Expired`](crate::Outcome::Expired) if the grant has ended. So a client never believes that it holds a
 //! lock that it has lost.
 
-use std::collections::VecDeque;
-
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    dedup::SessionDedup, fields, ids::*, limits, links::Links, queue::QueueOrder, table::ClientAt, terms::ClientInfo,
+    dedup::SessionDedup,
+    fields,
+    ids::*,
+    limits,
+    links::{Links, Waits},
+    packed_client::PackedClient,
+    table::ClientAt,
+    terms::ClientInfo,
     thin_deque::ThinDeque,
 };
 
@@ -19,18 +24,18 @@ use crate::{
 pub(crate) struct AttachedSession {
     /// The attempt by which the session was attached.
     pub(crate) nonce: Nonce,
-    pub(crate) holder: ClientInfo,
+    pub(crate) holder: PackedClient,
     /// The session has ended at its home, and the first page of its grants is dropped: it gets nothing new.
     pub(crate) dropping: bool,
     pub(crate) answers: SessionDedup,
     /// The last tokens that it released, oldest first.
-    released: VecDeque<Token>,
+    released: ThinDeque<Token>,
     /// Index: its grants.
     #[serde(skip)]
     pub(crate) held: Links<Token>,
     /// Index: its waits.
     #[serde(skip)]
-    pub(crate) waits: Links<QueueOrder>,
+    pub(crate) waits: Waits,
     /// Index: its instances, each a service and an id, in order.
     #[serde(skip)]
     pub(crate) instances: ThinDeque<(Name, Name)>,
@@ -39,19 +44,22 @@ pub(crate) struct AttachedSession {
     pub(crate) who: Option<ClientAt>,
     /// The identity that opened it. The snapshot stores it apart.
     #[serde(skip)]
-    pub(crate) owner: Option<Name>,
+    pub(crate) owner: Option<Box<Name>>,
 }
 
+// A node has one for each session in each of its shards, so rare fields are pointers.
+const _: () = assert!(size_of::<AttachedSession>() <= 128);
+
 impl AttachedSession {
-    pub(crate) fn new(nonce: Nonce, holder: ClientInfo) -> AttachedSession {
+    pub(crate) fn new(nonce: Nonce, holder: &ClientInfo) -> AttachedSession {
         AttachedSession {
             nonce,
-            holder,
+            holder: PackedClient::new(holder),
             dropping: false,
             answers: SessionDedup::default(),
-            released: VecDeque::new(),
+            released: ThinDeque::default(),
             held: Links::default(),
-            waits: Links::default(),
+            waits: Waits::default(),
             instances: ThinDeque::default(),
             who: None,
             owner: None,
@@ -90,20 +98,21 @@ impl AttachedSession {
     }
 
     pub(crate) fn remember_release(&mut self, token: Token) {
-        if self.released.len() >= limits::RELEASED_PER_SESSION {
-            self.released.pop_front();
+        let released = self.released.make();
+        if released.len() >= limits::RELEASED_PER_SESSION {
+            released.pop_front();
         }
-        self.released.push_back(token);
+        released.push_back(token);
     }
 
     pub(crate) fn has_released(&self, token: Token) -> bool {
-        self.released.contains(&token)
+        self.released.iter().any(|released| *released == token)
     }
 
     /// Whether a decoded session is possible, given the last nonce and token.
     pub(crate) fn is_sound(&self, nonce: Nonce, token: Token) -> bool {
         self.nonce <= nonce
-            && fields::holder(&self.holder)
+            && fields::holder(&self.holder.unpack())
             && self.released.len() <= limits::RELEASED_PER_SESSION
             && self.released.iter().all(|released| *released <= token)
             && self.answers.tokens().all(|answered| answered <= token)

@@ -8,10 +8,13 @@
 //! When old events are dropped, the last dropped revision is kept (invariant 11). A watch that asks for older events
 //! gets [`NoEvents::Compacted`], never a list with a gap.
 
-use std::{cmp::Ordering, collections::VecDeque};
+mod packed;
+
+use std::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
+use self::packed::{PackedEvent, PackedEvents};
 use crate::{
     blob::Blob,
     event::{Event, EventPage, NoEvents, Pattern, What},
@@ -24,12 +27,9 @@ use crate::{
 /// The newest events of one class.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Ring {
-    events: VecDeque<Event>,
+    events: PackedEvents,
     /// The last dropped revision.
     gone: Revision,
-    /// Index: the size of the events.
-    #[serde(skip)]
-    bytes: usize,
 }
 
 /// The bounds of a ring.
@@ -50,51 +50,38 @@ pub(crate) struct Events {
 }
 
 impl Ring {
-    fn push(&mut self, event: Event, bound: Bound) {
-        let last = self.events.back().map_or(self.gone, |last| last.revision);
+    fn push(&mut self, event: &Event, bound: Bound) {
+        let last = self.events.starting_at(0).next_back().map_or(self.gone, PackedEvent::revision);
         assert!(event.revision > last, "invariant 11: event {} does not come after {last}", event.revision);
-        self.bytes += event.bytes();
         // Room is made first: one event too many would double the deque.
         if self.events.len() >= bound.events {
             self.drop_oldest();
         }
-        // A busy ring gets its full size at once: the allocator would keep the memory of each size on the way.
-        if self.events.len() == bound.events / 16 {
-            self.events.reserve_exact(bound.events - self.events.len());
-        }
-        self.events.push_back(event);
-        while self.bytes > bound.bytes {
+        self.events.push(event);
+        while self.events.weight() > bound.bytes {
             self.drop_oldest();
         }
     }
 
     fn drop_oldest(&mut self) {
-        let oldest = self.events.pop_front().expect("a ring beyond its bounds has events");
-        self.bytes -= oldest.bytes();
-        self.gone = oldest.revision;
-    }
-
-    /// The events after a revision.
-    fn after(&self, after: Revision) -> impl Iterator<Item = &Event> {
-        self.events.range(self.events.partition_point(|event| event.revision <= after)..)
+        self.gone = self.events.pop().expect("a ring beyond its bounds has events");
     }
 
     /// The revision at which the newest quarter begins.
     fn newest(&self) -> Revision {
         let quarter = self.events.len() / 4;
-        self.events.range(self.events.len() - quarter..).next().map_or(Revision(0), |event| event.revision)
+        self.events.starting_at(self.events.len() - quarter).next().map_or(Revision(0), PackedEvent::revision)
     }
 
-    fn restore(&mut self, revision: Revision, bound: Bound) -> bool {
-        self.bytes = self.events.iter().map(Event::bytes).sum();
-        let revisions = self.events.iter().map(|event| event.revision);
-        let rising = self.events.iter().zip(self.events.iter().skip(1)).all(|(a, b)| a.revision < b.revision);
-        rising
-            && revisions.clone().all(|at| at > self.gone && at <= revision)
-            && self.gone <= revision
-            && self.events.iter().all(fields::event)
-            && self.events.len() <= bound.events
-            && self.bytes <= bound.bytes
+    /// Whether a decoded ring is possible, of locks (`true`) or of all other objects.
+    fn is_sound(&self, revision: Revision, locks: bool, bound: Bound) -> bool {
+        let revisions = self.events.starting_at(0).map(PackedEvent::revision);
+        let fits = |event: Event| fields::event(&event) && (event.key.kind == Kind::Lock) == locks;
+        self.events.len() <= bound.events
+            && self.events.weight() <= bound.bytes
+            && std::iter::once(self.gone).chain(revisions).is_sorted_by(|a, b| a < b)
+            && self.events.starting_at(0).next_back().map_or(self.gone, PackedEvent::revision) <= revision
+            && self.events.starting_at(0).map(PackedEvent::unpack).all(fits)
     }
 }
 
@@ -106,23 +93,19 @@ impl Events {
 
     pub(crate) fn push(&mut self, event: Event) {
         match event.key.kind {
-            Kind::Lock => self.locks.push(event, LOCKS),
-            Kind::Election | Kind::Config | Kind::Service | Kind::Hook => self.others.push(event, OTHERS),
+            Kind::Lock => self.locks.push(&event, LOCKS),
+            Kind::Election | Kind::Config | Kind::Service | Kind::Hook => self.others.push(&event, OTHERS),
         }
     }
 
-    /// Builds the indexes. Returns false if the decoded state is impossible.
-    pub(crate) fn restore(&mut self, revision: Revision) -> bool {
-        let locks = |event: &Event| event.key.kind == Kind::Lock;
-        self.locks.restore(revision, LOCKS)
-            && self.others.restore(revision, OTHERS)
-            && self.locks.events.iter().all(locks)
-            && !self.others.events.iter().any(locks)
+    /// Whether decoded events are possible.
+    pub(crate) fn is_sound(&self, revision: Revision) -> bool {
+        self.locks.is_sound(revision, true, LOCKS) && self.others.is_sound(revision, false, OTHERS)
     }
 
     /// The stored events after a revision: those of locks, then all others.
-    pub(crate) fn happened(&self, after: Revision) -> impl Iterator<Item = &Event> {
-        self.locks.after(after).chain(self.others.after(after))
+    pub(crate) fn happened(&self, after: Revision) -> impl Iterator<Item = Event> {
+        self.locks.events.after(after).chain(self.others.events.after(after)).map(PackedEvent::unpack)
     }
 
     /// A page of the events after a revision that match a pattern. `now` is the shard's last revision, and `value_of`
@@ -147,26 +130,25 @@ impl Events {
         }
         let [mut locks, mut others] = rings.map(|(ring, wanted)| {
             let skip = if wanted { after } else { now };
-            let fitting = ring.after(skip).filter(|event| patterns.iter().any(|pattern| pattern.fits(&event.key)));
-            fitting.filter(|event| viewer.sees_key(&event.key)).peekable()
+            let is_wanted = |key: Key| patterns.iter().any(|pattern| pattern.fits(&key)) && viewer.sees_key(&key);
+            ring.events.after(skip).filter(move |event| is_wanted(event.key())).peekable()
         });
         let (mut events, mut left) = (Vec::new(), limits::ANSWER_BYTES);
         loop {
             let next = match (locks.peek(), others.peek()) {
-                (Some(a), Some(b)) => match a.revision.cmp(&b.revision) {
+                (Some(a), Some(b)) => match a.revision().cmp(&b.revision()) {
                     Ordering::Less => locks.next(),
                     _ => others.next(),
                 },
                 (Some(_), None) => locks.next(),
                 (None, _) => others.next(),
             };
-            let Some(event) = next else { return Ok(EventPage { events, upto: now }) };
+            let Some(mut event) = next.map(PackedEvent::unpack) else { return Ok(EventPage { events, upto: now }) };
             if events.len() >= limit || event.bytes() > left {
                 let upto = events.last().map_or(after, |last: &Event| last.revision);
                 return Ok(EventPage { events, upto });
             }
             left -= event.bytes();
-            let mut event = event.clone();
             if let What::Configured { version, value, .. } = &mut event.what {
                 *value = value_of(&event.key.name, *version, event.revision)
                     .cloned()

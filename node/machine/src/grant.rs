@@ -6,6 +6,7 @@ use crate::{
     command::{Acquire, Grant},
     ids::*,
     limits,
+    packed_client::PackedClient,
     table::SessionHandle,
     terms::{ClientInfo, Metadata, Mode},
 };
@@ -72,8 +73,8 @@ impl LockRequest {
     }
 
     /// The session's metadata, with the request's in front.
-    pub(crate) fn metadata(&self, holder: &ClientInfo) -> Metadata {
-        let mut all = holder.metadata.clone();
+    pub(crate) fn metadata(&self, of_session: Metadata) -> Metadata {
+        let mut all = of_session;
         if let Some(extra) = &self.extra {
             all.extend(extra.metadata.iter().map(|(key, value)| (key.clone(), value.clone())));
         }
@@ -115,18 +116,19 @@ impl HeldGrant {
     }
 
     /// The grant as an outcome shows it.
-    pub(crate) fn grant(&self, holder: &ClientInfo) -> Grant {
+    pub(crate) fn grant(&self, holder: &PackedClient) -> Grant {
+        let ClientInfo { client_id, ttl, metadata } = holder.unpack();
         Grant {
             lock_id: self.lock_id(),
-            holder: holder.client_id.clone(),
+            holder: client_id,
             mode: self.ask.mode,
             lease: self.ask.lease.map(Short::millis),
-            session_ttl: holder.ttl,
+            session_ttl: ttl,
             acquired: self.acquired,
             expires: self.ask.lease.map(|lease| self.from_wall.after(lease.millis())),
             waited: self.waited,
             value: self.ask.value().cloned(),
-            metadata: self.ask.metadata(holder),
+            metadata: self.ask.metadata(metadata),
             revision: self.revision,
         }
     }

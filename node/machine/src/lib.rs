@@ -63,7 +63,7 @@
 //! # Cost
 //!
 //! A command looks up its session and its lock once each, in O(1), and then uses their handles. The ordered indexes (names,
-//! deadlines) are B-trees; a command touches them if a name is new or a lease changes. An attached session takes some 300
+//! deadlines) are B-trees; a command touches them if a name is new or a lease changes. An attached session takes some 200
 //! bytes, a held lock some 400, indexes included. `examples/apply.rs` measures each kind of command.
 //!
 //! # Not done here
@@ -76,12 +76,12 @@
 //!
 //! Each module uses only modules before it in this list; `tests/machine/order.rs` checks that.
 //!
-//! - values: `blob` `secret` `small_deque` `thin_deque` `time` `limits` `ids` `counters` `table` `links` `terms` `instance`
+//! - values: `blob` `secret` `small_deque` `thin_deque` `time` `limits` `ids` `counters` `table` `terms` `instance`
 //! - messages: `past` `waits` `event` `command` `effects` `query` `viewer`
-//! - locks: `dedup` `grant` `holders` `queue` `lock` `tree` `deadlines` `locks`
+//! - locks: `dedup` `packed_client` `grant` `holders` `queue` `lock` `tree` `deadlines` `locks`
 //! - checks: `fields` `facts`
 //! - beside the locks: `txns` `session` `events` `config` `hooks`
-//! - sessions and their locks: `attached_session` `sets` `trail` `lock_manager` `services`
+//! - sessions and their locks: `links` `attached_session` `sets` `trail` `lock_manager` `services`
 //! - the whole: `machine` `reuse` `owners` `snapshot` `usage` `view`
 
 #![forbid(unsafe_code)]
@@ -110,6 +110,7 @@ mod lock_manager;
 mod locks;
 mod machine;
 mod owners;
+mod packed_client;
 mod past;
 pub mod query;
 mod queue;

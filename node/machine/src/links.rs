@@ -3,7 +3,9 @@
 //! Most sessions have few, so this is a row with a binary search. At the limit of ten thousand a change moves 80 KB at
 //! most, in a few microseconds.
 
-use crate::{small_deque::SmallDeque, table::LockHandle};
+use std::ops::{Deref, DerefMut};
+
+use crate::{queue::QueueOrder, small_deque::SmallDeque, table::LockHandle};
 
 /// A row of lock handles, each with a token or a place in a queue.
 #[derive(Clone, Debug)]
@@ -42,5 +44,24 @@ impl<T: Copy> Links<T> {
     /// The order means nothing, because the handles of equal replicas differ.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LockHandle, T)> {
         self.0.iter().copied()
+    }
+}
+
+/// The links to the locks for which a session waits. They take one pointer until its first wait.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Waits(Option<Box<Links<QueueOrder>>>);
+
+impl Deref for Waits {
+    type Target = Links<QueueOrder>;
+
+    fn deref(&self) -> &Links<QueueOrder> {
+        static NONE: Links<QueueOrder> = Links(SmallDeque::Inline(None));
+        self.0.as_deref().unwrap_or(&NONE)
+    }
+}
+
+impl DerefMut for Waits {
+    fn deref_mut(&mut self) -> &mut Links<QueueOrder> {
+        self.0.get_or_insert_default()
     }
 }

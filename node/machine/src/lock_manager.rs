@@ -100,7 +100,7 @@ impl LockManager {
         let what = What::Granted {
             lock_id: LockId { session: ask.session, token, tag },
             mode: ask.mode,
-            holder: self.holder(&ask).client_id.clone(),
+            holder: self.holder(&ask).id().to_owned(),
             value: ask.value().cloned(),
         };
         self.touch(entry, what, cx);
@@ -209,7 +209,7 @@ impl LockManager {
     fn enroll(&mut self, at: SessionHandle) -> ClientAt {
         self.trails.sweep(&mut self.attached);
         let (session, attachment) = self.attached.entry_mut(at);
-        *attachment.who.insert(self.trails.enroll(*session, &attachment.holder))
+        *attachment.who.insert(self.trails.enroll(*session, attachment.holder.unpack()))
     }
 
     /// Replaces the value of an election. The grant stays.
@@ -225,7 +225,7 @@ impl LockManager {
         // Only a client that has fetched the grant knows its lock id.
         held.unfetched = false;
         let (lock_id, acquired) = (held.lock_id(), held.acquired);
-        let holder = self.attached[held.ask.attachment].holder.client_id.clone();
+        let holder = self.attached[held.ask.attachment].holder.id().to_owned();
         self.touch(entry, What::Proclaimed { lock_id, holder, value, acquired }, cx);
     }
 
@@ -234,7 +234,7 @@ impl LockManager {
         if key.kind != Kind::Election {
             return;
         }
-        let holder = self.holder(ask).client_id.clone();
+        let holder = self.holder(ask).id().to_owned();
         let value = ask.value().cloned().unwrap_or_default();
         self.happened(key, What::Enrolled { session: ask.session, holder, value, priority }, cx);
     }
@@ -305,7 +305,7 @@ impl LockManager {
         let new = self.attached[waiter.ask.attachment].waits.add(at, waiter.place);
         assert!(new, "invariant 6: a session waits for {} twice", key.name);
         self.counts.waiters += 1;
-        self.counts.serial_waiters += u64::from(self.is_serial(&waiter.ask));
+        self.counts.serial_waiters += u64::from(self.holder(&waiter.ask).is_serial());
         if let Mode::Tree(mode) = waiter.ask.mode {
             self.trees.wait(&key.name, waiter.ask.session, mode, waiter.place);
         }
@@ -334,7 +334,7 @@ impl LockManager {
         self.deadlines.remove_wait(waiter.until, waiter.place, entry.key);
         self.attached[waiter.ask.attachment].waits.remove(entry.at);
         self.counts.waiters -= 1;
-        self.counts.serial_waiters -= u64::from(self.is_serial(&waiter.ask));
+        self.counts.serial_waiters -= u64::from(self.holder(&waiter.ask).is_serial());
         if let Mode::Tree(_) = waiter.ask.mode {
             self.trees.leave(&entry.key.name, waiter.ask.session);
         }

@@ -395,7 +395,7 @@ impl Machine {
     }
 
     /// The stored events after a revision, without values of the configuration: those of locks, then all others.
-    pub fn happened(&self, after: Revision) -> impl Iterator<Item = &Event> {
+    pub fn happened(&self, after: Revision) -> impl Iterator<Item = Event> {
         self.manager.events.happened(after)
     }
 

@@ -31,7 +31,7 @@ impl Machine {
     /// The identity that opened a session, if the session has one and is attached here or at home here.
     pub fn session_owner(&self, session: SessionId) -> Option<&Name> {
         match self.manager.attached.get(&session) {
-            Some(attached) => attached.owner.as_ref(),
+            Some(attached) => attached.owner.as_deref(),
             None => self.home.get(session)?.owner.as_ref(),
         }
     }
@@ -58,7 +58,7 @@ impl Machine {
         let busy = self.manager.attached.unordered().filter(|(_, attached)| attached.entries() > 0);
         at_home.chain(busy.filter_map(|(_, attached)| {
             let (grants, waiters) = (attached.held.len() as u64, attached.waits.len() as u64);
-            Some((attached.owner.as_ref()?, Holdings { grants, waiters, ..Holdings::default() }))
+            Some((attached.owner.as_deref()?, Holdings { grants, waiters, ..Holdings::default() }))
         }))
     }
 
@@ -99,7 +99,7 @@ impl Machine {
 
     pub(crate) fn owners(&self) -> Owners {
         let attached = self.manager.attached.unordered();
-        let mut attached: Vec<_> = attached.filter_map(|(id, session)| Some((*id, session.owner.clone()?))).collect();
+        let mut attached: Vec<_> = attached.filter_map(|(id, session)| Some((*id, *session.owner.clone()?))).collect();
         attached.sort_unstable();
         Owners {
             home: self.home.iter().filter_map(|(id, session)| Some((id, session.owner.clone()?))).collect(),
@@ -114,8 +114,9 @@ impl Machine {
 
     /// `None` if an owner is too long, or belongs to nothing, or to something that has one.
     pub(crate) fn restore_owners(&mut self, owners: Owners) -> Option<()> {
-        let set =
-            |slot: &mut Option<Name>, owner| (fields::owner(&owner) && slot.replace(owner).is_none()).then_some(());
+        fn set<T: From<Name>>(slot: &mut Option<T>, owner: Name) -> Option<()> {
+            (fields::owner(&owner) && slot.replace(owner.into()).is_none()).then_some(())
+        }
         for (session, owner) in owners.home {
             set(&mut self.home.get_mut(session)?.owner, owner)?;
         }

@@ -170,10 +170,10 @@ impl Machine {
             Some(Times { renewed, ended, silent }) => (Some(renewed), Some(ended), Some(silent)),
             None => (None, None, None),
         };
-        let Restored { counters, locks, pending, attachments, mut home, mut configs, mut events, .. } = restored;
+        let Restored { counters, locks, pending, attachments, mut home, mut configs, events, .. } = restored;
         let Restored { mut services, mut hooks, mut sets, txns, trails, .. } = restored;
         let total = counters.grants_total;
-        ensure(events.restore(counters.revision), "the events")?;
+        ensure(events.is_sound(counters.revision), "the events")?;
         let mut manager = LockManager { counters, pending, events, ..LockManager::default() };
         check_counters(&manager.counters)?;
         restore_attachments(attachments, &mut manager)?;

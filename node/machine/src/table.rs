@@ -16,8 +16,8 @@ use std::{
 
 use crate::ids::*;
 
-/// The number of entries that are allocated together.
-const CHUNK: usize = 16;
+/// The most bytes of the entries that are allocated together. Allocators round other sizes up, by as much as a quarter.
+const CHUNK_BYTES: usize = 4_096;
 /// The first size of the index. The size is always a power of two, and at most three quarters of it are used.
 const FIRST: usize = 8;
 /// Marks an empty slot of the index.
@@ -192,6 +192,9 @@ impl<K, V> Default for Table<K, V> {
 }
 
 impl<K: Keyed, V> Table<K, V> {
+    /// The number of entries in a chunk.
+    const CHUNK: usize = CHUNK_BYTES / size_of::<Option<(K, V)>>();
+
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -223,13 +226,13 @@ impl<K: Keyed, V> Table<K, V> {
 
     /// The key and the value of an entry.
     pub(crate) fn entry(&self, at: EntryHandle<K>) -> (&K, &V) {
-        let cell = &self.chunks[at.0 as usize / CHUNK][at.0 as usize % CHUNK];
+        let cell = &self.chunks[at.0 as usize / Self::CHUNK][at.0 as usize % Self::CHUNK];
         cell.as_ref().map(|(key, value)| (key, value)).expect("the handle of a removed entry was used")
     }
 
     /// The same, with a mutable value.
     pub(crate) fn entry_mut(&mut self, at: EntryHandle<K>) -> (&K, &mut V) {
-        let cell = &mut self.chunks[at.0 as usize / CHUNK][at.0 as usize % CHUNK];
+        let cell = &mut self.chunks[at.0 as usize / Self::CHUNK][at.0 as usize % Self::CHUNK];
         cell.as_mut().map(|(key, value)| (&*key, value)).expect("the handle of a removed entry was used")
     }
 
@@ -248,17 +251,17 @@ impl<K: Keyed, V> Table<K, V> {
         let cell = Some((key, value));
         let at = match self.free.pop() {
             Some(at) => {
-                self.chunks[at as usize / CHUNK][at as usize % CHUNK] = cell;
+                self.chunks[at as usize / Self::CHUNK][at as usize % Self::CHUNK] = cell;
                 at
             }
             None => {
-                if self.chunks.last().is_none_or(|last| last.len() == CHUNK) {
-                    self.chunks.push(Vec::with_capacity(CHUNK));
+                if self.chunks.last().is_none_or(|last| last.len() == Self::CHUNK) {
+                    self.chunks.push(Vec::with_capacity(Self::CHUNK));
                 }
                 let before = self.chunks.len() - 1;
                 let last = &mut self.chunks[before];
                 last.push(cell);
-                (before * CHUNK + last.len() - 1) as u32
+                (before * Self::CHUNK + last.len() - 1) as u32
             }
         };
         point(&mut self.index, hash, at);
@@ -295,7 +298,7 @@ impl<K: Keyed, V> Table<K, V> {
         self.index[hole] = (0, NONE);
         self.len -= 1;
         self.free.push(at.0);
-        self.chunks[at.0 as usize / CHUNK][at.0 as usize % CHUNK].take().expect("it was just found")
+        self.chunks[at.0 as usize / Self::CHUNK][at.0 as usize % Self::CHUNK].take().expect("it was just found")
     }
 
     /// All entries, in an order that differs between replicas: nothing in the state may depend on it.
@@ -364,6 +367,6 @@ mod tests {
         }
         assert_eq!(table.sorted(), map.iter().collect::<Vec<_>>());
         assert!(map.keys().all(|key| table.get(key) == map.get(key)));
-        assert!(table.chunks.len() <= 300usize.div_ceil(CHUNK), "places are used again");
+        assert!(table.chunks.len() <= 300usize.div_ceil(Table::<Token, u64>::CHUNK), "places are used again");
     }
 }

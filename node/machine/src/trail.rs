@@ -274,10 +274,10 @@ impl Trails {
     }
 
     /// Stores the client of a session for its ended grants.
-    pub(crate) fn enroll(&mut self, session: SessionId, holder: &ClientInfo) -> ClientAt {
-        let mut metadata = holder.metadata.clone();
+    pub(crate) fn enroll(&mut self, session: SessionId, holder: ClientInfo) -> ClientAt {
+        let ClientInfo { client_id, mut metadata, .. } = holder;
         trim(&mut metadata);
-        let who = TrailHolder { session, client_id: holder.client_id.clone(), metadata };
+        let who = TrailHolder { session, client_id, metadata };
         let bytes = who.bytes();
         let at = self.free_clients.pop().unwrap_or_else(|| {
             self.clients.push(None);

@@ -203,12 +203,12 @@ impl Machine {
             let holder = self.manager.holder(&waiter.ask);
             Waiting {
                 session: waiter.ask.session,
-                holder: holder.client_id.clone(),
+                holder: holder.id().to_owned(),
                 mode: waiter.ask.mode,
                 // A reservation has a priority of its own.
                 priority: self.manager.sets.of(waiter).map_or(waiter.place.priority, |part| part.ask.priority),
                 since: waiter.since_wall,
-                metadata: waiter.ask.metadata(holder),
+                metadata: waiter.ask.metadata(holder.metadata()),
                 value: waiter.ask.value().cloned(),
                 reserved: waiter.stands == SetRole::Reserved,
             }

@@ -3,7 +3,7 @@
 //! # Promises
 //! 1. A group whose log has not grown gets no snapshot.
 //! 2. The groups share the memory for their logs. A group gets a snapshot when its share is half full. Below the
-//!    snapshot at most a quarter of the share stays, for followers that lag. Entries that no snapshot can cover yet are
+//!    snapshot at most an eighth of the share stays, for followers that lag. Entries that no snapshot can cover yet are
 //!    not bounded here.
 //! 3. A group whose snapshot fails or takes long is left out for a while, so that the others get theirs.
 //! 4. While no snapshot is overdue, there is one for each period. Groups under the same load are due at the same time,
@@ -54,7 +54,7 @@ pub(super) async fn run(host: Arc<Host>) {
         loop {
             let count = host.groups.len();
             let share = |group: &Group| share(count, group.replica.snapshot_bytes());
-            let long = host.groups.iter().filter(|group| group.log.exceeds(KEPT, SHARE_MIN / 4));
+            let long = host.groups.iter().filter(|group| group.log.exceeds(KEPT, SHARE_MIN / 8));
             let groups: Vec<Group> = long.map(|group| group.clone()).collect();
             let worth = |group: &Group| (group.id, gain(group, share(group)).worth(share(group)));
             left_out.retain(|_, until| *until > Instant::now());
@@ -133,7 +133,7 @@ async fn snapshot(group: &Group) -> bool {
 
 /// Purges the entries that the snapshot covers, except those that followers may still need.
 async fn purge(group: &Group, share: u64) {
-    if let Some(upto) = group.log.surplus(covered(group), KEPT, share / 4) {
+    if let Some(upto) = group.log.surplus(covered(group), KEPT, share / 8) {
         let held = needed(group).filter(|_| group.log.bytes() < HELD * share);
         // If the group has stopped, its runner reports that.
         let _ = group.raft.purge(held.map_or(upto, |held| held.min(upto))).await;

@@ -6,9 +6,8 @@ use crate::{
     grant::{HeldGrant, LockRequest},
     limits,
     lock::Lock,
+    packed_client::PackedClient,
     query::AnswerBudget,
-    terms::ClientInfo,
-    waits::is_serial,
 };
 
 impl LockManager {
@@ -39,13 +38,8 @@ impl LockManager {
     }
 
     /// The client behind a request.
-    pub(crate) fn holder(&self, ask: &LockRequest) -> &ClientInfo {
+    pub(crate) fn holder(&self, ask: &LockRequest) -> &PackedClient {
         &self.attached[ask.attachment].holder
-    }
-
-    /// Whether the session of a request is serial: see [`SERIAL`](crate::SERIAL).
-    pub(crate) fn is_serial(&self, ask: &LockRequest) -> bool {
-        is_serial(&self.holder(ask).metadata)
     }
 
     /// The holders and waiters of a lock, for a refused request.

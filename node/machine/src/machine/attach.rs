@@ -32,7 +32,7 @@ impl Machine {
         }
         let outcome = self.admit_session(session, holder);
         if let (Outcome::Done, Some(at)) = (&outcome, self.manager.attached.find(&session)) {
-            self.manager.attached[at].owner.get_or_insert(owner);
+            self.manager.attached[at].owner.get_or_insert_with(|| Box::new(owner));
         }
         outcome
     }
@@ -70,7 +70,7 @@ impl Machine {
         }
         manager.pending.remove(&session);
         // `insert` asserts that the session is not attached yet.
-        manager.attached.insert(session, AttachedSession::new(nonce, holder));
+        manager.attached.insert(session, AttachedSession::new(nonce, &holder));
         Outcome::Done
     }
 

@@ -15,7 +15,7 @@ use crate::{
     terms::{Mode, TreeMode},
     tree::{BlockedBy, are_apart},
     viewer::Viewer,
-    waits::{Blockers, BreakDeadlock, Wait, is_serial},
+    waits::{Blockers, BreakDeadlock, Wait},
 };
 
 impl Machine {
@@ -32,8 +32,9 @@ impl Machine {
         let (mut waits, mut room) = (Vec::new(), limits::ANSWER_BYTES);
         for key in waiting.into_iter().filter(|key| viewer.sees_key(key)) {
             let Some(lock) = self.locks.get(key) else { continue };
-            let counts =
-                |waiter: &Waiter| matches!(waiter.ask.mode, Mode::Tree(_)) || self.manager.is_serial(&waiter.ask);
+            let counts = |waiter: &Waiter| {
+                matches!(waiter.ask.mode, Mode::Tree(_)) || self.manager.holder(&waiter.ask).is_serial()
+            };
             if !lock.queue.iter().any(counts) {
                 continue;
             }
@@ -62,8 +63,8 @@ impl Machine {
         Wait {
             key: key.clone(),
             session: waiter.ask.session,
-            holder: holder.client_id.clone(),
-            serial: is_serial(&holder.metadata),
+            holder: holder.id().to_owned(),
+            serial: holder.is_serial(),
             arrival: waiter.place.arrival,
             priority: waiter.place.priority,
             since: waiter.since_wall,

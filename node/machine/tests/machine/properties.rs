@@ -316,7 +316,7 @@ proptest! {
                     let held = objects.iter().filter(|object| !object.holders.is_empty());
                     held.map(|object| (object.key.clone(), of(object))).collect()
                 };
-                let told: Vec<Event> = machine.happened(revision).cloned().collect();
+                let told: Vec<Event> = machine.happened(revision).collect();
                 prop_assert_eq!(told.len() as u64, machine.revision().0 - revision.0, "invariant 11");
                 let (old, new) = (holders(&before), holders(&after));
                 for number in 0..5 {

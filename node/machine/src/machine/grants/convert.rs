@@ -98,7 +98,7 @@ impl Machine {
                 manager.record(attachment, request, CachedOutcome::Deadlock);
                 let step = |session: SessionId, key: Key| {
                     let at = manager.attached.find(&session).expect("invariant 5: the session of a holder is attached");
-                    CircleStep { session, holder: manager.attached[at].holder.client_id.clone(), key }
+                    CircleStep { session, holder: manager.attached[at].holder.id().to_owned(), key }
                 };
                 let steps = vec![step(lock_id.session, key), step(rival, on)];
                 return Outcome::Deadlock(Circle { steps, length: 2 }).into();

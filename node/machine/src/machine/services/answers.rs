@@ -27,7 +27,7 @@ impl Machine {
     fn show_instance(&self, id: &Name, instance: &Instance) -> InstanceView {
         let attachment = self.manager.attached.get(&instance.session);
         let attachment = attachment.expect("invariant 13: the session of an instance is attached");
-        instance.view(id, attachment.holder.ttl)
+        instance.view(id, attachment.holder.ttl())
     }
 
     /// A page of a service's instances, in the order of their ids.
