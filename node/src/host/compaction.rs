@@ -20,9 +20,9 @@ use super::Host;
 use crate::{group::Group, raft::Voter};
 
 /// How often the groups are checked.
-const PERIOD: Duration = Duration::from_millis(500);
+const PERIOD: Duration = Duration::from_millis(250);
 /// The memory for the logs of all groups, if their snapshots are small and if they are large.
-const NODE_BYTES_MIN: u64 = 48 << 20;
+const NODE_BYTES_MIN: u64 = 32 << 20;
 const NODE_BYTES: u64 = 256 << 20;
 /// The smallest share of a group, however many groups there are. With less, a snapshot would cost more than its log.
 const SHARE_MIN: u64 = 1 << 20;
@@ -83,10 +83,11 @@ impl Host {
     }
 }
 
-/// The memory for the log of a group. Within its bounds, a snapshot is due when the log is as large as the last one.
+/// The memory for the log of a group. Within its bounds, a snapshot is due when the log has three quarters of the size of
+/// the last one. More would save little work, and the logs are a sixth of a busy node's memory.
 fn share(groups: usize, snapshot_bytes: u64) -> u64 {
     let part = |bytes: u64| (bytes / groups.max(1) as u64).clamp(SHARE_MIN, SHARE_MAX);
-    (2 * snapshot_bytes).clamp(part(NODE_BYTES_MIN), part(NODE_BYTES))
+    (snapshot_bytes + snapshot_bytes / 2).clamp(part(NODE_BYTES_MIN), part(NODE_BYTES))
 }
 
 /// The entries that a new snapshot would cover and the last one does not.
@@ -192,6 +193,6 @@ mod tests {
     #[test]
     fn a_small_state_gets_a_small_share() {
         assert_eq!(share(16, 0), NODE_BYTES_MIN / 16);
-        assert_eq!(share(16, 5 << 20), 10 << 20);
+        assert_eq!(share(16, 6 << 20), 9 << 20);
     }
 }
