@@ -57,6 +57,10 @@ impl Ring {
         if self.events.len() >= bound.events {
             self.drop_oldest();
         }
+        // A busy ring gets its full size at once: the allocator would keep the memory of each size on the way.
+        if self.events.len() == bound.events / 16 {
+            self.events.reserve(bound.events, bound.bytes);
+        }
         self.events.push(event);
         while self.events.weight() > bound.bytes {
             self.drop_oldest();

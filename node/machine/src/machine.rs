@@ -351,13 +351,13 @@ impl Machine {
 
     /// The closing sessions, each with the reason and the shards that have not dropped it yet.
     pub fn closing(&self) -> impl Iterator<Item = (SessionId, EndReason, Vec<ShardId>)> {
-        self.home.closing().map(|(id, reason, session)| (id, reason, session.shards.iter().copied().collect()))
+        self.home.closing().map(|(id, reason, session)| (id, reason, session.shards.clone()))
     }
 
     /// The same for one session; `None` if it is not closing.
     pub fn closing_shards(&self, session: SessionId) -> Option<(EndReason, Vec<ShardId>)> {
         let known = self.home.get(session)?;
-        Some((known.closing?, known.shards.iter().copied().collect()))
+        Some((known.closing?, known.shards.clone()))
     }
 
     /// Whether the session has ended: its end is remembered, or it has an older incarnation.

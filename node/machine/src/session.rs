@@ -28,8 +28,8 @@ pub(crate) struct Session {
     /// log knows. The snapshot stores it apart.
     #[serde(skip)]
     pub(crate) until: Option<Stamp>,
-    /// The shards to which it is attached.
-    pub(crate) shards: BTreeSet<ShardId>,
+    /// The shards to which it is attached, in order. A tree would take four times the memory.
+    pub(crate) shards: Vec<ShardId>,
     /// The reason, if it is closing.
     pub(crate) closing: Option<EndReason>,
     /// The identity that opened it. The snapshot stores it apart.
@@ -38,6 +38,12 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    fn add_shard(&mut self, shard: ShardId) {
+        if let Err(index) = self.shards.binary_search(&shard) {
+            self.shards.insert(index, shard);
+        }
+    }
+
     pub(crate) fn view(&self, session: SessionId) -> SessionView {
         let mut metadata = self.holder.metadata.clone();
         metadata.extend(self.owner.iter().map(|owner| (OWNER.to_owned(), owner.to_string())));
@@ -47,7 +53,7 @@ impl Session {
             ttl: self.holder.ttl,
             created: self.created,
             metadata,
-            shards: self.shards.iter().copied().collect(),
+            shards: self.shards.clone(),
             closing: self.closing.is_some(),
         }
     }
@@ -156,7 +162,7 @@ impl HomeSessions {
             return Outcome::Limit(Limit::Sessions);
         }
         let created = cx.wall;
-        let shards = BTreeSet::new();
+        let shards = Vec::new();
         let new = Session { holder, created, remaining: None, until: None, shards, closing: None, owner };
         self.sessions.insert(session, new);
         cx.note(|effects| effects.opened.push(session));
@@ -223,7 +229,7 @@ impl HomeSessions {
         if known.closing.is_some() {
             return Some(Outcome::Closing);
         }
-        known.shards.insert(shard);
+        known.add_shard(shard);
         Some(match known.owner.clone() {
             Some(owner) => Outcome::AttachedOwned(known.holder.clone(), owner),
             None => Outcome::Attached(known.holder.clone()),
@@ -234,7 +240,7 @@ impl HomeSessions {
     pub(crate) fn detached(&mut self, session: SessionId, shard: ShardId, cx: &mut ApplyContext<'_>) {
         // An open session keeps its shards until its end.
         if let Some(known) = self.sessions.get_mut(&session).filter(|known| known.closing.is_some()) {
-            known.shards.remove(&shard);
+            known.shards.retain(|other| *other != shard);
             if known.shards.is_empty() {
                 self.end(session, cx);
             }
@@ -277,7 +283,8 @@ impl HomeSessions {
             && self.ended.len() == self.ended_set.len()
             && self.sessions.iter().all(|(id, session)| {
                 let told = session.closing.is_none() || !session.shards.is_empty();
-                told && fields::holder(&session.holder) && !self.ended_set.contains(id)
+                let rising = session.shards.is_sorted_by(|a, b| a < b);
+                told && rising && fields::holder(&session.holder) && !self.ended_set.contains(id)
             })
     }
 }

@@ -52,6 +52,14 @@ impl PackedEvents {
         self.starting_at(self.index.partition_point(|row| row.revision <= after))
     }
 
+    /// Makes room for this many events like the present ones, within this weight. An event weighs more than its bytes.
+    pub(super) fn reserve(&mut self, events: usize, weight: usize) {
+        // The quarter is for numbers that get longer.
+        let bytes = (self.data.len() * events / self.len().max(1) * 5 / 4).min(weight);
+        self.index.reserve_exact(events.saturating_sub(self.len()));
+        self.data.reserve_exact(bytes.saturating_sub(self.data.len()));
+    }
+
     pub(super) fn push(&mut self, event: &Event) {
         let (start, weight) = (self.dropped.wrapping_add(self.data.len()) as u32, event.bytes());
         // A deque of bytes is a writer that does not fail.
