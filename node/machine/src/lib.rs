@@ -63,8 +63,8 @@
 //! # Cost
 //!
 //! A command looks up its session and its lock once each, in O(1), and then uses their handles. The ordered indexes (names,
-//! deadlines) are B-trees; a command touches them if a name is new or a lease changes. An attached session takes some 200
-//! bytes, a held lock some 400, indexes included. `examples/apply.rs` measures each kind of command.
+//! deadlines) are B-trees; a command touches them if a name is new or a lease changes. An attached session takes some 160
+//! bytes, a held lock some 320, indexes included. `examples/apply.rs` measures each kind of command.
 //!
 //! # Not done here
 //!

@@ -84,7 +84,7 @@ impl Host {
 }
 
 /// The memory for the log of a group. Within its bounds, a snapshot is due when the log has three quarters of the size of
-/// the last one. More would save little work, and the logs are a sixth of a busy node's memory.
+/// the last one. A longer log would save snapshots, but it stays in memory.
 fn share(groups: usize, snapshot_bytes: u64) -> u64 {
     let part = |bytes: u64| (bytes / groups.max(1) as u64).clamp(SHARE_MIN, SHARE_MAX);
     (snapshot_bytes + snapshot_bytes / 2).clamp(part(NODE_BYTES_MIN), part(NODE_BYTES))

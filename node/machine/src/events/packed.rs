@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn it_agrees_with_a_plain_deque() {
         let mut packed = PackedEvents { dropped: u32::MAX as usize - 5_000, ..PackedEvents::default() };
-        let mut plain = VecDeque::new();
+        let (mut plain, mut went_round) = (VecDeque::new(), false);
         for number in 1..500 {
             let name = Name::new(&"n".repeat(1 + number * 7 % 90)).unwrap();
             let what = What::Health { instance: name.clone(), health: Health::Passing };
@@ -147,7 +147,8 @@ mod tests {
             let event = Event { revision: Revision(number as u64), at: WallMs(7), key, what };
             packed.push(&event);
             plain.push_back(event);
-            while plain.len() > number % 23 {
+            // An empty deque would begin at the front of its buffer again.
+            while plain.len() > 5 + number % 7 {
                 assert_eq!(packed.pop(), plain.pop_front().map(|event| event.revision));
             }
             assert!(packed.starting_at(0).map(PackedEvent::key).eq(plain.iter().map(|event| event.key.clone())));
@@ -155,6 +156,8 @@ mod tests {
             let stored = postcard::to_stdvec(&packed).unwrap();
             assert_eq!(stored, postcard::to_stdvec(&plain).unwrap());
             assert_eq!(postcard::from_bytes::<PackedEvents>(&stored).unwrap(), packed);
+            went_round |= !packed.data.as_slices().1.is_empty();
         }
+        assert!(went_round && packed.dropped > u32::MAX as usize);
     }
 }
