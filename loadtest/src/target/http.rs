@@ -1,10 +1,10 @@
 //! Wardlock over HTTP and JSON, through a gateway, like applications without a client library.
 
 mod connections;
+mod response;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
@@ -66,11 +66,10 @@ impl Http {
         let unreachable = |why: String| {
             anyhow::anyhow!("cannot reach {}: {why} (is it running? `wardlock dev` starts a cluster)", args.target)
         };
-        let (status, body) = connections
-            .send(Method::GET, "/api/v1/cluster", Bytes::new(), TIMEOUT)
+        let (status, cluster) = connections
+            .send(Method::GET, "/api/v1/cluster", "", TIMEOUT, |body| serde_json::from_slice(body))
             .await
             .map_err(|failure| unreachable(failure.0))?;
-        let cluster = serde_json::from_slice(&body);
         let Cluster { shards, nodes } =
             cluster.map_err(|_| unreachable(format!("it answers {status}, and no cluster")))?;
         let nodes = nodes.into_iter().map(|node| node.quic).collect();
@@ -178,8 +177,8 @@ impl Http {
         body: String,
         timeout: Duration,
     ) -> Result<(StatusCode, Answer), Failure> {
-        let (status, body) = self.connections.send(method, path, Bytes::from(body), timeout).await?;
-        let answer = serde_json::from_slice(&body);
+        let (status, answer) =
+            self.connections.send(method, path, &body, timeout, |body| serde_json::from_slice(body)).await?;
         Ok((status, answer.map_err(|_| Failure(format!("status {} without JSON", status.as_u16())))?))
     }
 }

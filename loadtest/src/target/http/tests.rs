@@ -108,6 +108,43 @@ async fn connections_are_reused_and_limited() {
     assert_eq!(*accepted.lock().expect("not poisoned"), 2);
 }
 
+/// Starts a server that reads one request from each connection, sends `answer`, and closes it.
+async fn answering_once(answer: String) -> Connections {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let connections = Connections::new(&listener.local_addr().expect("bound").to_string(), 1);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let _ = stream.read(&mut [0; 4096]).await;
+            let _ = stream.write_all(answer.as_bytes()).await;
+        }
+    });
+    connections
+}
+
+#[tokio::test]
+async fn a_connection_that_the_gateway_has_closed_is_replaced() {
+    let connections = answering_once("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}".to_owned()).await;
+    for _ in 0..3 {
+        assert_eq!(connections.send(Method::GET, "/", "", TIMEOUT, <[u8]>::len).await, Ok((StatusCode::OK, 2)));
+        // The runtime learns of the end of the connection.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_broken_answer_is_a_failure() {
+    let head = "HTTP/1.1 200 OK\r\ncontent-length: 4000000\r\n\r\n";
+    for (answer, why) in [
+        (String::new(), "connection lost"),
+        (head.to_owned(), "answer cut off"),
+        (head.to_owned() + &" ".repeat(4_000_000), "answer cut off"),
+        ("-ERR unknown command\r\n".to_owned(), "the answer is not HTTP"),
+    ] {
+        let connections = answering_once(answer).await;
+        assert_eq!(connections.send(Method::GET, "/", "", TIMEOUT, |_| ()).await, Err(Failure::new(why)));
+    }
+}
+
 #[tokio::test]
 async fn a_wrong_address_is_explained() {
     for wrong in ["h:0", "nonsense"] {
