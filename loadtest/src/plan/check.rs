@@ -19,6 +19,7 @@ use crate::{
     reference::Reference,
     report::Workload,
     run::RunArgs,
+    stats::Spread,
 };
 
 /// The most nodes of `wardlock dev`.
@@ -48,8 +49,8 @@ pub(super) struct Checked {
 #[derive(Default)]
 struct Found {
     rate: f64,
-    /// The result of the reference load around the step with that rate.
-    reference_us: Option<f64>,
+    /// The results of the reference load around each step.
+    references: Vec<f64>,
     limited: Option<String>,
 }
 
@@ -69,8 +70,9 @@ pub(super) async fn check(
     let mut reference = Reference::start(local).await?;
     let measured = measure(local, &mut reference, fitted, demand, chosen).await;
     reference.end().await;
-    let Found { rate: measured, reference_us, limited } = measured?;
-    let speed = fitted.reference_us.zip(reference_us).map_or(1.0, |(then, now)| then / now);
+    let Found { rate: measured, references, limited } = measured?;
+    // The failed steps decide the result as much as the best one, which tends to fall into the machine's fastest seconds.
+    let speed = fitted.reference_us.zip(Spread::of(references).median).map_or(1.0, |(then, now)| then / now);
     let predicted = choose::most(&fitted.model, demand, chosen.nodes, chosen.shards, speed);
     Ok(Checked { predicted, measured, speed, limited })
 }
@@ -114,13 +116,13 @@ async fn search(bench: &Bench, reference: &mut Reference, demand: &Demand) -> an
         let clients = (rate * demand.p99_ms / 1e3).clamp(100.0, 100_000.0) as u32;
         let report = bench.measure(Some(rate), clients, demand.reads, STEP).await?;
         ensure!(report.safety_violations == 0, "guarantees were broken: {}", report.safety_examples.join("; "));
-        let reference_us = reference.since_last().await?;
+        best.references.extend(reference.since_last().await?);
         let p99 = report.latency_ms.all.p99.unwrap_or(f64::INFINITY);
         let met = p99 <= demand.p99_ms && report.errors == 0;
         eprintln!("  {rate:.0} operations/s: p99 {p99:.1} ms, {} errors", report.errors);
         tried.push(Tried { rate, met });
         match met {
-            true => (best.rate, best.reference_us) = (rate, reference_us),
+            true => best.rate = rate,
             false => best.limited = report.generator.limited,
         }
     }

@@ -1,7 +1,8 @@
 //! Chooses the next rate: doubles it until a step fails, and then bisects.
 //!
 //! # Promises
-//! 1. A rate is given up only after it has failed twice: one bad step on a busy machine decides nothing.
+//! 1. A rate is given up only after it has failed twice: one bad step on a busy machine decides nothing. The rate
+//!    that bounds the result has also failed in the last step, so an earlier bad spell decides nothing either.
 //! 2. The resulting rate met the objective, and the next higher one that was tried failed. Both are at most the
 //!    precision apart.
 //! 3. The search ends after a limited number of steps.
@@ -58,7 +59,12 @@ impl Search {
             },
             (Some(best), None) if best >= self.most => Next::Done(Some(best)),
             (Some(best), None) => Next::Try((best * 2.0).min(self.most)),
-            (Some(best), Some(failed)) if failed <= best * (1.0 + self.precision) => Next::Done(Some(best)),
+            (Some(best), Some(failed)) if failed <= best * (1.0 + self.precision) => {
+                match tried.last().is_some_and(|last| last.rate == failed) {
+                    true => Next::Done(Some(best)),
+                    false => Next::Try(failed),
+                }
+            }
             (Some(best), Some(failed)) => Next::Try((best + failed) / 2.0),
         }
     }
@@ -112,6 +118,15 @@ mod tests {
         for bad in 0..10 {
             let (best, tried) = search(SEARCH, |step, rate| step != bad && rate <= 50_000.0);
             assert!(best.is_some_and(|best| (47_600.0..=50_000.0).contains(&best)), "{bad}: {tried:?}");
+        }
+    }
+
+    #[test]
+    fn a_bad_spell_before_the_end_decides_nothing() {
+        for (first, length) in (0..5).flat_map(|first| [(first, 2), (first, 4)]) {
+            let (best, tried) =
+                search(SEARCH, |step, rate| !(first..first + length).contains(&step) && rate <= 50_000.0);
+            assert!(best.is_some_and(|best| (47_600.0..=50_000.0).contains(&best)), "{first}: {tried:?}");
         }
     }
 
