@@ -1,7 +1,7 @@
 //! A limited number of persistent connections to one gateway, with one request at a time each.
 //!
 //! The caller's own task writes and reads the socket. hyper's client needs a task and channels for each connection.
-//! They cost the generator two thirds more processor time, which is missing from a cluster on the same machine.
+//! With them the generator needs 1.5 times the processor time, which a cluster on the same machine then lacks.
 //!
 //! # Promises
 //! 1. There are never more connections than requested. A request without a free one waits.
