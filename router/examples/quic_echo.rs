@@ -1,4 +1,4 @@
-//! Measures the QUIC library alone on 999 connections: the ceiling for clients that each have their own.
+//! Measures the QUIC library alone on 999 connections, to compare with Wardlock on as many.
 //!
 //! 333 client sockets on one thread connect to three servers with a thread each. Each connection echoes one short
 //! message at a time. There is no Raft, no disk and no routing.

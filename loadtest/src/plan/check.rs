@@ -110,21 +110,21 @@ async fn measure(
 
 async fn search(bench: &Bench, reference: &mut Reference, demand: &Demand) -> anyhow::Result<Found> {
     let search = Search { first: demand.load, most: 1e7, precision: PRECISION };
-    let (mut tried, mut best) = (Vec::new(), Found::default());
+    let (mut tried, mut found) = (Vec::new(), Found::default());
     while let Next::Try(rate) = search.next(&tried) {
         // Enough clients that none is missing while the objective holds.
         let clients = (rate * demand.p99_ms / 1e3).clamp(100.0, 100_000.0) as u32;
         let report = bench.measure(Some(rate), clients, demand.reads, STEP).await?;
         ensure!(report.safety_violations == 0, "guarantees were broken: {}", report.safety_examples.join("; "));
-        best.references.extend(reference.since_last().await?);
+        found.references.extend(reference.since_last().await?);
         let p99 = report.latency_ms.all.p99.unwrap_or(f64::INFINITY);
         let met = p99 <= demand.p99_ms && report.errors == 0;
         eprintln!("  {rate:.0} operations/s: p99 {p99:.1} ms, {} errors", report.errors);
         tried.push(Tried { rate, met });
         match met {
-            true => best.rate = rate,
-            false => best.limited = report.generator.limited,
+            true => found.rate = rate,
+            false => found.limited = report.generator.limited,
         }
     }
-    Ok(best)
+    Ok(found)
 }
