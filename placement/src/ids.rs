@@ -72,10 +72,15 @@ impl Level {
     /// Access control: the policy, owners, snapshot form 7. A cluster gets this level with its first policy and not
     /// before, so the map tells each node whether there is one.
     pub const ACCESS: Level = Level(3);
+    /// Calls about health and about copies of nodes. It adds no command and no snapshot form, so only connections have
+    /// this level, never a map or a data directory.
+    pub const HEALTH: Level = Level(4);
+    /// The highest level of a map or a data directory.
+    pub const STORED: Level = Level::ACCESS;
     /// The level that a cluster gets by itself, once all its nodes read it.
     pub const UPGRADED: Level = Level::ELASTIC;
     /// The level of this program.
-    pub const LATEST: Level = Level::ACCESS;
+    pub const LATEST: Level = Level::HEALTH;
 }
 
 impl Default for Level {
