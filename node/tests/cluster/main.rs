@@ -4,8 +4,10 @@
 mod access;
 mod deadlocks;
 mod dns;
+mod health;
 mod hibernation;
 mod idempotency;
+mod load;
 #[path = "../log/support.rs"]
 mod log_support;
 mod members;
@@ -13,6 +15,7 @@ mod nodes;
 mod pacing;
 mod quorum;
 mod read_barrier;
+mod retries;
 mod sessions;
 mod sets;
 mod stale_reads;

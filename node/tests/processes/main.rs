@@ -5,12 +5,17 @@
 mod access;
 mod api_contract;
 mod api_extensions;
+mod certificates;
 mod cli_config;
 mod cli_usage;
 mod config;
+mod connections;
+mod copies;
+mod credentials;
 mod deploy;
 mod elect_run;
 mod faults;
+mod health;
 mod hostile;
 mod input;
 mod kills;

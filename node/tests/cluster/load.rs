@@ -1,0 +1,1 @@
+//! Calls that must not stall a node.

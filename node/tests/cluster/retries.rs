@@ -1,0 +1,1 @@
+//! Late retries, cancels and releases.

@@ -1,0 +1,1 @@
+//! Certificates of other CAs, and certificates that expire.

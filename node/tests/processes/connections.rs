@@ -1,0 +1,1 @@
+//! A gateway at its limits of connections and open files.

@@ -1,0 +1,1 @@
+//! Copied disks, wiped disks and wrong addresses.

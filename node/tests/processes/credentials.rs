@@ -1,0 +1,1 @@
+//! Commands and clients whose credentials expire or are revoked.

@@ -1,0 +1,1 @@
+//! What `doctor`, `cluster can-stop` and `/readyz` report about a damaged cluster.
