@@ -10,6 +10,7 @@
 //! | [`token`], [`jwt`] | check a bearer token |
 //! | [`rules`] | find a caller's identity, and its [`rights`] |
 //! | [`needs`] | say which rights a call needs |
+//! | [`finishing`] | say what an expired token may still do |
 //! | [`edit`] | make the next policy |
 //!
 //! | with state | job |
@@ -29,6 +30,7 @@
 pub mod audit;
 pub mod caller;
 pub mod edit;
+pub mod finishing;
 pub mod gate;
 pub mod jwt;
 pub mod needs;

@@ -27,7 +27,8 @@
 //!    was changed.
 //! 2. A holder learns that it has lost its lock before a server can grant the lock to another session. This holds while
 //!    the clocks of two machines differ in speed by at most 1 % and the process is not stopped. A process that was
-//!    stopped learns of the loss when it asks, and otherwise within half a second.
+//!    stopped learns of the loss when it asks, and otherwise within half a second. An operator's break or
+//!    revocation frees the lock at once, and the holder learns of it by its next keep-alive.
 //! 3. If a caller stops waiting for a lock, the client cancels the request in the background, so the lock does not stay
 //!    held.
 //!
@@ -39,12 +40,15 @@ mod cleanup;
 mod clock;
 mod config;
 mod connect;
+mod credentials;
 mod deadlocks;
 mod discover;
 mod election;
 mod fan_out;
 mod guard;
+mod held_grants;
 mod keep_alive;
+mod leader_reach;
 mod liveness;
 mod lock;
 mod lock_set;
@@ -88,6 +92,7 @@ pub use self::renamed::{
 };
 use self::{
     cleanup::{CleanupJob, CleanupQueue},
+    credentials::Credentials,
     keep_alive::KeepAliveLoop,
     lock_set::SingleFlight,
     request::{ShardReply, ShardRequest},
@@ -98,6 +103,7 @@ pub use self::{
     clock::{BootClock, BootTime, Clock, less_drift},
     config::{ConfigEntry, ConfigError},
     connect::{ClientBuilder, ConnectError},
+    credentials::{finishing, split_bearer},
     discover::DiscoverError,
     election::{Candidate, Election, Leader, LeaderWatch, Leadership},
     guard::Guard,
@@ -177,7 +183,11 @@ impl Client {
     /// Returns a client that makes its calls for another caller, over the same connections. The nodes check the
     /// credential. It starts no task until it opens a session or a watch.
     pub fn acting_for(&self, credential: Credential) -> Client {
-        let (router, stop) = (Arc::new(self.router().acting_for(credential)), CancellationToken::new());
+        self.with_credentials(Credentials::Fixed(Arc::new(credential)))
+    }
+
+    fn with_credentials(&self, credentials: Credentials) -> Client {
+        let (router, stop) = (Arc::new(self.router().acting_for(credentials)), CancellationToken::new());
         Client {
             inner: Arc::new(Inner {
                 keep_alives: OnceLock::new(),
@@ -261,6 +271,16 @@ impl Client {
         self.router().write(command, timeout)
     }
 
+    /// Like [`Client::write`], for a command that finishes earlier work: it cancels, releases, deregisters or closes.
+    /// The nodes accept it for ten minutes after the caller's bearer token has expired.
+    pub fn finish(
+        &self,
+        command: Command,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Outcome, Error>> + Send + '_ {
+        self.router().finish(command, timeout)
+    }
+
     /// Sends a command to the given group, as one shard does to another. The caller handles [`Outcome::StaleEpoch`].
     pub async fn write_to(&self, group: GroupId, command: Command, timeout: Duration) -> Result<Outcome, Error> {
         outcome(self.router().run(ShardRequest::op_for(group, Op::Write(command)), timeout).await)
@@ -313,6 +333,18 @@ impl Client {
     /// [`Client::write`] whose own caller has disconnected and will not retry.
     pub fn cancel_acquire(&self, acquire: Acquire) {
         self.inner.cleanup.push(CleanupJob::CancelAcquire { acquire: Box::new(acquire), open: None });
+    }
+
+    /// Like [`Client::cancel_acquire`], but returns when the request neither waits nor holds the lock. Once the cluster
+    /// has accepted the cancel, the client completes it in the background even if this call fails or is dropped.
+    ///
+    /// Returns the outcome that a retry of the request gets, such as [`Outcome::Cancelled`]. A grant in it is released.
+    pub async fn cancel_acquire_now(&self, acquire: Acquire, timeout: Duration) -> Result<Outcome, Error> {
+        let (session, request, key) = (acquire.session, acquire.request, acquire.key.clone());
+        let deadline = tokio::time::Instant::now() + timeout.min(request::FOREVER);
+        self.write(Command::Cancel { session, request, key }, timeout).await?;
+        let done = self.inner.cleanup.run(CleanupJob::CancelAcquire { acquire: Box::new(acquire), open: None });
+        tokio::time::timeout_at(deadline, done).await.unwrap_or(Err(Error::OutcomeUnknown))
     }
 
     /// Cancels a waiting upgrade in the background. Its session keeps the lock in the old mode.
@@ -375,6 +407,10 @@ fn start_keep_alives(router: &Arc<ShardRouter>, stop: &CancellationToken) -> Arc
 impl ShardRouter {
     fn write(&self, command: Command, timeout: Duration) -> impl Future<Output = Result<Outcome, Error>> + Send + '_ {
         self.run(ShardRequest::op(Op::Write(command)), timeout).map(outcome)
+    }
+
+    fn finish(&self, command: Command, timeout: Duration) -> impl Future<Output = Result<Outcome, Error>> + Send + '_ {
+        self.run(ShardRequest::finishing(command), timeout).map(outcome)
     }
 
     fn read(&self, query: Query, timeout: Duration) -> impl Future<Output = Result<Answer, Error>> + Send + '_ {

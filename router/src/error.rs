@@ -16,8 +16,8 @@ pub enum Error {
         /// The reason that the last replica gave.
         why: String,
     },
-    /// Nothing was changed: no node could be reached.
-    #[error("no node answers: {why}; check the addresses, and that UDP reaches the nodes")]
+    /// Nothing was changed: no node could be reached, or none accepts the connection.
+    #[error("{}", text::unreachable_text(why))]
     Unreachable {
         /// The error of the last attempt.
         why: String,

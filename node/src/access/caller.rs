@@ -8,12 +8,13 @@ use std::{
     },
 };
 
-use wardlock_machine::{Blocked, Key, KeyTag, Kind, Name, Outcome, SeesAll, Viewer, WallMs};
+use wardlock_machine::{Blocked, Command, Key, KeyTag, Kind, Machine, Name, Outcome, SeesAll, Viewer, WallMs};
 use wardlock_router::link::{Audience, Replier};
 use wardlock_wire::{Refusal, Response, policy::AccessMode};
 
 use super::{
     audit::Record,
+    finishing,
     gate::Records,
     lock,
     quota::{Limited, Meter},
@@ -36,6 +37,7 @@ pub struct Caller {
     /// An error only while the cluster observes.
     identified: Result<Identified, String>,
     is_enforced: bool,
+    is_finishing: bool,
     rights: Rights,
     /// For each entry of the rights, the last period in which a call was sampled.
     sampled: Box<[AtomicU32]>,
@@ -57,6 +59,7 @@ impl Caller {
         Caller {
             version: rules.policy.version,
             is_enforced: rules.policy.mode == AccessMode::On || origin.is_stranger(),
+            is_finishing: origin.is_finishing(),
             meters: meters.cloned().collect(),
             sampled: (0..rights.entries()).map(|_| AtomicU32::new(u32::MAX)).collect(),
             rules: Arc::clone(rules),
@@ -88,6 +91,22 @@ impl Caller {
     /// The end of its token.
     pub fn expires(&self) -> Option<WallMs> {
         self.identified.as_ref().ok()?.expires
+    }
+
+    /// Refuses a command that does more than [finish earlier work](finishing), if the caller may do only that.
+    #[inline]
+    pub fn check_finishing(&self, command: &Command, machine: &Machine) -> Result<(), Refusal> {
+        match (self.is_finishing, &self.identified) {
+            (true, Ok(own)) if !finishing::allows(own, command, machine, self.records.clock.wall()) => {
+                Err(Refusal::CredentialExpired)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether it may only finish earlier work, because its bearer token may have expired.
+    pub fn is_finishing(&self) -> bool {
+        self.is_finishing
     }
 
     /// Whether its calls can be refused. Otherwise they are only observed.

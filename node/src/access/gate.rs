@@ -31,8 +31,9 @@ use crate::clock::Clock;
 
 /// How long a confirmation of the policy's version holds.
 const CONFIRMED: Duration = Duration::from_secs(3);
-/// The most callers that are kept. The next one empties the table.
-const CALLERS: usize = 4_096;
+/// The maximum number of cached callers: enough for a fleet in which each client has its own JWT, so that a keep-alive
+/// needs no signature check.
+const CALLERS: usize = 32_768;
 
 /// The state while the mode is off.
 const OPEN: u64 = 0;
@@ -202,7 +203,12 @@ impl Gate {
         if caller.identity().is_some() {
             let mut callers = lock(&present.callers);
             if callers.len() >= CALLERS {
-                callers.clear();
+                let now = clock.wall();
+                callers.retain(|_, caller| caller.expires().is_none_or(|end| now < end));
+                // Otherwise the next few callers would search the table again.
+                if callers.len() > CALLERS * 3 / 4 {
+                    callers.clear();
+                }
             }
             callers.insert(origin.clone(), Arc::clone(&caller));
         }

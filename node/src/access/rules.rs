@@ -3,7 +3,10 @@
 use std::{net::IpAddr, sync::Arc};
 
 use wardlock_machine::{Name, WallMs, limits};
-use wardlock_router::link::Peer;
+use wardlock_router::{
+    client::{finishing, split_bearer},
+    link::Peer,
+};
 use wardlock_wire::{
     Refusal,
     access::{BEARER_BYTES, Credential, Proof},
@@ -53,6 +56,16 @@ impl Origin {
     /// Whether the caller has no certificate. It could not come in without access control, so no mode lets it pass.
     pub fn is_stranger(&self) -> bool {
         self.credential.as_ref().is_some_and(|credential| credential.proof == Proof::Nothing)
+    }
+
+    /// Whether the caller only finishes earlier work, so that its bearer token may have expired.
+    pub fn is_finishing(&self) -> bool {
+        self.credential.as_deref().and_then(split_bearer).is_some_and(|(_, is_finishing)| is_finishing)
+    }
+
+    /// This origin for work that the caller has already begun.
+    pub fn finishing(&self) -> Origin {
+        Origin { credential: self.credential.as_deref().map(finishing).map(Arc::new), ..self.clone() }
     }
 
     /// The caller's address, or else the sender's.
@@ -105,17 +118,18 @@ impl Rules {
     /// The identity of a caller. A credential that cannot be checked is refused, never replaced by the sender's.
     pub fn identify(&self, origin: &Origin, now: WallMs) -> Result<Identified, Refusal> {
         let local = Credential::default();
-        let Credential { proof, bearer, .. } = origin.credential.as_deref().unwrap_or(&local);
+        let credential = origin.credential.as_deref().unwrap_or(&local);
+        let (proof, bearer) = (&credential.proof, split_bearer(credential));
         let is_overlong = match proof {
             Proof::Certificate(name) | Proof::Owner(name) => name.as_str().len() > limits::LABEL_BYTES,
             Proof::Unnamed(why) => why.len() > limits::LABEL_BYTES,
             Proof::Local | Proof::Anonymous | Proof::Nothing | Proof::Console => false,
         };
-        if is_overlong || bearer.as_ref().is_some_and(|bearer| bearer.expose().len() > BEARER_BYTES) {
+        if is_overlong || bearer.is_some_and(|(bearer, _)| bearer.len() > BEARER_BYTES) {
             return Err(refused("the credential is too long"));
         }
         let caller = match bearer {
-            Some(bearer) => self.bearer(bearer.expose(), now)?,
+            Some((bearer, is_finishing)) => self.bearer(bearer, is_finishing, now)?,
             None => self.proven(origin.sender.as_ref(), proof)?,
         };
         let sender = origin.sender.as_ref().and_then(|sender| sender.as_ref().ok());
@@ -126,7 +140,7 @@ impl Rules {
         }
     }
 
-    fn bearer(&self, bearer: &str, now: WallMs) -> Result<Identified, Refusal> {
+    fn bearer(&self, bearer: &str, is_finishing: bool, now: WallMs) -> Result<Identified, Refusal> {
         let (identity, expires) = if bearer.starts_with(token::PREFIX) {
             let record = token::id(bearer).and_then(|id| self.policy.tokens.get(&id));
             let record = record.filter(|record| record.hash == token::hash(bearer));
@@ -136,7 +150,7 @@ impl Rules {
             jwt::check(&self.book.issuers, bearer, now)?
         };
         let caller = Identified { identity, is_vouched: false, expires: Some(expires) };
-        if now < expires { Ok(caller) } else { Err(Refusal::CredentialExpired) }
+        if now < expires || is_finishing { Ok(caller) } else { Err(Refusal::CredentialExpired) }
     }
 
     fn proven(&self, sender: Option<&Result<Name, String>>, proof: &Proof) -> Result<Identified, Refusal> {

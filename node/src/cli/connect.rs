@@ -1,6 +1,11 @@
 //! Connects to the cluster that `--server` names.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use clap::Args;
 use wardlock_machine::{Metadata, limits};
@@ -35,7 +40,8 @@ pub struct Server {
     #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR", global = true)]
     certs: Option<PathBuf>,
 
-    /// A file with a token or a JWT, whose identity takes the place of the certificate's.
+    /// A file with a token or a JWT, whose identity takes the place of the certificate's. It is read again each
+    /// second, so the token can be renewed while a command runs.
     #[arg(long, env = "WARDLOCK_TOKEN_FILE", value_name = "FILE", global = true)]
     token_file: Option<PathBuf>,
 
@@ -57,9 +63,9 @@ impl Server {
         if let Some(dir) = self.server.strip_prefix("unix:") {
             return console(dir).await;
         }
-        let token = self.token_file.as_deref().map(|file| text_file::read(file, BEARER_BYTES)).transpose()?;
+        let token = self.token_file.as_deref().map(token_source).transpose()?;
         let client = self.connect_by_certificate().await?;
-        Ok(token.map_or_else(|| client.clone(), |token| client.with_token(token.trim())))
+        Ok(token.map_or_else(|| client.clone(), |source| client.with_token_source(source)))
     }
 
     async fn connect_by_certificate(&self) -> Result<Client, Failure> {
@@ -83,6 +89,21 @@ impl Server {
             _ => Failure::error(chain(&error)),
         })
     }
+}
+
+/// Reads a token file, and returns the function that reads it again.
+fn token_source(path: &Path) -> Result<impl Fn() -> io::Result<String> + use<>, Failure> {
+    let first = text_file::read(path, BEARER_BYTES)?;
+    if first.trim().is_empty() {
+        return Err(Failure::usage(format!("--token-file: {} is empty", path.display())));
+    }
+    // A pipe has its content once, and stdin belongs to the command that this one may start.
+    let renewed = Some(path.to_owned()).filter(|path| path.is_file());
+    let unused = Mutex::new(Some(first.clone()));
+    Ok(move || match (unused.lock().unwrap_or_else(PoisonError::into_inner).take(), &renewed) {
+        (None, Some(path)) => text_file::read(path, BEARER_BYTES).map_err(|failure| io::Error::other(failure.message)),
+        _ => Ok(first.clone()),
+    })
 }
 
 async fn console(dir: &str) -> Result<Client, Failure> {

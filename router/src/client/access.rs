@@ -1,6 +1,6 @@
 //! Access control: the caller's identity, the policy and its changes, and the nodes' records.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use wardlock_machine::Secret;
 use wardlock_placement::{Level, NodeId};
@@ -12,6 +12,7 @@ use wardlock_wire::{
 
 use super::{
     Client, OrderError,
+    credentials::{Credentials, TokenSource},
     request::{ShardRequest, millis},
     unpack::{unexpected, unpack},
 };
@@ -19,9 +20,26 @@ use crate::{Error, random};
 
 impl Client {
     /// Returns a client whose calls have the identity of a token or a JWT, not that of the certificate. Its sessions
-    /// end with the token, because their keep-alives carry it.
+    /// end with the token, because their keep-alives carry it: for a token that is renewed, use
+    /// [`Client::with_token_source`].
     pub fn with_token(&self, token: impl Into<String>) -> Client {
         self.acting_for(Credential { bearer: Some(Secret::new(token)), ..Credential::default() })
+    }
+
+    /// Like [`Client::with_token`], for a token that is renewed. `source` returns the current token; whitespace around it
+    /// is ignored. The client asks it at most once a second, and again when the nodes refuse a token. It then retries the
+    /// call with the new one. While `source` fails or returns nothing, the last token stays in use.
+    ///
+    /// `source` runs in the client's tasks, so it must return quickly: read a local file, or a value that another task
+    /// keeps fresh. All tokens must have the same identity, because a session obeys only the identity that opened it.
+    ///
+    /// ```no_run
+    /// # fn example(client: wardlock_router::Client) {
+    /// let client = client.with_token_source(|| std::fs::read_to_string("/var/run/secrets/wardlock/token"));
+    /// # }
+    /// ```
+    pub fn with_token_source(&self, source: impl Fn() -> io::Result<String> + Send + Sync + 'static) -> Client {
+        self.with_credentials(Credentials::Source(TokenSource::new(source)))
     }
 
     /// Returns the caller's identity, as the nodes see it. In a cluster that never had a policy it asks no node.

@@ -4,6 +4,7 @@
 //! 1. A guard is valid no longer than its session and no longer than its own lease. The lease counts from the time when
 //!    the request was sent: sent + waited + lease, less 1 % for clock drift.
 //! 2. A guard that was lost once is never held again.
+//! 3. A guard whose lock was broken is lost after the session's next keep-alive: see [`super::held_grants`].
 
 use std::{fmt, future::Future, sync::Arc, time::Duration};
 
@@ -38,7 +39,7 @@ pub struct Guard {
 }
 
 /// The time until which a guard is valid. Shared with the futures that wait for its end.
-struct Validity {
+pub(super) struct Validity {
     clock: Arc<dyn Clock>,
     liveness: Arc<Liveness>,
     /// The end of the grant's own lease, if it has one.
@@ -48,7 +49,12 @@ struct Validity {
 }
 
 impl Validity {
-    fn lease_end(&self) -> Option<BootTime> {
+    /// Marks the grant as ended.
+    pub(super) fn end(&self) {
+        self.ended.cancel();
+    }
+
+    pub(super) fn lease_end(&self) -> Option<BootTime> {
         *self.lease_end.borrow()
     }
 
@@ -71,14 +77,9 @@ impl Guard {
         let ended = session.liveness().lost().child_token();
         let validity =
             Validity { clock, liveness: session.liveness().clone(), lease_end: watch::Sender::new(lease_end), ended };
-        Guard {
-            session,
-            key,
-            grant,
-            validity: Arc::new(validity),
-            renewing: tokio::sync::Mutex::default(),
-            released: false,
-        }
+        let validity = Arc::new(validity);
+        session.liveness().grants.insert(key.clone(), grant.lock_id, &validity);
+        Guard { session, key, grant, validity, renewing: tokio::sync::Mutex::default(), released: false }
     }
 
     /// Returns the fencing token. Send it with every write that this lock protects; the resource must refuse a token
@@ -139,7 +140,8 @@ impl Guard {
         held
     }
 
-    /// Completes when the lock is lost or released, before a server can grant it again. Does not borrow the guard.
+    /// Completes when the lock is lost or released, before a server can grant it again. Only an operator's break or
+    /// revocation frees the lock earlier; this then completes by the next keep-alive. Does not borrow the guard.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
         let validity = self.validity.clone();
         async move {
@@ -207,6 +209,8 @@ impl Guard {
         let convert = Convert { request, key, lock_id, mode, wait: to_millis(wait) };
         let sent = self.validity.clock.now();
         let command = Command::Convert(convert.clone());
+        // A conversion ends the old grant, which a check must not take for a break.
+        session.liveness().grants.remove(lock_id);
         let mut pending = PendingConvert { guard: self, unanswered: Some((convert, open)) };
         let result = tokio::select! {
             biased;
@@ -218,6 +222,8 @@ impl Guard {
         }
         pending.unanswered = None;
         let guard = &mut *pending.guard;
+        let held_by = result.as_ref().map_or(lock_id, |grant| grant.lock_id);
+        session.liveness().grants.insert(guard.key.clone(), held_by, &guard.validity);
         match result {
             Ok(grant) => {
                 // If the mode did not change, the grant is the same and its lease goes on.
@@ -246,7 +252,7 @@ impl Guard {
         let open = self.session.requests().begin();
         let command = Command::Release { request: open.id(), key: self.key.clone(), lock_id: self.lock_id() };
         // If this fails or is dropped before the answer, dropping `self` releases again in the background.
-        match self.session.client().write(command, TIMEOUT).await? {
+        match self.session.client().finish(command, TIMEOUT).await? {
             Outcome::Released | Outcome::Done => {
                 self.released = true;
                 Ok(())
@@ -284,6 +290,7 @@ impl Drop for PendingConvert<'_> {
 impl Drop for Guard {
     fn drop(&mut self) {
         self.validity.ended.cancel();
+        self.session.liveness().grants.remove(self.lock_id());
         if !self.released {
             let (requests, key) = (self.session.requests().clone(), self.key.clone());
             self.session.clean_up(CleanupJob::Release { requests, key, lock_id: self.lock_id() });

@@ -3,6 +3,7 @@
 //! The task sleeps until the first session is due: for its next keep-alive, for jeopardy or for its end. A keep-alive
 //! is sent after about a third of the TTL, a little earlier at random, so that sessions that were opened together
 //! spread out. Each session has at most one keep-alive under way, which can be answered until the session's deadline.
+//! With each keep-alive the task also [checks the session's grants](super::held_grants).
 
 use std::{
     collections::BTreeSet,
@@ -55,6 +56,8 @@ impl KeepAliveLoop {
     pub(crate) async fn run(&self, router: &ShardRouter) {
         let mut sessions = Sessions::default();
         let mut sending = FuturesUnordered::new();
+        // A session has at most one check in flight for each shard.
+        let (mut checks, mut checking) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             let now = router.clock.now();
             for liveness in std::mem::take(&mut *self.new.lock().unwrap_or_else(PoisonError::into_inner)) {
@@ -62,6 +65,15 @@ impl KeepAliveLoop {
             }
             while let Some(id) = sessions.next(now) {
                 if let Some(liveness) = sessions.update(id, now) {
+                    for (shard, grants) in liveness.grants.by_shard(router) {
+                        if checking.insert((id, shard)) {
+                            let liveness = Arc::clone(&liveness);
+                            checks.push(async move {
+                                liveness.grants.check(router, &grants).await;
+                                (id, shard)
+                            });
+                        }
+                    }
                     sending.push(send_keep_alive(router, liveness));
                 }
             }
@@ -70,11 +82,12 @@ impl KeepAliveLoop {
                 biased;
                 () = self.wake.notified() => {}
                 Some((id, answer)) = sending.next() => {
-                    sessions.answered(id, answer, router.clock.now());
+                    sessions.answered(id, answer, router);
                     while let Some(Some((id, answer))) = sending.next().now_or_never() {
-                        sessions.answered(id, answer, router.clock.now());
+                        sessions.answered(id, answer, router);
                     }
                 }
+                Some(checked) = checks.next() => drop(checking.remove(&checked)),
                 () = tokio::time::sleep(pause), if !sessions.due.is_empty() => {}
             }
         }
@@ -90,6 +103,11 @@ async fn send_keep_alive(
     let timeout = liveness.deadline().since(router.clock.now());
     drop(liveness);
     (id, router.keep_alive(id, timeout).await)
+}
+
+/// Whether retries of a refused keep-alive cannot help. A token source may yet replace an expired token in time.
+fn is_final(error: &Error, router: &ShardRouter) -> bool {
+    error.is_about_access() && !(*error == Error::CredentialExpired && router.credentials.is_renewable())
 }
 
 /// Returns the time of the next keep-alive, after one that was sent at `sent`.
@@ -135,7 +153,8 @@ impl Sessions {
     }
 
     /// Handles the result of a keep-alive.
-    fn answered(&mut self, id: SessionId, answer: Result<(KeptAlive, BootTime), Error>, now: BootTime) {
+    fn answered(&mut self, id: SessionId, answer: Result<(KeptAlive, BootTime), Error>, router: &ShardRouter) {
+        let now = router.clock.now();
         let Some(entry) = self.entries.get_mut(&id) else { return };
         let Some(liveness) = entry.liveness.upgrade() else { return };
         entry.send_at = Some(match answer {
@@ -146,6 +165,12 @@ impl Sessions {
                 next_keep_alive(sent, liveness.ttl)
             }
             Ok((KeptAlive::Ended | KeptAlive::Unknown, _)) => {
+                liveness.lose();
+                now
+            }
+            Err(error) if is_final(&error, router) => {
+                tracing::warn!(session = %id, %error, "a keep-alive was refused, so the session is lost");
+                let _ = liveness.refusal.set(error);
                 liveness.lose();
                 now
             }

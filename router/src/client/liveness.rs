@@ -10,7 +10,7 @@
 //! 2. The deadline is never later than the earliest time at which the server can end the session.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -18,7 +18,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wardlock_machine::SessionId;
 
-use super::clock::{BootTime, Clock, less_drift};
+use super::{
+    clock::{BootTime, Clock, less_drift},
+    held_grants::HeldGrants,
+};
+use crate::Error;
 
 /// The state of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,6 +40,9 @@ pub enum SessionState {
 pub(crate) struct Liveness {
     pub(crate) id: SessionId,
     pub(crate) ttl: Duration,
+    pub(crate) grants: HeldGrants,
+    /// The refusal of a keep-alive by which the session was lost.
+    pub(crate) refusal: OnceLock<Error>,
     clock: Arc<dyn Clock>,
     inner: Mutex<LivenessState>,
     state: watch::Sender<SessionState>,
@@ -53,7 +60,16 @@ impl Liveness {
     pub(crate) fn new(id: SessionId, ttl: Duration, sent: BootTime, clock: Arc<dyn Clock>) -> Liveness {
         let inner = Mutex::new(LivenessState { deadline: sent + less_drift(ttl), ended: false });
         let (state, _) = watch::channel(SessionState::Healthy);
-        Liveness { id, ttl, clock, inner, state, lost: CancellationToken::new() }
+        Liveness {
+            id,
+            ttl,
+            grants: HeldGrants::default(),
+            refusal: OnceLock::new(),
+            clock,
+            inner,
+            state,
+            lost: CancellationToken::new(),
+        }
     }
 
     /// Returns the current state. If the deadline has passed, the session is lost from then on.

@@ -46,7 +46,7 @@ pub enum LockError {
     #[error(transparent)]
     Path(#[from] NoPath),
     /// The session has ended, or may have ended.
-    #[error("the session is lost: it was closed, or its TTL passed without an answered keep-alive")]
+    #[error("the session is lost: it was closed, its credential was refused, or no keep-alive was answered in time")]
     SessionLost,
     /// The grant has ended: its lease ran out, or an operator broke it. Nothing was changed.
     #[error("the lock is no longer held by this grant: its lease ran out, or an operator broke it")]
@@ -164,7 +164,26 @@ impl Lock<'_> {
 
     /// Requests the lock, and waits as long as [`Lock::wait`] allows. If the future is dropped, the client leaves the
     /// queue or releases the grant in the background.
-    pub async fn acquire(self) -> Result<Guard, LockError> {
+    pub async fn acquire(mut self) -> Result<Guard, LockError> {
+        let credentials = &self.session.client().router().credentials;
+        if self.wait.is_zero() || !credentials.is_renewable() {
+            return self.request().await;
+        }
+        let until = Instant::now() + self.wait.min(FOREVER);
+        loop {
+            let credential = credentials.current();
+            // Boxed, so that the future of every other acquire stays small.
+            match Box::pin(self.clone().request()).await {
+                // A shard cancels the waits of a revoked token. This one has been replaced, so the wait goes on.
+                Err(LockError::Cancelled) if credential != credentials.current() => {
+                    self.wait = until.saturating_duration_since(Instant::now());
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn request(self) -> Result<Guard, LockError> {
         let session = self.session;
         let key = Key { kind: self.kind, name: Name::new(self.name)? };
         if let Mode::Tree(_) = self.mode {

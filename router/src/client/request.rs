@@ -26,13 +26,20 @@ pub(crate) struct ShardRequest {
     body: Body,
     /// The group, if the caller named it.
     group: Option<GroupId>,
+    /// Whether it finishes earlier work, which an expired token may still do.
+    pub(super) finishes: bool,
 }
 
 impl ShardRequest {
     /// A request to the shard of its key, or to its session's home if it has no key.
     pub(crate) fn op(op: Op) -> ShardRequest {
         let (group, epoch) = (GroupId::default(), RangeEpoch::default());
-        ShardRequest { body: Body::Shard { group, epoch, timeout_ms: 0, op }, group: None }
+        ShardRequest { body: Body::Shard { group, epoch, timeout_ms: 0, op }, group: None, finishes: false }
+    }
+
+    /// A command that finishes earlier work.
+    pub(crate) fn finishing(command: Command) -> ShardRequest {
+        ShardRequest { finishes: true, ..ShardRequest::op(Op::Write(command)) }
     }
 
     /// A request to this group.
@@ -42,22 +49,27 @@ impl ShardRequest {
 
     /// A request to move a group's leadership to the replica on node `to`.
     pub(crate) fn transfer(group: GroupId, to: NodeId) -> ShardRequest {
-        ShardRequest { body: Body::Transfer { group, to }, group: Some(group) }
+        ShardRequest { body: Body::Transfer { group, to }, group: Some(group), finishes: false }
     }
 
     /// A request for the progress of the members, with an order.
     pub(crate) fn members(order: Option<Order>) -> ShardRequest {
-        ShardRequest { body: Body::Members(order), group: Some(PLACEMENT) }
+        ShardRequest { body: Body::Members(order), group: Some(PLACEMENT), finishes: false }
     }
 
     /// A request about access control, to the placement group.
     pub(crate) fn access(call: AccessCall) -> ShardRequest {
-        ShardRequest { body: Body::Access(Box::new(call)), group: Some(PLACEMENT) }
+        ShardRequest { body: Body::Access(Box::new(call)), group: Some(PLACEMENT), finishes: false }
     }
 
     /// This request with the router's credential, if that has one.
     pub(super) fn for_caller_of(self, router: &ShardRouter) -> ShardRequest {
-        ShardRequest { body: router.for_caller(self.body), group: self.group }
+        ShardRequest { body: router.for_caller(self.body), ..self }
+    }
+
+    /// The message, for a change of its credential.
+    pub(super) fn body_mut(&mut self) -> &mut Body {
+        &mut self.body
     }
 
     /// Returns where the request goes, or `None` if the caller must name the group.

@@ -9,6 +9,7 @@
 //! | a newer map exists | fetch that map, then send again |
 //! | overloaded | the same node, after a pause |
 //! | locked by a transaction | the same node, at once: the call waits there |
+//! | token expired or invalid | the same node, if [another token](super::credentials) may be accepted |
 //! | disk full, not allowed, malformed, access denied, over quota | return the error |
 //! | connection lost, outcome unknown | the *same* command again, if it can be repeated |
 //!
@@ -40,6 +41,7 @@ use wardlock_wire::{Body, Lane, Refusal, Response};
 
 use super::{
     clock::BootTime,
+    leader_reach::LeaderReach,
     request::{FOREVER, ShardReply, ShardRequest},
     shard_router::ShardRouter,
 };
@@ -109,6 +111,9 @@ pub(crate) struct RetryState {
     pause: Duration,
     pause_max: Duration,
     hints: u32,
+    /// The number of other tokens that were tried after refusals.
+    renewals: u32,
+    leader: LeaderReach,
 }
 
 /// A call under way. Callers keep thousands of these, so it is small: one request, one attempt, and a box for retries
@@ -205,6 +210,9 @@ impl ShardRouter {
             let mut call = RetryState::new(deadline, pause_max, "no shard map yet");
             let mut next_node = None;
             loop {
+                if last_attempt.is_none() {
+                    self.credentials.refresh(request.body_mut());
+                }
                 let (attempt, answered) = match last_attempt.take() {
                     Some(last_attempt) => last_attempt,
                     None => match self.attempt(
@@ -231,8 +239,9 @@ impl ShardRouter {
                 let Attempt { routes, node, began, sent, .. } = attempt;
                 if !request.server_wait().is_zero() && began.elapsed() > answer_timeout {
                     // The node accepted the call and held it, so earlier trouble is over.
-                    call.unserved_since = None;
+                    (call.unserved_since, call.renewals) = (None, 0);
                 }
+                call.leader.note(routes.map(), node, answered.as_ref());
                 let known = routes.map().version;
                 let Some(group) = routes.group(attempt.group) else { continue };
                 let next = match answered {
@@ -243,7 +252,7 @@ impl ShardRouter {
                         call.last = Error::unavailable("the shard's range has changed");
                         RetryAction::Map(MapVersion(known.0 + 1))
                     }
-                    Some(Err(error)) => call.after_error(error, &request, group, node, known)?,
+                    Some(Err(error)) => call.after_error(self, error, &mut request, group, node, known)?,
                     None => {
                         // Retries must not overload a cluster that is merely slow.
                         answer_timeout *= 2;
@@ -284,14 +293,25 @@ impl ShardRouter {
 impl RetryState {
     pub(crate) fn new(deadline: Instant, pause_max: Duration, why: &str) -> RetryState {
         let last = Error::Unreachable { why: why.into() };
-        RetryState { deadline, maybe_applied: false, unserved_since: None, last, pause: PAUSE_MIN, pause_max, hints: 0 }
+        RetryState {
+            deadline,
+            maybe_applied: false,
+            unserved_since: None,
+            last,
+            pause: PAUSE_MIN,
+            pause_max,
+            hints: 0,
+            renewals: 0,
+            leader: LeaderReach::default(),
+        }
     }
 
     /// Decides the next step after an attempt without a response.
     pub(crate) fn after_error(
         &mut self,
+        router: &ShardRouter,
         error: CallError,
-        request: &ShardRequest,
+        request: &mut ShardRequest,
         group: &GroupRoute,
         node: NodeId,
         known: MapVersion,
@@ -304,6 +324,12 @@ impl RetryState {
             }
             CallError::Refused(refusal) => refusal,
         };
+        // The retry of a command that may have been applied only fetches its outcome.
+        let finishes = request.finishes || self.maybe_applied;
+        if router.credentials.may_retry(request.body_mut(), &refusal, finishes, &mut self.renewals) {
+            self.last = error_of(refusal);
+            return Ok(RetryAction::Same);
+        }
         let (last, next) = match refusal {
             Refusal::OutcomeUnknown => return self.after_lost_answer(request, "the answer was lost"),
             Refusal::NotLeader { hint: Some(hint) } if hint != node && self.hints < HINTS => {
@@ -362,13 +388,18 @@ impl RetryState {
         if self.maybe_applied { Error::OutcomeUnknown } else { error }
     }
 
+    /// Returns the error of a call whose time is over.
+    fn give_up(&self) -> Error {
+        self.final_error(self.leader.failure().map_or_else(|| self.last.clone(), Error::unavailable))
+    }
+
     /// Pauses before the next attempt, or ends the call with its error.
     pub(crate) async fn pause_before(&mut self, next: RetryAction) -> Result<(), Error> {
         let now = Instant::now();
         let unserved_since = *self.unserved_since.get_or_insert(now);
         let hopeless = !self.maybe_applied && now.duration_since(unserved_since) >= GIVE_UP;
         if now >= self.deadline || hopeless {
-            return Err(self.final_error(self.last.clone()));
+            return Err(self.give_up());
         }
         if matches!(next, RetryAction::Hint(_)) {
             return Ok(());
@@ -377,7 +408,7 @@ impl RetryState {
         self.pause = (self.pause * 2).min(self.pause_max);
         // An attempt so close to the deadline could only make the outcome unknown. Timers fire up to a tick late.
         if now + pause + TICK >= self.deadline {
-            return Err(self.final_error(self.last.clone()));
+            return Err(self.give_up());
         }
         tokio::time::sleep(pause).await;
         Ok(())
@@ -402,13 +433,18 @@ fn error_of(refusal: Refusal) -> Error {
 impl ShardRouter {
     /// Asks `node`, and repeats the call if it was not sent, until `timeout` ends.
     pub(crate) async fn ask(&self, node: NodeId, body: Body, timeout: Duration) -> Result<Response, Error> {
-        let (body, deadline) = (self.for_caller(body), Instant::now() + timeout.min(FOREVER));
+        let (mut body, deadline) = (self.for_caller(body), Instant::now() + timeout.min(FOREVER));
         let mut call = RetryState::new(deadline, PAUSE_MAX, "the node does not answer");
         loop {
             let answered = self.dialer.ask(node, Lane::Client, &body).by(call.deadline).await;
             call.last = match answered {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(CallError::NotSent(why))) => Error::Unreachable { why },
+                Some(Err(CallError::Refused(refusal)))
+                    if self.credentials.may_retry(&mut body, &refusal, false, &mut call.renewals) =>
+                {
+                    error_of(refusal)
+                }
                 Some(Err(CallError::Refused(refusal))) => match error_of(refusal) {
                     passing @ Error::Unavailable { .. } => passing,
                     error => return Err(error),
@@ -417,6 +453,7 @@ impl ShardRouter {
                 None => Error::Unreachable { why: format!("node {node} does not answer") },
             };
             call.pause_before(RetryAction::Same).await?;
+            self.credentials.refresh(&mut body);
         }
     }
 }

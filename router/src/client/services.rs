@@ -33,7 +33,7 @@ pub enum RegisterError {
     #[error("limit reached: {}", limit_text(*.0))]
     Limit(Limit),
     /// The session has ended, or may have ended.
-    #[error("the session is lost: it was closed, or its TTL passed without an answered keep-alive")]
+    #[error("the session is lost: it was closed, its credential was refused, or no keep-alive was answered in time")]
     SessionLost,
     /// Nothing was changed: the instance is not registered, or another session has registered it since.
     #[error("the instance is not registered by this session: it was removed, or another session has registered it")]
@@ -216,7 +216,7 @@ impl Registration {
 
     /// Removes the instance, unless another session has registered it since.
     pub async fn deregister(mut self) -> Result<(), RegisterError> {
-        let outcome = self.session.client().write(self.deregistration(), TIMEOUT).await?;
+        let outcome = self.session.client().finish(self.deregistration(), TIMEOUT).await?;
         self.is_there = false;
         match outcome {
             Outcome::Deregistered(_) => Ok(()),

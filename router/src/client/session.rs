@@ -144,6 +144,12 @@ impl Session {
         self.inner.liveness.state()
     }
 
+    /// Returns the error with which the cluster refused a keep-alive, if that is why the session is lost: the credential
+    /// was revoked or has expired, or no rule allows the session.
+    pub fn refusal(&self) -> Option<Error> {
+        self.inner.liveness.refusal.get().cloned()
+    }
+
     /// Returns a receiver of every change of the state.
     pub fn changed(&self) -> watch::Receiver<SessionState> {
         self.inner.liveness.watch()
@@ -175,7 +181,7 @@ impl Session {
     pub async fn close(self) -> Result<(), Error> {
         self.inner.liveness.lose();
         let closing = Command::CloseSession { session: self.id() };
-        let outcome = self.client().write(closing, TIMEOUT).await?;
+        let outcome = self.client().finish(closing, TIMEOUT).await?;
         self.inner.closed.store(true, Ordering::Relaxed);
         match outcome {
             Outcome::Closing | Outcome::Done | Outcome::Ended | Outcome::UnknownSession => Ok(()),
@@ -192,7 +198,7 @@ impl Session {
     }
 
     pub(crate) fn clean_up(&self, job: CleanupJob) {
-        self.inner.client.inner.cleanup.push(job);
+        self.inner.client.inner.cleanup.push_for_session(job);
     }
 }
 

@@ -24,14 +24,16 @@ use tokio::{
     time::timeout,
 };
 use wardlock_placement::{MapVersion, NodeId, ShardMap};
-use wardlock_wire::{Body, Lane, Response, access::Credential};
+use wardlock_wire::{Body, Lane, Response};
 
 use super::{
     clock::Clock,
+    credentials::Credentials,
     request::{SILENCE, millis},
 };
 use crate::{
     Error,
+    error::text::is_rejection,
     link::{CallError, PendingReply, Transport},
     random,
     route_table::RouteTable,
@@ -83,8 +85,7 @@ impl Dialer for DirectDialer {
 /// Sends the calls of one caller.
 pub(crate) struct ShardRouter {
     routing: Arc<Routing>,
-    /// The caller, unless it is the client itself.
-    credential: Option<Arc<Credential>>,
+    pub(crate) credentials: Credentials,
 }
 
 impl Deref for ShardRouter {
@@ -131,18 +132,18 @@ impl ShardRouter {
             wake: Notify::new(),
             served: watch::Sender::new((0, Ok(()))),
         };
-        ShardRouter { routing: Arc::new(routing), credential: None }
+        ShardRouter { routing: Arc::new(routing), credentials: Credentials::Own }
     }
 
     /// Returns a router over the same connections for another caller.
-    pub(crate) fn acting_for(&self, credential: Credential) -> ShardRouter {
-        ShardRouter { routing: Arc::clone(&self.routing), credential: Some(Arc::new(credential)) }
+    pub(crate) fn acting_for(&self, credentials: Credentials) -> ShardRouter {
+        ShardRouter { routing: Arc::clone(&self.routing), credentials }
     }
 
     /// Returns the call with the caller's credential, if there is one.
     pub(crate) fn for_caller(&self, body: Body) -> Body {
-        match &self.credential {
-            Some(credential) => body.on_behalf_of(credential),
+        match self.credentials.current() {
+            Some(credential) => body.on_behalf_of(&credential),
             None => body,
         }
     }
@@ -294,6 +295,8 @@ impl ShardRouter {
             }
             match dialed.next().await {
                 Some(Ok(node)) => return Ok(node),
+                // A node that rejects this client says more than a seed that is down.
+                Some(Err(_)) if is_rejection(&last) => {}
                 Some(Err(why)) => last = why,
                 None => break,
             }

@@ -119,6 +119,7 @@ impl ShardRouter {
             let Some(node) = next.take().filter(|node| replicas.contains(node)).or_else(any) else {
                 return Err(Error::unavailable("the shard has no replicas"));
             };
+            self.credentials.refresh(request.body_mut());
             let now = Instant::now();
             let own_timeout = answer_timeout.min(deadline.saturating_duration_since(now));
             let reply = self.dialer.ask(node, Lane::Client, request.address(group.id, epoch, own_timeout));
@@ -126,7 +127,7 @@ impl ShardRouter {
             let then = match reply.by(deadline.min(now + own_timeout + GRACE)).await {
                 Some(Ok(Response::Stale { answer, age_ms })) => return Ok((answer, age_ms)),
                 Some(Ok(other)) => return Err(unexpected(&other)),
-                Some(Err(error)) => call.after_error(error, &request, group, node, known)?,
+                Some(Err(error)) => call.after_error(self, error, &mut request, group, node, known)?,
                 None => call.after_lost_answer(&request, "the node does not answer")?,
             };
             next = group.next(node);

@@ -2,6 +2,26 @@
 
 use wardlock_machine::{Blocked, Limit, Mode, limits};
 
+/// The beginnings of [`DialError`](crate::link::quic::DialError)'s texts for a node that answers and rejects this client.
+const BAD_CERTIFICATE: &str = "certificate not accepted: ";
+const REFUSED: &str = "refused: ";
+
+/// Whether a connection failed although the node answers.
+pub(crate) fn is_rejection(why: &str) -> bool {
+    why.contains(BAD_CERTIFICATE) || why.contains(REFUSED)
+}
+
+/// Describes a failure to connect, with the advice that fits its cause.
+pub(crate) fn unreachable_text(why: &str) -> String {
+    if why.contains(BAD_CERTIFICATE) {
+        format!("the TLS handshake failed: {why}; check that the certificate and ca.pem are valid for this cluster")
+    } else if why.contains(REFUSED) {
+        format!("the connection was rejected: {why}")
+    } else {
+        format!("no node answers: {why}; check the addresses, and that UDP reaches the nodes")
+    }
+}
+
 /// Describes a reached limit, and what to do about it.
 pub(crate) fn limit_text(limit: Limit) -> String {
     let shard = |most: usize, things: &str| format!("the shard already has {} {things}", grouped(most));

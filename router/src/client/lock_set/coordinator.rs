@@ -126,6 +126,7 @@ impl Client {
         let mut round = 0;
         loop {
             let mut set = SetCoordinator::new(self, request, ids, round)?;
+            let credential = self.router().credentials.current();
             let acquired = set.acquire(request, began, round).await;
             round += 2;
             match acquired {
@@ -135,8 +136,11 @@ impl Client {
                 }
                 Err(why) => {
                     let why = set.release(why).await;
-                    // The reservation ended for another reason than a held lock, so begin again.
-                    if why != AcquireSetError::Gone || Instant::now() >= until.max(began + GIVE_UP) {
+                    // The reservation ended for another reason than a held lock, or the wait ended with a token that
+                    // has been replaced, so begin again.
+                    let is_replaced = why == AcquireSetError::Refused(Outcome::Cancelled)
+                        && credential != self.router().credentials.current();
+                    if why != AcquireSetError::Gone && !is_replaced || Instant::now() >= until.max(began + GIVE_UP) {
                         return Err(why);
                     }
                     sleep(ASK_AGAIN).await;
@@ -302,7 +306,7 @@ impl SetCoordinator<'_> {
     async fn find_refusal(&mut self) -> AcquireSetError {
         let client = self.client;
         let asked = join_all(self.parts.iter_mut().map(|part| async {
-            let answer = client.write(part.repeat(), TIMEOUT).await;
+            let answer = client.finish(part.repeat(), TIMEOUT).await;
             part.state = match &answer {
                 Ok(Outcome::Reserved) => PartState::Reserved,
                 Ok(Outcome::Claimed(grants)) => PartState::Claimed(grants.clone()),
@@ -350,7 +354,7 @@ impl SetCoordinator<'_> {
         }
         let known = self.parts.iter_mut().filter(|part| !matches!(part.state, PartState::Nothing | PartState::Unknown));
         join_all(known.map(|part| async {
-            if client.write(part.cancel(), RELEASE_TIMEOUT).await.is_ok() {
+            if client.finish(part.cancel(), RELEASE_TIMEOUT).await.is_ok() {
                 part.state = PartState::Nothing;
             }
         }))

@@ -111,7 +111,7 @@ impl Part {
     pub(super) async fn claim(&mut self, client: &Client) -> Result<(), AcquireSetError> {
         let Reserve { session, request, members, .. } = &self.command;
         let command = Command::Claim { session: *session, request: *request, key: members[0].key.clone() };
-        match client.write(command, TIMEOUT).await? {
+        match client.finish(command, TIMEOUT).await? {
             Outcome::Claimed(grants) => {
                 self.state = PartState::Claimed(grants);
                 Ok(())
@@ -162,7 +162,7 @@ pub(super) async fn keep_reserved(client: &Client, parts: &[Part], due: &mut Ins
     loop {
         sleep_until(*due).await;
         *due = Instant::now() + REPEAT;
-        let repeats = parts.iter().map(async |part| (part, client.write(part.repeat(), REPEAT).await));
+        let repeats = parts.iter().map(async |part| (part, client.finish(part.repeat(), REPEAT).await));
         for (part, answer) in join_all(repeats).await {
             match answer {
                 // Without an answer the part may still be reserved; the claim will show it.

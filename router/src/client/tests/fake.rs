@@ -202,6 +202,7 @@ pub(super) fn grant(acquire: &Acquire, token: u64, waited: Millis) -> Grant {
 pub(super) fn healthy(op: &Op) -> Reply {
     match op {
         Op::KeepAlive { .. } => Reply::Now(Ok(Response::KeptAlive(wardlock_wire::KeptAlive::Alive))),
+        Op::Read(Query::Fence { checks }) => Reply::Now(Ok(Response::Answer(Answer::Fence(vec![true; checks.len()])))),
         Op::Write(Command::OpenSession { .. }) => outcome(Outcome::Opened { created: WallMs(0) }),
         Op::Write(Command::CloseSession { .. }) => outcome(Outcome::Closing),
         Op::Write(Command::Acquire(acquire)) => outcome(Outcome::Granted(grant(acquire, 1, Millis(0)))),

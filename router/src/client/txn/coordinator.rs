@@ -276,6 +276,6 @@ impl Attempt<'_> {
     async fn decide(&self, begun: Stamp, commit: Option<Ran>) -> Result<Outcome, Error> {
         let record = self.plan.parts[0].key.clone();
         let decide = DecideTxn { id: self.id, request: self.request, record, begun, commit };
-        self.client.write(Command::DecideTxn(decide), self.left().max(DECISION_TIMEOUT)).await
+        self.client.finish(Command::DecideTxn(decide), self.left().max(DECISION_TIMEOUT)).await
     }
 }

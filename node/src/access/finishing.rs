@@ -1,0 +1,39 @@
+//! What an expired bearer token may still do: finish work of its identity, and start nothing.
+//!
+//! A gateway or a client owes its caller the cancel of a wait, the release of a late grant and the end of a set or a
+//! transaction, whenever the caller's token expires. It marks the token for these commands. The caller of a gateway
+//! cannot, so a new HTTP request with an expired token is refused whatever it asks for.
+//!
+//! Lists show the ids of sessions and grants, so a leaked token could end them. Commands that name only these are
+//! therefore accepted for [`GRACE`]. The id of a transaction or of a gateway's request is known only to its sender, so
+//! commands that name one are accepted for as long as a wait may last.
+
+use wardlock_machine::{Acquire, Command, Convert, Machine, Millis, RequestId, Reserve, WallMs};
+
+use super::rules::Identified;
+
+/// How long after its expiry a token can release, deregister and close.
+pub const GRACE: Millis = Millis(600_000);
+
+/// Whether a caller whose token may have expired can send this command.
+pub fn allows(caller: &Identified, command: &Command, machine: &Machine, now: WallMs) -> bool {
+    let owner = command.session().and_then(|session| machine.session_owner(session));
+    if owner.is_some_and(|owner| *owner != caller.identity) {
+        return false;
+    }
+    let is_recent = caller.expires.is_none_or(|expires| now.0 < expires.0.saturating_add(GRACE.0));
+    let may_name = |request: &RequestId| is_recent || matches!(request, RequestId::Keyed { .. });
+    match command {
+        Command::Release { .. } | Command::CloseSession { .. } | Command::Deregister { session: Some(_), .. } => {
+            is_recent
+        }
+        Command::Cancel { request, .. } | Command::Withdraw { request, .. } | Command::Claim { request, .. } => {
+            may_name(request)
+        }
+        Command::DecideTxn(_) => true,
+        Command::Acquire(Acquire { request, .. })
+        | Command::Convert(Convert { request, .. })
+        | Command::Reserve(Reserve { request, .. }) => may_name(request) && machine.is_known_retry(command),
+        _ => false,
+    }
+}
