@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{fields, ids::*, machine::Machine, sets::part_id, terms::Mode};
+use crate::{Acquire, Command, Convert, Reserve, fields, ids::*, machine::Machine, sets::part_id, terms::Mode};
 
 /// The things that one owner or one prefix has in a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,6 +95,22 @@ impl Machine {
         let waiter = self.manager.attached.get(&session).and_then(|attached| self.waits_for(attached, key));
         let waiter = waiter.filter(|waiter| waiter.ask.request.is_same(&request));
         waiter.map(|waiter| (key.clone(), waiter.ask.mode)).into_iter().collect()
+    }
+
+    /// Whether a command is a request for locks that the shard has seen before, so that it starts nothing new.
+    pub fn is_known_retry(&self, command: &Command) -> bool {
+        let (Command::Acquire(Acquire { request, .. })
+        | Command::Convert(Convert { request, .. })
+        | Command::Reserve(Reserve { request, .. })) = *command
+        else {
+            return false;
+        };
+        let Some((session, key)) = command.session().zip(command.key()) else { return false };
+        let Some(attached) = self.manager.attached.get(&session) else { return false };
+        let held = self.locks.find(key).and_then(|at| self.locks.entry(at).1.holder(attached.held.get(at)?));
+        attached.answers.peek(request).is_some()
+            || held.is_some_and(|held| held.ask.request.is_same(&request))
+            || !self.awaited(session, request, key).is_empty()
     }
 
     pub(crate) fn owners(&self) -> Owners {

@@ -19,10 +19,14 @@ impl Host {
     /// Decides about a call, and gives its reply the caller.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn admit(&self, caller: Arc<Caller>, body: &mut Body, reply: &mut Replier) -> Result<(), Refusal> {
+        // The shard's leader decides which commands finish earlier work.
+        if caller.is_finishing() && !matches!(body, Body::Shard { op: Op::Write(_), .. }) {
+            return Err(Refusal::CredentialExpired);
+        }
         match body {
             Body::Shard { group, op, .. } => {
                 self.check_rules(&caller, *group, op)?;
-                if !caller.meters.is_empty() {
+                if !caller.meters.is_empty() && !self.is_known_retry(*group, op) {
                     self.check_quotas(&caller, *group, op, reply.connection())?;
                 }
                 reply.set_audience(self.fit_to_caller(caller, op));
@@ -82,6 +86,12 @@ impl Host {
             }
             owns => Ok(owns == Some(true)),
         }
+    }
+
+    /// Whether an operation only fetches the outcome of an earlier request, as the cancel of a wait does.
+    fn is_known_retry(&self, id: GroupId, op: &Op) -> bool {
+        let Op::Write(command) = op else { return false };
+        self.group(id).and_then(|group| group.replica.machine(|machine| machine.is_known_retry(command))) == Some(true)
     }
 
     fn check_quotas(&self, caller: &Caller, id: GroupId, op: &Op, connection: u64) -> Result<(), Refusal> {

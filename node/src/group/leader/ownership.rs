@@ -58,6 +58,9 @@ impl Leader {
             Op::Write(command) => command,
             _ => return None,
         };
+        if let Err(refusal) = caller.check_finishing(command, machine) {
+            return Some(Err(refusal));
+        }
         let owner = command.session().and_then(|session| self.owner(machine, session));
         let of_session = owner.filter(|owner| Some(*owner) != caller.identity()).and_then(|owner| match command {
             // The machine answers that the id is taken.
@@ -105,7 +108,8 @@ impl Leader {
             let awaited = Some(machine.awaited(session, request, key)).filter(|awaited| !awaited.is_empty())?;
             let may_hold =
                 |caller: &Caller| awaited.iter().try_for_each(|(key, mode)| caller.check(&to_hold(key, *mode)));
-            gate.resolve(&caller.origin).and_then(|caller| caller.as_deref().map_or(Ok(()), may_hold)).err()
+            // A wait goes on after its token has expired.
+            gate.resolve(&caller.origin.finishing()).and_then(|caller| caller.as_deref().map_or(Ok(()), may_hold)).err()
         });
         refused.into_iter().for_each(|cancel| self.queue(cancel, Recipient::Nobody));
         let policy = &present.rules.policy;

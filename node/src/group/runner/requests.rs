@@ -65,7 +65,7 @@ impl Runner {
                     let refusal = match () {
                         // The caller has stopped waiting, and nothing was done.
                         () if request.until <= now || !has_quorum => Some(Refusal::NoQuorum),
-                        () if disk_low && matches!(&request.op, Op::Write(command) if command.grows()) => {
+                        () if disk_low && matches!(&request.op, Op::Write(command) if command.grows() && !machine.is_known_retry(command)) => {
                             Some(Refusal::DiskFull)
                         }
                         () if matches!(request.op, Op::Write(_)) && request.op.level() > leader.level => {
