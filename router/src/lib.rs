@@ -13,6 +13,7 @@ pub mod forecast;
 pub mod http;
 pub mod link;
 mod log_throttle;
+pub mod open_files;
 mod pattern_index;
 pub mod random;
 mod route_table;

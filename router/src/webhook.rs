@@ -29,6 +29,7 @@ mod target;
 
 pub use address::is_public;
 pub use post::{Headers, PostError, Roots, RootsError, Undelivered, WebhookClient};
+pub(crate) use race::ABREAST;
 pub use sign::sign;
 pub use target::{Origin, Target, TargetError, TargetRefused, Targets};
 

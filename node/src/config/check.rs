@@ -9,6 +9,7 @@ use std::{
 
 use wardlock_placement::NodeId;
 use wardlock_router::{
+    http::server::{CONNECTIONS, CONNECTIONS_MIN},
     split_host_port,
     tls::Identity,
     webhook::{Origin, Roots, Targets},
@@ -101,6 +102,10 @@ impl Fields {
         }
 
         let http_origins = origins("http_origins", &fields.http_origins.unwrap_or_default())?;
+        let http_connections = fields.http_connections.unwrap_or(CONNECTIONS);
+        if http_connections < CONNECTIONS_MIN {
+            return wrong("http_connections", format!("must be at least {CONNECTIONS_MIN}"));
+        }
 
         let shards = required("shards", fields.shards)?;
         if !(1..=SHARDS_MAX).contains(&shards) {
@@ -145,6 +150,7 @@ impl Fields {
             advertise_quic,
             listen_http: fields.listen_http,
             advertise_http,
+            http_connections,
             listen_probes: fields.listen_probes,
             http_origins,
             seeds,

@@ -7,6 +7,7 @@ use std::{
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
+use wardlock_router::http::server::CONNECTIONS;
 
 use super::peers::Peers;
 
@@ -53,6 +54,12 @@ pub struct Fields {
     #[arg(long, env = "WARDLOCK_ADVERTISE_HTTP", value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advertise_http: Option<String>,
+
+    /// The maximum number of connections to the gateway, from one address or from many. Each needs a file and some
+    /// tens of kilobytes of memory. A lower hard limit of open files (`ulimit -Hn`) reduces it. [default: 50000]
+    #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http_connections: Option<usize>,
 
     /// The address of a listener for `/livez`, `/readyz` and `/metrics` alone, over plain HTTP: for load balancers,
     /// Prometheus servers and kubelets without a certificate. It may be beyond loopback: its callers can read the
@@ -207,6 +214,7 @@ impl Fields {
         Fields {
             cluster: Some("wardlock".to_owned()),
             listen_quic: Some(SocketAddr::from(([127, 0, 0, 1], 7401))),
+            http_connections: Some(CONNECTIONS),
             shards: Some(16),
             replace_after_s: Some(wardlock_placement::REPLACE_AFTER.as_secs()),
             heartbeat_ms: Some(150),

@@ -27,6 +27,8 @@ pub struct Settings {
     pub listen_http: Option<SocketAddr>,
     /// The `host:port` by which others reach the gateway.
     pub advertise_http: Option<String>,
+    /// The maximum number of connections to the gateway.
+    pub http_connections: usize,
     /// The address of its listener for probes and metrics without certificates, if it has one.
     pub listen_probes: Option<SocketAddr>,
     /// Other origins whose pages may call the gateway from a browser.

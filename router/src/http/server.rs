@@ -57,6 +57,11 @@ use crate::{
 /// headers; another number would cost an allocation for each request.
 const HEAD_BYTES: usize = 16 * 1024;
 
+/// The default maximum number of connections.
+pub const CONNECTIONS: usize = 50_000;
+/// The lowest maximum that can be configured. It leaves room for a wait, a keep-alive and a probe.
+pub const CONNECTIONS_MIN: usize = 4;
+
 /// How the gateway listens.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {

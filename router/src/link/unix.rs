@@ -29,12 +29,10 @@ use wardlock_wire::{
 };
 
 use super::{CallError, CallResult, PendingReply, Transport, pending::Pending};
-use crate::Dialer;
+use crate::{Dialer, open_files};
 
 /// The socket's name in the data directory.
 pub const SOCKET: &str = "console.sock";
-/// The most calls at once: one for each shard, and some more.
-const CALLS: usize = 1_100;
 /// The longest time of one call.
 const LONGEST: Duration = Duration::from_secs(70);
 /// The pause after an error of the socket.
@@ -54,12 +52,12 @@ pub async fn serve(dir: &Path, own: NodeId, transport: &dyn Transport) -> io::Re
     let listener = UnixListener::bind(&path)?;
     fs::set_permissions(&path, Permissions::from_mode(0o600))?;
     let credential = Arc::new(Credential::of(Proof::Console));
-    let mut running = FuturesUnordered::new();
+    let (mut running, calls) = (FuturesUnordered::new(), open_files::ADMIN.get());
     loop {
         tokio::select! {
             biased;
             Some(_) = running.next(), if !running.is_empty() => {}
-            accepted = listener.accept(), if running.len() < CALLS => match accepted {
+            accepted = listener.accept(), if running.len() < calls => match accepted {
                 Ok((stream, _)) => running.push(timeout(LONGEST, forward(stream, own, transport, &credential))),
                 Err(_) => sleep(PAUSE).await,
             },

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 /// How long an address can take before the next one is tried in parallel.
 const STAGGER: Duration = Duration::from_millis(250);
 /// The most parallel attempts, because each takes a socket.
-const ABREAST: usize = 4;
+pub(crate) const ABREAST: usize = 4;
 
 /// Returns the first connection that succeeds. If none does, returns the error of the last attempt to fail.
 pub(super) async fn first<C, E, F>(addresses: &[SocketAddr], connect: impl Fn(SocketAddr) -> F) -> Result<C, Option<E>>
