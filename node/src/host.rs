@@ -29,6 +29,7 @@ mod dispatch;
 mod drain;
 mod founding;
 mod gauges;
+mod health;
 mod heartbeat;
 mod map_sync;
 mod moves;
@@ -54,7 +55,7 @@ use futures_util::future::join_all;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use wardlock_placement::{Disk, Goal, GroupId, Level, NodeId, ReplicaId, ShardMap};
-use wardlock_router::{Client, link::Transport, random};
+use wardlock_router::{Client, findings::Findings, link::Transport, random};
 use wardlock_wire::Vitals;
 
 pub use self::{dispatch::HostService, founding::Start};
@@ -146,6 +147,8 @@ pub struct Host {
     /// Bounds the operators' orders that wait for their commit.
     held_orders: Arc<Semaphore>,
     stale_metrics: StaleMetrics,
+    findings: Findings,
+    router_reports: health::RouterReports,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -203,6 +206,8 @@ impl Host {
             held_maps: Arc::new(Semaphore::new(1024)),
             held_orders: Arc::new(Semaphore::new(64)),
             stale_metrics: StaleMetrics::default(),
+            findings: Findings::default(),
+            router_reports: health::RouterReports::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             parts,

@@ -9,6 +9,7 @@ pub mod client;
 pub mod deadlock;
 pub mod dns;
 mod error;
+pub mod findings;
 pub mod forecast;
 pub mod http;
 pub mod link;

@@ -12,9 +12,9 @@ use wardlock_placement::{
     Change, GroupId, HashKey, MapVersion, Node, NodeId, Placement, ReplicaId, limits as placement_limits,
 };
 use wardlock_wire::{
-    ANY_CLUSTER, Body, ClientCertificate, GroupStatus, Heat, Hello, IdleGroup, KeptAlive, Lane, LeaderAnswer,
-    LeaderQuery, LeadershipClaim, Message, Op, Outstanding, Refusal, Report, Response, Standing, Status, VERSION,
-    Vitals,
+    ANY_CLUSTER, Body, ClientCertificate, Finding, GroupStatus, Heat, Hello, IdleGroup, KeptAlive, Lane, LeaderAnswer,
+    LeaderQuery, LeadershipClaim, Message, NodeHealth, Op, Outstanding, Refusal, Report, Response, Standing, Status,
+    VERSION, Vitals,
     access::{AccessCall, Credential, PolicySync, Proof},
     frame::encode,
     policy::{Edit, RulesFile},
@@ -71,12 +71,15 @@ fn all_messages() -> Vec<Message> {
     let group = GroupId(3);
     let session = machine::session(1);
     let addresses = Node { quic: "h:1".into(), http: Some("h:2".into()), domain: None };
+    let finding = Finding::new("code", "what", "why", "act");
     let mut bodies: Vec<Body> = vec![
         Body::Map { known: MapVersion(3), wait_ms: 100 },
         Body::Report(Report { node: NodeId(1), addresses, leads: vec![group, GroupId(4)], waits: vec![group] }),
         Body::Transfer { group, to: NodeId(2) },
         Body::Status,
         Body::Clients,
+        Body::Health,
+        Body::Findings(vec![finding.clone()]),
         Body::Members(Some(wardlock_placement::Order::Move { group, from: NodeId(1), to: NodeId(2) })),
         Body::Confirm(vec![LeadershipClaim { group, to: ReplicaId(8), vote: VOTE }; 2]),
         Body::Hibernating(vec![IdleGroup { claim: LeadershipClaim { group, to: ReplicaId(8), vote: VOTE }, last: 9 }]),
@@ -133,6 +136,7 @@ fn all_messages() -> Vec<Message> {
         Response::Recalled(LeaderAnswer::Tightest(Vec::new())),
         Response::Recalled(LeaderAnswer::Outstanding(Some(Outstanding { events: 3, ..Outstanding::default() }))),
         Response::Done,
+        Response::Health(Box::new(NodeHealth { findings: vec![finding], ..NodeHealth::default() })),
         Response::Marked { revision: Revision(9), answer: Answer::Configs(Vec::new()) },
         Response::Confirmed(vec![Standing::Stands, Standing::Deposed, Standing::Unknown]),
         Response::Stale { answer: Answer::Object(None), age_ms: Some(12) },

@@ -33,7 +33,9 @@ impl Host {
                 return Ok(());
             }
             Body::Transfer { .. } | Body::Members(Some(_)) => caller.check(&ADMINISTER)?,
-            Body::Status | Body::Clients | Body::Members(None) => caller.check(&READ_CLUSTER)?,
+            Body::Status | Body::Clients | Body::Members(None) | Body::Health | Body::Findings(_) => {
+                caller.check(&READ_CLUSTER)?;
+            }
             // A change of the policy gets its line in the audit where it is made.
             Body::Access(call) if **call != AccessCall::Introduce => caller.require(&ADMINISTER)?,
             // No client finds a node without the map.

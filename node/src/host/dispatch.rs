@@ -46,6 +46,7 @@ impl CallHandler for HostService {
 
     fn closed(&self, peer: &Peer) {
         let Some(host) = self.0.get() else { return };
+        host.router_reports.remove(peer);
         // Followers get this, too: one may be about to lead, with requests of this connection in its inbox.
         for group in host.groups.iter().filter(|group| group.id != PLACEMENT) {
             group.inbox.closed(peer.connection);
@@ -122,6 +123,8 @@ impl Host {
             Body::Status if self.is_draining() => reply.send(Err(Refusal::Stopping)),
             Body::Status => reply.send(Ok(Response::Status(self.status()))),
             Body::Clients => reply.send(Ok(Response::Clients(self.parts.transport.clients()))),
+            Body::Health => self.answer_health(reply),
+            Body::Findings(findings) => reply.send(self.router_reports.put(peer, findings, self.parts.clock.now())),
         }
     }
 

@@ -71,6 +71,8 @@ pub enum ClientCall {
     Members(Option<Order>),
     /// [`Body::Access`].
     Access(Box<AccessCall>),
+    /// [`Body::Health`].
+    Health,
 }
 
 impl From<ClientCall> for Body {
@@ -82,6 +84,7 @@ impl From<ClientCall> for Body {
             ClientCall::Clients => Body::Clients,
             ClientCall::Members(order) => Body::Members(order),
             ClientCall::Access(call) => Body::Access(call),
+            ClientCall::Health => Body::Health,
         }
     }
 }
@@ -96,6 +99,7 @@ impl Body {
             Body::Clients => ClientCall::Clients,
             Body::Members(order) => ClientCall::Members(order),
             Body::Access(call) => ClientCall::Access(call),
+            Body::Health => ClientCall::Health,
             Body::Raft { .. }
             | Body::Map { .. }
             | Body::Report(_)
@@ -103,6 +107,7 @@ impl Body {
             | Body::Hibernating(_)
             | Body::Presence(_)
             | Body::For(..)
+            | Body::Findings(_)
             | Body::PolicySync(_) => return self,
         };
         Body::For(credential.clone(), Box::new(call))

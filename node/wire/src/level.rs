@@ -4,7 +4,7 @@
 use wardlock_machine::{Command, Outcome};
 use wardlock_placement::Level;
 
-use crate::{Body, LeaderQuery, Op, Refusal, Response, raft::RaftRequest};
+use crate::{Body, LeaderQuery, Op, Refusal, Response, access::ClientCall, raft::RaftRequest};
 
 impl Body {
     /// The lowest level that reads this call.
@@ -16,6 +16,8 @@ impl Body {
             | Body::Hibernating(_)
             | Body::Presence(_)
             | Body::Members(_) => Level::ELASTIC,
+            Body::Health | Body::Findings(_) => Level::HEALTH,
+            Body::For(_, call) if matches!(**call, ClientCall::Health) => Level::HEALTH,
             Body::For(..) | Body::Access(_) | Body::PolicySync(_) => Level::ACCESS,
             Body::Raft { .. }
             | Body::Map { .. }

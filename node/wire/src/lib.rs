@@ -6,6 +6,7 @@
 
 pub mod access;
 pub mod frame;
+pub mod health;
 mod level;
 pub mod message;
 pub mod observed_leader;
@@ -14,6 +15,7 @@ pub mod presence;
 pub mod raft;
 pub mod stats;
 
+pub use health::*;
 pub use message::*;
 pub use observed_leader::ObservedLeader;
 pub use presence::*;

@@ -12,6 +12,7 @@ use wardlock_placement::{GroupId, Lineage, MapVersion, NodeId, Order, Progress, 
 
 use crate::{
     access::{AccessAnswer, AccessCall, ClientCall, Credential, PolicySync, PolicyUpdate},
+    health::{Finding, NodeHealth},
     presence::Presence,
     raft::{RaftReply, RaftRequest, Vote},
     stats::{LeaderAnswer, LeaderQuery, Pulse, Vitals},
@@ -144,6 +145,10 @@ pub enum Body {
     Access(Box<AccessCall>),
     /// Asks for a newer policy of access control. Only nodes send it.
     PolicySync(PolicySync),
+    /// Asks for a node's own findings, its links and its limits.
+    Health,
+    /// A router's current findings. They replace its earlier ones, and expire unless it sends them again.
+    Findings(Vec<Finding>),
 }
 
 /// A hibernating group, as its leader describes it to a follower.
@@ -237,7 +242,7 @@ pub enum Response {
     Map(Option<ShardMap>),
     /// To [`Body::Status`].
     Status(Status),
-    /// To [`Body::Report`], [`Body::Presence`] and [`Body::Transfer`].
+    /// To [`Body::Report`], [`Body::Presence`], [`Body::Transfer`] and [`Body::Findings`].
     Done,
     /// To [`Body::Confirm`], one for each claim, in order.
     Confirmed(Vec<Standing>),
@@ -272,6 +277,8 @@ pub enum Response {
     Access(Box<AccessAnswer>),
     /// To [`Body::PolicySync`].
     PolicyUpdate(Box<PolicyUpdate>),
+    /// To [`Body::Health`].
+    Health(Box<NodeHealth>),
 }
 
 impl Response {

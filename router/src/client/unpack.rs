@@ -50,6 +50,7 @@ impl Received for Response {
             Response::Map(_) | Response::WholeMap(_) => "a shard map",
             Response::Members(_) => "the progress of the members",
             Response::Status(_) => "a status",
+            Response::Health(_) => "the health of a node",
             Response::Done => "a confirmation",
             Response::Confirmed(_) | Response::Hibernating(_) => "confirmed leaderships",
             Response::Stale { .. } => "a stale answer",

@@ -1,0 +1,132 @@
+//! Answers `wardlock doctor` with what only this node knows: its links, its limits, and the findings of its process
+//! and of the routers that are connected to it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use wardlock_placement::{MapVersion, NodeId};
+use wardlock_router::{
+    findings::Findings,
+    link::{CallError, Peer, Replier},
+};
+use wardlock_wire::{Body, Finding, Lane, LimitFill, NodeHealth, Refusal, Response};
+
+use super::Host;
+
+/// How long another node may take to answer before its link counts as broken.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the findings of a router count. It sends them again before that.
+const REPORT_LIFETIME: Duration = Duration::from_secs(10);
+/// Maximum number of routers with findings. With the bounds of a report, the answer stays far below the size of a frame.
+const MAX_ROUTERS: usize = 32;
+
+/// The last findings of each router, by the number of its connection.
+#[derive(Default)]
+pub(super) struct RouterReports(Mutex<BTreeMap<u64, RouterReport>>);
+
+struct RouterReport {
+    name: String,
+    findings: Vec<Finding>,
+    at: Duration,
+}
+
+impl RouterReports {
+    /// Replaces the findings of a router.
+    pub(super) fn put(&self, peer: &Peer, findings: Vec<Finding>, now: Duration) -> Result<Response, Refusal> {
+        let mut reports = self.current(now);
+        reports.remove(&peer.connection);
+        if findings.is_empty() {
+            return Ok(Response::Done);
+        }
+        if reports.len() >= MAX_ROUTERS {
+            return Err(Refusal::Overloaded);
+        }
+        let findings = findings.into_iter().take(Finding::MAX_COUNT).map(Finding::truncated).collect();
+        reports.insert(peer.connection, RouterReport { name: router_name(peer), findings, at: now });
+        Ok(Response::Done)
+    }
+
+    /// Drops the findings of a router whose connection has ended.
+    pub(super) fn remove(&self, peer: &Peer) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer.connection);
+    }
+
+    fn all(&self, now: Duration) -> Vec<(String, Finding)> {
+        let reports = self.current(now);
+        let all = reports.values().flat_map(|report| report.findings.iter().map(move |finding| (report, finding)));
+        all.map(|(report, finding)| (report.name.clone(), finding.clone())).collect()
+    }
+
+    fn current(&self, now: Duration) -> MutexGuard<'_, BTreeMap<u64, RouterReport>> {
+        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.retain(|_, report| now.saturating_sub(report.at) < REPORT_LIFETIME);
+        reports
+    }
+}
+
+/// The name comes from the connection, so that no client can speak in the name of another.
+fn router_name(peer: &Peer) -> String {
+    let client = peer.client.as_deref();
+    let identity = client.and_then(|client| client.identity.as_ref().ok()).map(|name| format!(" {name}"));
+    let address = client.and_then(|client| client.address).map(|address| format!(" at {address}"));
+    format!("router{}{}", identity.unwrap_or_default(), address.unwrap_or_default())
+}
+
+impl Host {
+    /// The findings of this node alone. The nodes of `wardlock dev` share those of [`Findings::process`].
+    pub fn findings(&self) -> &Findings {
+        &self.findings
+    }
+
+    pub(super) fn answer_health(self: &Arc<Self>, reply: Replier) {
+        self.hold_order(reply, async |host, reply| {
+            reply.send(Ok(Response::Health(Box::new(host.health().await))));
+        });
+    }
+
+    async fn health(&self) -> NodeHealth {
+        let map = self.map();
+        let others = map.nodes.keys().copied().filter(|node| *node != self.parts.node);
+        let probes = others.map(|node| async move { Some((node, self.probe(node).await.err()?)) });
+        let unreachable = join_all(probes).await.into_iter().flatten().collect();
+        let limits = self.nearly_full_limits().await;
+        NodeHealth {
+            not_ready: self.not_ready(),
+            unreachable,
+            limits,
+            findings: [self.findings.collect(), Findings::process().collect()].concat(),
+            routers: self.router_reports.all(self.parts.clock.now()),
+        }
+    }
+
+    /// Makes the cheapest call that nodes of every level answer.
+    async fn probe(&self, node: NodeId) -> Result<(), String> {
+        let call = Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 };
+        match tokio::time::timeout(PROBE_TIMEOUT, self.parts.transport.call(node, Lane::Urgent, call)).await {
+            Ok(Ok(_) | Err(CallError::Refused(_))) => Ok(()),
+            Ok(Err(CallError::NotSent(why))) => Err(why),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err(format!("no answer within {} s", PROBE_TIMEOUT.as_secs())),
+        }
+    }
+
+    async fn nearly_full_limits(&self) -> Vec<LimitFill> {
+        let mut fills = Vec::new();
+        for group in self.leading() {
+            let Some(usage) = group.replica.machine(|machine| machine.usage()) else { continue };
+            let view = *group.leader_view.lock().unwrap_or_else(PoisonError::into_inner);
+            let shares = usage.limits.iter().map(|limit| (limit.name, limit.used as f64 / limit.most as f64));
+            let shares = shares.chain(view.map(|view| ("subscriptions", view.subscriptions)));
+            fills.extend(shares.filter(|(_, share)| *share >= LimitFill::NEARLY_FULL).map(|(limit, share)| {
+                LimitFill { group: group.id, limit: limit.to_owned(), percent: (100.0 * share).round() as u8 }
+            }));
+            // Heartbeats go out between two shards.
+            tokio::task::yield_now().await;
+        }
+        fills
+    }
+}
