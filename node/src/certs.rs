@@ -8,7 +8,10 @@
 //! 2. An existing file is replaced only on request, because a lost authority key cannot be restored.
 //! 3. No `Debug` shows a key.
 
+mod key;
+
 use std::{
+    collections::HashSet,
     fmt, fs,
     io::{self, Write},
     os::unix::fs::OpenOptionsExt,
@@ -16,12 +19,13 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, PublicKeyData,
 };
 use wardlock_placement::NodeId;
-use wardlock_router::tls::{CLIENT_NAME, node_name};
+use wardlock_router::tls::{CLIENT_NAME, Identity, node_name, read_certificates, read_private_key};
 
 /// Certificates are valid from a little before they are made, for clocks that are behind.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
@@ -117,14 +121,47 @@ pub fn make_ca(common_name: &str, validity: Duration) -> Result<Authority, Error
 impl Authority {
     /// An authority from its certificate and key.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Authority, Error> {
-        let issued = Issued { certificate: certificate.to_owned(), key: key.to_owned() };
-        let issuer = Issuer::from_ca_cert_pem(certificate, KeyPair::from_pem(key)?)?;
-        Ok(Authority { issued, issuer })
+        Authority::load(Path::new(""), certificate.as_bytes(), key.as_bytes())
     }
 
     /// The authority in a directory: `ca.pem` and `ca.key`.
     pub fn from_dir(dir: &Path) -> Result<Authority, Error> {
-        Authority::from_pem(&read(&dir.join("ca.pem"))?, &read(&dir.join("ca.key"))?)
+        Authority::load(dir, &read(&dir.join("ca.pem"))?, &read(&dir.join("ca.key"))?)
+    }
+
+    /// Of several certificates, as during a change of the CA, the one with this key signs.
+    fn load(dir: &Path, certificates: &[u8], key: &[u8]) -> Result<Authority, Error> {
+        let wrong = |file: &str, why: &dyn fmt::Display| Error::File {
+            path: dir.join(file),
+            source: io::Error::new(io::ErrorKind::InvalidData, why.to_string()),
+        };
+        let certificates = read_certificates("the CA file", certificates).map_err(|error| wrong("ca.pem", &error))?;
+        let key = read_private_key(key).map_err(|error| wrong("ca.key", &error))?;
+        let supported = "the key must be ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
+        let key = key::pair(&key).ok_or_else(|| wrong("ca.key", &supported))?;
+        let own = certificates.iter().find_map(|certificate| {
+            let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+            (*parsed.public_key().subject_public_key.data == *key.der_bytes()).then_some((certificate, parsed))
+        });
+        let (own, parsed) = own.ok_or_else(|| wrong("ca.key", &"the key does not match any certificate in ca.pem"))?;
+        let cannot_sign = |why: &dyn fmt::Display| {
+            wrong("ca.pem", &format_args!("this command cannot sign with this CA, so use the CA's own tools: {why}"))
+        };
+        // rcgen keeps one value of each attribute, so its certificates would name another issuer.
+        let mut attributes = HashSet::new();
+        if !parsed.subject().iter_attributes().all(|attribute| attributes.insert(attribute.attr_type().to_id_string()))
+        {
+            return Err(cannot_sign(&format_args!("its subject \"{}\" repeats an attribute", parsed.subject())));
+        }
+        let issued =
+            Issued { certificate: certificates.iter().map(|one| pem(one)).collect(), key: key.serialize_pem() };
+        let authority = Authority { issued, issuer: Issuer::from_ca_cert_der(own, key)? };
+        // A CA that has expired, for example, would sign certificates that no node accepts.
+        let trial = authority.issue(Holder::Node(NodeId(1)), CLOCK_TOLERANCE, &[])?;
+        let trusted = authority.issued.certificate.as_bytes();
+        let trial = Identity::from_pem(trusted, trial.certificate.as_bytes(), trial.key.as_bytes());
+        trial.and_then(|trial| trial.check()).map_err(|error| cannot_sign(&error))?;
+        Ok(authority)
     }
 
     /// The authority's own certificate and key.
@@ -204,8 +241,14 @@ fn write(path: &Path, text: &str, mode: u32, replace: bool) -> Result<(), Error>
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)
 }
 
-fn read(path: &Path) -> Result<String, Error> {
-    fs::read_to_string(path).map_err(|source| Error::File { path: path.to_owned(), source })
+fn pem(certificate: &[u8]) -> String {
+    let text = BASE64_STANDARD.encode(certificate);
+    let lines: Vec<_> = text.as_bytes().chunks(64).map(String::from_utf8_lossy).collect();
+    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, Error> {
+    fs::read(path).map_err(|source| Error::File { path: path.to_owned(), source })
 }
 
 #[cfg(test)]
@@ -248,9 +291,9 @@ mod tests {
         let (first, second) = (make_ca("first", YEAR).unwrap(), make_ca("second", YEAR).unwrap());
         write_dir(dir.path(), "ca", first.issued(), false).unwrap();
         assert!(matches!(write_dir(dir.path(), "ca", second.issued(), false), Err(Error::Exists(_))));
-        assert_eq!(read(&dir.path().join("ca.key")).unwrap(), first.issued().key());
+        assert_eq!(read(&dir.path().join("ca.key")).unwrap(), first.issued().key().as_bytes());
         write_dir(dir.path(), "ca", second.issued(), true).unwrap();
-        assert_eq!(read(&dir.path().join("ca.key")).unwrap(), second.issued().key());
+        assert_eq!(read(&dir.path().join("ca.key")).unwrap(), second.issued().key().as_bytes());
     }
 
     #[test]

@@ -16,11 +16,18 @@
 //! 4. The `Debug` output of these types never contains a key.
 //! 5. A handshake uses the content that the files had at most a second before. If the files cannot be used, because
 //!    they are half written, do not fit together or have expired, the earlier certificates stay in use.
+//! 6. A connection ends within a second after a certificate of its peer's path expires, and within two after that path's
+//!    CA is removed from the files.
 
 mod credentials;
+mod explain;
 mod files;
+mod findings;
 mod fresh;
 mod names;
+mod peers;
+mod pem;
+mod trust;
 mod verify;
 
 use std::{
@@ -31,7 +38,7 @@ use std::{
 };
 
 use rustls::{ClientConfig, ServerConfig, crypto::CryptoProvider};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
 use credentials::Credentials;
@@ -39,6 +46,8 @@ use files::Files;
 pub(crate) use fresh::Fresh;
 pub use names::{CLIENT_NAME, NameError, SEED_NAME, client_identity, is_client_name, node_name, peer_node};
 pub(crate) use names::{holder, validity};
+pub(crate) use peers::PeerCertificate;
+pub use pem::{read_certificates, read_private_key};
 
 /// The name of the protocol's first level in the TLS handshake.
 pub const ALPN: &[u8] = b"wardlock/1";
@@ -96,6 +105,7 @@ pub struct Identity(Arc<Source>);
 struct Source {
     credentials: watch::Sender<Arc<Credentials>>,
     files: Option<Files>,
+    clients: peers::Clients,
 }
 
 impl fmt::Debug for Identity {
@@ -122,7 +132,7 @@ impl Identity {
     /// Reads an identity from PEM files. They can be replaced at any time: later connections use the new ones.
     pub fn from_files(authorities: &Path, chain: &Path, key: &Path) -> Result<Identity, TlsError> {
         let (files, credentials) = Files::open([authorities, chain, key].map(Path::to_owned))?;
-        Ok(Identity(Arc::new(Source { credentials: watch::Sender::new(Arc::new(credentials)), files: Some(files) })))
+        Ok(Identity::new(Arc::new(credentials), Some(files)))
     }
 
     /// Reads `ca.pem`, `<name>.pem` and `<name>.key` in a directory, as [`Identity::from_files`] does.
@@ -131,7 +141,18 @@ impl Identity {
     }
 
     fn fixed(credentials: Arc<Credentials>) -> Identity {
-        Identity(Arc::new(Source { credentials: watch::Sender::new(credentials), files: None }))
+        Identity::new(credentials, None)
+    }
+
+    fn new(credentials: Arc<Credentials>, files: Option<Files>) -> Identity {
+        let credentials = watch::Sender::new(credentials);
+        Identity(Arc::new(Source { credentials, files, clients: peers::Clients::default() }))
+    }
+
+    /// Checks what peers will check in a handshake, and names the cause if they would refuse this identity. A client's CA
+    /// need not be in its own CA file.
+    pub fn check(&self) -> Result<(), TlsError> {
+        self.credentials().check(trust::now())
     }
 
     /// Returns the node that this identity belongs to, or `None` for a client. A renewal does not change it.
@@ -140,17 +161,12 @@ impl Identity {
     }
 
     /// Returns the time at which the first of the certificates expires, in seconds since the Unix epoch. Among several
-    /// authorities, only that of the own certificate counts. This also starts a check of the files, so a call a second
-    /// later includes a renewal.
+    /// authorities, only that of the own certificate counts. Within a runtime, the files are checked from now on.
     pub fn expires(&self) -> Result<i64, TlsError> {
-        match tokio::runtime::Handle::try_current() {
-            Ok(runtime) if self.0.files.is_some() => {
-                let identity = self.clone();
-                drop(runtime.spawn(async move { identity.latest().await }));
-            }
-            _ => {}
+        if tokio::runtime::Handle::try_current().is_ok() {
+            self.follow_files();
         }
-        Ok(self.credentials().ends.clone()?)
+        Ok(self.credentials().lifetime.ends())
     }
 
     /// Returns a configuration for accepting connections. Clients must show a certificate of the authority. It has the
@@ -181,8 +197,14 @@ impl Identity {
         self.0.credentials.borrow().clone()
     }
 
-    /// Returns a receiver of renewals.
+    /// Returns whether this identity shows the same certificates as `other`.
+    pub(crate) fn has_chain_of(&self, other: &Identity) -> bool {
+        self.credentials().chain == other.credentials().chain
+    }
+
+    /// Returns a receiver of renewals. Must be called within a runtime, which checks the files from now on.
     pub(crate) fn renewals(&self) -> Renewals {
+        self.follow_files();
         Renewals(self.0.credentials.subscribe())
     }
 
@@ -190,6 +212,22 @@ impl Identity {
     async fn latest(&self) -> Arc<Credentials> {
         let _ = tokio::time::timeout(LOOK_TIMEOUT, self.check_files()).await;
         self.credentials()
+    }
+
+    /// Starts the task that checks the files each second, unless it runs. It ends with the identity or the runtime.
+    fn follow_files(&self) {
+        let Some(Ok(only)) = self.0.files.as_ref().map(|files| Arc::clone(&files.follower).try_lock_owned()) else {
+            return;
+        };
+        let source = Arc::downgrade(&self.0);
+        tokio::spawn(async move {
+            let _only = only;
+            while let Some(identity) = source.upgrade().map(Identity) {
+                identity.check_files().await;
+                drop(identity);
+                tokio::time::sleep(files::PAUSE).await;
+            }
+        });
     }
 
     /// Checks whether the files have changed, unless that was just done.
@@ -216,11 +254,6 @@ impl Source {
 pub(crate) struct Renewals(watch::Receiver<Arc<Credentials>>);
 
 impl Renewals {
-    /// Ignores renewals up to now.
-    pub(crate) fn skip(&mut self) {
-        self.0.mark_unchanged();
-    }
-
     /// Completes at the next renewal since the last call.
     pub(crate) async fn next(&mut self) {
         if self.0.changed().await.is_err() {
@@ -232,10 +265,6 @@ impl Renewals {
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
-}
-
-fn certificates(what: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|source| TlsError::Pem { what, source })
 }
 
 #[cfg(test)]

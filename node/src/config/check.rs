@@ -11,7 +11,7 @@ use wardlock_placement::NodeId;
 use wardlock_router::{
     http::server::{CONNECTIONS, CONNECTIONS_MIN},
     split_host_port,
-    tls::Identity,
+    tls::{Identity, TlsError, node_name},
     webhook::{Origin, Roots, Targets},
 };
 
@@ -171,17 +171,25 @@ impl Fields {
     }
 }
 
-/// Loads the node's certificate. If it is another node's, this node refuses to start, instead of being refused by every
+/// Loads the node's certificate. If it is another node's or cannot be used, this node refuses to start, instead of being refused by every
 /// other node.
 fn load(certs: &Path, node: NodeId) -> Result<Identity, Error> {
+    let unusable = |error: TlsError| match error {
+        TlsError::Read { .. } => wrong("certs", chain(&error)),
+        _ => wrong("certs", format!("ca.pem, node-{node}.pem and node-{node}.key in {}: {error}", certs.display())),
+    };
     let identity = match Identity::from_dir(certs, &format!("node-{node}")) {
         Ok(identity) => identity,
-        Err(error) => return wrong("certs", chain(&error)),
+        Err(error) => return unusable(error),
     };
+    let needed = format!("it needs the DNS name {} as a subject alternative name", node_name(node));
     match identity.node() {
-        Some(named) if named == node => Ok(identity),
-        Some(named) => wrong("certs", format!("the certificate for node {node} names node {named}")),
-        None => wrong("certs", format!("the certificate for node {node} names no node")),
+        Some(named) if named == node => identity.check().map_or_else(unusable, |()| Ok(identity)),
+        Some(named) => wrong("certs", format!("the certificate for node {node} names node {named}; {needed}")),
+        None => wrong(
+            "certs",
+            format!("the certificate for node {node} names no node; {needed}, and must come first in its file"),
+        ),
     }
 }
 

@@ -13,6 +13,7 @@
 //! 3. A misbehaving peer can end only its own connection. The resources that it can take are limited: handshakes,
 //!    clients, streams, frames and queues.
 //! 4. A peer gets only messages of the level on which the two sides have agreed in the TLS handshake.
+//! 5. A connection ends with its peer's certificate, and is replaced before that if the certificate is renewed.
 //!
 //! There is no early data, and each client has one connection to a node, because one is enough.
 
@@ -23,15 +24,18 @@ mod dial;
 mod hello;
 mod lane;
 mod peer_timeout;
+mod renewal;
+mod resolve;
 mod settings;
 mod socket;
 mod table;
 
 use std::{
+    collections::BTreeMap,
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -134,8 +138,9 @@ struct Shared {
     clients: AddressShares,
     writers: TaskTracker,
     refusals: LogThrottle,
-    /// Limits the warnings about certificates that expire soon.
-    expiring: LogThrottle,
+    resolver: resolve::Resolver,
+    /// The error of the last attempt to dial each node that has no connection.
+    dial_errors: Mutex<BTreeMap<NodeId, String>>,
 }
 
 impl Shared {
@@ -146,6 +151,10 @@ impl Shared {
 
     fn restriction(&self) -> Option<(Lineage, Level)> {
         *self.restriction.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn dial_errors(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
+        self.dial_errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Updates the metric for the end of this process's certificate.
@@ -194,6 +203,7 @@ impl Endpoint {
         if identity.node() != node {
             return Err(BindError::WrongIdentity { certificate: identity.node(), configured: node });
         }
+        identity.check()?;
         let made = config.clone();
         let dialing = Fresh::new(identity, move |identity| settings::client(identity, &made))?;
         let server = node.map(|_| settings::server(identity, &config)).transpose()?;
@@ -225,7 +235,8 @@ impl Endpoint {
             connections: AtomicU64::new(0),
             writers: TaskTracker::new(),
             refusals: LogThrottle::new(),
-            expiring: LogThrottle::new(),
+            resolver: resolve::Resolver::system(),
+            dial_errors: Mutex::default(),
         });
         shared.report_expiry();
         if let Some(accepting) = accepting {
@@ -239,8 +250,8 @@ impl Endpoint {
         self.0.quic.local_addr()
     }
 
-    /// Keeps a connection to a node from now on. Each attempt resolves the name again. Another address replaces the
-    /// earlier one at the next attempt.
+    /// Keeps a connection to a node from now on. Each attempt resolves the name again, and uses the last address that
+    /// worked if DNS does not answer. Another address replaces the earlier one at the next attempt.
     pub fn set_peer(&self, node: NodeId, address: String) {
         if self.0.hello.node == Some(node) {
             return;
@@ -333,7 +344,10 @@ impl Transport for Endpoint {
         }
         match self.0.table.current(to) {
             Some(connection) => connection.call(lane, body),
-            None => PendingReply::failed(CallError::NotSent(format!("no connection to node {to}"))),
+            None => PendingReply::failed(CallError::NotSent(match self.0.dial_errors().get(&to) {
+                Some(error) => format!("no connection to node {to}: {error}"),
+                None => format!("no connection to node {to}"),
+            })),
         }
     }
 

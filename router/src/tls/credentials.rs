@@ -3,35 +3,37 @@
 use std::sync::Arc;
 
 use rustls::{
-    CertificateError, ClientConfig, RootCertStore, ServerConfig,
+    ClientConfig, RootCertStore, ServerConfig,
     client::{Resumption, WebPkiServerVerifier},
     server::WebPkiClientVerifier,
+    sign::CertifiedKey,
     version::TLS13,
 };
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use wardlock_placement::NodeId;
+use webpki::KeyUsage;
 
 use super::{
-    TlsError, certificates,
-    names::{NameError, holder, peer_node, validity},
+    TlsError, explain,
+    names::{holder, parse, peer_node},
+    pem::{read_certificates, read_private_key},
     provider,
+    trust::{Authority, Lifetime, Period, Trust, now, verify},
     verify::{AnyNode, NodesOrClients},
 };
 
 /// A certificate for handshakes, and the authorities that the other side's certificate must be signed by. They never
 /// change.
 pub(super) struct Credentials {
-    authorities: Vec<CertificateDer<'static>>,
+    pub(super) authorities: Vec<Arc<Authority>>,
     /// Further authorities, which make only clients.
-    pub(super) client_authorities: Vec<CertificateDer<'static>>,
-    chain: Vec<CertificateDer<'static>>,
+    pub(super) client_authorities: Vec<Arc<Authority>>,
+    pub(super) chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     pub(super) node: Option<NodeId>,
-    /// The time at which the first of them expires, in seconds since the Unix epoch.
-    pub(super) ends: Result<i64, NameError>,
-    /// Whether one of the authorities had signed the certificate when these were read. Clients can have an authority
-    /// that only the nodes know.
-    of_authority: bool,
+    pub(super) lifetime: Lifetime,
+    /// The authority that has signed the certificate. Clients can have one that only the nodes know.
+    pub(super) signer: Option<Arc<Authority>>,
 }
 
 impl Credentials {
@@ -41,64 +43,115 @@ impl Credentials {
         key: PrivateKeyDer<'static>,
     ) -> Result<Credentials, TlsError> {
         if authorities.is_empty() {
-            return Err(TlsError::Empty("the authority's file"));
+            return Err(TlsError::Empty("the CA file"));
         }
         let own = chain.first().ok_or(TlsError::Empty("the certificate's file"))?;
         let node = peer_node(own)?;
-        let signed_by: Vec<_> =
-            authorities.iter().filter(|one| verify(&chain, std::slice::from_ref(one)).is_ok()).collect();
-        let of_authority = !signed_by.is_empty();
-        let ends = ends(&chain, &authorities, &signed_by);
-        Ok(Credentials { authorities, client_authorities: Vec::new(), chain, key, node, ends, of_authority })
+        let authorities = Authority::all("the CA file", authorities)?;
+        let at = now().max(Period::in_chain(0, own)?.begins);
+        let (lifetime, signer) = match verify(&chain, &authorities, KeyUsage::client_auth(), at) {
+            Ok(Trust { authority, lifetime }) => (lifetime, Some(authority)),
+            Err(_) => {
+                let periods = chain.iter().enumerate().map(|(position, one)| Period::in_chain(position, one));
+                let last = authorities.iter().map(|authority| authority.period).max_by_key(|period| period.ends);
+                (Lifetime(periods.chain(last.map(Ok)).collect::<Result<_, _>>()?), None)
+            }
+        };
+        Ok(Credentials { authorities, client_authorities: Vec::new(), chain, key, node, lifetime, signer })
     }
 
     pub(super) fn from_pem(authorities: &[u8], chain: &[u8], key: &[u8]) -> Result<Credentials, TlsError> {
-        let key =
-            PrivateKeyDer::from_pem_slice(key).map_err(|source| TlsError::Pem { what: "the private key", source })?;
-        Credentials::new(
-            certificates("the authority's certificate", authorities)?,
-            certificates("the certificate", chain)?,
-            key,
-        )
+        let key = read_private_key(key)?;
+        let authorities = read_certificates("the CA file", authorities)?;
+        Credentials::new(authorities, read_certificates("the certificate's file", chain)?, key)
     }
 
     /// Returns whether both have the same certificates and key.
     pub(super) fn is_same(&self, other: &Credentials) -> bool {
-        self.authorities == other.authorities
-            && self.client_authorities == other.client_authorities
+        let same = |own: &[Arc<Authority>], other: &[Arc<Authority>]| {
+            own.iter().map(|one| &one.certificate).eq(other.iter().map(|one| &one.certificate))
+        };
+        same(&self.authorities, &other.authorities)
+            && same(&self.client_authorities, &other.client_authorities)
             && self.chain == other.chain
             && self.key.secret_der() == other.key.secret_der()
     }
 
+    /// Returns the authorities for the certificate of a client or of a node.
+    fn authorities_for(&self, is_client: bool) -> impl Iterator<Item = &Arc<Authority>> {
+        self.authorities.iter().chain(self.client_authorities.iter().filter(move |_| is_client))
+    }
+
+    pub(super) fn has_authority(&self, authority: &Authority, is_client: bool) -> bool {
+        self.authorities_for(is_client).any(|known| known.certificate == authority.certificate)
+    }
+
+    /// Returns the path of a chain if all of it is valid at `now`, and else the reason.
+    pub(super) fn trust(&self, chain: &[CertificateDer<'static>], usage: KeyUsage, now: i64) -> Result<Trust, String> {
+        let is_client = chain.first().is_some_and(|own| peer_node(own) == Ok(None));
+        let authorities: Vec<_> = self.authorities_for(is_client).cloned().collect();
+        let trust = verify(chain, &authorities, usage, now);
+        let trust = trust.map_err(|error| explain::chain(&error, chain, &authorities, now))?;
+        // A CA that is not valid yet only shows a clock that is behind.
+        let period = trust.authority.period;
+        period.fault(now.max(period.begins)).map_or(Ok(trust), Err)
+    }
+
+    /// See [`Identity::check`](super::Identity::check).
+    pub(super) fn check(&self, now: i64) -> Result<(), TlsError> {
+        self.check_key()?;
+        // The nodes' clocks decide when a client's certificate begins.
+        let now = if self.node.is_some() { now } else { now.max(self.lifetime.0[0].begins) };
+        let usage = KeyUsage::client_auth();
+        if self.node.is_some() {
+            self.trust(&self.chain, KeyUsage::server_auth(), now).map_err(TlsError::Unusable)?;
+        } else if let Err(
+            webpki::Error::UnknownIssuer
+            | webpki::Error::InvalidSignatureForPublicKey
+            | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_),
+        ) = verify(&self.chain, &self.authorities, usage, now)
+        {
+            // Only the nodes can tell.
+            return Ok(());
+        }
+        self.trust(&self.chain, usage, now).map(drop).map_err(TlsError::Unusable)
+    }
+
+    fn check_key(&self) -> Result<(), TlsError> {
+        let key = provider().key_provider.load_private_key(self.key.clone_key());
+        let key = key.map_err(|_| TlsError::Unusable(explain::key(&self.chain[0])))?;
+        let why = match CertifiedKey::new(self.chain.clone(), key).keys_match() {
+            Err(rustls::Error::InconsistentKeys(_)) if parse(&self.chain[0])?.is_ca() => {
+                "the certificate's file begins with a CA; put the certificate first, then its intermediate CAs"
+            }
+            Err(rustls::Error::InconsistentKeys(_)) => "the private key does not match the certificate",
+            // The verification of the chain explains a malformed certificate.
+            _ => return Ok(()),
+        };
+        Err(TlsError::Unusable(why.to_owned()))
+    }
+
     /// Returns an error unless these can replace the credentials `old` in new connections.
     pub(super) fn may_replace(&self, old: &Credentials) -> Result<(), TlsError> {
-        let unusable = |why: &str| Err(TlsError::Unusable(why.to_owned()));
+        let now = now();
         if self.node != old.node {
-            return unusable(&format!("the certificate is for {}, not for {}", holder(self.node), holder(old.node)));
+            let why = format!("the certificate is for {}, not for {}", holder(self.node), holder(old.node));
+            return Err(TlsError::Unusable(why));
         }
-        // This fails if the key belongs to another certificate.
+        self.check(now)?;
+        if let Some(why) = self.lifetime.0[0].fault(now) {
+            return Err(TlsError::Unusable(why));
+        }
+        if old.signer.is_some() {
+            self.trust(&self.chain, KeyUsage::client_auth(), now).map_err(TlsError::Unusable)?;
+        }
         self.client_config(&[])?;
-        self.server_config(&[], true)?;
-        let (begins, ends) = validity(&self.chain[0])?;
-        let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
-        if now >= ends {
-            return unusable("the certificate has expired");
-        }
-        if now < begins {
-            return unusable("the certificate is not valid yet");
-        }
-        match verify(&self.chain, &self.authorities) {
-            Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) if old.of_authority => {
-                unusable("no authority in the authority's file has signed the certificate")
-            }
-            Err(error) if old.of_authority => Err(error.into()),
-            _ => Ok(()),
-        }
+        self.server_config(&[], true).map(drop)
     }
 
     /// See [`Identity::server_config`](super::Identity::server_config).
     pub(super) fn server_config(&self, alpn: &[&[u8]], is_mandatory: bool) -> Result<ServerConfig, TlsError> {
-        let verifier = |authorities: &[CertificateDer<'static>]| {
+        let verifier = |authorities: &[Arc<Authority>]| {
             let built = WebPkiClientVerifier::builder_with_provider(roots(authorities)?, provider()).build();
             built.map_err(|error| TlsError::Unusable(error.to_string()))
         };
@@ -140,45 +193,10 @@ impl Credentials {
     }
 }
 
-fn roots(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, rustls::Error> {
+fn roots(authorities: &[Arc<Authority>]) -> Result<Arc<RootCertStore>, rustls::Error> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
-        roots.add(authority.clone())?;
+        roots.add(authority.certificate.clone())?;
     }
     Ok(Arc::new(roots))
-}
-
-/// Verifies a chain as the other side of a handshake does. Nodes and clients both dial, so the certificate must allow
-/// that.
-fn verify(chain: &[CertificateDer<'static>], authorities: &[CertificateDer<'static>]) -> Result<(), rustls::Error> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(authorities)?, provider())
-        .build()
-        .map_err(|error| rustls::Error::General(error.to_string()))?;
-    let (own, others) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
-    verifier.verify_client_cert(own, others, UnixTime::now()).map(drop)
-}
-
-/// Returns the time at which the first certificate expires. If the old and the new authority are both in the file, the
-/// end of the old one does not concern a certificate of the new one.
-fn ends(
-    chain: &[CertificateDer<'static>],
-    authorities: &[CertificateDer<'static>],
-    signed_by: &[&CertificateDer<'static>],
-) -> Result<i64, NameError> {
-    let end = |certificate: &CertificateDer<'static>| validity(certificate).map(|(_, ends)| ends);
-    let mut first = i64::MAX;
-    for certificate in chain {
-        first = first.min(end(certificate)?);
-    }
-    let mut last = None;
-    for authority in signed_by {
-        last = last.max(Some(end(authority)?));
-    }
-    if let Some(last) = last {
-        return Ok(first.min(last));
-    }
-    for authority in authorities {
-        first = first.min(end(authority)?);
-    }
-    Ok(first)
 }

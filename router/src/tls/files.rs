@@ -7,16 +7,23 @@ use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Mutex, TryLockError},
-    time::{Duration, Instant, SystemTime},
+    sync::{Arc, Mutex, PoisonError, TryLockError},
+    time::{Duration, Instant},
 };
 
 use tokio::sync::MutexGuard;
 
-use super::{CLIENT_AUTHORITIES, TlsError, certificates, credentials::Credentials};
+use super::{
+    CLIENT_AUTHORITIES, TlsError,
+    credentials::Credentials,
+    pem::read_certificates,
+    trust::{self, Authority, time_text},
+};
 
 /// The shortest time between two checks.
-const PAUSE: Duration = Duration::from_secs(1);
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
+/// The time between two warnings about a certificate that is due for renewal.
+const REMINDER: Duration = Duration::from_secs(3_600);
 
 /// The paths of the authority's file, the certificate's and the key's.
 pub(super) struct Files {
@@ -24,6 +31,10 @@ pub(super) struct Files {
     /// The time of the last check. Locked during a check.
     last_check: tokio::sync::Mutex<Instant>,
     memory: Mutex<Memory>,
+    /// The reason why newer files are not in use. Unlike the memory, it is never locked while a disk hangs.
+    complaint: Mutex<Option<String>>,
+    /// Locked by the task that checks the files each second.
+    pub(super) follower: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The result of the last checks.
@@ -31,8 +42,8 @@ pub(super) struct Files {
 struct Memory {
     /// The files' stamps when the current credentials were read.
     seen: Option<[Stamp; 4]>,
-    /// The reason why newer files are not in use.
-    complaint: Option<String>,
+    /// The time of the last warning that they are due for renewal.
+    warned: Option<Instant>,
 }
 
 /// The properties of a file, of which one changes however the file is replaced.
@@ -43,8 +54,14 @@ impl Files {
         // Take the stamps before the files are read, so that a later change shows.
         let seen = stamps(&paths).ok();
         let credentials = read(&paths)?;
-        let memory = Mutex::new(Memory { seen, complaint: None });
-        Ok((Files { paths, last_check: tokio::sync::Mutex::new(Instant::now()), memory }, credentials))
+        let memory = Mutex::new(Memory { seen, warned: None });
+        let last_check = tokio::sync::Mutex::new(Instant::now());
+        Ok((Files { paths, last_check, memory, complaint: Mutex::default(), follower: Arc::default() }, credentials))
+    }
+
+    /// Returns the reason why newer files are not in use.
+    pub(super) fn complaint(&self) -> std::sync::MutexGuard<'_, Option<String>> {
+        self.complaint.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Permits a check, or returns `None` if one was just made. During a check, other callers wait for it.
@@ -65,8 +82,14 @@ impl Files {
             // An earlier check still waits for its disk. More of them would block all threads.
             Err(TryLockError::WouldBlock) => return None,
         };
+        if let Some(urgent) = credentials.lifetime.urgent(trust::now())
+            && memory.warned.is_none_or(|at| at.elapsed() > REMINDER)
+        {
+            memory.warned = Some(Instant::now());
+            tracing::warn!(certificate = %self.paths[1].display(), "{}", urgent.notice(None, trust::now()));
+        }
         let now = stamps(&self.paths).ok();
-        if now.is_some() && now == memory.seen {
+        if now.is_some() && now == memory.seen && self.complaint().is_none() {
             return None;
         }
         let fit = |renewed: Credentials| {
@@ -78,25 +101,23 @@ impl Files {
         };
         match read(&self.paths).and_then(fit) {
             Ok(renewed) => {
-                *memory = Memory { seen: now, complaint: None };
+                *memory = Memory { seen: now, warned: None };
+                *self.complaint() = None;
                 if let Some(renewed) = &renewed {
-                    let ends = renewed.ends.as_ref().ok().and_then(|at| u64::try_from(*at).ok());
-                    let ends = ends.and_then(|at| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(at)));
-                    let ends = ends.map(|at| humantime::format_rfc3339_seconds(at).to_string()).unwrap_or_default();
+                    let ends = time_text(renewed.lifetime.ends());
                     tracing::info!(certificate = %self.paths[1].display(), ends, "took renewed certificates");
                 }
                 renewed
             }
             Err(error) => {
                 let why = error.to_string();
-                if memory.complaint.as_ref() != Some(&why) {
+                if self.complaint().replace(why.clone()).as_ref() != Some(&why) {
                     tracing::warn!(
                         certificate = %self.paths[1].display(),
                         why,
                         "renewed certificates cannot be used, and the old ones stay in use: provide an authority, a \
                          certificate and a key that belong together"
                     );
-                    memory.complaint = Some(why);
                 }
                 None
             }
@@ -121,7 +142,8 @@ fn read(paths: &[PathBuf; 3]) -> Result<Credentials, TlsError> {
     let mut credentials = Credentials::from_pem(&text(authorities)?, &text(chain)?, &text(key)?)?;
     let of_clients = authorities.with_file_name(CLIENT_AUTHORITIES);
     if of_clients.exists() {
-        credentials.client_authorities = certificates(CLIENT_AUTHORITIES, &text(&of_clients)?)?;
+        let certificates = read_certificates(CLIENT_AUTHORITIES, &text(&of_clients)?)?;
+        credentials.client_authorities = Authority::all(CLIENT_AUTHORITIES, certificates)?;
         if credentials.client_authorities.is_empty() {
             return Err(TlsError::Empty(CLIENT_AUTHORITIES));
         }

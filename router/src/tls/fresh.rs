@@ -36,6 +36,11 @@ impl<T: Clone> Fresh<T> {
 
     /// Returns the configuration for the next handshake.
     pub(crate) async fn get(&self) -> T {
+        self.get_with_identity().await.0
+    }
+
+    /// Like [`Fresh::get`], and also returns the certificates in that configuration.
+    pub(crate) async fn get_with_identity(&self) -> (T, Identity) {
         let latest = self.identity.latest().await;
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         if !Arc::ptr_eq(&made.0, &latest) {
@@ -45,7 +50,7 @@ impl<T: Clone> Fresh<T> {
             }
             made.0 = latest;
         }
-        made.1.clone()
+        (made.1.clone(), Identity::fixed(made.0.clone()))
     }
 
     /// Returns the identity behind the configuration.

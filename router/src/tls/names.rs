@@ -1,5 +1,7 @@
 //! The names in certificates.
 
+use std::cmp::Reverse;
+
 use wardlock_machine::{Name, limits};
 use wardlock_placement::NodeId;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
@@ -50,15 +52,14 @@ pub fn peer_node(certificate: &[u8]) -> Result<Option<NodeId>, NameError> {
 }
 
 /// Returns the identity of a client's certificate, or the reason why it has none. Like [`peer_node`] it does not verify
-/// the signature. The subject is never read. The first of these that the certificate has counts, and two of it are an
-/// error:
+/// the signature. The subject is never read. The first of these that the certificate has counts:
 ///
 /// | name | identity |
 /// |---|---|
 /// | `node-7.wardlock` | `node:7`, which has no rights of its own |
-/// | a URI, which must be `spiffe://…` | the URI |
-/// | `NAME.client.wardlock`, `client.wardlock` | `NAME`, `client` |
-/// | any other DNS name | `dns:HOST` |
+/// | the URI `spiffe://…`, which must be the only URI | the URI |
+/// | `NAME.client.wardlock`, `client.wardlock`, of which there may be one | `NAME`, `client` |
+/// | other DNS names | `dns:HOST`, with the longest of them that has no wildcard |
 pub fn client_identity(certificate: &[u8]) -> Result<Name, String> {
     let identity = match peer_node(certificate).map_err(|error| error.to_string())? {
         Some(node) => format!("node:{node}"),
@@ -88,14 +89,22 @@ fn identity_among(names: &[GeneralName<'_>]) -> Result<String, String> {
             _ => {}
         }
     }
-    match (&uris[..], &clients[..], &hosts[..]) {
+    if !uris.iter().any(|uri| uri.starts_with("spiffe://")) && clients.len() + hosts.len() > 0 {
+        uris.clear();
+    }
+    clients.dedup();
+    // The longest name is the most specific: many workloads share `api` or `localhost`. The order does not count, because
+    // a renewal may change it.
+    let host = hosts.iter().max_by_key(|&host| (!host.starts_with('*'), host.len(), Reverse(host)));
+    match (&uris[..], &clients[..], host) {
         ([uri], ..) if uri.starts_with("spiffe://") => Ok((*uri).to_owned()),
         ([_], ..) => Err("the certificate's URI is no SPIFFE id".to_owned()),
         ([], [name], _) if is_client_name(name) => Ok(name.clone()),
         ([], [_], _) => Err("the certificate has a client's name that is reserved or malformed".to_owned()),
-        ([], [], [host]) => Ok(format!("dns:{host}")),
-        ([], [], []) => Err("the certificate has no subject alternative name".to_owned()),
-        _ => Err("the certificate has two names of the same sort".to_owned()),
+        ([], [], Some(host)) => Ok(format!("dns:{host}")),
+        ([], [], None) => Err("the certificate has no subject alternative name".to_owned()),
+        ([], ..) => Err(format!("the certificate has several names that end in {CLIENT_NAME}")),
+        _ => Err("the certificate has several URIs".to_owned()),
     }
 }
 
@@ -118,7 +127,7 @@ pub(crate) fn validity(certificate: &[u8]) -> Result<(i64, i64), NameError> {
     Ok((validity.not_before.timestamp(), validity.not_after.timestamp()))
 }
 
-fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, NameError> {
+pub(super) fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, NameError> {
     match X509Certificate::from_der(certificate) {
         Ok((_, certificate)) => Ok(certificate),
         Err(error) => Err(NameError::Malformed(error.to_string())),

@@ -128,7 +128,7 @@ fn days_left(identity: &Identity) -> i64 {
 }
 
 #[test]
-fn two_names_are_refused() {
+fn a_certificate_has_one_identity_or_none() {
     let identity = |names: &[&str]| {
         let name = |name: &&str| match name.contains("://") {
             true => rcgen::SanType::URI((*name).try_into().unwrap()),
@@ -149,7 +149,10 @@ fn two_names_are_refused() {
         (&["node-2.wardlock", "admin.client.wardlock"], Some("node:2")),
         (&["spiffe://prod/api", "spiffe://prod/admin"], None),
         (&["a.client.wardlock", "client.wardlock"], None),
-        (&["a.test", "b.test"], None),
+        (&["api.p.svc", "api.p.svc.cluster.local"], Some("dns:api.p.svc.cluster.local")),
+        (&["*.api.p.svc", "api.p.svc", "api"], Some("dns:api.p.svc")),
+        (&["b.test", "a.test"], Some("dns:a.test")),
+        (&["https://api.test", "api.test"], Some("dns:api.test")),
         (&["https://api.test"], None),
         (&["token:ci.client.wardlock"], None),
         (&["console.client.wardlock"], None),
@@ -191,4 +194,39 @@ fn only_the_nodes_authority_makes_nodes() {
     write(dir.path(), CLIENT_AUTHORITIES, &of_clients.0.pem());
     assert!(renews(&node) && is_accepted(&of_clients, "a.client.wardlock"));
     assert!(is_accepted(&of_nodes, "node-2.wardlock") && !is_accepted(&of_clients, "node-2.wardlock"));
+}
+
+#[test]
+fn files_are_read_as_tools_and_editors_save_them() {
+    let (other, authority) = (Authority::new("other", 100), Authority::new("nodes", 100));
+    let (certificate, key) = authority.issue("node-1.wardlock", 10);
+    let saved: [fn(&str) -> Vec<u8>; 4] = [
+        |text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into_bytes(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| text.trim_end().into(),
+        |text| format!("Bag Attributes\n\n  {}", text.replace('\n', "\n  ")).into_bytes(),
+    ];
+    for save in saved {
+        let both = [save(&other.0.pem()), save(&authority.0.pem())].concat();
+        Identity::from_pem(&both, &save(&certificate), &save(&key)).unwrap().check().unwrap();
+    }
+    let (der, key_der) = (read_certificates("", certificate.as_bytes()), read_private_key(key.as_bytes()));
+    Identity::from_pem(authority.0.der(), &der.unwrap()[0], key_der.unwrap().secret_der()).unwrap().check().unwrap();
+    let encrypted = read_private_key(key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY").as_bytes());
+    assert!(encrypted.unwrap_err().to_string().contains("encrypted"));
+}
+
+#[test]
+fn a_certificate_is_due_in_the_last_fifth_of_its_lifetime() {
+    let (hour, day) = (3_600, 86_400);
+    for (lifetime, left, is_due) in [
+        (hour, hour / 3, false),
+        (hour, hour / 6, true),
+        (90 * day, 20 * day, false),
+        (825 * day, 60 * day, true),
+        (3_650 * day, 100 * day, false),
+    ] {
+        let period = trust::Period { what: "", begins: 0, ends: lifetime };
+        assert_eq!(trust::Lifetime(vec![period]).urgent(lifetime - left).is_some(), is_due, "{left} s of {lifetime}");
+    }
 }

@@ -2,7 +2,12 @@
 
 #![allow(dead_code, reason = "each test program uses a part")]
 
-use std::{fs, path::Path, sync::Arc};
+use std::{
+    fs,
+    path::Path,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -22,10 +27,20 @@ impl Authority {
     }
 
     pub(crate) fn called(name: &str) -> Authority {
+        Authority::with(name, |_| ())
+    }
+
+    pub(crate) fn with(name: &str, change: impl FnOnce(&mut CertificateParams)) -> Authority {
+        let mut params = Authority::params(name);
+        change(&mut params);
+        Authority(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    fn params(name: &str) -> CertificateParams {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Authority(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+        params
     }
 
     /// The authority's certificate.
@@ -43,6 +58,21 @@ impl Authority {
         let params = CertificateParams::new([name.to_owned()]).unwrap();
         let cert = params.signed_by(&key, &self.0).unwrap();
         (vec![cert.into()], key.into())
+    }
+
+    /// An intermediate CA below this one.
+    pub(crate) fn below(&self, change: impl FnOnce(&mut CertificateParams)) -> Authority {
+        let mut params = Authority::params("intermediate");
+        change(&mut params);
+        Authority(CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &self.0).unwrap())
+    }
+
+    /// Issues a certificate and its key in PEM form.
+    pub(crate) fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> (String, String) {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        change(&mut params);
+        (params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem())
     }
 
     /// The identity of a process with this name.
@@ -81,6 +111,14 @@ impl Authority {
     }
 }
 
+/// Makes a certificate valid from `before` seconds ago until `after` seconds from now.
+pub(crate) fn valid(before: u64, after: u64) -> impl FnOnce(&mut CertificateParams) {
+    move |params| {
+        params.not_before = (SystemTime::now() - Duration::from_secs(before)).into();
+        params.not_after = (SystemTime::now() + Duration::from_secs(after)).into();
+    }
+}
+
 /// A directory of certificates, as an operator keeps it.
 pub(crate) struct Certs(TempDir);
 
@@ -99,6 +137,16 @@ impl Certs {
         write("ca.pem", authority.pem());
         write("own.key", pem("PRIVATE KEY", key.secret_pkcs8_der()));
         write("own.pem", pem("CERTIFICATE", &chain[0]));
+    }
+
+    /// Replaces the certificate and its key.
+    pub(crate) fn renew(&self, (certificate, key): (String, String)) {
+        self.write("own.key", &key);
+        self.write("own.pem", &certificate);
+    }
+
+    pub(crate) fn write(&self, file: &str, text: &str) {
+        fs::write(self.dir().join(file), text).unwrap();
     }
 
     pub(crate) fn dir(&self) -> &Path {

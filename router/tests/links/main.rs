@@ -6,6 +6,7 @@ mod support;
 
 mod client;
 mod dns;
+mod expiry;
 mod hostile;
 mod memory;
 mod quic;

@@ -362,3 +362,15 @@ async fn a_killed_and_restarted_node_is_noticed_at_once_by_nodes() {
         tokio::task::spawn_blocking(move || second.kill()).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_node_whose_name_does_not_resolve_is_dialed_at_its_last_address() {
+    let authority = Authority::new();
+    let ((node, _), client) = (node(&authority, 1, here()), client(&authority));
+    client.connect_seed(&address(&node)).await.unwrap();
+    client.remove_peer(NodeId(1));
+    assert!(!client.is_connected(NodeId(1)));
+    // The empty label fails the lookup without a query.
+    client.set_peer(NodeId(1), "no..name:1".to_owned());
+    until("it connects again", || client.is_connected(NodeId(1))).await;
+}

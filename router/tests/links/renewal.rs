@@ -12,7 +12,7 @@ use wardlock_wire::Body;
 
 use crate::{
     authority::{Authority, Certs},
-    support::CLUSTER,
+    support::{CLUSTER, until},
 };
 
 /// Longer than any machine needs.
@@ -62,7 +62,7 @@ async fn nodes_and_clients_take_renewed_certificates() {
 
     of_node.put(&new, "node-1.wardlock");
     assert!(connects(&another, &node_at).await, "the node still uses its old certificates");
-    assert!(running_client.is_connected(NodeId(1)), "open connections stay");
+    until("the connection ends with its CA", || !running_client.is_connected(NodeId(1))).await;
     // Another node, which knows only the new authority, takes the place of the first.
     running_node.close().await;
     let (_next, next_at) = node(&Certs::new(&new, "node-1.wardlock"));

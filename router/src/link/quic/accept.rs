@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use quinn::{Incoming, ServerConfig};
-use rustls_pki_types::UnixTime;
+use quinn::{ConnectionError, Incoming, ServerConfig};
 
 use super::{
     DialError, Shared,
@@ -11,15 +10,14 @@ use super::{
     connection::Connection,
     dial::CloseOnDrop,
     hello::{self, Unacceptable},
+    renewal::Certificates,
 };
 use crate::{
     address_shares::{AddressShares, Place},
     link::{ClientPeer, Peer},
-    tls::Fresh,
+    tls::{Fresh, Identity},
 };
 
-/// How many seconds before its end a certificate should be renewed, or a third of its lifetime if that is less.
-const SOON: i64 = 30 * 86_400;
 /// The most concurrent handshakes. Each takes about a millisecond of processor time. From half of this on, dialers must
 /// first prove their address.
 pub(super) const HANDSHAKES: usize = 256;
@@ -46,8 +44,10 @@ pub(super) async fn accept(shared: Arc<Shared>, accepting: Arc<Fresh<Arc<ServerC
             drop(permit);
             let error = match result {
                 Ok(Ok(())) => return,
-                Ok(Err(error)) => error,
-                Err(_) => DialError::Unreachable("no hello in time".into()),
+                Ok(Err(error @ (DialError::Certificate(_) | DialError::Refused(_)))) => error,
+                // The dialer has given up or is gone, or this side is stopping.
+                Ok(Err(error)) => return tracing::debug!(%from, %error, "a handshake was not completed"),
+                Err(_) => return tracing::debug!(%from, "a handshake took too long"),
             };
             if let Some(suppressed) = shared.refusals.allow(&error.to_string()) {
                 tracing::warn!(%from, %error, suppressed, "refused a connection");
@@ -61,8 +61,19 @@ async fn accept_peer(
     accepting: &Fresh<Arc<ServerConfig>>,
     incoming: Incoming,
 ) -> Result<(), DialError> {
-    let quic = incoming.accept_with(accepting.get().await)?.await?;
+    let (config, shown) = accepting.get_with_identity().await;
+    let quic = incoming.accept_with(config)?.await?;
     let guard = CloseOnDrop(Some(quic.clone()));
+    match start(shared, quic.clone(), shown).await {
+        Ok(()) => guard.defuse(),
+        // Not a refusal of this side. A dialer closes a connection that it does not need, because it has another.
+        Err(_) if matches!(quic.close_reason(), Some(ConnectionError::ApplicationClosed(_))) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+async fn start(shared: &Arc<Shared>, quic: quinn::Connection, shown: Identity) -> Result<(), DialError> {
     let node = match hello::certified(&quic) {
         Ok(node) => node,
         Err(error) => return Err(hello::refuse(&quic, Unacceptable(CloseCode::Identity, error.to_string()))),
@@ -73,46 +84,20 @@ async fn accept_peer(
     }
     let slot = match node {
         Some(_) => None,
-        None => Some(ClientSlot::take(shared, &quic)?),
+        None => Some(client_slot(shared, &quic)?),
     };
+    let certificates = Certificates::new(shared, &quic, shown)?;
     let handshake = hello::accepted(&quic, shared, node).await?;
     let address = quic.remote_address().ip().to_canonical();
     let client = node.is_none().then(|| Arc::new(ClientPeer::new(hello::identity(&quic), Some(address))));
     let peer = Peer { node, connection: shared.number(), client };
-    Connection::start(shared, quic, peer, false, handshake, slot).await?;
-    guard.defuse();
-    Ok(())
+    Connection::start(shared, quic, peer, false, handshake, certificates, slot).await.map(drop)
 }
 
-/// One of the places for clients.
-pub(super) struct ClientSlot {
-    _place: Place,
-    /// The end of the client's certificate, in Unix time.
-    pub(super) expires: Option<u64>,
-}
-
-impl ClientSlot {
-    fn take(shared: &Arc<Shared>, quic: &quinn::Connection) -> Result<ClientSlot, DialError> {
-        match shared.clients.take(quic.remote_address().ip()) {
-            Some(place) => Ok(ClientSlot { _place: place, expires: expires(shared, quic) }),
-            None => {
-                let why = format!("{} clients are connected", shared.clients.taken());
-                Err(hello::refuse(quic, Unacceptable(CloseCode::Crowded, why)))
-            }
-        }
-    }
-}
-
-/// Returns the end of the client's certificate. Warns if that is soon, because the client's log may have no reader.
-fn expires(shared: &Shared, quic: &quinn::Connection) -> Option<u64> {
-    let (begins, expires) = hello::certified_for(quic)?;
-    let left = expires - i64::try_from(UnixTime::now().as_secs()).ok()?;
-    let from = quic.remote_address();
-    if left < SOON.min((expires - begins) / 3)
-        && let Some(suppressed) = shared.expiring.allow(&from.ip().to_string())
-    {
-        let hours = left / 3_600;
-        tracing::warn!(%from, hours, suppressed, "a client's certificate expires soon: replace its files, which the client reads again by itself");
-    }
-    u64::try_from(expires).ok()
+/// Takes one of the places for clients.
+fn client_slot(shared: &Shared, quic: &quinn::Connection) -> Result<Place, DialError> {
+    shared.clients.take(quic.remote_address().ip()).ok_or_else(|| {
+        let why = format!("{} clients are connected", shared.clients.taken());
+        hello::refuse(quic, Unacceptable(CloseCode::Crowded, why))
+    })
 }

@@ -20,14 +20,17 @@ use wardlock_wire::{Body, ClientCertificate, Lane, Message, Refusal, access::Pro
 
 use super::{
     DialError, Shared,
-    accept::ClientSlot,
     code::{self, CloseCode},
     hello::Handshake,
     lane::{self, Outgoing},
     peer_timeout::PeerTimeout,
+    renewal::Certificates,
     settings,
 };
-use crate::link::{CallError, CallHandler, Peer, PendingReply, Replier, pending::Pending};
+use crate::{
+    address_shares::Place,
+    link::{CallError, CallHandler, Peer, PendingReply, Replier, pending::Pending},
+};
 
 /// The least free space in the buffer for each read.
 const READ_BYTES: usize = 32 << 10;
@@ -47,13 +50,14 @@ pub(super) struct Connection {
     /// Whether this side dialed.
     pub(super) dialed: bool,
     pub(super) since: Instant,
+    pub(super) certificates: Certificates,
     quic: quinn::Connection,
     /// Only for a peer that is a node.
     timeout: Option<Arc<PeerTimeout>>,
     pending: Arc<Pending>,
     lanes: [Option<Arc<Outgoing>>; Lane::ALL.len()],
     /// The place of an accepted client, which is free again when the connection is dropped.
-    slot: Option<ClientSlot>,
+    slot: Option<Place>,
 }
 
 /// Returns whether two peers have a lane.
@@ -69,10 +73,12 @@ impl Connection {
         peer: Peer,
         dialed: bool,
         handshake: Handshake,
-        slot: Option<ClientSlot>,
+        certificates: Certificates,
+        slot: Option<Place>,
     ) -> Result<Arc<Connection>, DialError> {
-        if peer.node.is_some() {
+        if let Some(node) = peer.node {
             settings::raise_receive_window(&quic);
+            shared.resolver.connected(node, quic.remote_address());
         }
         let between_nodes = peer.node.is_some() && shared.hello.node.is_some();
         let mut lanes = [const { None }; Lane::ALL.len()];
@@ -97,6 +103,7 @@ impl Connection {
             lineage: handshake.lineage,
             dialed,
             since: Instant::now(),
+            certificates,
             quic,
             pending: Pending::new(),
             lanes,
@@ -138,7 +145,7 @@ impl Connection {
 
     /// Returns the certificate of the peer if it is a client.
     pub(super) fn client(&self) -> Option<ClientCertificate> {
-        let expires = self.slot.as_ref()?.expires?;
+        let expires = self.slot.as_ref().and(u64::try_from(self.certificates.peer.expires()).ok())?;
         let from = self.quic.remote_address();
         Some(ClientCertificate { from: SocketAddr::new(from.ip().to_canonical(), from.port()), expires })
     }
@@ -188,6 +195,7 @@ async fn run(shared: Arc<Shared>, connection: Arc<Connection>, urgent: RecvStrea
     let mut opened = [false; Lane::ALL.len()];
     opened[Lane::Urgent as usize] = true;
     readers.spawn(read(shared.clone(), connection.clone(), Lane::Urgent, urgent, buffer));
+    let expiry = shared.runtime.spawn(close_with_certificate(connection.clone()));
     // The lane numbers are read here, one stream after another, because a peer sends them at once.
     let timed_out = async {
         match &connection.timeout {
@@ -222,6 +230,7 @@ async fn run(shared: Arc<Shared>, connection: Arc<Connection>, urgent: RecvStrea
             _ => connection.close(CloseCode::Protocol, "a lane that is not open to this peer"),
         }
     };
+    expiry.abort();
     tracing::debug!(peer = ?connection.peer, %ended, "a connection has ended");
     // Readers end by themselves once they have delivered what had arrived.
     let delivered = async { while readers.join_next().await.is_some() {} };
@@ -231,6 +240,13 @@ async fn run(shared: Arc<Shared>, connection: Arc<Connection>, urgent: RecvStrea
     connection.lanes.iter().flatten().for_each(|outgoing| outgoing.close());
     connection.pending.end();
     shared.service.closed(&connection.peer);
+}
+
+async fn close_with_certificate(connection: Arc<Connection>) {
+    let why = connection.certificates.peer.ended().await;
+    // No warning: after a renewal this is normal, and otherwise the next handshake fails with one.
+    tracing::info!(peer = %connection.quic.remote_address(), why, "closing a connection");
+    connection.close(CloseCode::Identity, &why);
 }
 
 /// Reads one lane until it ends.

@@ -10,6 +10,7 @@ use super::{
     code::{self, CloseCode},
     connection::Connection,
     hello,
+    renewal::{Certificates, Renewal},
 };
 use crate::{
     link::Peer,
@@ -28,10 +29,8 @@ const ATTEMPT: Duration = Duration::from_secs(1);
 const LONG_ATTEMPT_EVERY: u32 = 4;
 /// A connection that lasts less than this counts as a failed attempt.
 const STABLE: Duration = Duration::from_secs(1);
-/// How often a connected side checks whether its certificates were renewed.
-const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
-/// The number of a name's addresses that are tried.
-const ADDRESSES: usize = 8;
+/// How long a node may be unreachable before that is logged, because nodes start and restart at different times.
+const QUIET: Duration = Duration::from_secs(5);
 
 /// Keeps a connection to a node until the task is aborted.
 pub(super) async fn keep(shared: Arc<Shared>, node: NodeId, address: String, changed: Arc<Notify>) {
@@ -39,31 +38,23 @@ pub(super) async fn keep(shared: Arc<Shared>, node: NodeId, address: String, cha
     let mut failures = LogThrottle::new();
     // The time of the first logged failure.
     let mut failed_since = None::<Instant>;
-    let mut renewals = shared.dialing.identity().renewals();
+    let mut unreachable_since = None::<Instant>;
+    let mut renewal = Renewal::new();
     for attempt in 1u32.. {
         if shared.hello.node > Some(node) {
             tokio::time::sleep(COURTESY).await;
         }
         let connected = Instant::now();
-        let mut outdated = false;
         while shared.table.is_connected(node) {
             if let Some(since) = failed_since.take() {
                 tracing::info!(%node, address, "connected again after {:.1} s", since.elapsed().as_secs_f64());
             }
             shared.report_expiry();
+            unreachable_since = None;
+            shared.dial_errors().remove(&node);
             tokio::select! {
-                () = changed.notified() => continue,
-                () = renewals.next() => outdated = true,
-                // A node that stays connected for months must learn of a failed renewal before it dials again.
-                () = tokio::time::sleep(CHECK_INTERVAL.mul_f64(rand::random_range(0.5..1.0))) => drop(shared.dialing.get().await),
-            }
-            // Clients use a new certificate while the old connection still exists. So a node that does not accept it
-            // does no harm yet, and nodes do not warn about an old certificate that has been replaced.
-            if outdated && shared.hello.node.is_none() {
-                match dial(&shared, &address, Some(node), shared.config.handshake_timeout, Dial::Again).await {
-                    Ok(_) => outdated = false,
-                    Err(error) => tracing::warn!(%node, address, %error, "a renewed certificate cannot be used yet"),
-                }
+                () = changed.notified() => {}
+                () = renewal.due(&shared, node) => renewal.replace(&shared, node, &address).await,
             }
         }
         if connected.elapsed() > STABLE {
@@ -71,12 +62,15 @@ pub(super) async fn keep(shared: Arc<Shared>, node: NodeId, address: String, cha
             failures = LogThrottle::new();
         }
         let timeout = if attempt % LONG_ATTEMPT_EVERY == 0 { shared.config.handshake_timeout } else { ATTEMPT };
-        renewals.skip();
-        match dial(&shared, &address, Some(node), timeout, Dial::Once).await {
+        let dialed = dial(&shared, &address, Some(node), timeout, Dial::Once).await;
+        shared.dial_errors().extend(dialed.as_ref().err().map(|error| (node, error.to_string())));
+        match dialed {
             Ok(_) | Err(DialError::Stopping) => {}
+            Err(DialError::Unreachable(_) | DialError::Resolve { .. } | DialError::Refused(_))
+                if unreachable_since.get_or_insert_with(Instant::now).elapsed() < QUIET => {}
             Err(error) => {
                 if let Some(suppressed) = failures.allow(&error.to_string()) {
-                    failed_since.get_or_insert_with(Instant::now);
+                    failed_since.get_or_insert(unreachable_since.unwrap_or_else(Instant::now));
                     tracing::warn!(%node, address, %error, suppressed, "cannot connect");
                 }
             }
@@ -105,10 +99,10 @@ pub(super) async fn dial(
     timeout: Duration,
     mode: Dial,
 ) -> Result<NodeId, DialError> {
-    let resolved = tokio::net::lookup_host(address).await;
+    let resolved = shared.resolver.resolve(address, node).await;
     let resolved = resolved.map_err(|source| DialError::Resolve { address: address.to_owned(), source })?;
     let mut last = DialError::Unreachable(format!("{address} resolves to no usable address"));
-    for address in resolved.take(ADDRESSES) {
+    for address in resolved {
         match tokio::time::timeout(timeout, connect(shared, address, node, mode)).await {
             Ok(Ok(node)) => return Ok(node),
             Ok(Err(error)) => last = error,
@@ -125,10 +119,9 @@ async fn connect(
     mode: Dial,
 ) -> Result<NodeId, DialError> {
     let name = node.map_or(SEED_NAME.to_owned(), node_name);
-    let connecting = shared
-        .quic
-        .connect_with(shared.dialing.get().await, address, &name)
-        .map_err(|error| DialError::Unreachable(error.to_string()))?;
+    let (config, shown) = shared.dialing.get_with_identity().await;
+    let connecting =
+        shared.quic.connect_with(config, address, &name).map_err(|error| DialError::Unreachable(error.to_string()))?;
     let quic = connecting.await?;
     // Until the hello has arrived, any end of this attempt also closes the connection.
     let guard = CloseOnDrop(Some(quic.clone()));
@@ -139,9 +132,10 @@ async fn connect(
     if mode == Dial::Once && shared.table.is_connected(certified) {
         return Ok(certified);
     }
+    let certificates = Certificates::new(shared, &quic, shown)?;
     let handshake = hello::dialed(&quic, shared, certified).await?;
     let peer = Peer { node: Some(certified), connection: shared.number(), client: None };
-    Connection::start(shared, quic, peer, true, handshake, None).await?;
+    Connection::start(shared, quic, peer, true, handshake, certificates, None).await?;
     guard.defuse();
     Ok(certified)
 }
