@@ -14,6 +14,11 @@ use wardlock_wire::Refusal;
 pub const KEYS: usize = 32;
 /// How far an issuer's clock may be ahead, in seconds. The end of a token has no such tolerance.
 const AHEAD: f64 = 60.0;
+/// The supported algorithms.
+const ALGORITHMS: [&str; 10] =
+    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA", "Ed25519"];
+/// The maximum number of characters of a key id or an algorithm in a message.
+const QUOTED: usize = 100;
 
 /// An issuer of JWTs.
 #[derive(Debug)]
@@ -34,7 +39,8 @@ pub struct PublicKey {
     id: Option<String>,
     /// The only algorithm that it may be used with, if its set says so.
     algorithm: Option<String>,
-    numbers: Numbers,
+    /// The reason why it is left out, for a key of another type or use.
+    numbers: Result<Numbers, String>,
 }
 
 #[derive(Debug)]
@@ -89,7 +95,7 @@ enum Audience {
     Many(Vec<String>),
 }
 
-/// Reads a key set. Keys of other types and uses are left out, as RFC 7517 says.
+/// Reads a key set. Keys of other types and uses are no error, as RFC 7517 says, and verify nothing.
 pub fn keys(text: &str) -> Result<Vec<PublicKey>, String> {
     let set: KeySet = serde_json::from_str(text).map_err(|error| format!("it is no JSON Web Key Set: {error}"))?;
     if set.keys.iter().any(|key| key.d.is_some() || key.k.is_some()) {
@@ -102,42 +108,106 @@ pub fn keys(text: &str) -> Result<Vec<PublicKey>, String> {
     // Some issuers put a zero before a number, which ring refuses.
     let shortest = |bytes: Vec<u8>| bytes.into_iter().skip_while(|byte| *byte == 0).collect();
     let mut keys = Vec::new();
-    for key in set.keys.into_iter().filter(|key| key.r#use.as_deref().is_none_or(|purpose| purpose == "sig")) {
+    for key in set.keys {
+        let purpose = key.r#use.as_deref().unwrap_or("sig");
         let point = || Ok::<_, &str>([vec![4], number(&key.x)?, number(&key.y)?].concat());
         let numbers = match (key.kty.as_str(), key.crv.as_str()) {
-            ("RSA", _) => {
-                Numbers::Rsa(RsaPublicKeyComponents { n: shortest(number(&key.n)?), e: shortest(number(&key.e)?) })
+            // SPIFFE marks its keys for JWTs in its own way.
+            _ if !["sig", "jwt-svid"].contains(&purpose) => {
+                Err(format!("its use is {}, not \"sig\" or \"jwt-svid\"", quoted(purpose)))
             }
-            ("EC", "P-256") => Numbers::P256(point()?),
-            ("EC", "P-384") => Numbers::P384(point()?),
-            ("OKP", "Ed25519") => Numbers::Ed25519(number(&key.x)?),
-            _ => continue,
+            ("RSA", _) => {
+                Ok(Numbers::Rsa(RsaPublicKeyComponents { n: shortest(number(&key.n)?), e: shortest(number(&key.e)?) }))
+            }
+            ("EC", "P-256") => Ok(Numbers::P256(point()?)),
+            ("EC", "P-384") => Ok(Numbers::P384(point()?)),
+            ("OKP", "Ed25519") => Ok(Numbers::Ed25519(number(&key.x)?)),
+            ("EC" | "OKP", curve) => Err(format!("its curve is {}, not P-256, P-384 or Ed25519", quoted(curve))),
+            (other, _) => Err(format!("its type is {}, not RSA, EC or OKP", quoted(other))),
         };
         keys.push(PublicKey { id: key.kid, algorithm: key.alg, numbers });
     }
     Ok(keys)
 }
 
+/// Quotes a text that a stranger may have written.
+fn quoted(text: &str) -> String {
+    format!("{:?}", text.chars().take(QUOTED).collect::<String>())
+}
+
 impl PublicKey {
+    /// Whether the key is for signatures and of a known type.
+    pub fn is_for_signatures(&self) -> bool {
+        self.numbers.is_ok()
+    }
+
+    /// Says why the key cannot verify any JWT.
+    pub fn fault(&self) -> Option<String> {
+        let why = match (&self.numbers, &self.algorithm) {
+            (Err(why), _) => why.clone(),
+            (Ok(Numbers::Rsa(key)), _) if !(2048..=8192).contains(&(8 * key.n.len())) => {
+                format!("it has {} bits, and RSA needs 2048 to 8192", 8 * key.n.len())
+            }
+            (_, Some(only)) if !ALGORITHMS.contains(&only.as_str()) => {
+                format!("its algorithm is {}, not one of {}", quoted(only), ALGORITHMS.join(", "))
+            }
+            _ => return None,
+        };
+        Some(format!("{} is not used: {why}", self.name()))
+    }
+
+    fn name(&self) -> String {
+        self.id.as_ref().map_or("a key without a kid".to_owned(), |id| format!("the key {}", quoted(id)))
+    }
+
+    fn is_named_by(&self, header: &Header) -> bool {
+        header.kid.is_none() || self.id.is_none() || header.kid == self.id
+    }
+
     fn has_signed(&self, header: &Header, message: &[u8], signed: &[u8]) -> bool {
-        let is_named = header.kid.is_none() || self.id.is_none() || header.kid == self.id;
-        if !is_named || self.algorithm.as_ref().is_some_and(|only| *only != header.alg) {
+        let Ok(numbers) = &self.numbers else { return false };
+        if !self.is_named_by(header) || self.algorithm.as_ref().is_some_and(|only| *only != header.alg) {
             return false;
         }
         let by_curve = |algorithm: &'static dyn signature::VerificationAlgorithm, key| {
             UnparsedPublicKey::new(algorithm, key).verify(message, signed)
         };
-        let verified = match (&self.numbers, header.alg.as_str()) {
+        let verified = match (numbers, header.alg.as_str()) {
             (Numbers::Rsa(key), "RS256") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA256, message, signed),
             (Numbers::Rsa(key), "RS384") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA384, message, signed),
             (Numbers::Rsa(key), "RS512") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA512, message, signed),
             (Numbers::Rsa(key), "PS256") => key.verify(&signature::RSA_PSS_2048_8192_SHA256, message, signed),
+            (Numbers::Rsa(key), "PS384") => key.verify(&signature::RSA_PSS_2048_8192_SHA384, message, signed),
+            (Numbers::Rsa(key), "PS512") => key.verify(&signature::RSA_PSS_2048_8192_SHA512, message, signed),
             (Numbers::P256(key), "ES256") => by_curve(&signature::ECDSA_P256_SHA256_FIXED, key),
             (Numbers::P384(key), "ES384") => by_curve(&signature::ECDSA_P384_SHA384_FIXED, key),
-            (Numbers::Ed25519(key), "EdDSA") => by_curve(&signature::ED25519, key),
+            (Numbers::Ed25519(key), "EdDSA" | "Ed25519") => by_curve(&signature::ED25519, key),
             _ => return false,
         };
         verified.is_ok()
+    }
+}
+
+impl Issuer {
+    /// Says why no key has verified a JWT with this header.
+    fn explain(&self, header: &Header) -> String {
+        let (name, algorithm) = (&self.name, quoted(&header.alg));
+        if !ALGORITHMS.contains(&header.alg.as_str()) {
+            return format!("the JWT's algorithm {algorithm} is not supported: use one of {}", ALGORITHMS.join(", "));
+        }
+        let unsigned = || "no key of the issuer has signed the JWT".to_owned();
+        let Some(id) = &header.kid else { return unsigned() };
+        let Some(key) = self.keys.iter().find(|key| key.id == header.kid) else {
+            let id = quoted(id);
+            return format!(
+                "the issuer {name} has no key with the kid {id}: save its current key set and apply the rules"
+            );
+        };
+        match (key.fault(), &key.algorithm) {
+            (Some(fault), _) => fault,
+            (None, Some(only)) if *only != header.alg => format!("{} is only for {only}, not {algorithm}", key.name()),
+            _ => unsigned(),
+        }
     }
 }
 
@@ -145,7 +215,8 @@ fn part<T: DeserializeOwned>(text: &str) -> Option<T> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
 }
 
-/// The identity that a JWT proves, and the time of its end. No reason repeats a part of the token.
+/// The identity that a JWT proves, and the time of its expiry, which the caller checks. A reason repeats no part of the
+/// token but its key id and its algorithm.
 pub fn check(issuers: &[Issuer], token: &str, now: WallMs) -> Result<(Name, WallMs), Refusal> {
     let refused = |why: &str| Refusal::Unauthenticated(why.to_owned());
     let shape = || refused("send `Authorization: Bearer` with a token of this cluster or a JWT");
@@ -157,7 +228,7 @@ pub fn check(issuers: &[Issuer], token: &str, now: WallMs) -> Result<(Name, Wall
     let issuer = issuer.ok_or_else(|| refused("the rules do not know the JWT's issuer"))?;
     let signed = URL_SAFE_NO_PAD.decode(signed).unwrap_or_default();
     if !issuer.keys.iter().any(|key| key.has_signed(&header, message.as_bytes(), &signed)) {
-        return Err(refused("no key of the issuer has signed the JWT"));
+        return Err(refused(&issuer.explain(&header)));
     }
     let is_for_us = match &claims.aud {
         Audience::One(audience) => *audience == issuer.audience,
@@ -172,7 +243,6 @@ pub fn check(issuers: &[Issuer], token: &str, now: WallMs) -> Result<(Name, Wall
         _ if !is_for_us => Err(refused("the JWT is for another audience")),
         _ if claims.nbf.is_some_and(|nbf| nbf > now.0 as f64 / 1e3 + AHEAD) => Err(refused("the JWT is not valid yet")),
         None => Err(refused("the JWT's subject is empty, too long or has control characters")),
-        Some(_) if expires <= now => Err(Refusal::CredentialExpired),
         Some(identity) => Ok((identity, expires)),
     }
 }

@@ -140,13 +140,16 @@ impl Rulebook {
             let text = file.key_sets.get(path).ok_or_else(|| format!("the key set {path} is missing"))?;
             keys.extend(jwt::keys(text).map_err(|why| format!("{path}: {why}"))?);
         }
-        if !(1..=jwt::KEYS).contains(&keys.len()) {
-            return Err(format!("it needs 1 to {} keys for signatures, and has {}", jwt::KEYS, keys.len()));
+        let count = keys.iter().filter(|key| key.is_for_signatures()).count();
+        if !(1..=jwt::KEYS).contains(&count) {
+            let needed = format!("it needs 1 to {} keys for signatures, and has {count}", jwt::KEYS);
+            let faults = keys.iter().filter_map(jwt::PublicKey::fault).take(jwt::KEYS);
+            return Err(faults.fold(needed, |text, fault| format!("{text}; {fault}")));
         }
         Ok(Issuer { name: name.to_owned(), issuer: table.issuer, audience: table.audience, keys })
     }
 
-    /// Remarks on rules that may allow more than their author meant.
+    /// Remarks on rules that may allow more than their author meant, and on keys that are not used.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for (name, role) in &self.roles {
@@ -160,6 +163,9 @@ impl Rulebook {
             if !self.issuers.is_empty() && role.members.iter().any(|members| members.0 == Names::all()) {
                 warnings.push(format!("role {name}: the member \"*\" includes every subject of every issuer"));
             }
+        }
+        for Issuer { name, keys, .. } in &self.issuers {
+            warnings.extend(keys.iter().filter_map(jwt::PublicKey::fault).map(|why| format!("issuer {name}: {why}")));
         }
         warnings
     }

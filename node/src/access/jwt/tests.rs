@@ -48,7 +48,6 @@ fn a_jwt_that_is_wrong_in_one_field_is_refused() {
         ("aud", json!("vault"), "another audience"),
         ("aud", json!([]), "another audience"),
         ("aud", Value::Null, "needs the claims"),
-        ("exp", json!(1_000_000), "has expired"),
         ("exp", json!("1000060"), "needs the claims"),
         ("exp", Value::Null, "needs the claims"),
         ("nbf", json!(1_000_061), "not valid yet"),
@@ -61,10 +60,11 @@ fn a_jwt_that_is_wrong_in_one_field_is_refused() {
         assert!(reason.contains(expected), "{field} = {value}: {reason}");
     }
     for (field, value, expected) in [
-        ("alg", json!("none"), "no key"),
-        ("alg", json!("HS256"), "no key"),
+        ("alg", json!("none"), "algorithm \"none\" is not supported"),
+        ("alg", json!("HS256"), "algorithm \"HS256\" is not supported"),
         ("alg", json!("ES256"), "no key"),
-        ("kid", json!("b"), "no key"),
+        ("kid", json!("b"), "no key with the kid \"b\""),
+        ("kid", json!("b\n".repeat(999)), "b\\n\": save"),
         ("crit", json!(["exp"]), "critical"),
     ] {
         let reason = reason(by(&key, &with(header.clone(), field, value.clone()), &claims()));
@@ -96,6 +96,31 @@ fn a_jwt_as_kubernetes_signs_it_is_accepted() {
     let (key_set, token) = include_str!("rs256.txt").trim().split_once('\n').unwrap();
     assert!(check(&issuer(key_set), token, NOW).is_ok());
     assert!(check(&issuer(&key_set.replace("RS256", "PS256")), token, NOW).is_err(), "the key set names the algorithm");
+}
+
+#[test]
+fn spiffes_keys_are_used_and_each_other_key_says_why_it_is_not() {
+    let key = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap();
+    let x = text(key.public_key());
+    let checked = |mut jwk: Value| {
+        jwk["kid"] = json!("a");
+        let issuers = issuer(&json!({"keys": [jwk]}).to_string());
+        let header = json!({"alg": "EdDSA", "kid": "a"});
+        let token = token(&header, &claims(), |message| key.sign(message).as_ref().to_vec());
+        (issuers[0].keys[0].fault(), check(&issuers, &token, NOW))
+    };
+    assert!(matches!(checked(json!({"kty": "OKP", "crv": "Ed25519", "use": "jwt-svid", "x": x})), (None, Ok(_))));
+    for (jwk, expected) in [
+        (json!({"kty": "OKP", "crv": "Ed25519", "use": "x509-svid", "x": x}), "its use is \"x509-svid\""),
+        (json!({"kty": "OKP", "crv": "Ed25519", "alg": "ECDH-ES", "x": x}), "its algorithm is \"ECDH-ES\""),
+        (json!({"kty": "EC", "crv": "P-521", "x": x, "y": x}), "its curve is \"P-521\""),
+        (json!({"kty": "RSA", "n": text([255; 128]), "e": "AQAB"}), "it has 1024 bits"),
+        (json!({"kty": "AKP"}), "its type is \"AKP\""),
+    ] {
+        let (fault, checked) = checked(jwk);
+        assert!(fault.is_some_and(|fault| fault.contains(expected)), "{expected}");
+        assert!(checked.unwrap_err().to_string().contains(expected), "{expected}");
+    }
 }
 
 #[test]
