@@ -97,7 +97,11 @@ enum Command {
 
 /// Runs the command line and returns the exit status.
 pub fn main() -> ExitCode {
-    let done = match Cli::parse().command {
+    supervise::guardian::main().unwrap_or_else(run).unwrap_or_else(|failure| failure.report())
+}
+
+fn run() -> Result<ExitCode, Failure> {
+    match Cli::parse().command {
         Command::Dev(args) => crate::dev::run(&args),
         Command::Node(args) => node::run(*args),
         Command::Router(args) => router::run(args),
@@ -116,8 +120,7 @@ pub fn main() -> ExitCode {
         Command::Doctor(args) => block_on(doctor::run(args)),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),
-    };
-    done.unwrap_or_else(|failure| failure.report())
+    }
 }
 
 /// Runs a command on a runtime with one thread, because it mostly waits for the network.
@@ -131,13 +134,18 @@ pub(crate) fn block_on(command: impl Future<Output = Result<ExitCode, Failure>>)
 }
 
 /// Logs to stderr as `WARDLOCK_LOG` says. The default is `info`, but only errors of the consensus library: it warns
-/// at each attempt to reach each replica, while [`crate::host`] reports an unreachable replica once. A release build
-/// has no level below `info`, because the library's finer traces cost processor time even if they are off.
+/// at each attempt to reach each replica, while [`crate::host`] reports an unreachable replica once. Two of its modules
+/// report a normal shutdown as an error. A release build has no level below `info`, because the library's finer traces
+/// cost CPU time even if they are off.
 pub(crate) fn log_to_stderr() {
     use std::io::IsTerminal;
 
     let filter = tracing_subscriber::EnvFilter::try_from_env("WARDLOCK_LOG");
-    let filter = filter.unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=error"));
+    let filter = filter.unwrap_or_else(|_| {
+        tracing_subscriber::EnvFilter::new(
+            "info,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat=off",
+        )
+    });
     let ansi = std::io::stderr().is_terminal();
     // If logging has started before, as in tests, that stays.
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(ansi).with_writer(record::stderr).try_init();

@@ -214,12 +214,12 @@ async fn campaign(args: Campaign, server: &Server) -> Result<ExitCode, Failure> 
         async { hold::queue(&client, std::slice::from_ref(&key), campaign).await.map_err(refusals::not_acquired) };
     let leadership = hold::acquire(&session, &mut signals, campaign).await?;
     let printed = print_leader(server.output, Some(&Leads::of(leadership.grant(), Revision::default())));
-    let lost = || Some(Failure::new(Code::Lost, "the leadership was lost"));
+    let reason = || session.refusal().map(|refusal| format!(": {refusal}")).unwrap_or_default();
+    let lost = || Some(Failure::new(Code::Lost, format!("the leadership was lost{}", reason())));
     let failure = match reader::read_or_not(printed) {
         Err(failure) => Some(failure),
         Ok(()) => tokio::select! {
-            () = leadership.lost() => lost(),
-            () = hold::ended(&client, key, leadership.lock_id()) => lost(),
+            () = hold::lost(&leadership) => lost(),
             _ = signals.next() => None,
         },
     };

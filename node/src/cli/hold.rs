@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use wardlock_machine::*;
-use wardlock_router::{Client, Session, WatchError};
+use wardlock_router::{Client, Error, Guard, Session, WatchError};
 use wardlock_wire::KeptAlive;
 
 use super::{
@@ -62,10 +62,10 @@ pub(super) async fn acquire<T>(
     acquire: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     let acquired = signals.interrupt(acquire).await;
-    if acquired.is_err() {
-        leave(session.clone(), signals).await;
-    }
-    acquired
+    let Err(failure) = acquired else { return acquired };
+    let failure = session.refusal().map_or(failure, Failure::error);
+    leave(session.clone(), signals).await;
+    Err(failure)
 }
 
 /// Closes a session that is not needed any more, until that takes too long or another signal comes. Its TTL ends it then.
@@ -92,9 +92,17 @@ pub(super) async fn queue<T>(client: &Client, keys: &[Key], work: impl Future<Ou
     with_status_line(line, work).await
 }
 
-/// Completes when the cluster reports that a grant has ended, for example because an operator broke the lock. Keep-alives
-/// of the session do not report that.
-pub(super) async fn ended(client: &Client, key: Key, lock_id: LockId) {
+/// Completes when a guard has lost its lock. A guard itself learns of a break or a revocation by its next keep-alive, but
+/// the next holder begins at once, so this also watches the lock.
+pub(super) async fn lost(guard: &Guard) {
+    tokio::select! {
+        () = guard.lost() => {}
+        () = ended(guard.session().client(), guard.key(), guard.lock_id()) => {}
+    }
+}
+
+/// Completes when the cluster reports that a grant has ended, or refuses its holder's credential.
+async fn ended(client: &Client, key: &Key, lock_id: LockId) {
     // An outage is no end: the session's own deadline covers it.
     let pause = || tokio::time::sleep(Duration::from_secs(1));
     'open: loop {
@@ -121,6 +129,7 @@ pub(super) async fn ended(client: &Client, key: Key, lock_id: LockId) {
                         _ => {}
                     },
                     Err(WatchError::Compacted { .. }) => break,
+                    Err(WatchError::Cluster(Error::Unauthenticated(_))) => return,
                     Err(_) => continue 'open,
                 }
             }
@@ -149,7 +158,7 @@ pub(super) async fn open_unattended(
 /// Closes such a session when it is not needed after all.
 pub(super) async fn close_unattended(client: &Client, session: SessionId) {
     // If this fails, its TTL ends it.
-    let _ = client.write(Command::CloseSession { session }, TIMEOUT).await;
+    let _ = client.finish(Command::CloseSession { session }, TIMEOUT).await;
 }
 
 /// Keeps such a session alive until `work` is done.
@@ -160,7 +169,7 @@ pub(super) async fn keep_alive_during<T>(
     client: &Client,
     session: SessionId,
     ttl: Duration,
-    work: impl Future<Output = Result<T, wardlock_router::Error>>,
+    work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Failure> {
     tokio::pin!(work);
     loop {
@@ -172,8 +181,12 @@ pub(super) async fn keep_alive_during<T>(
                     kept = client.keep_alive(session, ttl) => kept,
                 };
                 // Without an answer `work` fails soon, too.
-                if let Ok(KeptAlive::Ended | KeptAlive::Unknown) = kept {
-                    return Err(Failure::new(Code::Lost, "the session ended during the wait"));
+                match kept {
+                    Ok(KeptAlive::Ended | KeptAlive::Unknown) => {
+                        return Err(Failure::new(Code::Lost, "the session ended during the wait"));
+                    }
+                    Err(refusal) if refusal.is_about_access() => return Err(Failure::error(refusal)),
+                    _ => {}
                 }
             }
         }

@@ -3,10 +3,13 @@
 
 use std::{
     io::Read,
+    os::unix::process::CommandExt,
     path::Path,
     process::{Child, Command, Stdio},
     time::{Duration, Instant, SystemTime},
 };
+
+use rustix::process::{Pid, kill_process_group};
 
 use crate::support::{Dev, Signal, place, runs, send, wait_until, wardlock};
 
@@ -236,14 +239,13 @@ fn a_killed_holders_lock_passes_on_after_its_ttl_and_no_sooner() {
         holder.kill().unwrap();
         let killed = SystemTime::now();
         holder.wait().unwrap();
-        // The command now runs as an orphan. Fencing tokens exist for this case.
-        send(child, Signal::KILL);
         // A new leader has not received a keep-alive yet.
         let heard = dev.get(&format!("/sessions/{session}")).json()["lastHeartbeat"]
             .as_str()
             .map_or(killed, |heard| humantime::parse_rfc3339(heard).unwrap());
         let output = next.wait_with_output().unwrap();
         assert_eq!(output.status.code(), Some(0));
+        assert!(!runs(child));
         let at: f64 = String::from_utf8(output.stdout).unwrap().trim().parse().unwrap();
         let at = SystemTime::UNIX_EPOCH + Duration::from_secs_f64(at);
         let (after_kill, after_heard) = (at.duration_since(killed).unwrap(), at.duration_since(heard).unwrap());
@@ -288,4 +290,66 @@ fn when_the_cluster_falls_silent_the_command_ends_before_the_lock_does() {
     for lost in [stubborn, obedient] {
         assert_eq!(end(lost, Duration::from_secs(30)).0, Some(76));
     }
+}
+
+/// Starts three workers that ignore TERM: in the command's group, in a new session, and as an orphan. Each appends its
+/// process id to the file `$0`, and so does the command itself.
+const WORKERS: &str = r#"trap '' TERM; worker='echo $$ >> "$0"; exec sleep 300'
+    sh -c "$worker" "$0" & setsid sh -c "$worker" "$0" & (setsid sh -c "$worker" "$0" &)
+    echo $PPID > "$0.guardian"; echo $$ >> "$0"; until [ -e "$0.exit" ]; do sleep 0.05; done; exit 7"#;
+
+#[test]
+fn however_a_holder_ends_nothing_that_it_started_meets_the_next_one() {
+    let _place = place();
+    let dir = tempfile::tempdir().unwrap();
+    let dev = Dev::start(&dir.path().join("data"), &["--shards", "2"]);
+    let round = |kind: &str, fate: &str, expected: Option<i32>| {
+        let (name, file) = (format!("{kind}-{fate}"), dir.path().join(format!("{kind}-{fate}")));
+        let start = |ttl: &str, script: &str| {
+            let mut command = wardlock();
+            command.args([kind, "run", "--ttl", ttl, &name, "--", "sh", "-c", script]).arg(&file).process_group(0);
+            command.env("WARDLOCK_SERVER", dev.server()).stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap()
+        };
+        let holder = start("5", WORKERS);
+        let started = || std::fs::read_to_string(&file).is_ok_and(|pids| pids.lines().count() == 4);
+        wait_until("the workers run", Duration::from_secs(60), started);
+        let next = start("60", r#"for pid in $(cat "$0"); do grep -s '^State:.[^ZX]' /proc/$pid/status; done; true"#);
+        let guardian = std::fs::read_to_string(file.with_extension("guardian")).unwrap().trim().parse().unwrap();
+        match fate {
+            "killed" => kill_process_group(Pid::from_child(&holder), Signal::KILL).unwrap(),
+            "stopped" => send(holder.id(), Signal::STOP),
+            "unguarded" => send(guardian, Signal::KILL),
+            _ => std::fs::write(file.with_extension("exit"), "").unwrap(),
+        }
+        assert_eq!(end(next, Duration::from_secs(60)), (Some(0), String::new()), "{name}");
+        send(holder.id(), Signal::CONT);
+        assert_eq!(end(holder, Duration::from_secs(60)).0, expected, "{name}");
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| round("lock", "killed", None));
+        scope.spawn(|| round("elect", "killed", None));
+        scope.spawn(|| round("lock", "stopped", Some(76)));
+        scope.spawn(|| round("lock", "unguarded", Some(128 + 9)));
+        scope.spawn(|| round("lock", "done", Some(7)));
+    });
+
+    // If the guardian dies with its parent, the kernel still kills the command.
+    let file = dir.path().join("guardian");
+    let (mut holder, child) =
+        begin(&dev, dir.path(), &[], "both", &format!("echo $PPID > {}; {ON_AND_ON}", file.display()));
+    let guardian = || std::fs::read_to_string(&file).ok()?.trim().parse().ok();
+    wait_until("the guardian is known", Duration::from_secs(60), || guardian().is_some());
+    send(holder.id(), Signal::STOP);
+    send(guardian().unwrap(), Signal::KILL);
+    holder.kill().unwrap();
+    holder.wait().unwrap();
+    wait_until("the command ends", Duration::from_secs(20), || !runs(child));
+
+    // The guardian is transparent: the command has the same stdin, and no signal is blocked or ignored.
+    let script = r#"echo in | "$0" lock run plain -- sh -c 'cat; exec grep -E "^Sig(Blk|Ign)" /proc/self/status'"#;
+    let output = shell(script, &dev).arg(lock(&dev, &[]).get_program()).output().unwrap();
+    let plain = shell(r#"echo in; exec grep -E "^Sig(Blk|Ign)" /proc/self/status"#, &dev).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&plain.stdout));
+    assert_eq!(run(&dev, &["run", "plain", "--", "/"]).0, Some(126));
+    assert!(dev.stop().success());
 }

@@ -24,7 +24,7 @@ The command starts when this candidate is elected, and has ended before another 
 forwarded signals are those of `wardlock lock run`. The command can change the value of the election:
   wardlock elect proclaim \"$WARDLOCK_NAME\" --session \"$WARDLOCK_SESSION\" VALUE
 
-If a candidate with a higher priority waits, the group gets TERM, and KILL after --grace seconds. Then the leadership is \
+If a candidate with a higher priority waits, the command gets TERM, and KILL after --grace seconds. Then the leadership is \
 handed over.
 
 Exit status: that of the command (128 + N if signal N ended it, also TERM for a handover), 75 if it was not elected, 76 if \
@@ -117,7 +117,7 @@ async fn campaign(
         true => future::pending().left_future(),
         false => leadership.outranked().right_future(),
     };
-    let guarded = GuardedCommand { client, key, called: "leadership", ttl, grace: args.grace };
+    let guarded = GuardedCommand { key, called: "leadership", ttl, grace: args.grace };
     let done = guarded.run(&args.command, &[&leadership], challenged, signals).await;
     let released = guarded_command::release(session, leadership.resign(), guarded.called, signals).await;
     let done = match done {

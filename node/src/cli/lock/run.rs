@@ -22,8 +22,10 @@ The command gets WARDLOCK_NAME, WARDLOCK_TOKEN, WARDLOCK_SESSION and WARDLOCK_EX
 --also WARDLOCK_TOKENS, a JSON object with the token of each lock.
 
 It runs in its own process group. INT, TERM, HUP, QUIT, USR1 and USR2 are forwarded to the group, unless they were ignored \
-at the start, as by nohup. If the lock is about to be lost, the group gets TERM before the deadline and KILL at the \
-deadline. Ctrl-Z has no effect, because a suspended holder would keep others waiting.
+at the start, as by nohup. Ctrl-Z has no effect, because a suspended holder would keep others waiting.
+
+The command and all processes that it started get TERM, and KILL a fifth of the TTL later (at most 5 s), if the lock is \
+about to be lost or if wardlock is killed. So do processes that the command leaves running, before the lock is released.
 
 Exit status: that of the command (128 + N if signal N ended it), 75 if the lock was not acquired, 76 if it was lost, 126 or \
 127 if the command cannot be run or found.
@@ -69,8 +71,7 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
     let mut signals = Signals::to_forward()?;
     let (client, session) = hold::connect(server, args.ttl, args.reason.as_deref(), &mut signals).await?;
     let (name, key, wait) = (args.name.as_str(), Key::lock(args.name.clone()), args.wait.length());
-    let guarded =
-        GuardedCommand { client: &client, key: key.clone(), called: "lock", ttl: args.ttl, grace: Duration::ZERO };
+    let guarded = GuardedCommand { key: key.clone(), called: "lock", ttl: args.ttl, grace: Duration::ZERO };
     let (done, released) = match names {
         None => {
             let lock = args.mode.on(session.lock(name)).wait(wait);

@@ -13,12 +13,15 @@ use wardlock_router::{Client, RegisterError, Registration};
 use crate::cli::{
     args,
     connect::{self, Server},
-    failure::Failure,
+    failure::{Code, Failure},
     hold,
     output::{self, Format},
     reader,
     signals::Signals,
-    supervise::{child::Running, supervisor::Ended},
+    supervise::{
+        child::Running,
+        protocol::{Request, Start},
+    },
     view,
 };
 
@@ -29,11 +32,11 @@ const AGAIN: Duration = Duration::from_secs(1);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 With a command, INT, TERM, HUP, QUIT, USR1 and USR2 are forwarded to its process group, and the instance is removed when \
-the command has ended. Its environment has WARDLOCK_SERVICE and WARDLOCK_INSTANCE. If this process dies, the instance is \
-removed within --ttl seconds and one more. If two processes register the same id, the last one wins.
+the command has ended. Its environment has WARDLOCK_SERVICE and WARDLOCK_INSTANCE. If this process dies, the command is \
+ended as by `wardlock lock run`, and the instance is removed within --ttl seconds and one more. If two processes register the same id, the last one wins.
 
-Exit status: that of the command (128 + N if signal N ended it), or 0 after a signal without a command; 126 or 127 if the \
-command cannot be run or found.
+Exit status: that of the command (128 + N if signal N ended it), or 126 or 127 if it cannot be run or found. Without a \
+command: 0 after a signal, 76 if the cluster refuses the credential.
 
 Examples:
   wardlock service register web --address 10.0.0.7 --port 8080 --tag eu -- ./server --listen :8080
@@ -176,10 +179,15 @@ impl Instance {
         }
     }
 
-    /// Keeps the instance registered. Never completes.
-    async fn keep(&self, client: &Client, registration: &mut Registration) {
+    /// Keeps the instance registered. Completes only if the cluster refuses the credential and no command runs: a command
+    /// goes on serving the clients that know it, and is registered again if the identity is restored.
+    async fn keep(&self, client: &Client, registration: &mut Registration, has_command: bool) -> Failure {
         loop {
             registration.session().cancelled().cancelled().await;
+            let refusal = registration.session().refusal();
+            if let Some(refusal) = refusal.filter(|_| !has_command) {
+                return Failure::new(Code::Lost, format!("the registration was lost: {refusal}"));
+            }
             output::complain("wardlock: the session was lost; registering the instance again\n");
             *registration = self.register_again(client).await;
         }
@@ -213,18 +221,19 @@ pub(super) async fn run(args: Register, server: &Server) -> Result<ExitCode, Fai
         true => match reader::read_or_not(instance.print(server.output, &registration)) {
             Ok(()) => {
                 tokio::select! {
-                    () = instance.keep(&client, &mut registration) => {}
-                    _ = signals.next() => {}
+                    failure = instance.keep(&client, &mut registration, false) => Err(failure),
+                    _ = signals.next() => Ok(0),
                 }
-                Ok(0)
             }
             Err(failure) => Err(failure),
         },
         false => {
             let environment =
                 [("WARDLOCK_SERVICE", instance.service.to_string()), ("WARDLOCK_INSTANCE", instance.id.to_string())];
-            match Running::start(&args.command, &environment) {
-                Ok(child) => supervise(child, &instance, &client, &mut registration, &mut signals).await,
+            // The command outlives an outage, so it has no deadline.
+            let start = Start { command: args.command, ttl: instance.ttl, valid_until: Duration::MAX };
+            match Running::start(&start, &environment, "registration").await {
+                Ok(child) => Ok(supervise(child, &instance, &client, &mut registration, &mut signals).await),
                 Err(failure) => Err(failure),
             }
         }
@@ -240,20 +249,16 @@ async fn supervise(
     client: &Client,
     registration: &mut Registration,
     signals: &mut Signals,
-) -> Result<u8, Failure> {
-    let keeping = instance.keep(client, registration);
+) -> u8 {
+    let keeping = instance.keep(client, registration, true);
     tokio::pin!(keeping);
-    while !child.has_ended() {
+    loop {
         tokio::select! {
-            () = child.changed() => {}
-            signal = signals.next() => child.signal(signal),
-            () = &mut keeping => {}
+            report = child.report() => if let Some(exit) = child.handle(report).await { return exit.code },
+            signal = signals.next() => child.request(Request::Signal(signal.as_raw())).await,
+            _ = &mut keeping => {}
         }
     }
-    Ok(match child.reap()? {
-        Ended::Exited(code) => code,
-        Ended::Signaled(signal) => signal.saturating_add(128),
-    })
 }
 
 /// Removes the instance and closes its session, until both are done or a signal comes. In the latter case the TTL
@@ -263,6 +268,7 @@ async fn deregister(registration: Registration, signals: &mut Signals) {
     let leaving = async {
         match registration.deregister().await {
             Ok(()) | Err(RegisterError::SessionLost | RegisterError::Taken) => {}
+            Err(_) if session.refusal().is_some() => {}
             Err(error) => output::complain(&format!(
                 "wardlock: could not remove the instance, which ends with its session: {error}\n"
             )),

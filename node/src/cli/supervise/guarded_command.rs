@@ -4,12 +4,13 @@ use std::{ffi::OsString, future::Future, io::Write, time::Duration};
 
 use futures_util::future::select_all;
 use serde_json::{Map, Value};
+use tokio::time::MissedTickBehavior;
 use wardlock_machine::{Key, WallMs};
-use wardlock_router::{Candidate, Client, Clock, Guard, LockError, Session, client::BootClock};
+use wardlock_router::{Candidate, Clock, Error, Guard, LockError, Session, client::BootClock};
 
 use super::{
-    child::Running,
-    supervisor::{Order, Supervisor, View},
+    child::{Exit, Running},
+    protocol::{Request, Start},
 };
 use crate::cli::{
     failure::Failure,
@@ -18,16 +19,16 @@ use crate::cli::{
     view,
 };
 
-/// How often the rest of a process group is checked after its first process has ended.
-const LINGER: Duration = Duration::from_millis(50);
+/// The maximum time between two messages to the guardian.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum time by which KILL precedes the lock's deadline, because processes take a moment to die.
+const KILL_AHEAD: Duration = Duration::from_millis(250);
 /// How long a last message on stderr may take.
 const LAST_WORDS: Duration = Duration::from_millis(200);
 
 /// The lock or leadership that guards a command.
 #[derive(Debug)]
-pub struct GuardedCommand<'a> {
-    /// The client that holds it.
-    pub client: &'a Client,
+pub struct GuardedCommand {
     /// Its key.
     pub key: Key,
     /// The word for it in messages: lock or leadership.
@@ -51,7 +52,7 @@ pub struct CommandResult {
     pub stopped: bool,
 }
 
-impl GuardedCommand<'_> {
+impl GuardedCommand {
     /// Starts the command and supervises it until it has ended. The first of `guards` gives the command its token. If
     /// `challenged` completes first, the command has to end, to hand over.
     ///
@@ -76,8 +77,15 @@ impl GuardedCommand<'_> {
             let tokens: Map<String, Value> = guards.iter().map(token).collect();
             environment.push(("WARDLOCK_TOKENS", Value::Object(tokens).to_string()));
         }
-        let child = Running::start(command, &environment)?;
-        self.supervise(child, guards, challenged, signals).await
+        let start = Start { command: command.to_vec(), ttl: self.ttl, valid_until: self.deadline(guards) };
+        let child = Running::start(&start, &environment, self.called).await?;
+        Ok(self.supervise(child, guards, challenged, signals).await)
+    }
+
+    /// When the command must have ended, unless a keep-alive is answered.
+    fn deadline(&self, guards: &[&Guard]) -> Duration {
+        let valid_until = guards.iter().map(|guard| guard.valid_until().0).min().unwrap_or_default();
+        valid_until.saturating_sub((self.ttl / 20).min(KILL_AHEAD))
     }
 
     async fn supervise(
@@ -86,59 +94,36 @@ impl GuardedCommand<'_> {
         guards: &[&Guard],
         challenged: impl Future<Output = Candidate>,
         signals: &mut Signals,
-    ) -> Result<CommandResult, Failure> {
+    ) -> CommandResult {
         let GuardedCommand { called, .. } = self;
-        let mut supervisor = Supervisor::new(self.ttl);
         let (mut lost, mut handed_over, mut stopped) = (false, false, false);
-        let taken = select_all(
-            guards.iter().map(|guard| Box::pin(hold::ended(self.client, guard.key().clone(), guard.lock_id()))),
-        );
-        tokio::pin!(taken, challenged);
+        let mut gone = select_all(guards.iter().map(|guard| Box::pin(hold::lost(guard))));
+        tokio::pin!(challenged);
+        let mut update = tokio::time::interval((self.ttl / 20).min(UPDATE_INTERVAL));
+        update.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            // Before the lock is checked: if the command had ended by now, the lock still covered its end.
-            let ended = child.has_ended();
-            let now = BootClock.now().0;
-            let valid_until = guards.iter().map(|guard| guard.valid_until().0).min().unwrap_or_default();
-            let view = View { now, valid_until, lost: lost || !guards.iter().all(|guard| guard.is_held()) };
-            if let Some(order) = supervisor.decide(view) {
-                // Before the message, because a write to stderr may block.
-                child.obey(order);
-                drop(say(match (order, supervisor.lost()) {
-                    (Order::Terminate, true) => {
-                        format!("the {called} is about to be lost; sending TERM to the command")
-                    }
-                    (Order::Kill, true) => format!("the {called} is lost; killing the command"),
-                    (Order::Terminate, false) => "sending TERM to the command".to_owned(),
-                    (Order::Kill, false) => "the command did not end in time; killing it".to_owned(),
-                }));
-            }
-            let mut pause = supervisor.pause(view.now);
-            if ended {
-                if supervisor.may_reap(|| child.has_company()) {
-                    if supervisor.has_signalled() {
-                        child.obey(Order::Kill);
-                    }
-                    let code = child.reap().map(|ended| supervisor.exit_code(ended))?;
-                    return Ok(CommandResult { code, lost: supervisor.lost(), handed_over, stopped });
-                }
-                pause = pause.min(LINGER);
-            }
-            tokio::select! {
-                () = child.changed() => {}
+            let request = tokio::select! {
+                report = child.report() => match child.handle(report).await {
+                    Some(Exit { code, lost }) => return CommandResult { code, lost, handed_over, stopped },
+                    None => continue,
+                },
                 signal = signals.next() => {
                     stopped |= signals::ends(signal);
-                    child.signal(signal);
+                    Request::Signal(signal.as_raw())
                 }
-                _ = select_all(guards.iter().map(|guard| Box::pin(guard.lost()))), if !lost => lost = true,
-                _ = &mut taken, if !lost => lost = true,
+                _ = &mut gone, if !lost => {
+                    lost = true;
+                    Request::Lost
+                }
                 challenger = &mut challenged, if !handed_over => {
                     handed_over = true;
-                    supervisor.hand_over_by(BootClock.now().0 + self.grace);
                     let (candidate, priority) = (output::printable(&challenger.candidate), challenger.priority);
                     drop(say(format!("{candidate} waits for the {called} with priority {priority}")));
+                    Request::HandOverBy(BootClock.now().0 + self.grace)
                 }
-                () = tokio::time::sleep(pause) => {}
-            }
+                _ = update.tick() => Request::ValidUntil(self.deadline(guards)),
+            };
+            child.request(request).await;
         }
     }
 }
@@ -160,17 +145,19 @@ pub async fn release(
     called: &str,
     signals: &mut Signals,
 ) -> ReleaseResult {
-    let mut held = true;
+    let (mut held, mut refusal) = (true, session.refusal());
     let releasing = async {
         match release.await {
             Ok(()) => {}
             Err(LockError::Expired | LockError::SessionLost) => held = false,
-            Err(e) => {
-                let words = say(format!("could not release the {called}, which ends with its session: {e}"));
-                let _ = tokio::time::timeout(LAST_WORDS, words).await;
-            }
+            // The revocation of an identity also ends its sessions.
+            Err(LockError::Call(e @ Error::Unauthenticated(_))) => (held, refusal) = (false, Some(e)),
+            Err(e) => last_words(format!("could not release the {called}, which ends with its session: {e}")).await,
         }
-        let _ = session.close().await;
+        let closed = session.close().await;
+        if let Some(refusal) = refusal.or(closed.err().filter(|e| !held && e.is_about_access())) {
+            last_words(format!("the {called} is lost: {refusal}")).await;
+        }
     };
     let interrupted = tokio::select! {
         () = releasing => false,
@@ -193,6 +180,11 @@ pub fn say(line: impl Into<String>) -> impl Future<Output = ()> {
             let _ = printed.await;
         }
     }
+}
+
+/// Like [`say`], for a line just before this process ends.
+pub(super) async fn last_words(line: impl Into<String>) {
+    let _ = tokio::time::timeout(LAST_WORDS, say(line)).await;
 }
 
 /// When the lock would be free if this process ended now, as wall time.

@@ -15,6 +15,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::cli::failure::Code;
 
 /// The longest margin. A longer one would end children because of outages that a cluster often survives.
@@ -33,8 +35,8 @@ pub struct View {
     pub lost: bool,
 }
 
-/// An order for the child's process group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// An order for the child and all that it has started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Order {
     /// Send TERM, then CONT so that a stopped process handles it.
     Terminate,
@@ -130,13 +132,9 @@ impl Supervisor {
         self.sent.is_some()
     }
 
-    /// Whether a child that has ended may be reaped, after a decision: it ended by itself, or the rest of its group
-    /// has ended or was killed, too.
-    pub fn may_reap(&self, has_company: impl FnOnce() -> bool) -> bool {
-        match self.sent {
-            None | Some(Order::Kill) => true,
-            Some(Order::Terminate) => !has_company(),
-        }
+    /// The time that the child gets between TERM and KILL.
+    pub fn margin(&self) -> Duration {
+        self.margin
     }
 
     /// The exit status of `lock run` and `elect run`.
@@ -222,17 +220,6 @@ mod tests {
     }
 
     #[test]
-    fn after_a_lost_lock_the_whole_group_must_end() {
-        let mut supervisor = Supervisor::new(Duration::from_secs(10));
-        assert!(supervisor.may_reap(|| true), "processes that a command leaves behind may go on");
-        supervisor.decide(at(8, 10, false));
-        assert!(!supervisor.may_reap(|| true));
-        assert!(supervisor.may_reap(|| false));
-        supervisor.decide(at(10, 10, false));
-        assert!(supervisor.may_reap(|| true));
-    }
-
-    #[test]
     fn a_handover_sends_term_at_once_and_kill_at_its_end_and_is_no_loss() {
         let mut supervisor = Supervisor::new(Duration::from_secs(10));
         assert_eq!(supervisor.decide(at(1, 11, false)), None);
@@ -240,10 +227,9 @@ mod tests {
         assert_eq!(supervisor.decide(at(1, 11, false)), Some(Terminate));
         assert_eq!(supervisor.pause(Duration::from_millis(3_900)), Duration::from_millis(100));
         assert_eq!(supervisor.decide(at(3, 13, false)), None);
-        assert!(!supervisor.may_reap(|| true), "the rest of the group has to end, too");
         assert_eq!(supervisor.exit_code(Ended::Signaled(15)), 143);
         assert_eq!(supervisor.decide(at(4, 14, false)), Some(Kill));
-        assert!(supervisor.has_signalled() && !supervisor.lost() && supervisor.may_reap(|| true));
+        assert!(supervisor.has_signalled() && !supervisor.lost());
     }
 
     #[test]

@@ -1,0 +1,86 @@
+//! Finds the descendants of this process in `/proc`.
+//!
+//! A process can leave its group and its session, but not its ancestry: if its parent ends, the nearest *subreaper*
+//! above it adopts it. So the descendants of a subreaper are all that it has ever started and that still exists.
+
+use std::{collections::BTreeMap, fs, io, path::Path};
+
+use rustix::process::{Pid, Signal, getpid, kill_process, set_child_subreaper};
+
+/// A process, as `/proc/PID/stat` shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Process {
+    /// Its id.
+    pub pid: Pid,
+    /// The id of its process group.
+    pub group: i32,
+    parent: i32,
+}
+
+impl Process {
+    /// Parses `pid (name) state parent group …`. The name may contain any character, so the fields after it are counted
+    /// from the last parenthesis.
+    fn parse(stat: &[u8]) -> Option<Process> {
+        let stat = String::from_utf8_lossy(stat);
+        let pid = Pid::from_raw(stat.split_once(' ')?.0.parse().ok()?)?;
+        let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(1);
+        Some(Process { pid, parent: fields.next()?.parse().ok()?, group: fields.next()?.parse().ok()? })
+    }
+
+    /// Sends a signal. The process may have ended, or belong to another user.
+    pub fn signal(&self, signal: Signal) {
+        let _ = kill_process(self.pid, signal);
+    }
+}
+
+/// Makes this process a subreaper.
+///
+/// # Errors
+/// If the system refuses it.
+pub fn adopt_orphans() -> io::Result<()> {
+    Ok(set_child_subreaper(Some(getpid()))?)
+}
+
+/// Returns the descendants of this process, parents first, without the `spared` ones and theirs.
+pub fn descendants(spared: &[Process]) -> Vec<Process> {
+    let own = getpid().as_raw_nonzero().get();
+    // The `/proc` of another PID namespace has other processes under these ids.
+    if !fs::read_link("/proc/self").is_ok_and(|link| link == Path::new(&own.to_string())) {
+        return Vec::new();
+    }
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let numbered = entries.filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
+    let all = numbered.filter_map(|entry| Process::parse(&fs::read(entry.path().join("stat")).ok()?));
+    below(own, all.filter(|process| spared.iter().all(|spared| spared.pid != process.pid)))
+}
+
+fn below(root: i32, all: impl Iterator<Item = Process>) -> Vec<Process> {
+    let mut children = BTreeMap::<i32, Vec<Process>>::new();
+    all.for_each(|process| children.entry(process.parent).or_default().push(process));
+    let (mut found, mut next) = (children.remove(&root).unwrap_or_default(), 0);
+    while let Some(parent) = found.get(next) {
+        found.extend(children.remove(&parent.pid.as_raw_nonzero().get()).unwrap_or_default());
+        next += 1;
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descendants_are_found_in_any_group_and_under_any_name() {
+        let stats: [&[u8]; 6] = [
+            b"9 (a) S 1 1) R 12 9 9 0 -1",
+            b"12 (sh) S 7 12 7 0 -1",
+            b"13 (other) S 1 12 7 0 -1",
+            b"14 (\xff) S 9 9 9 0 -1",
+            b"15 (cut",
+            b"7 (root) S 1 7 7 0 -1",
+        ];
+        let found = below(7, stats.into_iter().filter_map(Process::parse));
+        let found: Vec<_> = found.iter().map(|process| (process.pid.as_raw_nonzero().get(), process.group)).collect();
+        assert_eq!(found, [(12, 12), (9, 9), (14, 9)]);
+    }
+}
