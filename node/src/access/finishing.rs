@@ -37,3 +37,26 @@ pub fn allows(caller: &Identified, command: &Command, machine: &Machine, now: Wa
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use wardlock_machine::{Key, Name, SessionId};
+
+    use super::*;
+
+    #[test]
+    fn after_the_grace_period_only_a_secret_request_id_is_accepted() {
+        let name = Name::new("a").unwrap();
+        let caller = Identified { identity: name.clone(), is_vouched: false, expires: Some(WallMs(0)) };
+        let session = SessionId(1);
+        let cancel = |request| Command::Cancel { session, request, key: Key::lock(name.clone()) };
+        let commands = [
+            Command::CloseSession { session },
+            cancel(RequestId::Native { seq: 1, low: 1 }),
+            cancel(RequestId::Keyed { key: 7 }),
+        ];
+        let at = |now| commands.each_ref().map(|command| allows(&caller, command, &Machine::new(), WallMs(now)));
+        assert_eq!(at(GRACE.0 - 1), [true; 3]);
+        assert_eq!(at(GRACE.0), [false, false, true]);
+    }
+}

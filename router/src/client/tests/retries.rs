@@ -11,7 +11,11 @@ use wardlock_placement::{GroupId, MapVersion, NodeId, hash_name};
 use wardlock_wire::{Op, Refusal, Response};
 
 use super::fake::{Fake, Reply, grant, key, map, outcome, refuse};
-use crate::{Error, client::Client, link::CallError};
+use crate::{
+    Error,
+    client::Client,
+    link::{CallError, quic::DialError},
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -262,4 +266,29 @@ async fn the_results_of_fence_checks_are_in_the_order_of_the_checks() {
     let verdicts = client.fence(checks, SECOND).await.expect("verdicts");
     assert_eq!(verdicts, (0..1_000).map(|n| n % 3 == 0).collect::<Vec<_>>());
     assert_eq!(shards.lock().expect("shards").len(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_cannot_be_reached_is_named_with_its_address() {
+    let fake = Fake::new(map(1, 1), |node, _, _| match node {
+        NodeId(2) => Reply::Now(Err(CallError::NotSent("no connection".into()))),
+        _ => refuse(Refusal::NotLeader { hint: Some(NodeId(2)) }),
+    });
+    let client = fake.client().await;
+    let why = "node 2 leads the shard, but this client cannot reach it at node-2:1 (no connection)";
+    // The last attempt differs with the timeout.
+    for millis in (200..1_000).step_by(100) {
+        let result = client.write(acquire(&client, "a"), Duration::from_millis(millis)).await;
+        assert_eq!(result, Err(Error::unavailable(why)));
+    }
+}
+
+#[test]
+fn only_silence_is_blamed_on_udp() {
+    let text = |error: DialError| Error::Unreachable { why: format!("wl1:7401: {error}") }.to_string();
+    assert!(text(DialError::Unreachable("no answer".into())).contains("UDP"));
+    for rejection in [DialError::Certificate("unknown issuer".into()), DialError::Refused("another cluster".into())] {
+        let (cause, text) = (rejection.to_string(), text(rejection));
+        assert!(text.contains(&cause) && !text.contains("UDP") && !text.contains("no node answers"), "{text}");
+    }
 }
