@@ -19,6 +19,8 @@
 //!   [`policy_calls`] changes it.
 //! - [`trouble`] logs failures between the replicas.
 //!
+//! [`readiness`] answers probes, and [`health`] answers `wardlock doctor`.
+//!
 //! When the node stops, [`drain`] hands the leaderships to other nodes first. [`succession`] decides about every
 //! transfer of a leadership.
 
@@ -37,6 +39,7 @@ mod orders;
 mod placement_driver;
 mod policy_calls;
 mod policy_sync;
+mod readiness;
 mod replicas;
 mod report;
 mod stale;
@@ -140,6 +143,8 @@ pub struct Host {
     ends: Mutex<succession::Ends>,
     /// The last map by which all replicas here are opened and erased.
     followed: watch::Sender<Arc<ShardMap>>,
+    /// Set when this node is ready for the first time.
+    was_ready: AtomicBool,
     /// Set when this node stops. From then on it takes no leadership.
     draining: AtomicBool,
     /// Bounds the requests for a newer shard map that wait here.
@@ -202,6 +207,7 @@ impl Host {
             contacts: Contacts::default(),
             ends: Mutex::default(),
             followed: watch::Sender::default(),
+            was_ready: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             held_maps: Arc::new(Semaphore::new(1024)),
             held_orders: Arc::new(Semaphore::new(64)),
@@ -236,33 +242,6 @@ impl Host {
         Arc::clone(&self.parts.maps.borrow())
     }
 
-    /// Resolves when [`Self::not_ready`] has no reason.
-    pub async fn ready(&self) {
-        let mut followed = self.followed.subscribe();
-        loop {
-            followed.mark_unchanged();
-            let mut news = self.leaderless().first().map(|group| group.raft.leader_news());
-            if self.not_ready().is_none() {
-                return;
-            }
-            let has_news = async { news.as_mut()?.changed().await.then_some(()) };
-            tokio::select! {
-                biased;
-                _ = followed.changed() => {}
-                Some(()) = has_news => {}
-                // Another group may have lost its leader since the first look.
-                () = tokio::time::sleep(self.parts.timing.election_max) => {}
-            }
-        }
-    }
-
-    /// The voters here that know no leader. A replica that comes or goes has none for a while, and serves no client.
-    fn leaderless(&self) -> Vec<Group> {
-        let map = self.map();
-        let voters = self.groups.iter().filter(|group| !map.is_moving(group.id, group.replica_id));
-        voters.filter(|group| self.leader(group).is_none()).map(|group| group.clone()).collect()
-    }
-
     /// Whether the shard map has the right address and disk of this node. After a restart at another address it does
     /// not, until the node is registered again.
     fn is_found_by(&self, map: &ShardMap) -> bool {
@@ -283,22 +262,6 @@ impl Host {
     /// The replica that leads a group now, as far as this node knows.
     fn leader(&self, group: &Group) -> Option<ReplicaId> {
         group.raft.leader(LEADER_TIMEOUT * self.parts.timing.election_max)
-    }
-
-    /// Why this node is not ready, for probes. `None` if it is.
-    pub fn not_ready(&self) -> Option<String> {
-        let map = Arc::clone(&self.followed.borrow());
-        if map.shards().next().is_none() {
-            return Some("the cluster has no shards yet".to_owned());
-        }
-        if !self.is_found_by(&map) {
-            return Some("the shard map does not have this node's address and disk yet".to_owned());
-        }
-        if self.gate.is_pending() {
-            return Some("this node does not have the policy of access control yet".to_owned());
-        }
-        let without = self.leaderless().len();
-        (without > 0).then(|| format!("{without} groups of this node have no leader"))
     }
 
     /// Hands every leadership to another node, then stops the groups.

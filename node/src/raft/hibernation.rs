@@ -13,6 +13,7 @@ use wardlock_wire::{
 
 use super::{
     Raft,
+    catch_up::CatchUp,
     liveness::{Action, Heard, Leading, Progress},
     replica::lock,
     types::{Types, pos_to_wire, vote_to_wire},
@@ -24,6 +25,7 @@ pub(super) struct Liveness {
     leading: Option<Leading>,
     pub(super) heard: Option<Heard>,
     timer_is_off: bool,
+    catch_up: CatchUp,
 }
 
 impl Liveness {
@@ -82,6 +84,8 @@ impl Raft {
             self.shared.timing.election_max,
             now,
         );
+        let quorum_heard = progress.acked.max(leading.confirmed());
+        liveness.catch_up.confirm(quorum_heard);
         if action == Action::Hibernate {
             for (id, node) in members.nodes().filter(|(id, _)| **id != metrics.id) {
                 announce(node.0, ReplicaId(*id), vote_to_wire(&metrics.vote), progress.last);
@@ -123,6 +127,7 @@ impl Raft {
         if agrees {
             let timeout = random::within(self.shared.timing.election_min..self.shared.timing.election_max);
             self.hear(Heard { at: now, timeout: Some(timeout) });
+            self.liveness().catch_up.confirm(Some(now));
         }
         agrees
     }
@@ -133,6 +138,18 @@ impl Raft {
         if before.is_none_or(|before| heard.at - before.at >= self.shared.timing.election_max) {
             self.shared.news.send_replace(());
         }
+    }
+
+    /// Notes the commit index in a message of the leader.
+    pub(super) fn hear_commit(&self, commit: u64, now: Instant) {
+        let applied = self.ends().applied;
+        self.liveness().catch_up.hear(commit, applied, now);
+    }
+
+    /// The latest time whose committed entries this replica has all applied. `None`: there is none since it was opened.
+    pub fn caught_up(&self) -> Option<Instant> {
+        let applied = self.ends().applied;
+        self.liveness().catch_up.as_of(applied)
     }
 
     /// On the leader: takes a follower's answer to the node heartbeat that left at `sent`.

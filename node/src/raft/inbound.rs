@@ -39,7 +39,12 @@ impl Raft {
                 };
                 // Before the answer, which waits for the disk.
                 if vote.term >= self.term() {
-                    self.hear(Heard { at: Instant::now(), timeout: None });
+                    let at = Instant::now();
+                    self.hear(Heard { at, timeout: None });
+                    // A new leader does not know the commit index until it has committed an entry of its own.
+                    if let Some(commit) = commit.filter(|commit| commit.term == vote.term) {
+                        self.hear_commit(commit.index, at);
+                    }
                 }
                 match library.append_entries(rpc).await.map_err(stopped)? {
                     AppendEntriesResponse::Success => RaftReply::Appended,
