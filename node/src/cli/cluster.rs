@@ -1,14 +1,16 @@
 //! `wardlock cluster`: shows nodes, shards and leaders, and moves leaders. [`members`] has the changes of membership.
 
+pub(super) mod can_stop;
 pub(super) mod members;
 mod recover;
+pub(super) mod survey;
 
 use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use wardlock_placement::{GroupId, NodeId, NodeState, PLACEMENT, Progress, ShardMap};
+use wardlock_placement::{GroupId, NodeId, NodeState, PLACEMENT, Progress, Replica, ShardMap};
 use wardlock_router::{Client, Error};
 use wardlock_wire::{GroupStatus, ObservedLeader, Status};
 
@@ -39,9 +41,10 @@ enum ClusterCommand {
     /// List the nodes, how many shards each leads, and the replicas that move.
     #[command(after_help = "Example:\n  wardlock cluster nodes -o json")]
     Nodes,
-    /// List the shards, their leaders and the lag of their replicas.
+    /// List the shards, their leaders, and the lag and problems of their replicas.
     #[command(after_help = "Shard 0 is the placement group.\n\nExample:\n  wardlock cluster shards")]
     Shards,
+    CanStop(can_stop::CanStopArgs),
     Transfer(Transfer),
     #[command(flatten)]
     Members(members::MembersCommand),
@@ -73,6 +76,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
             cluster.map_err(Failure::error)?.nodes(progress.ok().as_ref(), output)
         }
         ClusterCommand::Shards => Cluster::read(&connect.await?).await.map_err(Failure::error)?.shards(output),
+        ClusterCommand::CanStop(command) => can_stop::run(&command, &args.server).await,
         ClusterCommand::Members(command) => members::run(&connect.await?, command, output).await,
         ClusterCommand::Recover(args) => recover::run(&args, output).await,
         ClusterCommand::Transfer(Transfer { shard, to }) => {
@@ -94,8 +98,47 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
 }
 
 /// Returns the first refusal by access control. A node that refuses the caller must not pass for a silent one.
-pub(super) fn check_access<'a>(mut errors: impl Iterator<Item = &'a Error>) -> Result<(), Error> {
+fn check_access<'a>(mut errors: impl Iterator<Item = &'a Error>) -> Result<(), Error> {
     errors.find(|error| error.is_about_access()).cloned().map_or(Ok(()), Err)
+}
+
+/// The state of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReplicaState {
+    Working,
+    Silent,
+    /// The cluster knows that its data is gone.
+    Lost,
+    /// Its node runs without it.
+    Missing,
+    NoLeader,
+    Lagging,
+}
+
+impl ReplicaState {
+    /// The name in JSON.
+    fn name(self) -> &'static str {
+        match self {
+            ReplicaState::Working => "working",
+            ReplicaState::Silent => "silent",
+            ReplicaState::Lost => "lost",
+            ReplicaState::Missing => "missing",
+            ReplicaState::NoLeader => "no-leader",
+            ReplicaState::Lagging => "lagging",
+        }
+    }
+
+    /// The rest of a sentence that begins with the replica's node.
+    fn problem(self) -> Option<&'static str> {
+        match self {
+            ReplicaState::Working => None,
+            ReplicaState::Silent => Some("does not answer"),
+            ReplicaState::Lost => Some("has lost its replica"),
+            ReplicaState::Missing => Some("does not have its replica"),
+            ReplicaState::NoLeader => Some("hears no leader"),
+            ReplicaState::Lagging => Some("has not caught up"),
+        }
+    }
 }
 
 /// The shard map, and the status that each node reports.
@@ -105,11 +148,6 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster from data that the caller has already.
-    pub(super) fn of(map: std::sync::Arc<ShardMap>, reported: BTreeMap<NodeId, Status>) -> Cluster {
-        Cluster { map, reported }
-    }
-
     /// Asks all nodes for their status at the same time. Fails only if the caller may not see it.
     pub async fn read(client: &Client) -> Result<Cluster, Error> {
         let map = client.map();
@@ -135,12 +173,28 @@ impl Cluster {
         self.reported.iter().filter_map(move |(node, status)| Some((*node, &status.groups[own(status)?])))
     }
 
+    /// The state of a replica, as far as one status of each node tells. That is not enough to find a lag.
+    fn state(&self, group: GroupId, replica: Replica) -> ReplicaState {
+        let Some(status) = self.reported.get(&replica.node) else { return ReplicaState::Silent };
+        let leader = self.leader(group).and_then(|leader| leader.status);
+        let has_forgotten = leader.is_some_and(|leader| leader.lost().any(|node| node == replica.node));
+        match status.groups.iter().find(|own| own.group == group && own.replica == replica.id) {
+            _ if has_forgotten || self.map.roster.lost.contains_key(&replica.id) => ReplicaState::Lost,
+            None => ReplicaState::Missing,
+            Some(own) if own.leader.is_none() => ReplicaState::NoLeader,
+            Some(_) => ReplicaState::Working,
+        }
+    }
+
     pub(super) fn leads(&self, node: NodeId) -> usize {
         self.map.groups.keys().filter(|group| self.leader(**group).is_some_and(|leader| leader.node == node)).count()
     }
 
     fn show(&self, output: Format) -> Result<ExitCode, Failure> {
         let (shards, led) = self.led();
+        let voters = self.map.shards().flat_map(|(id, _, group)| group.replicas.iter().map(move |voter| (id, *voter)));
+        let states: Vec<ReplicaState> = voters.map(|(id, voter)| self.state(id, voter)).collect();
+        let working = states.iter().filter(|state| **state == ReplicaState::Working).count();
         let document = || {
             json!({
                 "mapVersion": self.map.version.0,
@@ -149,13 +203,16 @@ impl Cluster {
                 "nodesAnswering": self.reported.len(),
                 "shards": shards,
                 "shardsWithLeader": led,
+                "replicas": states.len(),
+                "replicasWorking": working,
             })
         };
         let text = || {
             format!(
-                "nodes   {} of {} answer\nshards  {led} of {shards} have a leader\nmap     version {}",
+                "nodes   {} of {} answer\nshards  {led} of {shards} have a leader; {working} of {} replicas work\nmap     version {}",
                 self.reported.len(),
                 self.map.nodes.len(),
+                states.len(),
                 self.map.version
             )
         };
@@ -195,7 +252,7 @@ impl Cluster {
     }
 
     fn shards(&self, output: Format) -> Result<ExitCode, Failure> {
-        let mut table = Table::new(["SHARD", "LEADER", "TERM", "REPLICAS", "APPLIED", "LAG"]);
+        let mut table = Table::new(["SHARD", "LEADER", "TERM", "REPLICAS", "APPLIED", "LAG", "PROBLEMS"]);
         let mut all: Vec<Value> = Vec::new();
         for (id, group) in &self.map.groups {
             let leader = self.leader(*id);
@@ -208,6 +265,10 @@ impl Cluster {
                 .collect();
             let nodes = lags.iter().map(|(node, _)| node.to_string()).collect::<Vec<_>>().join(",");
             let worst = lags.iter().filter_map(|(_, lag)| *lag).max();
+            let states: Vec<ReplicaState> = group.replicas.iter().map(|voter| self.state(*id, *voter)).collect();
+            let problems = lags.iter().zip(&states);
+            let problems = problems.filter_map(|((node, _), state)| Some(format!("node {node} {}", state.problem()?)));
+            let problems: Vec<String> = problems.collect();
             let or_dash = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
             table.row([
                 id.to_string(),
@@ -216,8 +277,13 @@ impl Cluster {
                 nodes,
                 or_dash(applied),
                 or_dash(worst),
+                if problems.is_empty() { "-".to_owned() } else { problems.join(", ") },
             ]);
-            let replicas: Vec<Value> = lags.iter().map(|(node, lag)| json!({ "node": node.0, "lag": lag })).collect();
+            let replicas: Vec<Value> = lags
+                .iter()
+                .zip(states)
+                .map(|((node, lag), state)| json!({ "node": node.0, "lag": lag, "state": state.name() }))
+                .collect();
             all.push(json!({
                 "id": id.0, "leader": leader.map(|leader| leader.node.0),
                 "term": status.map(|status| status.term), "applied": applied, "replicas": replicas,

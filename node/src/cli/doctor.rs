@@ -5,25 +5,24 @@
 
 mod diagnose;
 
-use std::{collections::BTreeMap, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use wardlock_machine::{Key, limits};
-use wardlock_placement::NodeId;
-use wardlock_router::Client;
-use wardlock_wire::Heat;
+use wardlock_machine::{Key, Object, limits};
+use wardlock_router::{Client, Error};
+use wardlock_wire::{Finding, Heat};
 
-use self::diagnose::{Diagnosis, Finding, Look, MANY, Observations};
+use self::diagnose::{Diagnosis, MANY, Observations};
 use super::{
-    cluster::{Cluster, check_access},
+    cluster::survey::Survey,
     connect::{Server, TIMEOUT},
     failure::{Code, Failure},
     output, view,
 };
 
-/// How long a node may take to report its status before it counts as silent.
+/// How long a node may take to list its clients, or the moves.
 const STATUS: Duration = Duration::from_secs(2);
 /// The pause before the second look.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -32,8 +31,8 @@ const CHECKED: u32 = 100;
 
 /// Report problems of the cluster, why they matter and what to do.
 ///
-/// Checks nodes, shards, moves, leaderships, disks, certificates and clocks. It also finds sessions whose TTL is too short
-/// for the pauses of their client, and locks that such sessions keep from others.
+/// Checks nodes and the links between them, shards, moves, leaderships, limits, disks, certificates and clocks. It also
+/// finds sessions whose TTL is too short for the pauses of their client, and locks that such sessions keep from others.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Exit status: 0 healthy, 1 problems found, 2 the cluster could not be checked.
@@ -62,38 +61,29 @@ pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
     })
 }
 
-/// Makes all calls at the same time. Only nodes that answer are asked for their clients.
 async fn look(client: &Client) -> Result<Observations, Failure> {
-    let map = client.map();
-    let ask = |node: NodeId| async move {
-        let before = view::wall_now();
-        let status = client.status(node, STATUS).await;
-        let after = view::wall_now();
-        (node, status.map(|status| Look { status, before, after }))
+    let (survey, progress) = tokio::join!(Survey::read(client), client.progress(STATUS));
+    let survey = survey.map_err(Failure::error)?;
+    let earlier = survey.looks().filter(|(_, look)| look.health().is_none());
+    let clients = join_all(earlier.map(|(node, _)| client.clients(node, STATUS))).await;
+    let clients = clients.into_iter().flatten().flatten().collect();
+    let (tight, crowded) = if survey.is_led() {
+        let (tight, crowded) = tokio::join!(client.sessions_near_expiry(CHECKED, TIMEOUT), crowded(client));
+        (tight.map_err(|error| error.to_string()), crowded.map_err(|error| error.to_string()))
+    } else {
+        // These calls would only wait for their timeout.
+        let why = "not every shard has a leader that answers";
+        (Err(why.to_owned()), Err(why.to_owned()))
     };
-    let nodes = async { join_all(map.nodes.keys().copied().map(ask)).await.into_iter().collect::<BTreeMap<_, _>>() };
-    let tight = client.sessions_near_expiry(CHECKED, TIMEOUT);
-    let crowded = async {
-        let hottest = client.hottest(Heat::Waiters, CHECKED, TIMEOUT).await?;
-        let crowded = hottest.locks.into_iter().filter(|lock| lock.waiters >= MANY);
-        let held = crowded.map(|lock| async move { client.object(Key::lock(lock.name), TIMEOUT).await });
-        join_all(held).await.into_iter().filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()
-    };
-    let (nodes, tight, crowded, progress) = tokio::join!(nodes, tight, crowded, client.progress(STATUS));
-    check_access(nodes.values().filter_map(|look| look.as_ref().err())).map_err(Failure::error)?;
-    let asked = nodes.iter().filter(|(_, look)| look.is_ok()).map(|(node, _)| client.clients(*node, STATUS));
-    let clients = join_all(asked).await.into_iter().flatten().reduce(|all, more| [all, more].concat());
-    let reported = nodes.iter().filter_map(|(node, look)| Some((*node, look.as_ref().ok()?.status.clone()))).collect();
-    Ok(Observations {
-        cluster: Cluster::of(map.clone(), reported),
-        map,
-        nodes: nodes.into_iter().map(|(node, look)| (node, look.map_err(|error| error.to_string()))).collect(),
-        clients,
-        progress: progress.ok(),
-        tight: tight.map_err(|error| error.to_string()),
-        crowded: crowded.map_err(|error| error.to_string()),
-        now: view::wall_now(),
-    })
+    let clients = survey.looks().next().map(|_| clients);
+    Ok(Observations { survey, clients, progress: progress.ok(), tight, crowded, now: view::wall_now() })
+}
+
+async fn crowded(client: &Client) -> Result<Vec<Object>, Error> {
+    let hottest = client.hottest(Heat::Waiters, CHECKED, TIMEOUT).await?;
+    let crowded = hottest.locks.into_iter().filter(|lock| lock.waiters >= MANY);
+    let held = crowded.map(|lock| client.object(Key::lock(lock.name), TIMEOUT));
+    join_all(held).await.into_iter().filter_map(Result::transpose).collect()
 }
 
 fn document(diagnosis: &Diagnosis) -> Value {
@@ -102,6 +92,7 @@ fn document(diagnosis: &Diagnosis) -> Value {
     json!({
         "healthy": diagnosis.findings.is_empty() && diagnosis.unseen.is_empty(),
         "findings": diagnosis.findings.iter().map(finding).collect::<Vec<_>>(),
+        "notes": diagnosis.notes.iter().map(finding).collect::<Vec<_>>(),
         "fine": diagnosis.fine,
         "unknown": diagnosis.unseen,
     })
@@ -122,6 +113,9 @@ fn text(diagnosis: &Diagnosis) -> String {
         (false, false) => format!("no problem with: {fine}\n"),
         (false, true) => String::new(),
     };
+    for Finding { what, act, .. } in &diagnosis.notes {
+        text += &format!("note: {}; {}\n", output::printable(what), output::printable(act));
+    }
     text
 }
 

@@ -1,24 +1,26 @@
 //! Finds problems in the observations of a cluster. Pure functions, without calls.
 
 mod members;
+mod replicas;
+mod reported;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
 use wardlock_machine::{Millis, Object, SessionId, WallMs};
-use wardlock_placement::{GroupId, NodeId, PLACEMENT, Progress, ShardMap};
-use wardlock_wire::{ClientCertificate, Status, Tight};
+use wardlock_placement::{NodeId, Progress};
+use wardlock_wire::{ClientCertificate, Finding, Tight};
 
-use crate::cli::{cluster::Cluster, output, view};
+use crate::cli::{
+    cluster::survey::{Look, Survey},
+    output, view,
+};
 
 /// From this number of waiters on, a lock counts as crowded.
 pub(super) const MANY: u32 = 5;
-/// How many log entries a replica may lag behind.
-const LAG: u64 = 1_000;
-/// How long before its end an expiring certificate is reported.
+/// How long before its end an expiring certificate is reported, for nodes that do not judge that themselves.
 const CERTIFICATE: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// How far clocks may differ, in milliseconds, beyond the uncertainty of the measurement.
 const SKEW: u64 = 500;
@@ -27,20 +29,10 @@ const MARGIN: u64 = 250;
 /// How many items of a list are named.
 const NAMED: usize = 5;
 
-/// The status of a node, with the local time before the call and after it.
-pub(super) struct Look {
-    pub(super) status: Status,
-    pub(super) before: WallMs,
-    pub(super) after: WallMs,
-}
-
 /// Everything that the calls returned.
 pub(super) struct Observations {
-    pub(super) map: Arc<ShardMap>,
-    pub(super) cluster: Cluster,
-    /// The status of each node, or why it did not answer.
-    pub(super) nodes: BTreeMap<NodeId, Result<Look, String>>,
-    /// The clients whose certificates expire first, on all nodes together. `None` if no node supports the call.
+    pub(super) survey: Survey,
+    /// The clients whose certificates expire first, on the nodes of earlier releases. Later ones judge them themselves.
     pub(super) clients: Option<Vec<ClientCertificate>>,
     /// The changes of membership. `None` if the placement group has no leader, or one of the first release.
     pub(super) progress: Option<Progress>,
@@ -51,22 +43,13 @@ pub(super) struct Observations {
     pub(super) now: WallMs,
 }
 
-/// A problem.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Finding {
-    /// For programs.
-    pub(super) code: &'static str,
-    pub(super) what: String,
-    pub(super) why: String,
-    /// The remedy.
-    pub(super) act: String,
-}
-
 /// The result of all checks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Diagnosis {
     /// The worst first.
     pub(super) findings: Vec<Finding>,
+    /// Findings that need no action now.
+    pub(super) notes: Vec<Finding>,
     /// Checks without a finding.
     pub(super) fine: Vec<String>,
     /// Checks that were not possible.
@@ -75,7 +58,12 @@ pub(super) struct Diagnosis {
 
 impl Diagnosis {
     fn wrong(&mut self, code: &'static str, what: String, why: &str, act: String) {
-        self.findings.push(Finding { code, what, why: why.to_owned(), act });
+        self.findings.push(Finding::new(code, what, why, act));
+    }
+
+    /// Whether the code of any finding so far matches.
+    fn has(&self, matches: impl Fn(&str) -> bool) -> bool {
+        self.findings.iter().any(|finding| matches(&finding.code))
     }
 
     /// Records a check without a finding, if there are still only this many findings.
@@ -89,10 +77,26 @@ impl Diagnosis {
 /// Runs all checks.
 pub(super) fn diagnose(observed: &Observations) -> Diagnosis {
     let mut diagnosis = Diagnosis::default();
-    if observed.nodes.values().all(Result::is_err) {
-        diagnosis.unseen.push("no node answers, so shards and sessions could not be checked".to_owned());
+    if observed.survey.looks().next().is_none() {
+        diagnosis.unseen.push("no node answers, so shards could not be checked".to_owned());
     }
-    let found = [shards, nodes, members::check, disks, certificates, clients, clocks, leaderships, sessions, locks];
+    let found = [
+        replicas::leaders,
+        replicas::nodes,
+        replicas::links,
+        replicas::replicas,
+        members::check,
+        reported::findings,
+        replicas::readiness,
+        disks,
+        reported::limits,
+        certificates,
+        clients,
+        clocks,
+        leaderships,
+        sessions,
+        locks,
+    ];
     found.iter().for_each(|look| look(observed, &mut diagnosis));
     diagnosis
 }
@@ -106,110 +110,21 @@ fn list<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
     }
 }
 
-fn looks(observed: &Observations) -> impl Iterator<Item = (NodeId, &Look)> {
-    observed.nodes.iter().filter_map(|(node, look)| Some((*node, look.as_ref().ok()?)))
+/// `node 1`, or `nodes 1, 2`.
+fn nodes_named(nodes: &BTreeSet<NodeId>) -> String {
+    format!("node{} {}", if nodes.len() == 1 { "" } else { "s" }, list(nodes))
 }
 
-fn shard(id: &GroupId) -> String {
-    if *id == PLACEMENT { "the placement group".to_owned() } else { format!("shard {id}") }
-}
-
-fn shards(observed: &Observations, diagnosis: &mut Diagnosis) {
-    let before = diagnosis.findings.len();
-    if looks(observed).next().is_none() {
-        return;
-    }
-    let headless = observed.map.groups.keys().filter(|group| observed.cluster.leader(**group).is_none());
-    let headless: Vec<String> = headless.map(shard).collect();
-    if !headless.is_empty() {
-        diagnosis.wrong(
-            "no-leader",
-            format!("{} without a leader: {}", headless.len(), list(&headless)),
-            "they grant, release and read nothing until a majority of their replicas elects a leader",
-            "start the silent nodes again, or repair the network between the nodes; a minority of replicas cannot serve".to_owned(),
-        );
-    }
-    // Replicas on silent nodes are part of the finding about the node.
-    let mut missing = Vec::new();
-    let mut behind = Vec::new();
-    let mut lost: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
-    for (id, group) in &observed.map.groups {
-        let leader = observed.cluster.leader(*id);
-        let losers: Vec<NodeId> = leader.and_then(|leader| leader.status).iter().flat_map(|s| s.lost()).collect();
-        for replica in &group.replicas {
-            let Some(Ok(look)) = observed.nodes.get(&replica.node) else { continue };
-            if losers.contains(&replica.node) || observed.map.roster.lost.contains_key(&replica.id) {
-                lost.entry(replica.node).or_default().push(*id);
-                continue;
-            }
-            if observed.map.is_moving(*id, replica.id) {
-                continue;
-            }
-            if !look.status.groups.iter().any(|status| status.group == *id) {
-                missing.push(format!("{} on node {}", shard(id), replica.node));
-            }
-            if let Some(lag) = leader.and_then(|leader| leader.lag(replica.node)).filter(|lag| *lag >= LAG) {
-                behind.push(format!("{} on node {} by {lag}", shard(id), replica.node));
-            }
-        }
-    }
-    for (node, groups) in lost {
-        diagnosis.wrong(
-            "log-lost",
-            format!("node {node} has lost its log of {}", list(groups.iter().map(shard))),
-            "it started without its data, or with an old copy; until it has new replicas, these shards stop serving at \
-             the next failure",
-            "wait: it gets them by itself if all nodes run this version; `wardlock cluster wait` shows the progress"
-                .to_owned(),
-        );
-    }
-    if !missing.is_empty() {
-        diagnosis.wrong(
-            "under-replicated",
-            format!("{} replicas are missing: {}", missing.len(), list(&missing)),
-            "these shards stop serving at the next failure or two",
-            "read the log of these nodes: they could not open these replicas, or have just started without their data"
-                .to_owned(),
-        );
-    }
-    if !behind.is_empty() {
-        diagnosis.wrong(
-            "replica-lags",
-            format!("{} replicas lag behind, in log entries: {}", behind.len(), list(&behind)),
-            "until they catch up they cannot lead, and writes wait for the other replicas",
-            "check the disk and the load of these nodes (`wardlock_log_fsync_duration_seconds`), and their network"
-                .to_owned(),
-        );
-    }
-    diagnosis.fine_since(
-        before,
-        format!("{} shards have a leader and all replicas, without lag", observed.map.shards().count()),
-    );
-}
-
-fn nodes(observed: &Observations, diagnosis: &mut Diagnosis) {
-    let before = diagnosis.findings.len();
-    for (node, why) in observed.nodes.iter().filter_map(|(node, look)| Some((node, look.as_ref().err()?))) {
-        let on = |group: &&wardlock_placement::Group| group.replicas.iter().any(|replica| replica.node == *node);
-        let replicas = observed.map.groups.values().filter(on).count();
-        let address = observed.map.nodes.get(node).map_or("its address", |node| node.quic.as_str());
-        diagnosis.wrong(
-            "node-silent",
-            format!("node {node} does not answer: {why}"),
-            &format!("{replicas} shards have one replica less, and stop serving if they lose their majority"),
-            format!(
-                "check whether its process runs and {address} is reachable over UDP; if not, start it again; if it is \
-                 lost for good, let another node join and run `wardlock cluster remove {node}`"
-            ),
-        );
-    }
-    diagnosis.fine_since(before, format!("{} nodes answer", observed.nodes.len()));
+/// Restricts a statement about all nodes to those that were seen.
+fn of_answering(observed: &Observations, what: &str) -> String {
+    let are_all_seen = observed.survey.nodes.values().all(Result::is_ok);
+    if are_all_seen { what.to_owned() } else { format!("{what} on the nodes that answer") }
 }
 
 fn disks(observed: &Observations, diagnosis: &mut Diagnosis) {
     let before = diagnosis.findings.len();
     let (mut least, mut seen) = (u64::MAX, false);
-    for (node, look) in looks(observed) {
+    for (node, look) in observed.survey.looks() {
         let vitals = look.status.vitals;
         let (Some(free), Some(low)) = (vitals.disk_free, vitals.disk_low) else { continue };
         (least, seen) = (least.min(free), true);
@@ -225,18 +140,18 @@ fn disks(observed: &Observations, diagnosis: &mut Diagnosis) {
         }
     }
     if seen {
-        diagnosis.fine_since(before, format!("disks have at least {:.1} GB left", least as f64 / (1u64 << 30) as f64));
+        let left = format!("disks have at least {:.1} GB left", least as f64 / (1u64 << 30) as f64);
+        diagnosis.fine_since(before, of_answering(observed, &left));
     }
 }
 
 fn certificates(observed: &Observations, diagnosis: &mut Diagnosis) {
-    let before = diagnosis.findings.len();
     let mut first = u64::MAX;
-    for (node, look) in looks(observed) {
+    for (node, look) in observed.survey.looks() {
         let Some(ends) = look.status.vitals.certificate_ends else { continue };
         first = first.min(ends);
         let left = ends.saturating_sub(observed.now.0 / 1_000);
-        if left < CERTIFICATE.as_secs() {
+        if left < CERTIFICATE.as_secs() && look.health().is_none() {
             let at = view::time(WallMs(ends.saturating_mul(1_000)));
             diagnosis.wrong(
                 "certificate-ends",
@@ -248,12 +163,10 @@ fn certificates(observed: &Observations, diagnosis: &mut Diagnosis) {
             );
         }
     }
-    if first < u64::MAX {
+    if first < u64::MAX && !diagnosis.has(|code| code.starts_with("certificate")) {
         let at = view::time(WallMs(first.saturating_mul(1_000)));
-        diagnosis.fine_since(
-            before,
-            format!("certificates are valid until {} or longer", at.split('T').next().unwrap_or(&at)),
-        );
+        let valid = format!("certificates are valid until {} or longer", at.split('T').next().unwrap_or(&at));
+        diagnosis.fine.push(of_answering(observed, &valid));
     }
 }
 
@@ -264,7 +177,10 @@ fn clients(observed: &Observations, diagnosis: &mut Diagnosis) {
     // Each client is connected to several nodes, mostly from one port.
     let soon: BTreeSet<_> = soon.map(|client| (client.expires, client.from)).collect();
     let Some((first, _)) = soon.first() else {
-        return diagnosis.fine.push("certificates of clients and routers do not expire soon".to_owned());
+        if !diagnosis.has(|code| code.contains("certificate")) {
+            diagnosis.fine.push("certificates of clients and routers do not expire soon".to_owned());
+        }
+        return;
     };
     let (at, left) = (view::time(WallMs(first.saturating_mul(1_000))), first.saturating_sub(now) / 86_400);
     diagnosis.wrong(
@@ -289,13 +205,13 @@ fn clocks(observed: &Observations, diagnosis: &mut Diagnosis) {
         let clock = look.status.vitals.clock.0 as i64;
         (clock - look.after.0 as i64, clock - look.before.0 as i64)
     };
-    let all: Vec<(NodeId, (i64, i64))> = looks(observed).map(|(node, look)| (node, ahead(look))).collect();
+    let all: Vec<(NodeId, (i64, i64))> = observed.survey.looks().map(|(node, look)| (node, ahead(look))).collect();
     let first = all.iter().max_by_key(|(_, (least, _))| *least);
     let last = all.iter().min_by_key(|(_, (_, most))| *most);
     let Some(((first, (least, _)), (last, (_, most)))) = first.zip(last) else { return };
     let apart = u64::try_from(least - most).unwrap_or(0);
     if apart < SKEW {
-        return diagnosis.fine.push("clocks agree".to_owned());
+        return diagnosis.fine.push(of_answering(observed, "clocks agree"));
     }
     diagnosis.wrong(
         "clocks-apart",
@@ -306,14 +222,21 @@ fn clocks(observed: &Observations, diagnosis: &mut Diagnosis) {
 }
 
 fn leaderships(observed: &Observations, diagnosis: &mut Diagnosis) {
-    let has_replicas = |node: &NodeId| observed.map.replicas_on(*node).next().is_some();
-    let answering: Vec<NodeId> = looks(observed).map(|(node, _)| node).filter(has_replicas).collect();
-    let led = observed.map.groups.len();
+    if !observed.survey.is_led() {
+        return;
+    }
+    let has_replicas = |node: &NodeId| observed.survey.map().replicas_on(*node).next().is_some();
+    let answering: Vec<NodeId> = observed.survey.looks().map(|(node, _)| node).filter(has_replicas).collect();
+    let led = observed.survey.map().groups.len();
     let fair = led.div_ceil(answering.len().max(1));
-    let bunched = answering.iter().map(|node| (*node, observed.cluster.leads(*node))).max_by_key(|(_, leads)| *leads);
+    let bunched =
+        answering.iter().map(|node| (*node, observed.survey.cluster.leads(*node))).max_by_key(|(_, leads)| *leads);
     let Some((node, leads)) = bunched else { return };
-    if answering.len() < 2 || leads <= fair + fair / 2 + 1 {
-        return diagnosis.fine.push("leaderships are balanced".to_owned());
+    if answering.len() < 2 {
+        return;
+    }
+    if leads <= fair + fair / 2 + 1 {
+        return diagnosis.fine.push(of_answering(observed, "leaderships are balanced"));
     }
     diagnosis.wrong(
         "leaders-bunched",
@@ -361,7 +284,7 @@ fn sessions(observed: &Observations, diagnosis: &mut Diagnosis) {
         );
     }
     match tight.len() {
-        0 => diagnosis.fine.push("no session came close to its end".to_owned()),
+        0 => diagnosis.fine.push("no open session came close to its end".to_owned()),
         all if all > NAMED => {
             diagnosis.wrong(
                 "ttls-too-tight",

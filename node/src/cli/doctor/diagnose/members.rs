@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use wardlock_placement::Level;
 
-use super::{Diagnosis, Observations};
+use super::{Diagnosis, Observations, replicas::lost_majorities};
 use crate::cli::cluster::members::shards;
 
 /// A move that takes longer is reported. A snapshot of 256 MiB takes 16 seconds.
 const SLOW: Duration = Duration::from_secs(120);
 
 pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
+    let map = observed.survey.map();
     let blocked = observed.progress.iter().flat_map(|progress| &progress.blocked);
-    if observed.map.is_founded() && observed.map.roster.level < Level::UPGRADED {
+    if map.shards().next().is_some() && map.roster.level < Level::UPGRADED {
         let advice = blocked.clone().find(|blocked| blocked.groups.is_empty()).map(|blocked| blocked.why.clone());
         diagnosis.wrong(
             "upgrade-incomplete",
@@ -22,13 +23,19 @@ pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
         );
     }
     let Some(progress) = &observed.progress else { return };
-    for blocked in blocked.filter(|blocked| !blocked.groups.is_empty()) {
-        let what = format!("the replicas of {} need to move and cannot", shards(&blocked.groups));
+    // No move helps these, and they have a finding of their own.
+    let lost = lost_majorities(&observed.survey);
+    for blocked in blocked {
+        let groups: Vec<_> = blocked.groups.iter().copied().filter(|id| !lost.contains_key(id)).collect();
+        if groups.is_empty() {
+            continue;
+        }
+        let what = format!("the replicas of {} need to move and cannot", shards(&groups));
         let why =
             "these shards stay on nodes that are dead or should be empty, or have fewer replicas than they should";
         diagnosis.wrong("move-blocked", what, why, blocked.why.clone());
     }
-    for (id, moving) in progress.moves.iter().filter(|(_, moving)| moving.age >= SLOW) {
+    for (id, moving) in progress.moves.iter().filter(|(id, moving)| moving.age >= SLOW && !lost.contains_key(id)) {
         diagnosis.wrong(
             "move-slow",
             format!("shard {id} has been moving for {} s, and waits for {}", moving.age.as_secs(), moving.waits_for),
@@ -39,9 +46,5 @@ pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
     let moving: Vec<_> = progress.moves.iter().filter(|(_, moving)| moving.age < SLOW).map(|(id, _)| *id).collect();
     if !moving.is_empty() {
         diagnosis.fine.push(format!("the replicas of {} move (`wardlock cluster moves`)", shards(&moving)));
-    }
-    let least = observed.map.shards().map(|(.., group)| group.replicas.len()).min();
-    if let Some((least, aim)) = least.zip(progress.aim).filter(|(_, aim)| progress.nodes.len() < usize::from(*aim)) {
-        diagnosis.fine.push(format!("shards have {least} of {aim} replicas until more nodes join"));
     }
 }

@@ -1,8 +1,14 @@
 //! Each problem by itself, in a cluster that is healthy otherwise.
 
+mod availability;
+
+use std::sync::Arc;
+
 use wardlock_machine::{Grant, Key, LockId, Metadata, Mode, Name, Object, Revision, SessionId, SessionView, Token};
-use wardlock_placement::{Birth, Blocked, Epoch, Group, Level, MoveProgress, Node, Range, Replica, ReplicaId};
-use wardlock_wire::{GroupStatus, Pulse, Vitals};
+use wardlock_placement::{
+    Birth, Blocked, Epoch, Group, GroupId, Level, MoveProgress, Node, Range, Replica, ReplicaId, ShardMap,
+};
+use wardlock_wire::{GroupStatus, LimitFill, NodeHealth, Pulse, Status, Vitals};
 
 use super::*;
 
@@ -13,6 +19,9 @@ const SESSION: SessionId = SessionId(1 << 112 | 7);
 struct Scene {
     map: ShardMap,
     reported: BTreeMap<NodeId, Result<Status, String>>,
+    /// Nodes of an earlier release have none.
+    health: BTreeMap<NodeId, NodeHealth>,
+    lags: BTreeMap<(GroupId, NodeId), u64>,
     clients: Option<Vec<ClientCertificate>>,
     tight: Vec<Tight>,
     crowded: Vec<Object>,
@@ -60,6 +69,8 @@ fn healthy() -> Scene {
     Scene {
         map,
         reported,
+        health: nodes.map(|node| (node, NodeHealth::default())).into(),
+        lags: BTreeMap::new(),
         clients,
         tight: vec![session(3_500, 100)],
         crowded: Vec::new(),
@@ -85,15 +96,29 @@ impl Scene {
         change(self.reported.get_mut(&NodeId(node)).unwrap().as_mut().unwrap());
     }
 
+    fn health(&mut self, node: u32) -> &mut NodeHealth {
+        self.health.entry(NodeId(node)).or_default()
+    }
+
+    /// The other nodes notice that this one is gone.
+    fn kill(&mut self, node: u32) {
+        self.reported.insert(NodeId(node), Err("no connection".to_owned()));
+        self.health.values_mut().for_each(|health| health.unreachable.push((NodeId(node), "gone".to_owned())));
+    }
+
+    fn survey(&self) -> Survey {
+        let look = |status: Status| {
+            let health = Ok(self.health.get(&status.node).cloned());
+            Look { status, before: WallMs(NOW.0 - 20), after: NOW, health }
+        };
+        let nodes = self.reported.iter().map(|(node, status)| (*node, status.clone().map(look))).collect();
+        Survey { lags: self.lags.clone(), ..Survey::of(Arc::new(self.map.clone()), nodes) }
+    }
+
     fn diagnosis(self) -> Diagnosis {
-        let answered = self.reported.iter().filter_map(|(node, status)| Some((*node, status.clone().ok()?))).collect();
-        let map = Arc::new(self.map);
-        let look = |status| Look { status, before: WallMs(NOW.0 - 20), after: NOW };
         diagnose(&Observations {
-            cluster: Cluster::of(map.clone(), answered),
-            map,
+            survey: self.survey(),
             clients: self.clients,
-            nodes: self.reported.into_iter().map(|(node, status)| (node, status.map(look))).collect(),
             tight: Ok(self.tight),
             progress: Some(self.progress.clone()),
             crowded: Ok(self.crowded),
@@ -101,8 +126,8 @@ impl Scene {
         })
     }
 
-    fn codes(self) -> Vec<&'static str> {
-        self.diagnosis().findings.iter().map(|finding| finding.code).collect()
+    fn codes(self) -> Vec<String> {
+        self.diagnosis().findings.into_iter().map(|finding| finding.code).collect()
     }
 }
 
@@ -110,7 +135,7 @@ impl Scene {
 fn a_healthy_cluster_passes_all_checks() {
     let diagnosis = healthy().diagnosis();
     assert_eq!((diagnosis.findings, diagnosis.unseen), (Vec::new(), Vec::new()));
-    assert_eq!(diagnosis.fine.len(), 9, "{:?}", diagnosis.fine);
+    assert_eq!(diagnosis.fine.len(), 11, "{:?}", diagnosis.fine);
     assert!(
         diagnosis.fine.contains(&"certificates are valid until 2026-12-15 or longer".to_owned()),
         "{:?}",
@@ -121,7 +146,7 @@ fn a_healthy_cluster_passes_all_checks() {
 #[test]
 fn a_silent_node_is_reported_with_its_address() {
     let mut scene = healthy();
-    scene.reported.insert(NodeId(2), Err("no connection".to_owned()));
+    scene.kill(2);
     // The other nodes have elected new leaders.
     for node in [1, 3] {
         let led = |status: &mut GroupStatus| {
@@ -132,8 +157,9 @@ fn a_silent_node_is_reported_with_its_address() {
     let diagnosis = scene.diagnosis();
     let [finding] = diagnosis.findings.as_slice() else { panic!("{diagnosis:?}") };
     assert_eq!(finding.what, "node 2 does not answer: no connection");
-    assert!(finding.why.starts_with("7 shards have one replica less"), "{finding:?}");
+    assert!(finding.why.starts_with("6 shards have one replica less"), "{finding:?}");
     assert!(finding.act.contains("wl2:7401"), "{finding:?}");
+    assert!(!diagnosis.fine.concat().contains("all replicas"), "{:?}", diagnosis.fine);
 }
 
 #[test]
@@ -143,6 +169,7 @@ fn a_silent_node_still_leads_the_shards_whose_followers_hear_it() {
     let diagnosis = scene.diagnosis();
     let [finding] = diagnosis.findings.as_slice() else { panic!("{diagnosis:?}") };
     assert_eq!(finding.what, "node 2 does not answer: no connection");
+    assert!(finding.why.starts_with("other nodes reach it") && !finding.act.contains("remove"), "{finding:?}");
 }
 
 #[test]
@@ -165,9 +192,9 @@ fn shards_without_a_leader_or_a_replica_or_with_lag_are_reported() {
     scene.change(3, |status| drop(status.groups.remove(4)));
     assert_eq!(scene.codes(), ["under-replicated"]);
     let mut scene = healthy();
-    scene.change(1, |status| status.groups[3].matched[2].1 = Some(3_000));
+    scene.lags.insert((GroupId(3), NodeId(3)), 600);
     let diagnosis = scene.diagnosis();
-    assert!(diagnosis.findings[0].what.ends_with("shard 3 on node 3 by 2000"), "{diagnosis:?}");
+    assert!(diagnosis.findings[0].what.ends_with("shard 3 on node 3 by 600"), "{diagnosis:?}");
 }
 
 #[test]
@@ -229,6 +256,7 @@ fn unbalanced_leaderships_are_reported() {
 fn full_disks_expiring_certificates_and_wrong_clocks_are_reported() {
     let of = |change: fn(&mut Vitals)| {
         let mut scene = healthy();
+        scene.health.clear();
         scene.change(2, |status| change(&mut status.vitals));
         scene.codes()
     };
@@ -253,7 +281,7 @@ fn a_client_whose_certificate_expires_is_reported_once() {
     assert!(finding.what.ends_with("in 3 days: 10.0.0.1:4242"), "{finding:?}");
     let mut scene = healthy();
     scene.clients = None;
-    assert_eq!(scene.diagnosis().fine.len(), 8, "nodes of an older version do not support the call");
+    assert_eq!(scene.diagnosis().fine.len(), 10, "nodes of an older version do not support the call");
 }
 
 #[test]
@@ -271,7 +299,7 @@ fn a_short_ttl_is_reported_with_a_better_one() {
     assert_eq!(scene.codes(), Vec::<&str>::new(), "a client that is silent now may just have ended");
     let mut scene = healthy();
     scene.tight = vec![session(8_400, 0); 7];
-    assert_eq!(scene.codes().last(), Some(&"ttls-too-tight"));
+    assert_eq!(scene.codes().last().unwrap(), "ttls-too-tight");
 }
 
 #[test]
@@ -307,4 +335,39 @@ fn a_crowded_lock_with_a_silent_holder_is_reported() {
     };
     assert_eq!(with(session(0, 6_000)), ["holder-in-trouble"]);
     assert_eq!(with(session(0, 3_000)), Vec::<&str>::new());
+}
+
+#[test]
+fn limits_that_are_nearly_full_are_reported_with_their_shards() {
+    let fill = |group, limit: &str, percent| LimitFill { group: GroupId(group), limit: limit.to_owned(), percent };
+    let mut scene = healthy();
+    scene.health(1).limits = vec![fill(3, "configuration_bytes", 85), fill(3, "sessions", 80)];
+    scene.health(2).limits = vec![fill(4, "configuration_bytes", 100)];
+    let diagnosis = scene.diagnosis();
+    let [bytes, sessions] = diagnosis.findings.as_slice() else { panic!("{diagnosis:?}") };
+    assert_eq!([&bytes.code, &sessions.code], ["limit-full", "limit-nearly-full"]);
+    assert_eq!(bytes.what, "the limit `configuration_bytes` is 100 % full in shard 4, 85 % full in shard 3");
+    assert!(!diagnosis.fine.concat().contains("limit"), "{:?}", diagnosis.fine);
+}
+
+#[test]
+fn findings_of_nodes_and_routers_are_shown_once_and_notes_are_no_problem() {
+    let (full, note) = (Finding::new("full", "it is full", "why", "act"), Finding::new("old-ca-in-use", "old", "", ""));
+    let mut scene = healthy();
+    for node in [1, 3] {
+        scene.health(node).findings = vec![full.clone(), note.clone()];
+        scene.health(node).routers = vec![("router at 10.0.0.9".to_owned(), full.clone())];
+    }
+    scene.health.remove(&NodeId(2));
+    let diagnosis = scene.diagnosis();
+    let whats: Vec<&str> = diagnosis.findings.iter().map(|finding| finding.what.as_str()).collect();
+    assert_eq!(whats, ["nodes 1, 3: it is full", "router at 10.0.0.9: it is full"]);
+    assert_eq!(diagnosis.notes.iter().map(|note| &note.code).collect::<Vec<_>>(), ["old-ca-in-use", "earlier-release"]);
+}
+
+#[test]
+fn a_node_that_is_not_ready_for_no_other_reason_is_reported() {
+    let mut scene = healthy();
+    scene.health(2).not_ready = Some("it has no policy".to_owned());
+    assert_eq!(scene.codes(), ["node-not-ready"]);
 }
