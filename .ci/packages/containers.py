@@ -82,6 +82,8 @@ def kubernetes():
     objects = {found["kind"]: found for found in yaml.safe_load_all(Path("deploy/kubernetes/wardlock.yml").read_text())}
     names, spec = objects["StatefulSet"]["metadata"], objects["StatefulSet"]["spec"]
     assert spec["template"]["spec"]["securityContext"]["runAsUser"] == USER
+    # No node gets ready alone, and a RollingUpdate of parallel pods stops one while another is down.
+    assert (spec["podManagementPolicy"], spec["updateStrategy"]["type"]) == ("Parallel", "OnDelete")
     (container,) = spec["template"]["spec"]["containers"]
     volumes = {"certs": WORK / "secret", "config": WORK / "config"}
     options = re.search(r"^wardlock certs --dir certs (.*)", Path("deploy/PACKAGES.md").read_text(), re.M)[1]
@@ -92,16 +94,36 @@ def kubernetes():
     indexes = range(spec["ordinals"]["start"], spec["ordinals"]["start"] + spec["replicas"])
     hosts = {f"{names['name']}-{index}.{spec['serviceName']}.{names['namespace']}.svc": f"192.0.2.1{index}" for index in indexes}
     mounts = {mount["mountPath"]: volumes.get(mount["name"]) for mount in container["volumeMounts"]}
-    pods = []
+    pods, processes = [], []
     for index, name in zip(indexes, hosts):
         environment = {variable["name"]: variable.get("value", str(index)) for variable in container["env"]}
         pods.append(Container(name, hosts, environment, mounts))
-        pods[-1].start(*container["args"])
+        processes.append(pods[-1].start(*container["args"]))
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
-    for pod in pods:
-        for probe in (container[f"{kind}Probe"]["httpGet"] for kind in ("startup", "liveness", "readiness")):
-            get(f"http://{pod.address}:{ports[probe['port']]}{probe['path']}")
+
+    def restart(*numbers):
+        for number in numbers:
+            processes[number].terminate()
+            processes[number].wait(60)
+        for number in numbers:
+            processes[number] = pods[number].start(*container["args"])
+        wait_until_ready()
+
+    def wait_until_ready():
+        for pod in pods:
+            for probe in (container[f"{kind}Probe"]["httpGet"] for kind in ("startup", "liveness", "readiness")):
+                get(f"http://{pod.address}:{ports[probe['port']]}{probe['path']}")
+
+    wait_until_ready()
     use(pods[0], pods[1], "api.wardlock.svc", volumes["certs"])
+    # The manual's update stops no pod while one with a lower number is down.
+    check = re.search(r"exec wardlock-\$n -- wardlock (.*) --wait", Path("deploy/PACKAGES.md").read_text())[1]
+    last = check.replace("$n", str(indexes[-1])).split()
+    processes[0].kill()
+    assert pods[-1].start(*last).wait(60) == 1
+    restart(0)
+    assert pods[-1].start(*last, "--wait").wait(60) == 0
+    restart(*range(len(pods)))
 
 
 assert USER != 0

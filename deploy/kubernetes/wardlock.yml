@@ -54,11 +54,11 @@ spec:
   # As many as `peers`. Add a further node there and to the certificates first; `wardlock cluster remove` one that goes.
   replicas: 3
   ordinals: {start: 1}
-  # The first node would wait for the others for ever. Updates still go one pod at a time.
+  # No node gets ready alone, so OrderedReady would wait for ever: at the first start, and whenever all pods have stopped.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
-  # Time to catch up, and for DNS caches to forget the pod's old address, before the next node stops.
-  minReadySeconds: 45
+  # With Parallel, a RollingUpdate stops a pod even while one with a lower number is down, and so loses the majority.
+  # A changed template therefore restarts nothing by itself: ../PACKAGES.md has the loop that does.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app.kubernetes.io/name: wardlock}
   template:
