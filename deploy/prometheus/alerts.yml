@@ -125,17 +125,27 @@ groups:
           node: *node
           runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockdiskfull
 
-      # A month to act, as in `wardlock doctor`. Lower it if you issue certificates for a shorter time.
+      # In the last fifth of a certificate's lifetime, as in `wardlock doctor`. An earlier release does not report that time.
       - alert: WardlockCertificateEnds
         expr: |
-          wardlock_cert_expiry_timestamp_seconds - time() < 30 * 86400
-            or wardlock_client_cert_expiry_timestamp_seconds - time() < 30 * 86400
+          wardlock_cert_renewal_timestamp_seconds < time()
+            or wardlock_client_cert_renewal_timestamp_seconds < time()
+            or (wardlock_cert_expiry_timestamp_seconds < time() + 30 * 86400 unless wardlock_cert_renewal_timestamp_seconds)
+        for: 1m
+        labels: {severity: warn}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }}, of its CA or of a client there is due for renewal"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockcertificateends
+
+      # One wrong token is a typo. A steady stream is a rotated key of an issuer, or a credential that has expired.
+      - alert: WardlockUnauthenticated
+        expr: sum by (cluster) (rate(wardlock_access_refusals_total{result="unauthenticated"}[5m])) > 0
         for: 10m
         labels: {severity: warn}
         annotations:
-          summary: "The certificate of {{ $labels.instance }}, or of a client there, ends in {{ $value | humanizeDuration }}"
-          node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockcertificateends
+          summary: "{{ $labels.cluster }} keeps refusing credentials"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockunauthenticated
 
       # At 1 requests are refused. The last fifth is the time to act.
       - alert: WardlockLimitNear
@@ -148,6 +158,16 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}"
           node: *node
           runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocklimitnear
+
+      # Waits and watches are refused already. The use drops below 1 whenever a connection ends, so its peak counts.
+      - alert: WardlockGatewayFull
+        expr: max_over_time(wardlock_limit_used_ratio{limit="http_connections"}[1m]) >= 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has reached its limit of HTTP connections, and refuses waits and watches"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockgatewayfull
 
       # Single clients die every day. One in twenty at once is a network or a release.
       - alert: WardlockSessionsLost

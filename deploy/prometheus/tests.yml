@@ -171,25 +171,70 @@ tests:
       - {eval_time: 11m, expr: *fired, exp_samples: []}
       - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockDiskFull"}', value: 1}]}
 
-  - name: the certificate of a node ends
+  - name: the certificate of a node is due
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_cert_renewal_timestamp_seconds{job="wardlock", cluster="c", instance="n1"}'
+        values: 590x100
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: []}
+      - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockCertificateEnds"}', value: 1}]}
+
+  - name: the certificate of a client is due
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_client_cert_renewal_timestamp_seconds{job="wardlock", cluster="c", instance="n1"}'
+        values: 590x100
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: []}
+      - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockCertificateEnds"}', value: 1}]}
+
+  - name: the certificate of a node of an earlier release ends
     interval: 15s
     input_series:
       - *up
       - series: 'wardlock_cert_expiry_timestamp_seconds{job="wardlock", cluster="c", instance="n1"}'
         values: 2592600x100
     promql_expr_test:
-      - {eval_time: 20m, expr: *fired, exp_samples: []}
-      - {eval_time: 21m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockCertificateEnds"}', value: 1}]}
+      - {eval_time: 10m, expr: *fired, exp_samples: []}
+      - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockCertificateEnds"}', value: 1}]}
 
-  - name: the certificate of a client ends
+  - name: fresh certificates for one hour
     interval: 15s
     input_series:
       - *up
+      - series: 'wardlock_cert_expiry_timestamp_seconds{job="wardlock", cluster="c", instance="n1"}'
+        values: 3600x100
+      - series: 'wardlock_cert_renewal_timestamp_seconds{job="wardlock", cluster="c", instance="n1"}'
+        values: 2880x100
       - series: 'wardlock_client_cert_expiry_timestamp_seconds{job="wardlock", cluster="c", instance="n1"}'
-        values: 2592600x100
+        values: 3600x100
+      - series: 'wardlock_client_cert_renewal_timestamp_seconds{job="wardlock", cluster="c", instance="n1"}'
+        values: 2880x100
     promql_expr_test:
       - {eval_time: 20m, expr: *fired, exp_samples: []}
-      - {eval_time: 21m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockCertificateEnds"}', value: 1}]}
+
+  - name: one wrong token, later an issuer has a new key
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_access_refusals_total{job="wardlock", cluster="c", instance="n1", result="unauthenticated"}'
+        values: 0x9 1x69 2+1x80
+    promql_expr_test:
+      - {eval_time: 29m, expr: *fired, exp_samples: []}
+      - {eval_time: 31m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockUnauthenticated"}', value: 1}]}
+
+  - name: a gateway fills up
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_limit_used_ratio{job="wardlock", cluster="c", instance="n1", limit="http_connections"}'
+        values: 0.7x39 1 0.99 1 0.99 1x10
+    promql_expr_test:
+      - {eval_time: 10m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockGatewayFull"}', value: 1}]}
 
   - name: sessions leak
     interval: 15s

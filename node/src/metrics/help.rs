@@ -91,4 +91,12 @@ pub(super) fn describe() {
         "wardlock_client_cert_expiry_timestamp_seconds",
         "Unix time at which the first certificate of the connected clients ends"
     );
+    describe_gauge!(
+        "wardlock_cert_renewal_timestamp_seconds",
+        "Unix time from which this process's certificate or its CA is due for renewal"
+    );
+    describe_gauge!(
+        "wardlock_client_cert_renewal_timestamp_seconds",
+        "Unix time from which the first certificate of the connected clients is due for renewal"
+    );
 }

@@ -44,11 +44,15 @@ impl Sample {
         self.max("wardlock_limit_used_ratio", &[("limit", limit)], used);
     }
 
-    /// Reports the end of a certificate of this process.
+    /// Reports when the certificate of this process expires, and when it or that of a client is due for renewal.
     pub fn certificate(&mut self, identity: &Identity) {
         if let Ok(ends) = identity.expires() {
             self.min("wardlock_cert_expiry_timestamp_seconds", &[], ends as f64);
         }
+        self.min("wardlock_cert_renewal_timestamp_seconds", &[], identity.renewal_due() as f64);
+        // Infinity without clients, so that an alert that compares it with the time stays silent.
+        let clients = identity.clients_renewal_due().map_or(f64::INFINITY, |due| due as f64);
+        self.min("wardlock_client_cert_renewal_timestamp_seconds", &[], clients);
     }
 
     fn combine(&mut self, name: &'static str, labels: Labels<'_>, value: f64, by: fn(f64, f64) -> f64) {
