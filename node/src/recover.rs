@@ -223,6 +223,11 @@ impl Recovery {
         Ok(Recovery { node: survivors[0].node, incarnation, sources, map, policy, survivors })
     }
 
+    /// The name of the cluster, which stays.
+    pub fn cluster(&self) -> &str {
+        &self.survivors[0].cluster
+    }
+
     /// Writes the data directory of the new cluster's only node.
     pub async fn write(&self, path: &Path) -> Result<(), Error> {
         if fs::read_dir(path).is_ok_and(|mut files| files.next().is_some()) {
@@ -233,7 +238,7 @@ impl Recovery {
         let policy = self.policy.as_ref().map(Policy::encode).unwrap_or_default();
         let placement =
             Placement::of(map.clone()).map_err(unusable(path))?.with_policy(policy).map_err(unusable(path))?;
-        let mut dir = DataDir::claim(path, &self.survivors[0].cluster, self.node)?;
+        let mut dir = DataDir::claim(path, self.cluster(), self.node)?;
         dir.raise(map.roster.level)?;
         // From here on a start is refused until the log is there.
         dir.mark_used()?;

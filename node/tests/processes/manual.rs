@@ -64,31 +64,44 @@ fn the_metrics_are_listed() {
     assert_eq!(code(&listed, 0), described.collect());
 }
 
-#[test]
-fn every_finding_of_the_doctor_has_a_remedy() {
-    let source = read("node/src/cli/doctor/diagnose/members.rs") + &read("node/src/cli/doctor/diagnose.rs");
-    let is_code =
-        |text: &&str| text.contains('-') && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_lowercase());
-    let codes = quoted(source.split("#[cfg(test)]").next().unwrap()).filter(is_code).map(str::to_owned);
-    let listed = rows(&read("deploy/OPERATIONS.md"), "### Findings of `wardlock doctor`");
-    assert_eq!(code(&listed, 0), codes.collect());
-}
-
-#[test]
-fn the_messages_of_the_troubleshooting_are_those_of_the_code() {
+/// The text of all Rust files below these directories, without their tests.
+fn source(dirs: &[&str]) -> String {
     fn add(dir: &Path, all: &mut String) {
         for entry in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
             match entry.extension() {
+                _ if entry.file_stem().is_some_and(|stem| stem == "tests") => {}
                 _ if entry.is_dir() => add(&entry, all),
-                Some(extension) if extension == "rs" => all.push_str(&fs::read_to_string(entry).unwrap()),
+                Some(extension) if extension == "rs" => {
+                    all.push_str(fs::read_to_string(entry).unwrap().split("#[cfg(test)]\nmod tests {").next().unwrap());
+                }
                 _ => {}
             }
         }
     }
-    let mut source = String::new();
-    for dir in ["node/src", "node/machine/src", "router/src"] {
-        add(&path(dir), &mut source);
+    let mut all = String::new();
+    dirs.iter().for_each(|dir| add(&path(dir), &mut all));
+    all
+}
+
+#[test]
+fn every_finding_of_the_doctor_has_a_remedy() {
+    let (doctor, all) = (source(&["node/src/cli/doctor"]), source(&["node/src", "router/src"]));
+    let all: String = all.lines().filter(|line| !line.starts_with("//!")).map(str::trim).collect();
+    let is_code =
+        |text: &&str| text.contains('-') && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_lowercase());
+    let reported = all.split("Finding::new(\"").skip(1).filter_map(|rest| rest.split('"').next());
+    let listed = code(&rows(&read("deploy/OPERATIONS.md"), "### Findings of `wardlock doctor`"), 0);
+    for code in quoted(&doctor).filter(is_code).chain(reported) {
+        assert!(listed.contains(code), "{code} is not listed");
     }
+    for code in listed {
+        assert!(all.contains(&format!("\"{code}\"")), "no finding has the code {code}");
+    }
+}
+
+#[test]
+fn the_messages_of_the_troubleshooting_are_those_of_the_code() {
+    let source = source(&["node/src", "node/machine/src", "router/src"]);
     let page = read("deploy/OPERATIONS.md");
     for heading in ["### A node does not start", "### Messages in the log"] {
         for message in code(&rows(&page, heading), 0) {

@@ -4,7 +4,7 @@ use std::{path::PathBuf, process::ExitCode};
 
 use clap::Args;
 use serde_json::{Value, json};
-use wardlock_placement::{GroupId, NodeId, PLACEMENT};
+use wardlock_placement::{GroupId, PLACEMENT};
 
 use crate::{
     cli::{
@@ -50,7 +50,7 @@ pub(super) async fn run(args: &RecoverArgs, format: Format) -> Result<ExitCode, 
         || recovery.sources.iter().filter(|(id, _)| **id != PLACEMENT).map(|(id, source)| (*id, source.as_ref()));
     let document = || {
         json!({
-            "node": recovery.node.0, "incarnation": recovery.incarnation, "written": args.force_new,
+            "cluster": recovery.cluster(), "node": recovery.node.0, "incarnation": recovery.incarnation, "written": args.force_new,
             "shards": shards().map(|(id, source)| shard_json(id, source)).collect::<Vec<_>>(),
         })
     };
@@ -62,7 +62,7 @@ pub(super) async fn run(args: &RecoverArgs, format: Format) -> Result<ExitCode, 
             let entries = cell(|source| source.last.index.to_string());
             table.row([id.to_string(), cell(|source| source.node.to_string()), copies, entries, missing(source)]);
         }
-        format!("{}\n{}", table.lines(), advice(args, recovery.node))
+        format!("{}\n{}", table.lines(), advice(args, &recovery))
     };
     output::show(format, document, text)
 }
@@ -85,7 +85,8 @@ fn shard_json(id: GroupId, source: Option<&Source>) -> Value {
     })
 }
 
-fn advice(args: &RecoverArgs, node: NodeId) -> String {
+fn advice(args: &RecoverArgs, recovery: &Recovery) -> String {
+    let (node, cluster) = (recovery.node, recovery.cluster());
     let Some(dir) = &args.force_new else {
         return "Nothing was written. With --force-new DIR this becomes a cluster of one node.".to_owned();
     };
@@ -93,8 +94,9 @@ fn advice(args: &RecoverArgs, node: NodeId) -> String {
         "Changes that were never confirmed may be there. Where changes are missing, a transaction may be there in \
          part, and versions of values may repeat.\n\
          1. Make sure that no node of the old cluster runs, and wait for the longest TTL of its sessions.\n\
-         2. Start node {node} with --data-dir {}.\n\
-         3. Start the other nodes with empty data directories and --join.",
+         2. Give the directory to the node's user, and start it with its usual settings and \
+         --cluster {cluster} --node {node} --data-dir {}.\n\
+         3. Start the other nodes with empty data directories, and with node {node} in `peers` or `join`.",
         output::word(&dir.display().to_string())
     )
 }
