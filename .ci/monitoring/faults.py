@@ -1,8 +1,11 @@
 """Each fault, with the alerts that it must fire. A fault that yields goes on once they fire, and must then end them."""
 
 import shutil
+import socket
 import subprocess
 import time
+
+from servers import request
 
 FAULTS = []
 
@@ -89,8 +92,10 @@ def little_space(cluster):
 @fault("CertificateEnds")
 def old_certificate(cluster):
     certs = cluster.folder / "certs"
-    cluster.shell(f"""cd {certs} && openssl x509 -x509toreq -in node-1.pem -key node-1.key -copy_extensions copy |
-        openssl x509 -req -CA ca.pem -CAkey ca.key -copy_extensions copy -days 10 -out short.pem""")
+    cluster.shell(f"""cd {certs} && openssl x509 -x509toreq -in node-1.pem -key node-1.key -copy_extensions copy -out short.csr &&
+        printf '[ca]\\ndefault_ca=c\\n[c]\\ndatabase=index\\ncopy_extensions=copy\\npolicy=p\\n[p]\\nCN=optional\\n' > ca.cnf && : > index &&
+        openssl ca -batch -notext -config ca.cnf -cert ca.pem -keyfile ca.key -md sha256 -outdir . -rand_serial -preserveDN \\
+            -startdate $(date -u -d -90days +%y%m%d%H%M%SZ) -days 10 -in short.csr -out short.pem""")
     (certs / "short.pem").replace(certs / "node-1.pem")
     yield
     for name in ("node-1.pem", "node-1.key"):
@@ -105,6 +110,28 @@ def leaked_locks(cluster):
         cluster.call("/locks:acquire", {"sessionId": session, "locks": [{"lockName": f"n{first + n}"} for n in range(64)]})
     yield
     cluster.command("session", "close", session)
+
+
+@fault("GatewayFull", "LimitNear")
+def full_gateway(cluster):
+    port = int(cluster.gateway.split(":")[1]) + 9
+    cluster.restart(1, "--listen-http", f"127.0.0.1:{port}", "--http-connections", "256")
+    # As many waits as there are slots beside the reserve of an eighth.
+    clients = [socket.create_connection(("127.0.0.1", port)) for _ in range(224)]
+    for client in clients:
+        client.sendall(b"GET /api/v1/watch?config=never&wait=120 HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    yield
+    for client in clients:
+        client.close()
+
+
+@fault("Unauthenticated")
+def unknown_token(cluster):
+    rules = cluster.folder / "access.toml"
+    rules.write_text('[role.all]\nmembers = ["client", "anonymous"]\nrules = ["administer cluster", "read cluster", "write * *"]\n')
+    cluster.command("access", "apply", rules)
+    cluster.command("access", "on")
+    cluster.repeat(0.2, lambda _: request(f"{cluster.url}/api/v1/config/load/0", headers={"Authorization": "Bearer unknown"}))
 
 
 @fault("SessionsLost")
