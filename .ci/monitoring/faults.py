@@ -93,7 +93,7 @@ def little_space(cluster):
 def old_certificate(cluster):
     certs = cluster.folder / "certs"
     cluster.shell(f"""cd {certs} && openssl x509 -x509toreq -in node-1.pem -key node-1.key -copy_extensions copy -out short.csr &&
-        printf '[ca]\\ndefault_ca=c\\n[c]\\ndatabase=index\\ncopy_extensions=copy\\npolicy=p\\n[p]\\nCN=optional\\n' > ca.cnf && : > index &&
+        printf '[ca]\\ndefault_ca=c\\n[c]\\ndatabase=index\\nserial=serial\\ncopy_extensions=copy\\npolicy=p\\n[p]\\ncommonName=optional\\n' > ca.cnf && : > index &&
         openssl ca -batch -notext -config ca.cnf -cert ca.pem -keyfile ca.key -md sha256 -outdir . -rand_serial -preserveDN \\
             -startdate $(date -u -d -90days +%y%m%d%H%M%SZ) -days 10 -in short.csr -out short.pem""")
     (certs / "short.pem").replace(certs / "node-1.pem")
