@@ -109,7 +109,7 @@ pub use self::{
     guard::Guard,
     liveness::SessionState,
     lock::{Lock, LockError},
-    lock_set::{AcquireSetError, AcquiredLock, AcquiredSet, Guards, LockSet, LockSetRequest, SetError},
+    lock_set::{AcquireSetError, AcquiredLock, AcquiredSet, Guards, LockSet, LockSetRequest, SetError, SetId},
     members::OrderError,
     service_watch::{Endpoint, ServiceWatch},
     services::{RegisterError, Registration, RegistrationBuilder, Service},

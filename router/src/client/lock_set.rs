@@ -1,5 +1,6 @@
 //! Several locks at once: all of them, or none.
 
+mod cancel;
 mod coordinator;
 mod part;
 mod single_flight;
@@ -10,6 +11,7 @@ use futures_util::future::{join_all, select_all};
 use wardlock_machine::{FailedMember, Key, Member, Metadata, Mode, Name, Outcome, Token, limits};
 
 pub use self::coordinator::{AcquireSetError, AcquiredLock, AcquiredSet, LockSetRequest};
+pub use self::part::SetId;
 use self::part::SetRequestIds;
 pub(super) use self::single_flight::SingleFlight;
 use super::{

@@ -25,7 +25,10 @@ use wardlock_machine::{
 };
 use wardlock_placement::GroupId;
 
-use super::part::{Part, PartState, REPEAT, SetRequestIds, keep_reserved, left};
+use super::{
+    cancel::ROUNDS,
+    part::{Part, PartState, REPEAT, SetId, SetRequestIds, keep_reserved, left},
+};
 use crate::{
     Error,
     client::{
@@ -140,7 +143,13 @@ impl Client {
                     // has been replaced, so begin again.
                     let is_replaced = why == AcquireSetError::Refused(Outcome::Cancelled)
                         && credential != self.router().credentials.current();
-                    if why != AcquireSetError::Gone && !is_replaced || Instant::now() >= until.max(began + GIVE_UP) {
+                    if why != AcquireSetError::Gone && !is_replaced || ids.given().is_some() && round >= ROUNDS {
+                        return Err(why);
+                    }
+                    if !self.may_begin(request, ids, round).await? {
+                        return Err(AcquireSetError::Refused(Outcome::Cancelled));
+                    }
+                    if Instant::now() >= until.max(began + GIVE_UP) {
                         return Err(why);
                     }
                     sleep(ASK_AGAIN).await;
@@ -158,49 +167,26 @@ impl Client {
     ) -> Result<AcquiredSet, AcquireSetError> {
         match key {
             None => self.acquire_all(&request, &SetRequestIds::Random).await,
-            Some(key) => self.acquire_set_once(request, key).await,
+            Some(key) => self.acquire_set_once(request, SetId::Keyed(key)).await,
         }
     }
 }
 
 impl SetCoordinator<'_> {
-    /// Divides the locks by their current shards.
     fn new<'a>(
         client: &'a Client,
         request: &LockSetRequest,
         ids: &'a SetRequestIds,
         round: u32,
     ) -> Result<SetCoordinator<'a>, Error> {
-        let routes = client.router().routes();
-        let mut shards: BTreeMap<GroupId, Vec<Member>> = BTreeMap::new();
-        for member in &request.members {
-            let (group, _) =
-                routes.resolve(Target::Key(&member.key)).ok_or(Error::unavailable("no shard owns this name"))?;
-            shards.entry(group.id).or_default().push(member.clone());
-        }
-        let (is_single, keyed) = (shards.len() == 1, matches!(ids, SetRequestIds::Keyed(_)));
-        let parts = shards.into_iter().map(|(shard, mut members)| {
-            members.sort_by(|a, b| a.key.cmp(&b.key));
-            let (id, open) = ids.next(shard, round);
-            let command = Reserve {
-                session: request.session,
-                request: id,
-                members,
-                lease: request.lease,
-                wait: Millis(0),
-                priority: request.priority,
-                lock_delay: request.lock_delay,
-                metadata: request.metadata.clone(),
-                hold: if is_single { Millis(0) } else { to_millis(HOLD) },
-            };
-            Part { shard, command, open, keyed, state: PartState::Nothing }
-        });
+        let parts = divide(client, request, ids, round)?;
+        let has_final_ids = parts.len() == 1;
         Ok(SetCoordinator {
             client,
             ids,
-            parts: parts.collect(),
-            retriable: keyed,
-            has_final_ids: is_single,
+            parts,
+            retriable: ids.given().is_some(),
+            has_final_ids,
             waited: Duration::ZERO,
         })
     }
@@ -374,6 +360,40 @@ impl Drop for SetCoordinator<'_> {
             self.client.inner.cleanup.push(CleanupJob::WithdrawSet { parts, has_final_ids: self.has_final_ids });
         }
     }
+}
+
+/// Divides the locks by their current shards.
+pub(super) fn divide(
+    client: &Client,
+    request: &LockSetRequest,
+    ids: &SetRequestIds,
+    round: u32,
+) -> Result<Vec<Part>, Error> {
+    let routes = client.router().routes();
+    let mut shards: BTreeMap<GroupId, Vec<Member>> = BTreeMap::new();
+    for member in &request.members {
+        let (group, _) =
+            routes.resolve(Target::Key(&member.key)).ok_or(Error::unavailable("no shard owns this name"))?;
+        shards.entry(group.id).or_default().push(member.clone());
+    }
+    let (is_single, keyed) = (shards.len() == 1, ids.given().is_some());
+    let parts = shards.into_iter().map(|(shard, mut members)| {
+        members.sort_by(|a, b| a.key.cmp(&b.key));
+        let (id, open) = ids.next(shard, round);
+        let command = Reserve {
+            session: request.session,
+            request: id,
+            members,
+            lease: request.lease,
+            wait: Millis(0),
+            priority: request.priority,
+            lock_delay: request.lock_delay,
+            metadata: request.metadata.clone(),
+            hold: if is_single { Millis(0) } else { to_millis(HOLD) },
+        };
+        Part { shard, command, open, keyed, state: PartState::Nothing }
+    });
+    Ok(parts.collect())
 }
 
 /// Whether a repeat of the request would be refused as well.

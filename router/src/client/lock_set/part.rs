@@ -25,6 +25,25 @@ use crate::{
 /// The time between two requests that keep a part reserved while the set waits elsewhere.
 pub(super) const REPEAT: Duration = Duration::from_secs(3);
 
+/// The id by which the retries and the cancel of a set find it, at any gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SetId {
+    /// The hash of an idempotency key.
+    Keyed(u128),
+    /// Request numbers of a session whose caller assigns them, as in [`RequestId::Native`].
+    Numbered {
+        /// The first of the [`SetId::NUMBERS`] numbers that the set may use.
+        seq: u64,
+        /// The lowest number whose outcome the caller still needs.
+        low: u64,
+    },
+}
+
+impl SetId {
+    /// How many request numbers belong to one set.
+    pub const NUMBERS: u64 = 1 << 14;
+}
+
 /// The source of a set's request ids.
 #[derive(Clone, Debug)]
 pub(in crate::client) enum SetRequestIds {
@@ -32,11 +51,18 @@ pub(in crate::client) enum SetRequestIds {
     Native(Arc<RequestIds>),
     /// Random ids, if there will be no retry.
     Random,
-    /// Ids derived from an idempotency key: a retry sends the same requests, and so gets the earlier results.
-    Keyed(u128),
+    /// Ids derived from the caller's: a retry sends the same requests, and so gets the earlier results.
+    Given(SetId),
 }
 
 impl SetRequestIds {
+    pub(super) fn given(&self) -> Option<SetId> {
+        match self {
+            SetRequestIds::Given(id) => Some(*id),
+            _ => None,
+        }
+    }
+
     pub(super) fn next(&self, shard: GroupId, round: u32) -> (RequestId, Option<OpenRequest>) {
         match self {
             SetRequestIds::Native(requests) => {
@@ -44,7 +70,11 @@ impl SetRequestIds {
                 (open.id(), Some(open))
             }
             SetRequestIds::Random => (RequestId::Keyed { key: random::any() }, None),
-            SetRequestIds::Keyed(key) => {
+            // Each shard has its own outcomes, so all parts can have the same number.
+            SetRequestIds::Given(SetId::Numbered { seq, low }) => {
+                (RequestId::Native { seq: seq.saturating_add(round.into()), low: *low }, None)
+            }
+            SetRequestIds::Given(SetId::Keyed(key)) => {
                 let nth = u128::from(shard.0) << 32 | u128::from(round);
                 (RequestId::Keyed { key: key.wrapping_add(nth) }, None)
             }
@@ -69,7 +99,7 @@ pub(super) struct Part {
     pub(super) command: Reserve,
     /// Keeps the request id open.
     pub(super) open: Option<OpenRequest>,
-    /// Whether the request id comes from an idempotency key, so that an earlier call may have used it.
+    /// Whether the request id comes from a [`SetId`], so that an earlier call may have used it.
     pub(super) keyed: bool,
     pub(super) state: PartState,
 }
@@ -92,6 +122,7 @@ impl Part {
                     sleep(ASK_AGAIN).await;
                     continue;
                 }
+                Ok(Outcome::TooOld) if self.keyed => return Err(AcquireSetError::Refused(Outcome::TooOld)),
                 Ok(Outcome::Queued { .. } | Outcome::TooOld) => return Err(Error::OutcomeUnknown.into()),
                 Ok(outcome) => {
                     self.state = PartState::Nothing;

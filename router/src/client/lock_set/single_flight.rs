@@ -1,4 +1,4 @@
-//! Runs one acquire per idempotency key; all callers with that key get its result. It goes on for [`KEPT`] after the
+//! Runs one acquire per [`SetId`]; all callers with that id get its result. It goes on for [`KEPT`] after the
 //! last caller has disconnected, so that a retry finds it.
 
 use std::{
@@ -7,8 +7,9 @@ use std::{
 };
 
 use tokio::{sync::watch, time::sleep};
+use wardlock_machine::SessionId;
 
-use super::{AcquireSetError, AcquiredSet, LockSetRequest, SetRequestIds};
+use super::{AcquireSetError, AcquiredSet, LockSetRequest, SetId, SetRequestIds};
 use crate::{Error, client::Client, random};
 
 /// How long an acquire goes on after its last caller has disconnected.
@@ -17,17 +18,20 @@ const KEPT: Duration = Duration::from_secs(10);
 /// Sends the result of an acquire to its callers.
 type ResultSender = watch::Sender<Option<Result<AcquiredSet, AcquireSetError>>>;
 
-/// The acquires under way, by idempotency key.
+/// The session of an acquire, and its key or its number.
+type Flight = (SessionId, u128);
+
+/// The acquires in flight.
 #[derive(Default)]
-pub(in crate::client) struct SingleFlight(Mutex<random::Map<u128, Arc<ResultSender>>>);
+pub(in crate::client) struct SingleFlight(Mutex<random::Map<Flight, Arc<ResultSender>>>);
 
 impl SingleFlight {
-    fn lock(&self) -> MutexGuard<'_, random::Map<u128, Arc<ResultSender>>> {
+    fn lock(&self) -> MutexGuard<'_, random::Map<Flight, Arc<ResultSender>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Completes when an acquire has had no caller for [`KEPT`], and removes it. A later retry starts another.
-    async fn abandoned(&self, key: u128, sender: &ResultSender) {
+    async fn abandoned(&self, key: Flight, sender: &ResultSender) {
         loop {
             sender.closed().await;
             sleep(KEPT).await;
@@ -41,12 +45,13 @@ impl SingleFlight {
 }
 
 impl Client {
-    /// Acquires a set, or waits for the acquire that already runs for this key.
-    pub(super) async fn acquire_set_once(
-        &self,
-        request: LockSetRequest,
-        key: u128,
-    ) -> Result<AcquiredSet, AcquireSetError> {
+    /// Acquires a set, or waits for the acquire that already runs for this id. The acquire goes on for a while if
+    /// the caller disconnects, and a retry with the same id gets its result.
+    pub async fn acquire_set_once(&self, request: LockSetRequest, id: SetId) -> Result<AcquiredSet, AcquireSetError> {
+        let key = match id {
+            SetId::Keyed(key) => (request.session, key),
+            SetId::Numbered { seq, .. } => (request.session, seq.into()),
+        };
         let mut receiver = {
             let mut running = self.inner.keyed_sets.lock();
             match running.get(&key) {
@@ -55,7 +60,7 @@ impl Client {
                     let (sender, receiver) = watch::channel(None);
                     let sender = Arc::new(sender);
                     running.insert(key, Arc::clone(&sender));
-                    tokio::spawn(run(self.clone(), request, key, sender));
+                    tokio::spawn(run(self.clone(), request, id, key, sender));
                     receiver
                 }
             }
@@ -65,8 +70,8 @@ impl Client {
     }
 }
 
-async fn run(client: Client, request: LockSetRequest, key: u128, sender: Arc<ResultSender>) {
-    let (running, ids) = (&client.inner.keyed_sets, SetRequestIds::Keyed(key));
+async fn run(client: Client, request: LockSetRequest, id: SetId, key: Flight, sender: Arc<ResultSender>) {
+    let (running, ids) = (&client.inner.keyed_sets, SetRequestIds::Given(id));
     let done = tokio::select! {
         biased;
         done = client.acquire_all(&request, &ids) => done,
