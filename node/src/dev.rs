@@ -29,6 +29,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wardlock_router::{
     Client,
+    http::server::CONNECTIONS,
+    open_files::{self, Beside},
     tls::Identity,
     webhook::{Origin, Targets},
 };
@@ -50,6 +52,7 @@ use crate::{
         output, reader, record, shutdown,
         signals::Signals,
     },
+    connections::{self, ConnectionLimit},
     dns::{self, DnsThread},
 };
 
@@ -86,6 +89,10 @@ pub struct DevArgs {
     /// Address of the gateway. The nodes take the UDP ports after it; with port 0 all ports are chosen freely.
     #[arg(long, value_name = "IP:PORT", default_value_t = HTTP, value_parser = loopback)]
     http: SocketAddr,
+
+    /// Maximum number of connections to the gateway. A lower hard limit of open files (`ulimit -Hn`) reduces it.
+    #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
+    http_connections: usize,
 
     /// A further web origin whose pages may call the gateway from a browser, such as `http://localhost:3000`. May be
     /// repeated. [default: none]
@@ -182,6 +189,7 @@ pub fn run(args: &DevArgs) -> Result<ExitCode, Failure> {
     if !args.processes || std::env::var_os("WARDLOCK_LOG").is_some() {
         log_quietly();
     }
+    open_files::raise();
     // First, because the parts of the gateway get their handles of metrics when they start.
     crate::metrics::install();
     let mut directory = Directory::new(args.data_dir.as_ref())?;
@@ -264,7 +272,9 @@ async fn cluster(args: &DevArgs, directory: &mut Directory) -> Result<ExitCode, 
         }
     };
     let targets = Targets::new(args.webhook_target.iter().cloned(), []);
-    let listeners = Listeners { http: listener, tls: None, origins: args.http_origin.clone(), probes: None };
+    let beside = Beside { nodes: if args.processes { 0 } else { plan.nodes.len() }, webhooks: !targets.is_empty() };
+    let limit = ConnectionLimit::new(args.http_connections, beside);
+    let listeners = Listeners { http: listener, limit, tls: None, origins: args.http_origin.clone(), probes: None };
     let serving = gateway::run(listeners, client, CLUSTER.to_owned(), Some(plan.certs()), targets, stopping.clone());
     tokio::pin!(serving);
     let at = dns.as_ref().map(DnsThread::address);

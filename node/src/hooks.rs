@@ -30,14 +30,13 @@ use wardlock_placement::GroupId;
 use wardlock_router::{
     Client,
     link::Replier,
+    open_files,
     webhook::{Roots, Targets},
 };
 use wardlock_wire::access::{Credential, Proof};
 
 use crate::{access::Gate, clock::Clock, group::Group};
 
-/// The most deliveries that a node has under way.
-const DELIVERIES: usize = 256;
 /// The most owners whose clients are kept. The next one empties the table.
 const OWNERS: usize = 1_024;
 /// How long the deliverers of a stopping node may take to end. Without a quorum they cannot log anything.
@@ -89,7 +88,7 @@ impl Deliverers {
             clock,
             gate,
             owners: Mutex::default(),
-            turns: Arc::new(Semaphore::new(DELIVERIES)),
+            turns: Arc::new(Semaphore::new(open_files::DELIVERIES.get())),
             closing: CancellationToken::new(),
             tasks: TaskTracker::new(),
             questions: questions::Questions::default(),

@@ -8,6 +8,7 @@ pub mod certs;
 pub mod cli;
 pub mod clock;
 pub mod config;
+pub mod connections;
 pub mod dev;
 pub mod disk;
 pub mod dns;

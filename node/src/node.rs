@@ -25,13 +25,14 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wardlock_placement::{Goal, GoalError, Level, NodeId, ShardMap};
 use wardlock_router::{
-    Client,
+    Client, findings,
     http::{Gateway, GatewayInfo, MutualTls, ServeError, ServerConfig, probes::serve_probes, serve},
     link::{
         Transport,
         quic::{BindError, Endpoint, LinkConfig},
         unix,
     },
+    open_files::Beside,
     tls::TlsError,
 };
 use wardlock_wire::{Vitals, access::Credential};
@@ -39,6 +40,7 @@ use wardlock_wire::{Vitals, access::Credential};
 pub use crate::config::Settings;
 use crate::{
     clock::SystemClock,
+    connections::ConnectionLimit,
     disk::{
         self,
         identity::{ClaimError, DataDir},
@@ -71,6 +73,7 @@ pub struct Node {
     draining: CancellationToken,
     stop: CancellationToken,
     _gauges: metrics::Source,
+    _findings: Vec<findings::Source>,
     // Dropped last, because it holds the lock on the directory.
     _dir: Arc<Mutex<DataDir>>,
 }
@@ -219,12 +222,22 @@ impl Node {
         // The node's own client may do everything, so the gateway gets one that always names a caller.
         let http =
             Gateway::with_webhooks(client.acting_for(Credential::default()), info, settings.webhooks.targets.clone());
+        let links = Arc::clone(&endpoint);
+        let mut findings = vec![host.findings().add_source(move || {
+            let why = "further routers, Rust clients and commands are refused";
+            findings::limit("connections", links.clients_used(), why, "let clients share routers")
+        })];
+        let identity = settings.identity.clone();
+        findings.push(host.findings().add_source(move || identity.findings()));
         let gateway = match settings.listen_http {
             Some(address) => {
                 let tls = settings.http_identity.as_ref().map(MutualTls::new).transpose()?;
                 wardlock_router::http::check(address, tls.as_ref())?;
                 let (http, origins) = (http.clone(), settings.http_origins.clone());
-                let config = ServerConfig { tls, origins, ..ServerConfig::default() };
+                let beside = Beside { nodes: 1, webhooks: !settings.webhooks.targets.is_empty() };
+                let (limit, watched) = (ConnectionLimit::new(settings.http_connections, beside), http.clone());
+                findings.push(host.findings().add_source(move || watched.is_full().then(|| limit.reached())));
+                let config = ServerConfig { tls, origins, connections: limit.max, ..ServerConfig::default() };
                 let serve =
                     move |listener, stop: CancellationToken| serve(listener, http, stop.cancelled_owned(), config);
                 Some(HttpThread::start("http", address, serve)?)
@@ -244,7 +257,20 @@ impl Node {
             None => None,
         };
         tracing::info!("node {} of {} listens at {}", settings.node, settings.cluster, settings.listen_quic);
-        Ok(Node { host, endpoint, log, writer, gateway, probes, dns, draining, stop, _gauges: gauges, _dir: dir })
+        Ok(Node {
+            host,
+            endpoint,
+            log,
+            writer,
+            gateway,
+            probes,
+            dns,
+            draining,
+            stop,
+            _gauges: gauges,
+            _findings: findings,
+            _dir: dir,
+        })
     }
 
     /// Resolves when the shards exist and every group of this node knows a leader.

@@ -26,7 +26,7 @@ struct Taken {
 pub(crate) struct Place(AddressShares, IpAddr);
 
 /// The address that stands for a host. An IPv6 host has a whole network of 64 bits.
-pub(crate) fn host_of(address: IpAddr) -> IpAddr {
+fn host_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address => address,

@@ -7,8 +7,8 @@
 //! 1. A refused or malformed request changes nothing: the whole request is checked before the cluster is asked.
 //! 2. If the answer to a write is lost, the response is 504 with `outcome: unknown`, never a guess.
 //! 3. A request cannot allocate more than the limits of [`input`] and of [`server::ServerConfig`] allow.
-//! 4. A client that disconnects leaves no waiter and no grant behind, unless it sent an `Idempotency-Key` and may
-//!    retry.
+//! 4. A client that disconnects leaves no waiter and no grant behind, unless it sent a `seq` or an
+//!    `Idempotency-Key` and may retry.
 //!
 //! # The way of a request
 //! 1. [`server`] accepts it, and `sites` checks the origin of a browser's page.
@@ -22,6 +22,7 @@
 pub mod backend;
 mod body;
 mod callers;
+mod capacity;
 mod consistency;
 pub mod documents;
 mod durations;
@@ -45,7 +46,7 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use axum::response::Response;
 use bytes::Bytes;
-use http::{Method, Request, StatusCode};
+use http::{HeaderValue, Method, Request, StatusCode, header};
 use hyper::body::Body;
 use serde::Serialize;
 use tokio::{sync::Semaphore, time::Instant};
@@ -62,6 +63,7 @@ pub use self::{
 use self::{
     body::{discard, read},
     callers::{Acting, Callers, Visitor},
+    capacity::Capacity,
     durations::Durations,
     handlers::{config, txn, watch},
     input::Fields,
@@ -77,6 +79,9 @@ use crate::webhook::Targets;
 /// The number of calls that may have configuration values in memory at once. A value takes up to 1 MiB, and a few times
 /// that while it is converted from or to JSON.
 const VALUES: usize = 64;
+
+/// The state of a gateway at its limit, for clients and probes.
+const FULL: &str = "the gateway has reached its limit of connections, and refuses waits and watches";
 
 /// The facts that a process gives to its gateway.
 #[derive(Clone)]
@@ -118,7 +123,9 @@ struct Inner<B> {
     /// Limits the large values that are written at once.
     writes: WriteWindow,
     /// Permits for watches.
-    watches: Arc<Semaphore>,
+    watches: Arc<Capacity>,
+    /// The regular slots of the listener.
+    connections: Arc<Capacity>,
     /// The allowed targets of webhooks.
     targets: Targets,
 }
@@ -133,11 +140,32 @@ impl<B: Backend> Gateway<B> {
     pub fn with_webhooks(backend: B, info: GatewayInfo, targets: Targets) -> Gateway<B> {
         let (stopping, values) = (CancellationToken::new(), Semaphore::new(VALUES));
         let writes = WriteWindow::default();
-        let watches = Arc::new(Semaphore::new(watch::WATCHES));
+        let (watches, connections) = (Capacity::new(watch::WATCHES), Capacity::new(usize::MAX));
         watch::start_metrics();
         let durations = Durations::default();
-        let inner = Inner { callers: Callers::default(), info, stopping, durations, values, writes, watches, targets };
+        let inner = Inner {
+            callers: Callers::default(),
+            info,
+            stopping,
+            durations,
+            values,
+            writes,
+            watches,
+            connections,
+            targets,
+        };
         Gateway(Arc::new(inner), Acting::new(backend))
+    }
+
+    /// Whether the gateway has reached its limit of connections, so that it refuses waits and watches on new ones.
+    pub fn is_full(&self) -> bool {
+        self.0.connections.used() >= self.0.connections.max()
+    }
+
+    /// Lets each of this many connections have a watch. Returns the counter for the listener's regular slots.
+    fn size_for(&self, connections: usize) -> Arc<Capacity> {
+        self.0.watches.set_max(connections.max(watch::WATCHES));
+        Arc::clone(&self.0.connections)
     }
 
     /// Answers one request. A browser may call for pages of the gateway's own origin only.
@@ -154,7 +182,7 @@ impl<B: Backend> Gateway<B> {
     {
         let started = Instant::now();
         let (head, body) = request.into_parts();
-        let mut op = "none";
+        let (mut op, mut is_stranger) = ("none", visitor.proof == Proof::Nothing);
         let answer = async {
             let route = path::route(&head.method, head.uri.path());
             if route != Ok(Route::FenceAuth) && sites::is_preflight(&head) {
@@ -163,8 +191,9 @@ impl<B: Backend> Gateway<B> {
             let route = route?;
             let acting = self.acting_for(visitor.credential(&route, &head.headers));
             let gateway = acting.as_ref().unwrap_or(self);
-            if visitor.proof == Proof::Nothing {
+            if is_stranger {
                 Box::pin(gateway.check_stranger()).await?;
+                is_stranger = false;
             }
             op = route.op();
             // A proxy sends the headers of the request that it guards, so their origin does not matter here.
@@ -174,6 +203,7 @@ impl<B: Backend> Gateway<B> {
             sites.check(&head)?;
             let mut call = ApiRequest::new(&head.headers, head.uri.query())?;
             call.is_remote = visitor.proof != Proof::Local;
+            call.in_reserve = head.extensions.get::<server::InReserve>().is_some();
             if call.has_key() && !head.method.is_safe() && gateway.may_have_policy() {
                 call.key_space = Box::pin(gateway.introduction(call.left())).await?.key_space;
             }
@@ -226,6 +256,10 @@ impl<B: Backend> Gateway<B> {
             }
         };
         let mut response = answer.await.unwrap_or_else(refusal);
+        // A client without a valid credential must not occupy a connection.
+        if is_stranger {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
         if op != Route::FenceAuth.op() {
             sites.show(&head.headers, &mut response);
         }
@@ -317,8 +351,11 @@ impl<B: Backend> Gateway<B> {
     }
 
     fn ready(&self) -> Result<Reply, Problem> {
-        let stopping = self.stopping().is_cancelled().then(|| "the process is stopping".to_owned());
-        let why = stopping.map_or_else(|| (self.info().ready)(), Err);
+        let why = match () {
+            () if self.stopping().is_cancelled() => Err("the process is stopping".to_owned()),
+            () if self.is_full() => Err(FULL.to_owned()),
+            () => (self.info().ready)(),
+        };
         match why {
             Ok(()) => Reply::ok(&Health { status: "ready" }),
             Err(why) => Err(Problem::unavailable("not-ready", "The gateway is not ready", why, Duration::from_secs(1))),

@@ -27,7 +27,7 @@ const HIGHEST: u64 = 1 << 20;
 
 /// The maximum number of sockets for one purpose.
 #[derive(Clone, Copy, Debug)]
-pub struct Cap(usize);
+pub struct Cap(pub(crate) usize);
 
 impl Cap {
     /// The cap under the current limit of open files.

@@ -3,15 +3,16 @@
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use wardlock_router::{
     Client,
+    findings::Findings,
     http::{Gateway, GatewayInfo, MutualTls, ServerConfig, probes::serve_probes, serve},
     webhook::{Origin, Targets},
 };
 
 use super::failure::{Failure, chain};
-use crate::metrics;
+use crate::{connections::ConnectionLimit, metrics};
 
 /// Listens for HTTP.
 ///
@@ -28,6 +29,8 @@ pub async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
 pub struct Listeners {
     /// For API calls.
     pub http: TcpListener,
+    /// The maximum number of connections for API calls.
+    pub limit: ConnectionLimit,
     /// The certificates for HTTPS; required beyond loopback.
     pub tls: Option<MutualTls>,
     /// Further origins whose pages may call from a browser.
@@ -56,12 +59,16 @@ pub async fn run(
     let exporter = metrics::install();
     let metrics = Arc::new(|| exporter.render());
     let info = GatewayInfo { cluster, certs_hint, ready: Arc::new(ready), metrics };
+    let _reports = AbortOnDropHandle::new(tokio::spawn(client.clone().report_findings(Findings::process())));
     let gateway = Gateway::with_webhooks(client, info, targets);
-    let Listeners { http, tls, origins, probes } = listeners;
+    let Listeners { http, limit, tls, origins, probes } = listeners;
+    let watched = gateway.clone();
+    let _findings = Findings::process().add_source(move || watched.is_full().then(|| limit.reached()));
     if let Some(probes) = probes {
         // Probes are served until the process ends, so that they show the draining.
         tokio::spawn(serve_probes(probes, gateway.clone(), std::future::pending()));
     }
-    let config = ServerConfig { tls, origins, drain: Duration::from_secs(5), ..ServerConfig::default() };
+    let config =
+        ServerConfig { tls, origins, connections: limit.max, drain: Duration::from_secs(5), ..ServerConfig::default() };
     serve(http, gateway, stop.cancelled_owned(), config).await.map_err(|e| Failure::error(chain(&e)))
 }

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, path::PathBuf, process::ExitCode};
 
 use clap::{Args, CommandFactory};
 use wardlock_placement::Rejected;
+use wardlock_router::open_files;
 
 use super::{
     failure::{Code, Failure, chain},
@@ -76,6 +77,7 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     }
     let settings = fields.check_start(args.found).map_err(usage)?;
     super::log_to_stderr();
+    open_files::raise();
     super::block_on(serve(settings, args.exit_with_stdin))
 }
 

@@ -6,13 +6,16 @@ use clap::Args;
 use tokio_util::sync::CancellationToken;
 use wardlock_router::{
     Client,
-    http::MutualTls,
+    findings::Findings,
+    http::{MutualTls, server::CONNECTIONS},
+    open_files::{self, Beside},
     split_host_port,
     tls::Identity,
     webhook::{Origin, Targets},
 };
 
 use crate::{
+    connections::{self, ConnectionLimit},
     dns::{self, DnsThread, ZONE},
     notify,
 };
@@ -44,6 +47,11 @@ pub(super) struct RouterArgs {
     /// Address of the HTTP gateway.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7400")]
     http: SocketAddr,
+
+    /// Maximum number of connections to the gateway, from one address or from many. A lower hard limit of open files
+    /// (`ulimit -Hn`) reduces it.
+    #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
+    http_connections: usize,
 
     /// Address for `/livez`, `/readyz` and `/metrics` over plain HTTP, also beyond loopback: for kubelets, load
     /// balancers and Prometheus servers without a certificate. [default: none]
@@ -94,6 +102,7 @@ fn seed(text: &str) -> Result<String, String> {
 /// Runs the command.
 pub(super) fn run(args: RouterArgs) -> Result<ExitCode, Failure> {
     super::log_to_stderr();
+    open_files::raise();
     super::block_on(serve(args))
 }
 
@@ -104,6 +113,8 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let identity = Identity::from_dir(&args.certs, "client").map_err(unusable)?;
     let own = identity.clone();
     let _gauges = crate::metrics::install().add_source(move |sample| sample.certificate(&own));
+    let own = identity.clone();
+    let _findings = Findings::process().add_source(move || own.findings());
     let tls = match args.http.ip().is_loopback() {
         true => None,
         false => Some(MutualTls::new(&identity).map_err(unusable)?),
@@ -128,7 +139,8 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let _dns = dns.map(|dns| DnsThread::start(dns, client.clone()).map_err(failed)).transpose()?;
     let stopping = CancellationToken::new();
     let targets = Targets::new(args.webhook_target, []);
-    let listeners = Listeners { http, tls, origins: args.http_origin, probes };
+    let limit = ConnectionLimit::new(args.http_connections, Beside::default());
+    let listeners = Listeners { http, limit, tls, origins: args.http_origin, probes };
     let serving = gateway::run(listeners, client, args.cluster, None, targets, stopping.clone());
     tokio::pin!(serving);
     tracing::info!(http = %args.http, "ready");

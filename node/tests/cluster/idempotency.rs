@@ -1,5 +1,7 @@
 //! The `Idempotency-Key` of HTTP requests: a retry gets the first answer, and another request with the same key is refused.
 
+mod numbered;
+
 use std::{net::TcpListener, sync::Arc, time::Duration};
 
 use crate::support::{Cluster, paused};

@@ -84,8 +84,13 @@ impl Dev {
 
     /// Starts a cluster on a free port.
     pub fn anywhere(arguments: &[&str]) -> Dev {
+        Dev::anywhere_by(wardlock, arguments)
+    }
+
+    /// Starts a cluster on a free port, by a command that runs the program.
+    pub fn anywhere_by(program: fn() -> Command, arguments: &[&str]) -> Dev {
         for attempt in 0.. {
-            match Dev::at(free_port(), arguments) {
+            match Dev::spawn(program(), free_port(), arguments) {
                 Ok(dev) => return dev,
                 Err((_, said)) if attempt < 4 && said.contains("in use") => {}
                 Err((status, said)) => panic!("wardlock dev did not get ready, {status}:\n{said}"),
@@ -96,7 +101,11 @@ impl Dev {
 
     /// Starts a cluster on this port. Returns the exit status and the output if it exits before it is ready.
     pub fn at(port: u16, arguments: &[&str]) -> Result<Dev, (ExitStatus, String)> {
-        let mut child = wardlock()
+        Dev::spawn(wardlock(), port, arguments)
+    }
+
+    fn spawn(mut program: Command, port: u16, arguments: &[&str]) -> Result<Dev, (ExitStatus, String)> {
+        let mut child = program
             .args(["dev", "--http", &format!("127.0.0.1:{port}")])
             .args(arguments)
             .stdin(Stdio::null())

@@ -20,14 +20,18 @@ use super::{
     answer::{Over, answer},
     zone::Zone,
 };
-use crate::address_shares::{AddressShares, Place};
+use crate::{
+    address_shares::{AddressShares, Place},
+    open_files,
+};
 
 /// The most bytes of a query.
 const QUESTION_BYTES: usize = 4_096;
 /// The most concurrent queries over UDP. Further ones wait in the socket's buffer, and are lost if that is full.
 const UDP_AT_ONCE: usize = 512;
-/// The most connections, an eighth of them only for addresses that have few. Further ones are closed.
-pub const CONNECTIONS: usize = 128;
+/// The most connections, an eighth of them only for addresses that have few. Further ones are closed. A low limit
+/// of open files reduces it.
+pub const CONNECTIONS: usize = open_files::DNS.0;
 /// How long a connection may be idle, or take for one message.
 pub const IDLE: Duration = Duration::from_secs(10);
 /// The pause after an error of a socket.
@@ -95,7 +99,7 @@ async fn datagrams<D: Directory>(socket: &UdpSocket, zone: &Zone, directory: &D)
 }
 
 async fn connections<D: Directory>(listener: &TcpListener, zone: &Zone, directory: &D) {
-    let (mut running, places) = (FuturesUnordered::new(), AddressShares::new(CONNECTIONS));
+    let (mut running, places) = (FuturesUnordered::new(), AddressShares::new(open_files::DNS.get()));
     loop {
         tokio::select! {
             biased;

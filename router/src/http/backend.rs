@@ -25,8 +25,8 @@ use wardlock_wire::{
 use crate::{
     Client, Error,
     client::{
-        AcquireSetError, AcquiredSet, Committed, LockSetRequest, OrderError, TxnError, Watch, WatchError, WatchEvent,
-        WatchToken,
+        AcquireSetError, AcquiredSet, Committed, LockSetRequest, OrderError, SetId, TxnError, Watch, WatchError,
+        WatchEvent, WatchToken,
     },
     deadlock::{Deadlock, WaitSnapshot},
 };
@@ -48,6 +48,37 @@ pub trait Backend: Send + Sync + 'static {
         set: LockSetRequest,
         key: Option<u128>,
     ) -> impl Future<Output = Result<AcquiredSet, AcquireSetError>> + Send;
+
+    /// Like [`Backend::write`], for a step that follows an accepted one: the caller's credential may have expired since.
+    fn finish(&self, command: Command, timeout: Duration) -> impl Future<Output = Result<Outcome, Error>> + Send {
+        self.write(command, timeout)
+    }
+
+    /// Cancels an acquire, and returns when it neither waits nor holds the lock. The outcome is the acquire's.
+    fn cancel_acquire_now(
+        &self,
+        _acquire: Acquire,
+        _timeout: Duration,
+    ) -> impl Future<Output = Result<Outcome, Error>> + Send {
+        ready(Err(unsupported("cancel")))
+    }
+
+    /// Acquires all locks of a set, or none. A retry with the same id gets the result of the first call.
+    fn acquire_set_once(
+        &self,
+        set: LockSetRequest,
+        id: SetId,
+    ) -> impl Future<Output = Result<AcquiredSet, AcquireSetError>> + Send {
+        async move {
+            let SetId::Keyed(key) = id else { return Err(unsupported("seq").into()) };
+            self.acquire_set(set, Some(key)).await
+        }
+    }
+
+    /// Cancels the set with this id, and returns when it neither waits nor holds a lock.
+    fn cancel_set(&self, _set: LockSetRequest, _id: SetId) -> impl Future<Output = Result<(), AcquireSetError>> + Send {
+        ready(Err(unsupported("cancel").into()))
+    }
 
     /// Cancels a waiting conversion in the background, because its client has disconnected. The old grant stays.
     fn cancel_convert(&self, convert: Convert);
@@ -190,6 +221,10 @@ pub trait Backend: Send + Sync + 'static {
     fn random_key(&self) -> u128;
 }
 
+fn unsupported(field: &str) -> Error {
+    Error::NotAllowed(format!("this gateway does not support {field} in this call"))
+}
+
 impl Backend for Client {
     type Watch = Watch;
 
@@ -203,6 +238,22 @@ impl Backend for Client {
 
     async fn acquire_set(&self, set: LockSetRequest, key: Option<u128>) -> Result<AcquiredSet, AcquireSetError> {
         Client::acquire_set(self, set, key).await
+    }
+
+    async fn finish(&self, command: Command, timeout: Duration) -> Result<Outcome, Error> {
+        Client::finish(self, command, timeout).await
+    }
+
+    async fn cancel_acquire_now(&self, acquire: Acquire, timeout: Duration) -> Result<Outcome, Error> {
+        Client::cancel_acquire_now(self, acquire, timeout).await
+    }
+
+    async fn acquire_set_once(&self, set: LockSetRequest, id: SetId) -> Result<AcquiredSet, AcquireSetError> {
+        Client::acquire_set_once(self, set, id).await
+    }
+
+    async fn cancel_set(&self, set: LockSetRequest, id: SetId) -> Result<(), AcquireSetError> {
+        Client::cancel_set(self, set, id).await
     }
 
     fn cancel_convert(&self, convert: Convert) {

@@ -4,7 +4,7 @@
 //! 1. It serves `/livez`, `/readyz` and `/metrics` like the gateway, and nothing else. None of them names a lock, a
 //!    session or a client, and none changes anything.
 //! 2. A connection is closed after `QUIET` without a complete request, or with a response that the client does not
-//!    read. There are at most `CONNECTIONS`.
+//!    read. Their number is [limited](open_files::PROBES).
 //!
 //! It speaks plain HTTP at any address, so it does not listen by default.
 
@@ -16,31 +16,33 @@ use http::Method;
 use hyper::body::Body;
 use tokio::{net::TcpListener, time::Instant};
 
-use crate::http::{
-    Gateway, Health, ServerConfig,
-    backend::Backend,
-    callers::Visitor,
-    path::{self, Route, Unroutable},
-    problem::Problem,
-    reply::Reply,
-    server::{self, RequestHandler},
+use crate::{
+    http::{
+        Gateway, Health, ServerConfig,
+        backend::Backend,
+        callers::Visitor,
+        capacity::Capacity,
+        path::{self, Route, Unroutable},
+        problem::Problem,
+        reply::Reply,
+        server::{self, RequestHandler},
+    },
+    open_files,
 };
 
 /// The time after which a silent connection is closed.
 const QUIET: Duration = Duration::from_secs(5);
-/// The most connections: enough for all probes, even if other clients occupy some.
-const CONNECTIONS: usize = 256;
 
 /// Serves the gateway's probes and metrics until `shutdown` ends.
 pub async fn serve_probes<B: Backend>(listener: TcpListener, gateway: Gateway<B>, shutdown: impl Future<Output = ()>) {
     let config = ServerConfig {
         header_timeout: QUIET,
         idle_timeout: QUIET,
-        connections: CONNECTIONS,
+        connections: open_files::PROBES.get(),
         drain: Duration::from_secs(1),
         ..ServerConfig::default()
     };
-    server::listen(listener, Probes(gateway), shutdown, config).await;
+    server::listen(listener, Probes(gateway), Capacity::new(0), shutdown, config).await;
 }
 
 struct Probes<B>(Gateway<B>);

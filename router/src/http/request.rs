@@ -10,14 +10,14 @@ use tokio::time::Instant;
 use wardlock_machine::{Command, KEY_RECORD, Key, Millis, Name, Outcome, keyed_request};
 
 use super::{
-    Gateway,
+    FULL, Gateway,
     backend::Backend,
     input::{self, Fields},
     outcome,
     params::Params,
     problem::Problem,
 };
-use crate::Error;
+use crate::{Error, client::SetId};
 
 /// The default time that a call may take beyond its `wait`.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,6 +29,11 @@ const TIMEOUT_HEADER: &str = "x-wardlock-timeout";
 const KEY_HEADER: &str = "idempotency-key";
 /// The longest idempotency key.
 pub(crate) const KEY_BYTES: usize = 255;
+
+/// The highest `seq`.
+pub(crate) const SEQ_MAX: u64 = (1 << (u64::BITS - SEQ_SHIFT)) - 1;
+/// The bits of a request's number below its `seq`: a fingerprint of the call, and room for the steps of a set.
+const SEQ_SHIFT: u32 = 16;
 
 /// A call without its route.
 pub(crate) struct ApiRequest<'a> {
@@ -44,10 +49,14 @@ pub(crate) struct ApiRequest<'a> {
     /// The time of arrival.
     pub(crate) began: Instant,
     key: Option<&'a [u8]>,
+    /// The fields `seq` and `low`.
+    seq: Option<(u64, u64)>,
     /// The caller's own part of the key, so that one identity's keys never meet another's.
     pub(crate) key_space: Option<u128>,
     /// Whether the client may be on another machine.
     pub(crate) is_remote: bool,
+    /// Whether the connection is in the listener's reserve, where no call may wait.
+    pub(crate) in_reserve: bool,
     /// The index in a batch, so that its calls get different request ids from one key.
     index: u32,
 }
@@ -75,8 +84,10 @@ impl<'a> ApiRequest<'a> {
             timeout,
             began: Instant::now(),
             key,
+            seq: None,
             key_space: None,
             is_remote: false,
+            in_reserve: false,
             index: 0,
         })
     }
@@ -86,8 +97,68 @@ impl<'a> ApiRequest<'a> {
     where
         'a: 'b,
     {
-        let ApiRequest { headers, timeout, began, key, key_space, is_remote, .. } = *self;
-        ApiRequest { fields, body: Bytes::new(), query, headers, timeout, began, key, key_space, is_remote, index }
+        let ApiRequest { headers, timeout, began, key, key_space, is_remote, in_reserve, .. } = *self;
+        ApiRequest {
+            fields,
+            body: Bytes::new(),
+            query,
+            headers,
+            timeout,
+            began,
+            key,
+            seq: None,
+            key_space,
+            is_remote,
+            in_reserve,
+            index,
+        }
+    }
+
+    /// Takes the fields `seq` and `low`, by which a client numbers the calls of a session. They replace a key.
+    pub(crate) fn read_seq(&mut self) -> Result<(), Problem> {
+        let mut number =
+            |field| Ok::<_, Problem>(self.fields.integer(field, 0, SEQ_MAX as i64)?.map(i64::unsigned_abs));
+        match (number("seq")?, number("low")?) {
+            (None, None) => Ok(()),
+            (None, Some(_)) => Err(Problem::invalid("missing-field", "low needs seq").with("field", "seq")),
+            (Some(seq), Some(low)) if low > seq => {
+                Err(Problem::field("low", "low must not exceed seq: it is the lowest seq that has no response yet"))
+            }
+            (Some(seq), low) => {
+                (self.seq, self.key) = (Some((seq, low.unwrap_or(0))), None);
+                Ok(())
+            }
+        }
+    }
+
+    /// Takes the fields of a call that can wait: `seq`, `low` and `cancel`. Returns whether the call is to be cancelled.
+    pub(crate) fn read_cancel(&mut self, wait: Millis) -> Result<bool, Problem> {
+        self.read_seq()?;
+        let cancels = self.fields.flag("cancel")? == Some(true);
+        if cancels && !self.may_be_retried() {
+            let detail = "cancel needs the seq or the Idempotency-Key of the request; a request without them is \
+                cancelled when its connection closes";
+            return Err(Problem::field("cancel", detail));
+        }
+        self.check_room(!cancels && wait > Millis(0))?;
+        Ok(cancels)
+    }
+
+    /// The numbers of [`RequestId::Native`](wardlock_machine::RequestId) for a call with a `seq`: its own, and the
+    /// lowest that is still needed. The call may use [`SetId::NUMBERS`] numbers from its own on.
+    ///
+    /// A shard answers a known number without a look at the request. The fingerprint of the call and its names keeps a
+    /// `seq` that is used twice by mistake from getting the grant of another lock.
+    pub(crate) fn numbers<'n>(&self, op: &str, names: impl IntoIterator<Item = &'n Name>) -> Option<(u64, u64)> {
+        let (seq, low) = self.seq?;
+        let mut hasher = hasher();
+        hasher.write(op.as_bytes());
+        for name in names {
+            hasher.write(&(name.as_str().len() as u64).to_be_bytes());
+            hasher.write(name.as_str().as_bytes());
+        }
+        let fingerprint = hasher.finish() % ((1 << SEQ_SHIFT) - SetId::NUMBERS);
+        Some((seq << SEQ_SHIFT | fingerprint, low << SEQ_SHIFT))
     }
 
     /// The request id for the idempotency key; `None` without a key. `scope` is what the key belongs to, such as a
@@ -116,6 +187,15 @@ impl<'a> ApiRequest<'a> {
         Some(hasher.finish128().as_u128())
     }
 
+    /// Refuses a call that `waits` or streams, if the gateway has no room for it.
+    pub(crate) fn check_room(&self, waits: bool) -> Result<(), Problem> {
+        if !(waits && self.in_reserve) {
+            return Ok(());
+        }
+        let detail = format!("{FULL}; retry later, or use another gateway");
+        Err(Problem::unavailable("too-many-connections", "Too many connections", detail, Duration::from_secs(1)))
+    }
+
     /// The rest of the timeout.
     pub(crate) fn left(&self) -> Duration {
         self.timeout.saturating_sub(self.began.elapsed())
@@ -127,6 +207,11 @@ impl<'a> ApiRequest<'a> {
     }
 
     /// Whether the client may retry to get the response.
+    pub(crate) fn may_be_retried(&self) -> bool {
+        self.has_key() || self.seq.is_some()
+    }
+
+    /// Whether the call has an idempotency key.
     pub(crate) fn has_key(&self) -> bool {
         self.key.is_some()
     }

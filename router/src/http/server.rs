@@ -2,12 +2,13 @@
 //!
 //! # Promises
 //! 1. Beyond loopback it only serves TLS, to clients with a certificate. While the cluster has access control, a token
-//!    can take its place: without a valid one, a request is refused before its body is read.
+//!    can take its place: without a valid one, a request is refused before its body is read. A connection ends when
+//!    its client's certificate expires, or its CA is removed.
 //! 2. A new connection is closed if its first head, or its TLS handshake, takes longer than
 //!    [`ServerConfig::header_timeout`]. Each later head may take [`ServerConfig::idle_timeout`], the silence before it
 //!    included. The gateway limits the time for bodies.
-//! 3. There are at most [`ServerConfig::connections`]; others wait in the kernel's queue. One address cannot keep them
-//!    waiting with connections that are idle or slow: see `slots`.
+//! 3. There are at most [`ServerConfig::connections`]. Some are a reserve for calls that do not wait, so that waits,
+//!    streams and slow clients cannot shut out keep-alives, releases and probes: see `slots`.
 //! 4. A connection is closed if its client has read nothing of a response for a minute.
 //! 5. At shutdown it accepts no more connections, ends the event streams, lets requests finish for
 //!    [`ServerConfig::drain`], then closes the rest.
@@ -20,14 +21,18 @@ use std::{
     convert::Infallible,
     future::Future,
     io,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use axum::response::Response;
 use bytes::Bytes;
-use http::{Request, StatusCode, Version, header::HOST};
+use futures_util::future::OptionFuture;
+use http::{
+    HeaderValue, Request, StatusCode, Version,
+    header::{CONNECTION, HOST},
+};
 use hyper::{
     body::{Body, Incoming},
     server::conn::http1,
@@ -48,14 +53,17 @@ use wardlock_wire::access::Proof;
 use self::{read_timer::ReadTimer, slots::Slots, stall::Measured};
 use crate::{
     LogThrottle,
-    http::{Gateway, backend::Backend, callers::Visitor, problem::Problem, sites::Sites},
-    tls::{Fresh, Identity, TlsError, client_identity},
+    http::{Gateway, backend::Backend, callers::Visitor, capacity::Capacity, problem::Problem, sites::Sites},
+    tls::{Fresh, Identity, PeerCertificate, TlsError, client_identity},
     webhook::Origin,
 };
 
 /// The most bytes of a request's head: the longest name with every byte escaped, and some headers. hyper allows 100
 /// headers; another number would cost an allocation for each request.
 const HEAD_BYTES: usize = 16 * 1024;
+
+/// The requested length of the queue of connections that are not accepted yet. `net.core.somaxconn` limits it.
+const BACKLOG: i32 = 65_535;
 
 /// The default maximum number of connections.
 pub const CONNECTIONS: usize = 50_000;
@@ -72,7 +80,8 @@ pub struct ServerConfig {
     /// The time that a connection is kept for its next request. A longer time saves handshakes, a shorter one frees the
     /// slots of dead connections sooner. A time below the header timeout counts as the header timeout. 75 s.
     pub idle_timeout: Duration,
-    /// The most connections at once. 4,096.
+    /// The maximum number of connections. The process must be allowed to open as many files: see
+    /// [`open_files`](crate::open_files). 50,000.
     pub connections: usize,
     /// The time that requests may take after the shutdown has begun. 10 s.
     pub drain: Duration,
@@ -88,7 +97,7 @@ impl Default for ServerConfig {
             tls: None,
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),
-            connections: 4_096,
+            connections: CONNECTIONS,
             drain: Duration::from_secs(10),
             origins: Vec::new(),
         }
@@ -121,16 +130,19 @@ impl MutualTls {
     async fn accept(
         &self,
         stream: TcpStream,
+        from: SocketAddr,
         handler: &impl RequestHandler,
-    ) -> io::Result<(TlsStream<TcpStream>, Proof)> {
+    ) -> io::Result<(TlsStream<TcpStream>, Proof, Option<PeerCertificate>)> {
         let Handshakes { strict, lenient } = self.0.get().await;
         let config = if handler.takes_tokens().await { lenient } else { strict };
         let stream = TlsAcceptor::from(config).accept(stream).await?;
-        let proof = match stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
+        let chain = stream.get_ref().1.peer_certificates();
+        let proof = match chain.and_then(<[_]>::first) {
             Some(certificate) => client_identity(certificate).map_or_else(Proof::Unnamed, Proof::Certificate),
             None => Proof::Nothing,
         };
-        Ok((stream, proof))
+        let certificate = chain.map(|chain| self.0.identity().admit(chain.to_vec(), Some(from))).transpose();
+        Ok((stream, proof, certificate.map_err(io::Error::other)?))
     }
 }
 
@@ -152,6 +164,10 @@ pub fn check(addr: SocketAddr, tls: Option<&MutualTls>) -> Result<(), ServeError
         false => Err(ServeError::NeedsTls(addr)),
     }
 }
+
+/// Marks a request whose connection is in the reserve.
+#[derive(Clone, Copy)]
+pub(crate) struct InReserve;
 
 /// Answers the requests of a listener.
 pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
@@ -231,24 +247,32 @@ pub async fn serve<B: Backend>(
     config: ServerConfig,
 ) -> Result<(), ServeError> {
     check(listener.local_addr()?, config.tls.as_ref())?;
-    listen(listener, GatewayHandler::new(gateway, &config), shutdown, config).await;
+    let regular = gateway.size_for(config.connections);
+    listen(listener, GatewayHandler::new(gateway, &config), regular, shutdown, config).await;
     Ok(())
 }
 
-/// Serves any handler at any address. The caller has checked which clients may connect.
+/// Serves any handler at any address, and counts the regular slots in `regular`. The caller has checked which clients
+/// may connect.
 pub(crate) async fn listen<A: RequestHandler>(
     listener: TcpListener,
     handler: A,
+    regular: Arc<Capacity>,
     shutdown: impl Future<Output = ()>,
     config: ServerConfig,
 ) {
+    // A whole fleet connects at once after a restart. Linux lets a listening socket change its backlog.
+    if let Err(error) = socket2::SockRef::from(&listener).listen(BACKLOG) {
+        tracing::debug!(%error, "the backlog cannot be raised");
+    }
+    regular.set_max(slots::regular(config.connections));
     let mut slots = Slots::new(config.connections);
     let graceful = GracefulShutdown::new();
     let warnings = LogThrottle::new();
     let mut shutdown = std::pin::pin!(shutdown);
     let used = metrics::gauge!("wardlock_limit_used_ratio", "limit" => A::LIMIT);
     loop {
-        used.set(slots.used() as f64 / config.connections as f64);
+        used.set((slots.used() as f64 / regular.max() as f64).min(1.0));
         let accepted = tokio::select! {
             biased;
             () = &mut shutdown => break,
@@ -271,13 +295,10 @@ pub(crate) async fn listen<A: RequestHandler>(
             () = &mut shutdown => break,
             () = slots.make_room() => {}
         }
-        let read_timer = ReadTimer::new(&config);
-        let stall = Arc::clone(&read_timer.stall);
-        slots.spawn(
-            from.ip(),
-            stall,
-            connection(stream, from.ip(), config.tls.clone(), handler.clone(), graceful.watcher(), read_timer),
-        );
+        let terms =
+            Terms { regular: Arc::clone(&regular), watcher: graceful.watcher(), timer: ReadTimer::new(&config) };
+        let stall = Arc::clone(&terms.timer.stall);
+        slots.spawn(stall, connection(stream, from, config.tls.clone(), handler.clone(), terms));
     }
     drop(listener);
     handler.stop();
@@ -294,46 +315,73 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let handler = GatewayHandler::new(gateway, config);
-    exchange(stream, Visitor::default(), handler, GracefulShutdown::new().watcher(), ReadTimer::new(config)).await;
+    // Dropping this would shut the connection down.
+    let graceful = GracefulShutdown::new();
+    let terms = Terms { regular: Capacity::new(1), watcher: graceful.watcher(), timer: ReadTimer::new(config) };
+    exchange(stream, Visitor::default(), None, handler, terms).await;
+}
+
+/// What a listener gives to each of its connections.
+struct Terms {
+    /// The listener's regular slots.
+    regular: Arc<Capacity>,
+    watcher: Watcher,
+    timer: ReadTimer,
 }
 
 async fn connection<A: RequestHandler>(
     stream: TcpStream,
-    from: IpAddr,
+    from: SocketAddr,
     tls: Option<MutualTls>,
     handler: A,
-    watcher: Watcher,
-    read_timer: ReadTimer,
+    terms: Terms,
 ) {
     // A small response must not wait for the acknowledgement of earlier ones.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "TCP_NODELAY");
     }
-    let visitor = |proof| Visitor { proof, address: Some(from.to_canonical()) };
+    let visitor = |proof| Visitor { proof, address: Some(from.ip().to_canonical()) };
     match tls {
-        None => exchange(stream, visitor(Proof::Local), handler, watcher, read_timer).await,
-        Some(tls) => match tokio::time::timeout(read_timer.first, tls.accept(stream, &handler)).await {
-            Ok(Ok((stream, proof))) => exchange(stream, visitor(proof), handler, watcher, read_timer).await,
+        None => exchange(stream, visitor(Proof::Local), None, handler, terms).await,
+        Some(tls) => match tokio::time::timeout(terms.timer.first, tls.accept(stream, from, &handler)).await {
+            Ok(Ok((stream, proof, certificate))) => tokio::select! {
+                () = exchange(stream, visitor(proof), certificate.as_ref(), handler, terms) => {}
+                Some(why) = OptionFuture::from(certificate.as_ref().map(PeerCertificate::ended)) => {
+                    tracing::debug!(%from, why, "closing a connection");
+                }
+            },
             Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
             Err(_) => tracing::debug!("a TLS handshake took too long"),
         },
     }
 }
 
-async fn exchange<A, S>(stream: S, visitor: Visitor, handler: A, watcher: Watcher, read_timer: ReadTimer)
+async fn exchange<A, S>(stream: S, visitor: Visitor, certificate: Option<&PeerCertificate>, handler: A, terms: Terms)
 where
     A: RequestHandler,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    let Terms { regular, watcher, timer: read_timer } = terms;
     let (header_timeout, stall) = (read_timer.first, Arc::clone(&read_timer.stall));
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(A::UNREAD));
     let stream = Measured(Box::pin(stream), Arc::clone(&stall));
     let (handler, visitor) = (&handler, &visitor);
-    let answer = service_fn(move |request: Request<Incoming>| {
+    let slot = OnceLock::new();
+    let answer = service_fn(move |mut request: Request<Incoming>| {
         stall.has_request();
+        let in_reserve = slot.get_or_init(|| regular.take()).is_none();
+        if in_reserve {
+            request.extensions_mut().insert(InReserve);
+        }
         let request = request.map(|body| Measured(body, Arc::clone(&stall)));
-        async move { Ok::<_, Infallible>(handler.answer(visitor, request).await) }
+        async move {
+            let mut response = handler.answer(visitor, request).await;
+            if in_reserve || certificate.is_some_and(PeerCertificate::expires_soon) {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(response)
+        }
     });
     let served = http1::Builder::new()
         .timer(read_timer)

@@ -4,7 +4,7 @@ use std::{
     fmt,
     net::{IpAddr, SocketAddr},
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, LazyLock, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -21,11 +21,13 @@ use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
+    sync::{Semaphore, SemaphorePermit},
     time::{Instant, timeout},
 };
 use tokio_rustls::TlsConnector;
 
 use super::{later::retry_after, race, target::Target};
+use crate::open_files;
 
 /// The timeout of a connection, with its name resolution and TLS handshake.
 const CONNECT: Duration = Duration::from_secs(5);
@@ -162,12 +164,23 @@ pub struct Headers {
     pub signature: String,
 }
 
+/// The permits for idle connections, which all targets share.
+static IDLE_PERMITS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(open_files::IDLE_WEBHOOKS.get()));
+
+/// A connection that is kept for the next delivery.
+#[derive(Debug)]
+struct Idle {
+    sender: SendRequest<Full<Bytes>>,
+    since: Instant,
+    _permit: SemaphorePermit<'static>,
+}
+
 /// Delivers events to one target, over a few connections that stay open.
 #[derive(Debug)]
 pub struct WebhookClient {
     target: Target,
     roots: Option<Roots>,
-    idle: Mutex<Vec<(SendRequest<Full<Bytes>>, Instant)>>,
+    idle: Mutex<Vec<Idle>>,
 }
 
 impl WebhookClient {
@@ -201,8 +214,8 @@ impl WebhookClient {
 
     fn take_idle(&self) -> Option<SendRequest<Full<Bytes>>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(|(sender, since)| sender.is_ready() && since.elapsed() < IDLE_LIFE);
-        idle.pop().map(|(sender, _)| sender)
+        idle.retain(|idle| idle.sender.is_ready() && idle.since.elapsed() < IDLE_LIFE);
+        idle.pop().map(|idle| idle.sender)
     }
 
     /// Sends the request over this connection, and evaluates the response if there is one.
@@ -232,8 +245,10 @@ impl WebhookClient {
         };
         if timeout(ANSWER_REST, rest).await.unwrap_or(false) {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            if idle.len() < IDLE {
-                idle.push((sender, Instant::now()));
+            if idle.len() < IDLE
+                && let Ok(permit) = IDLE_PERMITS.try_acquire()
+            {
+                idle.push(Idle { sender, since: Instant::now(), _permit: permit });
             }
         }
         Ok(answer)

@@ -15,9 +15,10 @@ use wardlock_router::http::{
     Gateway, GatewayInfo, MutualTls, ServeError, ServerConfig, serve,
     server::{check, serve_stream},
 };
+use wardlock_router::tls::{read_certificates, read_private_key};
 
 use crate::{
-    authority::{Authority, Certs},
+    authority::{Authority, Certs, valid},
     support::*,
 };
 
@@ -195,6 +196,47 @@ async fn connections_beyond_the_cap_wait() {
     until(&mut second, "alive").await;
 }
 
+#[tokio::test]
+async fn at_the_limit_waits_are_refused_and_idle_connections_and_short_calls_go_on() {
+    let served = start(&Fake::new(), ServerConfig { connections: 16, ..ServerConfig::default() }).await;
+    let send = async |call: &str, body: &str| {
+        let mut stream = TcpStream::connect(served.addr).await.unwrap();
+        let request = format!("{call} HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream
+    };
+    let mut idle = Vec::new();
+    for _ in 0..14 {
+        let mut stream = send("GET /livez", "").await;
+        assert!(!until(&mut stream, "alive").await.contains("connection: close"));
+        idle.push(stream);
+    }
+    let wait = |more: &str| format!(r#"{{"sessionId": "{SESSION}", "wait": 60{more}}}"#);
+    let convert = format!(r#"{{"lockId": "{SESSION}-1-00000007", "mode": "exclusive", "wait": 60}}"#);
+    let batch = format!(r#"{{"requests": [{{"method": "POST", "path": "/locks/a/acquire", "body": {}}}]}}"#, wait(""));
+    for (call, body) in [
+        ("POST /api/v1/locks/a/acquire", wait("")),
+        ("POST /api/v1/locks:acquire", wait(r#", "locks": [{"lockName": "a"}]"#)),
+        ("POST /api/v1/leader/election/e", wait(r#", "candidateId": "c""#)),
+        ("POST /api/v1/locks/a/convert", convert),
+        ("POST /api/v1/batch", batch),
+        ("GET /api/v1/watch?config=x&wait=60", String::new()),
+        ("GET /api/v1/watch?config=x", String::new()),
+        ("GET /api/v1/leader/e/observe", String::new()),
+    ] {
+        let answer = rest(&mut send(call, &body).await).await;
+        assert!(answer.contains(r#""status":503"#) && answer.contains("too-many-connections"), "{call}: {answer}");
+    }
+    // These fill the reserve, and must make room.
+    let _silent = [TcpStream::connect(served.addr).await.unwrap(), TcpStream::connect(served.addr).await.unwrap()];
+    assert!(rest(&mut send("GET /livez", "").await).await.starts_with("HTTP/1.1 200"));
+    assert!(rest(&mut send("GET /readyz", "").await).await.contains("limit of connections"));
+    for stream in &mut idle {
+        stream.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
+        until(stream, "alive").await;
+    }
+}
+
 /// A response that is larger than the buffers of both sides of a connection.
 fn with_huge_metrics(fake: Fake) -> Gateway<Fake> {
     let (ready, metrics) = (Arc::new(|| Ok(())), Arc::new(|| "wardlock_up 1\n".repeat(2 << 20)));
@@ -202,7 +244,7 @@ fn with_huge_metrics(fake: Fake) -> Gateway<Fake> {
 }
 
 #[tokio::test]
-async fn idle_and_slow_connections_of_one_address_make_room_and_its_streams_stay() {
+async fn silent_and_slow_connections_make_room_and_streams_stay() {
     for stalls_after in [
         "",
         "GET /livez HTTP/1.1\r\nx-",
@@ -357,6 +399,34 @@ async fn the_gateway_takes_renewed_certificates() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert!(!is_served(&old).await, "a client with an old certificate can still connect");
+}
+
+#[tokio::test]
+async fn a_connection_ends_with_its_certificate_and_with_its_ca() {
+    let (authority, other) = (Authority::new(), Authority::called("other"));
+    let certs = Certs::new(&authority, "localhost");
+    certs.write("ca.pem", &(authority.pem() + &other.pem()));
+    let tls = Some(MutualTls::new(&certs.identity()).unwrap());
+    let config = ServerConfig { tls, header_timeout: Duration::from_secs(75), ..ServerConfig::default() };
+    let served = start(&Fake::new(), config).await;
+    let open = async |(chain, key): (String, String), end: &str| {
+        let (chain, key) =
+            (read_certificates("", chain.as_bytes()).unwrap(), read_private_key(key.as_bytes()).unwrap());
+        let config = Arc::new(authority.client_config().with_client_auth_cert(chain, key).unwrap());
+        let stream = TcpStream::connect(served.addr).await.unwrap();
+        let name = ServerName::try_from("localhost").unwrap();
+        let mut stream = tokio_rustls::TlsConnector::from(config).connect(name, stream).await.unwrap();
+        stream.write_all(format!("GET /livez HTTP/1.1\r\nhost: x\r\n{end}").as_bytes()).await.unwrap();
+        stream
+    };
+    // This client sends no whole request, because the response would close its connection.
+    let mut short = open(authority.issue_with("a", valid(0, 3)), "").await;
+    let mut of_other = open(other.issue_with("b", |_| ()), "\r\n").await;
+    assert!(of_other.read(&mut [0; 1024]).await.unwrap() > 0);
+    certs.write("ca.pem", &authority.pem());
+    for stream in [&mut short, &mut of_other] {
+        assert!(timeout(Duration::from_secs(30), stream.read_to_end(&mut Vec::new())).await.is_ok());
+    }
 }
 
 async fn ask(config: rustls::ClientConfig, addr: SocketAddr) -> std::io::Result<String> {

@@ -49,6 +49,15 @@ pub(crate) struct Success {
 
 pub(crate) const SUCCESS: Success = Success { success: true };
 
+/// The request neither waits nor holds anything.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Cancelled {
+    success: bool,
+    cancelled: bool,
+}
+
+pub(crate) const CANCELLED: Cancelled = Cancelled { success: true, cancelled: true };
+
 /// The name of a mode, and the permits of a semaphore.
 pub(crate) fn mode_name(mode: Mode) -> (&'static str, Option<u32>) {
     match mode {

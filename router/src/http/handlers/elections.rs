@@ -33,6 +33,7 @@ impl<B: Backend> Gateway<B> {
         let wait = call.fields.seconds("wait", Millis(0), limits::LEASE_MAX)?.unwrap_or(Millis(0));
         let priority = locks::priority(&mut call)?;
         let metadata = call.fields.metadata()?;
+        let cancels = call.read_cancel(wait)?;
         let request = self.request(&call, "elect", session, &name, &(&candidate, wait, priority, &metadata));
         std::mem::take(&mut call.fields).finish()?;
         let timeout = call.timeout + Duration::from_millis(wait.0);
@@ -49,6 +50,9 @@ impl<B: Backend> Gateway<B> {
             metadata,
             value: Some(candidate.clone()),
         };
+        if cancels {
+            return self.cancel_acquire(acquire, call.timeout).await;
+        }
         match self.write_acquire(acquire, &call, timeout).await? {
             Outcome::Granted(grant) => Reply::ok(&ElectionDoc::led(&grant, true)),
             Outcome::AlreadyHeld(grant) => {
@@ -115,6 +119,7 @@ impl<B: Backend> Gateway<B> {
     ) -> Result<(LockId, Option<LockId>), Problem> {
         let by_lock = call.fields.lock_id_if_any()?;
         let by_session = call.fields.session_if_any()?;
+        call.read_seq()?;
         std::mem::take(&mut call.fields).finish()?;
         match (by_lock, by_session) {
             (Some(lock_id), None) => Ok((lock_id, by_lock)),

@@ -40,11 +40,17 @@ impl<B: Backend> Gateway<B> {
         call.params()?.finish()?;
         let last = stream::last_event_id(call.headers)?;
         let reconnects = last.is_some();
-        stream::or_later(self.observe_since(Key::election(name), last, call.timeout).await, reconnects)
+        stream::or_later(self.observe_since(Key::election(name), last, &call).await, reconnects)
     }
 
-    async fn observe_since(&self, key: Key, last: Option<WatchToken>, timeout: Duration) -> Result<Response, Problem> {
-        let slot = self.watch_slot()?;
+    async fn observe_since(
+        &self,
+        key: Key,
+        last: Option<WatchToken>,
+        call: &ApiRequest<'_>,
+    ) -> Result<Response, Problem> {
+        call.check_room(true)?;
+        let (slot, timeout) = (self.watch_slot()?, call.timeout);
         let gateway = self.clone();
         if let Some(last) = last {
             match self

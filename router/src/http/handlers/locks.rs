@@ -15,7 +15,7 @@ use crate::{
         Gateway,
         backend::Backend,
         documents::{
-            common::{SUCCESS, Text},
+            common::{CANCELLED, SUCCESS, Text},
             locks::{Granted, HolderDoc, LockDoc, LockNow, blocked_members},
         },
         handlers::{history, trees::in_tree},
@@ -41,6 +41,7 @@ impl<B: Backend> Gateway<B> {
         let priority = priority(&mut call)?;
         let lock_delay = call.fields.seconds("lockDelay", ZERO, limits::LEASE_MAX)?.unwrap_or(ZERO);
         let metadata = call.fields.metadata()?;
+        let cancels = call.read_cancel(wait)?;
         let content = (mode, lease, wait, priority, lock_delay, &metadata);
         let request = self.request(&call, "acquire", session, &name, &content);
         let timeout = call.timeout + Duration::from_millis(wait.0);
@@ -48,6 +49,9 @@ impl<B: Backend> Gateway<B> {
         in_tree(&name, mode)?;
         let key = Key::lock(name);
         let acquire = Acquire { session, request, key, mode, lease, wait, priority, lock_delay, metadata, value: None };
+        if cancels {
+            return self.cancel_acquire(acquire, call.timeout).await;
+        }
         match self.write_acquire(acquire, &call, timeout).await? {
             Outcome::Granted(grant) => Reply::ok(&Granted::from(&grant)),
             other => Err(outcome::refusal(other)),
@@ -56,6 +60,7 @@ impl<B: Backend> Gateway<B> {
 
     pub(crate) async fn release(&self, name: Name, mut call: ApiRequest<'_>) -> Result<Reply, Problem> {
         let lock_id = call.fields.lock_id()?;
+        call.read_seq()?;
         let request = self.request(&call, "release", lock_id.session, &name, &lock_id);
         call.fields.finish()?;
         let command = Command::Release { request, key: Key::lock(name), lock_id };
@@ -68,6 +73,7 @@ impl<B: Backend> Gateway<B> {
     pub(crate) async fn renew(&self, name: Name, mut call: ApiRequest<'_>) -> Result<Reply, Problem> {
         let lock_id = call.fields.lock_id()?;
         let lease = call.fields.seconds("timeout", limits::LEASE_MIN, limits::LEASE_MAX)?;
+        call.read_seq()?;
         let request = self.request(&call, "renew", lock_id.session, &name, &(lock_id, lease));
         call.fields.finish()?;
         let command = Command::Renew { request, key: Key::lock(name), lock_id, lease };
@@ -133,19 +139,29 @@ impl<B: Backend> Gateway<B> {
         age.on(Reply::ok(&Locks { locks: objects.iter().map(LockDoc::from).collect(), next, token }))
     }
 
-    /// Cancels the acquire if its client disconnects or gets `outcome-unknown`. With an `Idempotency-Key` it stays
-    /// queued until the session ends, because a retry may fetch the result from any gateway.
+    /// Cancels the acquire if its client disconnects or gets `outcome-unknown`. With a `seq` or an `Idempotency-Key` it
+    /// stays queued, because a retry may fetch the result from any gateway.
     pub(crate) async fn write_acquire(
         &self,
         acquire: Acquire,
         call: &ApiRequest<'_>,
         timeout: Duration,
     ) -> Result<Outcome, Problem> {
-        let cancel = (!call.has_key()).then(|| {
+        let cancel = (!call.may_be_retried()).then(|| {
             let acquire = acquire.clone();
             move || self.backend().cancel_acquire(acquire)
         });
         self.write_or_cancel(Command::Acquire(acquire), timeout, cancel).await
+    }
+
+    /// Takes an acquire out of the queue, or releases its grant. If it has not arrived yet, it will never be granted.
+    pub(crate) async fn cancel_acquire(&self, acquire: Acquire, timeout: Duration) -> Result<Reply, Problem> {
+        match self.backend().cancel_acquire_now(acquire, timeout).await? {
+            refused @ (Outcome::KeyReused | Outcome::Closing | Outcome::Ended | Outcome::UnknownSession) => {
+                Err(outcome::refusal(refused))
+            }
+            _ => Reply::ok(&CANCELLED),
+        }
     }
 
     /// Writes a command that may wait in a queue. Calls `cancel` if the client disconnects, or if the outcome stays
@@ -172,8 +188,8 @@ impl<B: Backend> Gateway<B> {
         }
     }
 
-    /// The request id. With an idempotency key it is made from the key, the session and the content of the request;
-    /// otherwise it is random.
+    /// The request id. It is made from the `seq`, or from the idempotency key, the session and the content of the
+    /// request; otherwise it is random.
     pub(crate) fn request(
         &self,
         call: &ApiRequest<'_>,
@@ -182,6 +198,9 @@ impl<B: Backend> Gateway<B> {
         name: &Name,
         content: &impl Serialize,
     ) -> RequestId {
+        if let Some((seq, low)) = call.numbers(op, [name]) {
+            return RequestId::Native { seq, low };
+        }
         let key = call.request(op, &[&session.0.to_be_bytes(), name.as_str().as_bytes()], content);
         RequestId::Keyed { key: key.unwrap_or_else(|| self.backend().random_key()) }
     }

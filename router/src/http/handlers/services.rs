@@ -228,7 +228,7 @@ impl<B: Backend> Gateway<B> {
 
     /// Closes an instance's own session. If that fails, the session expires.
     async fn close(&self, session: SessionId) {
-        if let Err(error) = self.backend().write(Command::CloseSession { session }, CLOSING).await {
+        if let Err(error) = self.backend().finish(Command::CloseSession { session }, CLOSING).await {
             tracing::debug!(%session, %error, "the session of an instance could not be closed and will expire");
         }
     }

@@ -3,15 +3,18 @@
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use wardlock_machine::{Command, Key, Member, Millis, Name, Outcome, limits};
+use wardlock_machine::{Command, Key, Member, Millis, Name, Outcome, RequestId, limits};
 
 use crate::{
     Error,
-    client::{AcquireSetError, LockSetRequest},
+    client::{AcquireSetError, LockSetRequest, SetId},
     http::{
         Gateway,
         backend::Backend,
-        documents::{common::SUCCESS, sets::GrantedSet},
+        documents::{
+            common::{CANCELLED, SUCCESS},
+            sets::GrantedSet,
+        },
         handlers::locks::priority,
         input::Fields,
         outcome,
@@ -26,8 +29,8 @@ pub(crate) mod spec;
 const ZERO: Millis = Millis(0);
 
 impl<B: Backend> Gateway<B> {
-    /// If the client disconnects, the locks that it already got are released. With a key they stay, because a retry may
-    /// fetch them.
+    /// If the client disconnects, the locks that it already got are released. With a `seq` or a key they stay,
+    /// because a retry may fetch them.
     pub(crate) async fn acquire_set(&self, mut call: ApiRequest<'_>) -> Result<Reply, Problem> {
         let fields = &mut call.fields;
         let session = fields.session()?;
@@ -36,6 +39,7 @@ impl<B: Backend> Gateway<B> {
         let priority = priority(&mut call)?;
         let lock_delay = call.fields.seconds("lockDelay", ZERO, limits::LEASE_MAX)?.unwrap_or(ZERO);
         let metadata = call.fields.metadata()?;
+        let cancels = call.read_cancel(wait)?;
         let member =
             |item: &mut Fields| Ok(Member { key: Key::lock(item.name("lockName")?), mode: item.member_mode()? });
         let mut members = locks(&mut call, "SetMember", member)?;
@@ -47,25 +51,41 @@ impl<B: Backend> Gateway<B> {
         let about = members.iter().map(|member| member.key.name.as_str().as_bytes());
         let about: Vec<&[u8]> = [session_bytes.as_slice(), wait_bytes.as_slice()].into_iter().chain(about).collect();
         let key = call.keyed("acquire_set", &about);
+        let numbers = call.numbers("acquire_set", members.iter().map(|member| &member.key.name));
+        let id = numbers.map(|(seq, low)| SetId::Numbered { seq, low }).or(key.map(SetId::Keyed));
         let wait = std::time::Duration::from_millis(wait.0);
         let set = LockSetRequest { session, members, lease, wait, priority, lock_delay, metadata };
-        let taken = timeout(wait + call.left(), self.backend().acquire_set(set, key)).await;
-        match taken.unwrap_or(Err(AcquireSetError::Call(Error::OutcomeUnknown))) {
-            Ok(set) => Reply::ok(&GrantedSet::from(&set)),
-            Err(AcquireSetError::Refused(other)) => Err(outcome::refusal(other)),
-            Err(AcquireSetError::Gone) => Err(outcome::refusal(Outcome::Expired)),
-            Err(AcquireSetError::Call(error)) => Err(error.into()),
-        }
+        let taken = match id {
+            Some(id) if cancels => {
+                let cancelled = timeout(call.left(), self.backend().cancel_set(set, id)).await;
+                cancelled.unwrap_or(Err(Error::OutcomeUnknown.into()))?;
+                return Reply::ok(&CANCELLED);
+            }
+            Some(id) => timeout(wait + call.left(), self.backend().acquire_set_once(set, id)).await,
+            None => timeout(wait + call.left(), self.backend().acquire_set(set, None)).await,
+        };
+        Reply::ok(&GrantedSet::from(&taken.unwrap_or(Err(Error::OutcomeUnknown.into()))?))
     }
 
     /// Releases each lock by itself: a lock that has ended does not keep the others.
     pub(crate) async fn release_set(&self, mut call: ApiRequest<'_>) -> Result<Reply, Problem> {
+        call.read_seq()?;
         let mut held = locks(&mut call, "HeldMember", |item| Ok((item.name("lockName")?, item.lock_id()?)))?;
         held.sort();
         once(held.iter().map(|(name, _)| name))?;
+        let numbers = call.numbers("release_set", held.iter().map(|(name, _)| name));
+        if numbers.is_some() && held.iter().any(|(_, id)| id.session != held[0].1.session) {
+            return Err(Problem::field(
+                "seq",
+                "seq numbers the calls of one session, and these locks belong to several",
+            ));
+        }
         self.record_key(&call, "release_set", &[], &held).await?;
-        let released = held.into_iter().map(|(name, lock_id)| {
-            let request = self.request(&call, "release", lock_id.session, &name, &lock_id);
+        let released = (0..).zip(held).map(|(nth, (name, lock_id))| {
+            let request = match numbers {
+                Some((first, low)) => RequestId::Native { seq: first + nth, low },
+                None => self.request(&call, "release", lock_id.session, &name, &lock_id),
+            };
             let command = Command::Release { request, key: Key::lock(name.clone()), lock_id };
             let timeout = call.timeout;
             async move {
@@ -79,6 +99,16 @@ impl<B: Backend> Gateway<B> {
         match join_all(released).await.into_iter().filter_map(Result::err).collect::<Vec<_>>() {
             failed if failed.is_empty() => Reply::ok(&SUCCESS),
             failed => Err(worst(failed)),
+        }
+    }
+}
+
+impl From<AcquireSetError> for Problem {
+    fn from(error: AcquireSetError) -> Problem {
+        match error {
+            AcquireSetError::Refused(other) => outcome::refusal(other),
+            AcquireSetError::Gone => outcome::refusal(Outcome::Expired),
+            AcquireSetError::Call(error) => error.into(),
         }
     }
 }

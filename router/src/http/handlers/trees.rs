@@ -4,14 +4,21 @@ use std::time::Duration;
 
 use wardlock_machine::{Answer, Command, Convert, Key, Millis, Name, Outcome, Query, check_path, limits};
 
-use crate::http::{
-    Gateway,
-    backend::Backend,
-    documents::{common::mode_members, locks::Granted, trees::Tree},
-    outcome,
-    problem::Problem,
-    reply::Reply,
-    request::ApiRequest,
+use crate::{
+    Error,
+    http::{
+        Gateway,
+        backend::Backend,
+        documents::{
+            common::{CANCELLED, mode_members},
+            locks::Granted,
+            trees::Tree,
+        },
+        outcome,
+        problem::Problem,
+        reply::Reply,
+        request::ApiRequest,
+    },
 };
 
 pub(crate) mod spec;
@@ -22,13 +29,17 @@ impl<B: Backend> Gateway<B> {
         let own = lock_id.session;
         let mode = call.fields.new_mode()?;
         let wait = call.fields.seconds("wait", Millis(0), limits::LEASE_MAX)?.unwrap_or(Millis(0));
+        let cancels = call.read_cancel(wait)?;
         let request = self.request(&call, "convert", lock_id.session, &name, &(lock_id, mode, wait));
         let timeout = call.timeout + Duration::from_millis(wait.0);
         std::mem::take(&mut call.fields).finish()?;
         in_tree(&name, mode)?;
         let convert = Convert { request, key: Key::lock(name), lock_id, mode, wait };
-        // A conversion that does not wait is answered at once, and a retry with the same key may fetch the result.
-        let cancel = (!call.has_key() && wait > Millis(0)).then(|| {
+        if cancels {
+            return self.cancel_convert(convert, call.timeout).await;
+        }
+        // A conversion that does not wait is answered at once, and a retry may fetch the result.
+        let cancel = (!call.may_be_retried() && wait > Millis(0)).then(|| {
             let convert = convert.clone();
             move || self.backend().cancel_convert(convert)
         });
@@ -41,6 +52,23 @@ impl<B: Backend> Gateway<B> {
                 Err(problem.with("success", false).with("mode", mode).with("permits", permits))
             }
             other => Err(outcome::refusal(other.of_others(own))),
+        }
+    }
+
+    /// Takes a conversion out of the queue. One that is granted cannot be undone, so the response then has the new
+    /// grant, which the same conversion returns when it is repeated without a wait.
+    async fn cancel_convert(&self, convert: Convert, timeout: Duration) -> Result<Reply, Problem> {
+        let cancel =
+            Command::Cancel { session: convert.lock_id.session, request: convert.request, key: convert.key.clone() };
+        self.backend().write(cancel, timeout).await?;
+        match self.backend().finish(Command::Convert(Convert { wait: Millis(0), ..convert }), timeout).await {
+            Ok(Outcome::Granted(grant)) => Reply::ok(&Granted::from(&grant)),
+            Ok(refused @ (Outcome::KeyReused | Outcome::Expired | Outcome::Foreign | Outcome::TooOld)) => {
+                Err(outcome::refusal(refused))
+            }
+            // A conversion that is queued has arrived between the two commands.
+            Ok(Outcome::Queued { .. }) | Err(_) => Err(Error::OutcomeUnknown.into()),
+            Ok(_) => Reply::ok(&CANCELLED),
         }
     }
 

@@ -17,7 +17,6 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use serde::Serialize;
 use serde_json::json;
-use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 use wardlock_machine::{Kind, Millis, Pattern, WallMs};
 
@@ -26,6 +25,7 @@ use crate::{
     http::{
         Gateway,
         backend::{Backend, EventSource},
+        capacity::Permit,
         documents::{common::Text, events::EventDoc},
         handlers::watch::stream::{StreamKeepAlive, StreamSource},
         openapi::schemas,
@@ -39,7 +39,7 @@ use crate::{
 pub(crate) mod spec;
 pub(crate) mod stream;
 
-/// The most watches of one gateway.
+/// The maximum number of watches of a gateway, unless its listener takes more connections.
 pub(crate) const WATCHES: usize = 10_000;
 /// The most events in one chunk.
 const CHUNK_EVENTS: usize = 64;
@@ -65,12 +65,13 @@ impl<B: Backend> Gateway<B> {
         let since = last.or(since);
         match wait {
             Some(wait) => {
+                call.check_room(!wait.is_zero())?;
                 let _slot = self.watch_slot()?;
                 let events = self.backend().watch(patterns, since, call.timeout).await?;
                 poll(events, wait, limit as usize).await.map(Response::from)
             }
             None => {
-                let opened = self.watch_stream(patterns, since, reconnects, call.timeout).await;
+                let opened = self.watch_stream(patterns, since, reconnects, &call).await;
                 stream::or_later(opened, reconnects)
             }
         }
@@ -81,9 +82,10 @@ impl<B: Backend> Gateway<B> {
         patterns: Vec<Pattern>,
         since: Option<WatchToken>,
         reconnects: bool,
-        timeout: Duration,
+        call: &ApiRequest<'_>,
     ) -> Result<Response, Problem> {
-        let slot = self.watch_slot()?;
+        call.check_room(true)?;
+        let (slot, timeout) = (self.watch_slot()?, call.timeout);
         let (mut events, gap) = match self.backend().watch(patterns.clone(), since, timeout).await {
             Err(error) if stream::is_gap(&error, reconnects) => {
                 (self.backend().watch(patterns, None, timeout).await?, true)
@@ -107,8 +109,8 @@ impl<B: Backend> Gateway<B> {
 
     /// Reserves one of the gateway's watches.
     pub(crate) fn watch_slot(&self) -> Result<Slot, Problem> {
-        let Ok(permit) = self.0.watches.clone().try_acquire_owned() else {
-            let detail = format!("this gateway already has {WATCHES} watches; use another one");
+        let Some(permit) = self.0.watches.take() else {
+            let detail = format!("this gateway already has {} watches; use another one", self.0.watches.max());
             let after = Duration::from_secs(1);
             return Err(Problem::unavailable("too-many-watches", "Too many watches", detail, after));
         };
@@ -117,29 +119,29 @@ impl<B: Backend> Gateway<B> {
 }
 
 /// A reserved watch, which is counted in the metrics.
-pub(crate) struct Slot(OwnedSemaphorePermit);
+pub(crate) struct Slot(Permit);
 
 impl Slot {
-    fn new(permit: OwnedSemaphorePermit) -> Slot {
-        count_watches(1, WATCHES - permit.semaphore().available_permits());
+    fn new(permit: Permit) -> Slot {
+        count_watches(1, permit.of().used(), permit.of().max());
         Slot(permit)
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        count_watches(-1, WATCHES - self.0.semaphore().available_permits() - 1);
+        count_watches(-1, self.0.of().used() - 1, self.0.of().max());
     }
 }
 
-fn count_watches(change: i32, open: usize) {
+fn count_watches(change: i32, open: usize, max: usize) {
     metrics::gauge!("wardlock_watchers").increment(change);
-    metrics::gauge!("wardlock_limit_used_ratio", "limit" => "watches").set(open as f64 / WATCHES as f64);
+    metrics::gauge!("wardlock_limit_used_ratio", "limit" => "watches").set(open as f64 / max as f64);
 }
 
 /// Starts the metrics of watches at zero.
 pub(crate) fn start_metrics() {
-    count_watches(0, 0);
+    count_watches(0, 0, WATCHES);
     for reason in ["compacted", "restored", "other"] {
         metrics::counter!("wardlock_watch_resets_total", "reason" => reason).increment(0);
     }

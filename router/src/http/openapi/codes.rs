@@ -94,6 +94,7 @@ pub(crate) const CODES: &[(&str, u16, &str)] = &[
     ),
     ("not-ready", 503, "The process cannot serve now; `detail` has the reason."),
     ("overloaded", 503, "Too many requests are under way, and nothing was changed: retry after Retry-After."),
+    ("too-many-connections", 503, "This gateway has no room for a wait or a watch: retry, or use another one."),
     ("too-many-watches", 503, "This gateway has as many watches as it can: use another one."),
     ("too-stale", 503, "No replica is as fresh as `maxAge`: retry, or allow a greater age."),
     (

@@ -8,7 +8,10 @@ use utoipa::{
     openapi::{RefOr, Schema},
 };
 
-use super::{super::path::PREFIX, codes, schemas};
+use super::{
+    super::{documents::common::Cancelled, path::PREFIX},
+    codes, schemas,
+};
 
 /// A call in the document.
 pub(crate) struct Operation {
@@ -245,6 +248,25 @@ impl Operation {
         self
     }
 
+    /// The body may have `seq` and `low`.
+    pub(crate) fn numbered(self) -> Operation {
+        self.optional_field::<schemas::Seq>("seq").optional_field::<schemas::Low>("low")
+    }
+
+    /// The call may wait in a queue, and can be cancelled. Its response 200 is described already.
+    pub(crate) fn waits(self) -> Operation {
+        let call = self.numbered().optional_field::<schemas::Cancel>("cancel");
+        call.or_answers::<Cancelled>(200).refuses(&["too-many-connections"])
+    }
+
+    fn optional_field<T: ToSchema>(mut self, name: &str) -> Operation {
+        let field = json!({"oneOf": [{"type": "null"}, self.schema::<T>()]});
+        if let Some(schema) = self.body.as_ref().and_then(|body| self.schemas.get_mut(body)) {
+            schema["properties"][name] = field;
+        }
+        self
+    }
+
     /// Adds a rule of JSON Schema to the body.
     pub(crate) fn demands(mut self, key: &str, rule: Value) -> Operation {
         if let Some(schema) = self.body.as_ref().and_then(|body| self.schemas.get_mut(body)) {
@@ -450,7 +472,7 @@ fn refusal(status: u16, codes: &[&str]) -> Value {
 const TIMEOUT_ABOUT: &str = "The time that the call may take beyond its `wait`, in seconds; by default 5.";
 const KEY_ABOUT: &str = "Makes a retry safe: the same request with the same key gets the first response again, and \
     another request fails with 422 `key-reused`. A key is known for ten minutes, or until its session has used 256 \
-    others in the same shard.";
+    others in the same shard. Calls of a session are safe at any rate with `seq`.";
 
 /// A body without fields.
 #[derive(ToSchema)]

@@ -108,6 +108,17 @@ shape! {
     /// The key of a request and its retries.
     pub(crate) struct IdempotencyKey = text(1, request::KEY_BYTES);
 
+    pub(crate) struct Seq = whole(0, request::SEQ_MAX).description(Some("The number of this call among the calls of \
+        its session; each new call has a higher one. A retry with the same `seq` never takes effect twice, however \
+        late it comes. It replaces the Idempotency-Key."));
+
+    pub(crate) struct Low = whole(0, request::SEQ_MAX).description(Some("The lowest `seq` of the session whose \
+        response the client still needs; at most `seq`. The cluster forgets earlier results, and refuses their retries \
+        with `request-too-old`."));
+
+    pub(crate) struct Cancel = ObjectBuilder::new().schema_type(Type::Boolean).description(Some("Cancels the request \
+        that has the same fields and the same `seq` or Idempotency-Key, and responds when that is done."));
+
     /// The size of a page.
     pub(crate) struct Limit = whole(1, limits::PAGE as u64);
 

@@ -41,7 +41,6 @@ impl Timer for ReadTimer {
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        self.stall.awaits_request();
         Box::pin(Until { due: (deadline + self.more()).into(), alarm: Arc::clone(&self.alarm) })
     }
 

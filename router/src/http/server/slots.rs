@@ -1,14 +1,13 @@
-//! The connections of a listener, and the choice of one that must make room.
+//! The connections of a listener, and what happens at their limit.
 //!
-//! An address may use all slots while no other client wants one, because a proxy has many clients behind one address. But
-//! when the listener is full, an address keeps only its [`SHARE`] of them for connections that are idle or slow.
+//! A connection takes a regular slot with its first request, and keeps it. The last slots are a reserve: a connection
+//! that finds no regular one gets a single response and may not wait, so keep-alives, releases and probes always get
+//! through. When the reserve is in use, too, a connection whose client stalls is closed. One that is idle between two
+//! requests never is, because a session may depend on it.
+//!
+//! Addresses do not count, because a load balancer has all clients behind one.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    net::IpAddr,
-    sync::Arc,
-    time::Duration,
-};
+use std::{cmp::Reverse, collections::HashMap, sync::Arc, time::Duration};
 
 use tokio::{
     task::{AbortHandle, Id, JoinSet},
@@ -16,30 +15,41 @@ use tokio::{
 };
 
 use super::stall::Stall;
-use crate::{LogThrottle, address_shares::host_of};
+use crate::LogThrottle;
 
-/// An address may keep one in this many slots for stalled connections.
-const SHARE: usize = 16;
+/// One in this many slots belongs to the reserve, up to [`RESERVE_MAX`].
+const RESERVE_SHARE: usize = 8;
+const RESERVE_MAX: usize = 1_024;
 /// A connection counts as stalled when it has waited this long for its client.
 const STALLED: Duration = Duration::from_secs(1);
+/// The minimum time between two searches for stalled connections, each of which visits all slots.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The number of regular slots of a listener with this many connections.
+pub(super) fn regular(connections: usize) -> usize {
+    (connections - connections.div_ceil(RESERVE_SHARE).min(RESERVE_MAX)).max(1)
+}
 
 /// The tasks of the open connections.
 pub(super) struct Slots {
     most: usize,
     tasks: JoinSet<()>,
     open: HashMap<Id, Slot>,
+    /// The result of the last search, with the longest stall at the end.
+    stalled: Vec<(Instant, Id)>,
+    next_search: Instant,
     closed: LogThrottle,
 }
 
 struct Slot {
-    from: IpAddr,
     stall: Arc<Stall>,
     task: AbortHandle,
 }
 
 impl Slots {
     pub(super) fn new(most: usize) -> Slots {
-        Slots { most, tasks: JoinSet::new(), open: HashMap::new(), closed: LogThrottle::new() }
+        let (tasks, open, closed) = (JoinSet::new(), HashMap::new(), LogThrottle::new());
+        Slots { most, tasks, open, stalled: Vec::new(), next_search: Instant::now(), closed }
     }
 
     pub(super) fn used(&self) -> usize {
@@ -47,9 +57,9 @@ impl Slots {
     }
 
     /// Serves a connection in a slot that [`Self::make_room`] has freed.
-    pub(super) fn spawn(&mut self, from: IpAddr, stall: Arc<Stall>, serve: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn spawn(&mut self, stall: Arc<Stall>, serve: impl Future<Output = ()> + Send + 'static) {
         let task = self.tasks.spawn(serve);
-        self.open.insert(task.id(), Slot { from: host_of(from), stall, task });
+        self.open.insert(task.id(), Slot { stall, task });
     }
 
     /// Waits until a connection has ended. `None`: there is no connection.
@@ -59,58 +69,38 @@ impl Slots {
         Some(())
     }
 
-    /// Waits until a slot is free. In a full listener, each look for a stalled connection visits all slots.
+    /// Waits until a slot is free.
     pub(super) async fn make_room(&mut self) {
         while self.used() >= self.most {
-            let waits = self.open.values().filter_map(|slot| Some((slot.from, slot.stall.since()?, slot)));
-            if let Some(slot) = choose(waits, self.most.div_ceil(SHARE), Instant::now()) {
-                if let Some(suppressed) = self.closed.allow("") {
-                    let from = slot.from;
-                    tracing::warn!(%from, suppressed, "all connections are in use: closing an idle or slow one");
-                }
+            if let Some(slot) = self.longest_stall() {
                 slot.task.abort();
+                if let Some(suppressed) = self.closed.allow("") {
+                    tracing::warn!(suppressed, "all connections are in use: closing a silent or slow one");
+                }
             }
             // No event marks the moment at which a wait becomes a stall.
             tokio::select! {
                 biased;
                 Some(()) = self.next_end() => {}
-                () = tokio::time::sleep(STALLED / 4) => {}
+                () = tokio::time::sleep(SEARCH_INTERVAL) => {}
             }
         }
+    }
+
+    fn longest_stall(&mut self) -> Option<&Slot> {
+        let now = Instant::now();
+        if self.stalled.is_empty() && now >= self.next_search {
+            let waits = self.open.iter().filter_map(|(id, slot)| Some((slot.stall.since()?, *id)));
+            self.stalled = waits.filter(|(since, _)| now - *since >= STALLED).collect();
+            self.stalled.sort_unstable_by_key(|(since, _)| Reverse(*since));
+            self.next_search = now + SEARCH_INTERVAL;
+        }
+        let mut found = std::iter::from_fn(|| self.stalled.pop());
+        found.find_map(|(since, id)| self.open.get(&id).filter(|slot| slot.stall.since() == Some(since)))
     }
 
     /// Closes all connections.
     pub(super) async fn close(mut self) {
         self.tasks.shutdown().await;
-    }
-}
-
-/// The longest wait of the address with the most stalled connections, if those are more than `share`.
-fn choose<T>(waits: impl Iterator<Item = (IpAddr, Instant, T)>, share: usize, now: Instant) -> Option<T> {
-    let mut stalled: BTreeMap<IpAddr, Vec<(Instant, T)>> = BTreeMap::new();
-    for (from, since, slot) in waits.filter(|(_, since, _)| now - *since >= STALLED) {
-        stalled.entry(from).or_default().push((since, slot));
-    }
-    let most = stalled.into_values().max_by_key(Vec::len).filter(|most| most.len() > share)?;
-    most.into_iter().min_by_key(|(since, _)| *since).map(|(_, slot)| slot)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_longest_wait_of_an_address_beyond_its_share_is_chosen() {
-        let now = Instant::now() + Duration::from_secs(100);
-        let chosen = |waits: &[(&str, u64)]| {
-            let wait = |&(from, seconds): &(&str, u64)| {
-                (host_of(from.parse().unwrap()), now - Duration::from_secs(seconds), seconds)
-            };
-            choose(waits.iter().map(wait), 2, now)
-        };
-        assert_eq!(chosen(&[("10.0.0.1", 5), ("10.0.0.1", 7), ("10.0.0.1", 0), ("10.0.0.2", 60)]), None);
-        assert_eq!(chosen(&[("10.0.0.1", 5), ("10.0.0.1", 7), ("::ffff:10.0.0.1", 1), ("10.0.0.2", 60)]), Some(7));
-        assert_eq!(chosen(&[("2001:db8::1", 5), ("2001:db8::2", 7), ("2001:db8::3", 9)]), Some(9));
-        assert_eq!(chosen(&[("2001:db8::1", 5), ("2001:db8::2", 7), ("2001:db8:0:1::3", 9)]), None);
     }
 }

@@ -1,7 +1,5 @@
-//! Measures how long a connection has been waiting for its client: for a request, for the rest of a body, or for room
-//! to send. The wait for a lock or an event does not count.
-//!
-//! A request costs one reading of the clock and a few stores.
+//! Measures how long a connection has been waiting for its client: for its first request, for the rest of a body, or for
+//! room to send. The wait for a lock or an event does not count, and neither does the time between two requests.
 
 use std::{
     io,
@@ -48,10 +46,6 @@ impl Stall {
     /// Whether a request has ever arrived.
     pub(super) fn is_served(&self) -> bool {
         self.served.load(Relaxed)
-    }
-
-    pub(super) fn awaits_request(&self) {
-        self.begin(&self.reading);
     }
 
     pub(super) fn has_request(&self) {

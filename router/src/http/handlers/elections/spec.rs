@@ -69,7 +69,8 @@ pub(crate) fn calls() -> Vec<Operation> {
         "leaderId": "node-a", "electedAt": "2025-12-15T10:00:00.000Z", "fencingToken": 1042, "sessionId": SESSION_ID,
         "lockId": LOCK_ID, "candidates": [], "candidateCount": 0, "revision": 5,
     });
-    let calls = vec![
+    let calls =
+        vec![
         post("elect", "/leader/election/{electionName}", "Campaigns in an election")
             .about("Losing is not an error: `isLeader` is false. A repeated campaign gets the same response.")
             .takes::<Elect>(json!({"candidateId": "node-a", "sessionId": SESSION_ID}))
@@ -82,6 +83,7 @@ pub(crate) fn calls() -> Vec<Operation> {
                     "lockId": LOCK_ID, "fencingToken": 1042, "sessionTtl": 10,
                 }),
             )
+            .waits()
             .refuses(&["cancelled", "id-taken", "mode-mismatch", "request-too-old"])
             .refuses(&["expired", "session-ended", "unknown-session"]),
         get("leader", "/leader/{electionName}", "Shows the leader and the candidates, or the earlier leaders")
@@ -93,7 +95,7 @@ pub(crate) fn calls() -> Vec<Operation> {
         post("resign", "/leader/{electionName}/resign", "Ends a leadership")
             .about("With `sessionId`, the leadership is looked up first.")
             .takes::<Resign>(json!({"sessionId": SESSION_ID}))
-            .demands("anyOf", one_of_both())
+            .numbered().demands("anyOf", one_of_both())
             .writes(true)
             .answers::<Success>(
                 200,
@@ -105,7 +107,7 @@ pub(crate) fn calls() -> Vec<Operation> {
         post("proclaim", "/leader/{electionName}/proclaim", "Changes the id of the leader")
             .about("Streams of the election get the new id. With `sessionId`, the leadership is looked up first.")
             .takes::<Proclaim>(json!({"sessionId": SESSION_ID, "value": "node-a:8080"}))
-            .demands("anyOf", one_of_both())
+            .numbered().demands("anyOf", one_of_both())
             .writes(true)
             .answers::<ProclaimedDoc<'_>>(
                 200,
@@ -138,7 +140,7 @@ pub(crate) fn calls() -> Vec<Operation> {
                 json!({"type": "string"}),
                 json!(format!("id: {TOKEN}\nevent: leader\ndata: {leader}\n\n")),
             )
-            .refuses(&["compacted", "invalid-token", "restored", "too-many-watches"]),
+            .refuses(&["compacted", "invalid-token", "restored", "too-many-connections", "too-many-watches"]),
     ];
     calls.into_iter().map(|call| call.tag("elections")).collect()
 }

@@ -83,7 +83,8 @@ pub(crate) fn calls() -> Vec<Operation> {
         "queuePosition": 0, "waitedMs": 0, "sessionTtl": 10, "revision": 5,
     });
     let grant = &["expired", "foreign-lock-id", "request-too-old", "session-ended", "unknown-session"];
-    let calls = vec![
+    let calls =
+        vec![
         post("acquire", "/locks/{lockName}/acquire", "Acquires a lock")
             .about(
                 "Waiters are served in order, higher priorities first. Locks are not reentrant: a session that holds \
@@ -114,12 +115,13 @@ pub(crate) fn calls() -> Vec<Operation> {
             )
             .writes(true)
             .answers::<Granted>(200, "The session holds the lock.", granted.clone())
+            .waits()
             .refuses(&["held", "wait-timeout", "already-held", "mode-mismatch", "cancelled", "id-taken"])
             .refuses(&["deadlock"])
             .refuses(grant),
         post("release", "/locks/{lockName}/release", "Releases a lock")
             .about("If the grant has ended already, the response is 410 `expired`, and other holders are not affected.")
-            .takes::<Release>(json!({"lockId": LOCK_ID}))
+            .takes::<Release>(json!({"lockId": LOCK_ID})).numbered()
             .writes(true)
             .answers::<Success>(
                 200,
@@ -129,7 +131,7 @@ pub(crate) fn calls() -> Vec<Operation> {
             .refuses(grant),
         post("renew", "/locks/{lockName}/renew", "Extends a lock's lease")
             .about("The fencing token stays the same.")
-            .takes::<Renew>(json!({"lockId": LOCK_ID, "timeout": 30}))
+            .takes::<Renew>(json!({"lockId": LOCK_ID, "timeout": 30})).numbered()
             .writes(true)
             .answers::<Granted>(200, "The lease is extended.", granted)
             .refuses(grant),

@@ -125,6 +125,7 @@ pub(crate) fn calls() -> Vec<Operation> {
                 "The session holds all locks.",
                 json!({"success": true, "locks": [lock("accounts/7"), lock("rates")], "waitedMs": 0}),
             )
+            .waits()
             .refuses(&["held", "wait-timeout", "already-held", "mode-mismatch", "cancelled", "id-taken"])
             .refuses(&["deadlock"])
             .refuses(grant),
@@ -134,6 +135,7 @@ pub(crate) fn calls() -> Vec<Operation> {
                  the response is the refusal of one of them: if possible of one that may still be held.",
             )
             .takes::<ReleaseSet>(json!({"locks": [{"lockName": "accounts/7", "lockId": LOCK_ID}]}))
+            .numbered()
             .within::<HeldMember>()
             .writes(true)
             .answers::<Success>(200, "All locks are released.", json!({"success": true}))

@@ -56,6 +56,7 @@ pub(crate) fn calls() -> Vec<Operation> {
             .takes::<Convert>(json!({"lockId": LOCK_ID, "mode": "shared"}))
             .writes(true)
             .answers::<Granted>(200, "The lock has the new mode.", granted)
+            .waits()
             .refuses(&["held", "wait-timeout", "mode-mismatch", "cancelled", "deadlock"])
             .refuses(&["expired", "foreign-lock-id", "request-too-old", "session-ended", "unknown-session"]),
         get("tree", "/locks:tree", "Shows a hierarchy as a tree")

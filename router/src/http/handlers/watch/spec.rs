@@ -142,7 +142,14 @@ pub(crate) fn calls() -> Vec<Operation> {
                 json!({"type": "string"}),
                 json!(format!("id: {TOKEN}\nevent: granted\ndata: {event}\n\n")),
             )
-            .refuses(&["compacted", "invalid-token", "missing-parameter", "restored", "too-many-watches"]),
+            .refuses(&[
+                "compacted",
+                "invalid-token",
+                "missing-parameter",
+                "restored",
+                "too-many-connections",
+                "too-many-watches",
+            ]),
     ];
     calls.into_iter().map(|call| call.tag("events")).collect()
 }
