@@ -33,7 +33,8 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use self::scenarios::{
-    bank, chaos, config, deadlocks, elastic, elections, faults, services, sets, top, watch, watch_through, webhooks,
+    bank, chaos, config, deadlocks, elastic, elections, faults, fleet, services, sets, top, watch, watch_through,
+    webhooks,
 };
 
 /// The generator allocates for hundreds of thousands of requests and answers a second.
@@ -53,6 +54,7 @@ These start a cluster of their own:
   wardlock-loadtest faults --kills 3 --pauses 3 --cuts 3 --rolling 1
   wardlock-loadtest chaos --duration 60s
   wardlock-loadtest elastic
+  wardlock-loadtest fleet --clients 10000 --waiters 5000
   wardlock-loadtest watch-through --changes 100000 --failovers 10 --reconnects 3
   wardlock-loadtest config --fill 10000
   wardlock-loadtest elections --elections 100
@@ -78,6 +80,7 @@ enum Command {
     Faults(Box<faults::FaultsArgs>),
     Chaos(Box<chaos::ChaosArgs>),
     Elastic(Box<elastic::ElasticArgs>),
+    Fleet(Box<fleet::FleetArgs>),
     Watch(Box<watch::WatchArgs>),
     Webhooks(Box<webhooks::WebhooksArgs>),
     WatchThrough(Box<watch_through::WatchThroughArgs>),
@@ -110,6 +113,7 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Faults(options) => faults::command(&options).await,
         Command::Chaos(options) => chaos::command(&options).await,
         Command::Elastic(options) => elastic::command(&options).await,
+        Command::Fleet(options) => fleet::command(&options).await,
         Command::Watch(options) => watch::command(&options).await,
         Command::Webhooks(options) => webhooks::command(&options).await,
         Command::WatchThrough(options) => watch_through::command(&options).await,

@@ -8,6 +8,7 @@ pub(crate) mod deadlocks;
 pub(crate) mod elastic;
 pub(crate) mod elections;
 pub(crate) mod faults;
+pub(crate) mod fleet;
 pub(crate) mod services;
 pub(crate) mod sets;
 pub(crate) mod top;
@@ -91,7 +92,12 @@ pub(crate) async fn run(
     };
     let result = interruptible(running).await;
     cluster.end_after(result.as_ref().map(|result| &result.failures[..])).await;
-    let ScenarioResult { text, figures, failures } = result?;
+    report(result?, json)
+}
+
+/// Prints a result, and writes its figures.
+fn report(result: ScenarioResult, json: Option<&Path>) -> anyhow::Result<ExitCode> {
+    let ScenarioResult { text, figures, failures } = result;
     print!("{text}");
     for failure in &failures {
         println!("FAILED: {failure}");

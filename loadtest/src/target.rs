@@ -13,7 +13,7 @@
 mod etcd;
 #[cfg(test)]
 pub(crate) mod fake;
-mod http;
+pub(crate) mod http;
 mod keys;
 mod quic;
 #[cfg(feature = "peers")]

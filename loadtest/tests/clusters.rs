@@ -85,6 +85,20 @@ fn faults_measures_the_outage_of_a_killed_node() {
 }
 
 #[test]
+fn a_fleet_with_more_connections_than_the_soft_limit_of_files_is_served() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = loadtest(dir.path(), &["fleet", "--clients", "200", "--open-files", "128", "--addresses", "7"]);
+    let output = command.args(["--shards", "2", "--duration", "1s"]).output().unwrap();
+    assert!(output.status.success(), "{}", text_of(&output));
+    nothing_stays(dir.path());
+
+    let outcome = json(dir.path()).expect("JSON");
+    assert_eq!(outcome["waiters"], 100);
+    assert!(outcome["keepAliveS"]["count"].as_u64() >= Some(200), "{outcome}");
+    assert!(outcome["kibPerConnection"].is_number(), "{outcome}");
+}
+
+#[test]
 fn a_cluster_recovers_from_chaos_without_a_violation() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = loadtest(dir.path(), &["chaos", "--faults", "kill,pause,one-way,mute,loss", "--seed", "5"]);

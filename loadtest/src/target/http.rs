@@ -1,7 +1,7 @@
 //! Wardlock over HTTP and JSON, through a gateway, like applications without a client library.
 
 mod connections;
-mod response;
+pub(crate) mod response;
 
 use std::time::Duration;
 

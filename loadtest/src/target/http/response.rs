@@ -10,19 +10,19 @@ const FIELDS: usize = 64;
 
 /// A whole response.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Response<'a> {
-    pub(super) status: StatusCode,
-    pub(super) body: Cow<'a, [u8]>,
+pub(crate) struct Response<'a> {
+    pub(crate) status: StatusCode,
+    pub(crate) body: Cow<'a, [u8]>,
     /// Whether the connection can take another request.
-    pub(super) is_reusable: bool,
+    pub(crate) is_reusable: bool,
 }
 
 /// The bytes are not the start of a final response.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Malformed;
+pub(crate) struct Malformed;
 
 /// Parses all bytes that have arrived. `closed`: no more will. Returns `None` if the response is incomplete.
-pub(super) fn parse(bytes: &[u8], closed: bool) -> Result<Option<Response<'_>>, Malformed> {
+pub(crate) fn parse(bytes: &[u8], closed: bool) -> Result<Option<Response<'_>>, Malformed> {
     let mut fields = [httparse::EMPTY_HEADER; FIELDS];
     let mut head = httparse::Response::new(&mut fields);
     let Complete(head_bytes) = head.parse(bytes).map_err(|_| Malformed)? else { return Ok(None) };
