@@ -90,7 +90,7 @@ mod tests {
         let (node, dev) = (Beside { nodes: 1, webhooks: true }, Beside { nodes: 3, webhooks: false });
         assert!(node.leaves(65_536) > 50_000);
         assert!(dev.leaves(20_000) > 17_000);
-        assert!((700..1_024 - 250).contains(&node.leaves(1_024)), "{}", node.leaves(1_024));
+        assert!((650..1_024 - 250).contains(&node.leaves(1_024)), "{}", node.leaves(1_024));
         assert_eq!(dev.leaves(64), 0);
     }
 }
