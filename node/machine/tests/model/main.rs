@@ -5,14 +5,20 @@
 //! same state with any division into batches, as a leader, as a follower, and after a restore from a snapshot. See
 //! `model` for the freedoms of the machine, and `lanes` for the four ways.
 //!
-//! `PROPTEST_CASES=100000 cargo test --release -p wardlock-machine --test model` runs it for longer. A failing history
-//! is shortened and printed.
+//! `PROPTEST_CASES=100000 cargo test --release -p wardlock-machine --test model` runs it for longer, and
+//! `PROPTEST_RNG_SEED` with other histories. A failing history is shortened and printed.
 //!
 //! The test `machine` covers work in pages, and bounds of thousands.
 
 #![allow(clippy::disallowed_methods, reason = "the test reads its environment; the machine does not")]
 
-use proptest::{prelude::*, strategy::ValueTree, test_runner::TestRunner};
+use proptest::{
+    prelude::*,
+    sample::Index,
+    strategy::ValueTree,
+    test_runner::{RngSeed, TestRunner},
+};
+use wardlock_machine::Millis;
 
 mod answers;
 mod configs;
@@ -32,6 +38,7 @@ mod trees;
 mod window;
 
 use coverage::Coverage;
+use ops::{Asks, Entry, History, Op, Passes, Picks, Terms, Theme};
 
 /// The number of histories if the environment does not set it.
 const CASES: u32 = 400;
@@ -59,6 +66,29 @@ proptest! {
     fn the_machine_agrees_with_the_model(history in ops::history()) {
         lanes::run(&history, &mut Coverage::default())?;
     }
+}
+
+/// Upgrades have the highest priority, and a candidate may ask for it, too.
+#[test]
+fn a_candidate_with_the_highest_priority_is_no_upgrade() {
+    let (lock, election, wait, highest) = (0, 3, Millis(60_000), 9);
+    let acquire = |who, on, odd| {
+        let terms = Terms { mode: 3, lease: None, wait, priority: 0, delay: Millis(0), metadata: false, odd };
+        Op::Acquire { who, on, terms, asks: Asks::NextKeyed }
+    };
+    let mut ops = Vec::from([0, 1, 2].map(|who| Op::Admit { who, odd: false }));
+    ops.extend([acquire(0, election, 99), acquire(1, election, highest), acquire(0, lock, 99), acquire(2, lock, 99)]);
+    ops.push(Op::Convert { who: 0, on: lock, picks: Picks::Own, mode: 1, wait, asks: Asks::NextKeyed });
+    let cut = any::<Index>().new_tree(&mut TestRunner::deterministic()).expect("an index").current();
+    let entry = Entry { passes: Passes::By(0), wall: 0, new_term: false, epoch: 0, ops, cut, restore: true };
+    let history = History { theme: Theme::Everything, entries: vec![entry] };
+    lanes::run(&history, &mut Coverage::default()).expect("machine and model differ");
+}
+
+/// Cargo sets the seed for all tests of the workspace.
+#[test]
+fn property_tests_have_a_fixed_seed() {
+    assert!(matches!(ProptestConfig::default().rng_seed, RngSeed::Fixed(_)), "see `.cargo/config.toml`");
 }
 
 /// The histories are always the same here, so the counts depend on the generator alone.

@@ -314,7 +314,9 @@ impl Model {
 
     /// A waiting upgrade that would deadlock with this one.
     fn rival(&self, held: &Holding, mode: Mode) -> Option<Waiter> {
-        let mut upgrades: Vec<&Waiter> = self.waiting.iter().filter(|waiter| waiter.ask.priority == i32::MAX).collect();
+        // A candidate of an election may have this priority, too.
+        let is_upgrade = |waiter: &&Waiter| waiter.ask.key.kind == Kind::Lock && waiter.ask.priority == i32::MAX;
+        let mut upgrades: Vec<&Waiter> = self.waiting.iter().filter(is_upgrade).collect();
         upgrades.sort_by_key(|waiter| (waiter.ask.session, waiter.ask.key.clone()));
         let rival = upgrades.into_iter().filter(|waiter| waiter.ask.session != held.session()).find(|waiter| {
             let has = self.holders(&waiter.ask.key).find(|other| other.session() == waiter.ask.session);
