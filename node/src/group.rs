@@ -30,6 +30,7 @@ use std::{
 };
 
 use tokio_util::sync::CancellationToken;
+use wardlock_machine::{Usage, UsageScan};
 use wardlock_placement::{GroupId, ReplicaId};
 use wardlock_router::link::Replier;
 use wardlock_wire::Op;
@@ -77,5 +78,23 @@ impl Group {
     /// Whether this replica leads a shard and has applied all entries of earlier leaders.
     pub fn is_serving(&self) -> bool {
         self.leader_view.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// The use of the shard's limits. The node serves its calls between the steps of the count. `None` for the placement
+    /// group.
+    pub async fn usage(&self) -> Option<Usage> {
+        let mut scan = UsageScan::default();
+        loop {
+            if let Some(usage) = self.replica.machine(|machine| machine.scan_usage(&mut scan))? {
+                return Some(usage);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// The same for another thread. Entries are applied between the steps.
+    pub fn usage_blocking(&self) -> Option<Usage> {
+        let mut scan = UsageScan::default();
+        std::iter::from_fn(|| self.replica.machine(|machine| machine.scan_usage(&mut scan))).flatten().next()
     }
 }

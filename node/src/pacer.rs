@@ -6,6 +6,7 @@
 //!
 //! A wave only delays a start. A read round still begins after its reads have arrived.
 
+mod budget;
 mod schedule;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,10 +14,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::{sync::Notify, time::Instant};
 
 use self::schedule::Schedule;
-pub use self::schedule::Wave;
+pub use self::{
+    budget::{Allowance, WriteBudget},
+    schedule::Wave,
+};
 
 /// The pacer of a node. Runners wait for waves, and one task ([`Pacer::run`]) starts them.
 pub struct Pacer {
+    /// The budget for large writes.
+    pub budget: WriteBudget,
     schedule: Mutex<Schedule>,
     /// The next wave may be due sooner.
     changed: Notify,
@@ -36,7 +42,13 @@ pub struct UnderWay {
 impl Default for Pacer {
     fn default() -> Pacer {
         let schedule = Mutex::new(Schedule::new(Instant::now()));
-        Pacer { schedule, changed: Notify::new(), any_wave: Notify::new(), full_wave: Notify::new() }
+        Pacer {
+            budget: WriteBudget::default(),
+            schedule,
+            changed: Notify::new(),
+            any_wave: Notify::new(),
+            full_wave: Notify::new(),
+        }
     }
 }
 

@@ -8,7 +8,10 @@
 //! version. So a client that compares versions before a change cannot mistake another value for the one that it has
 //! read.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Bound,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -121,9 +124,9 @@ pub(crate) struct Configs {
     /// Index: the history, by revision.
     #[serde(skip)]
     old: BTreeMap<Revision, Name>,
-    /// Index: the number of paths with a value.
+    /// Index: the paths with a value.
     #[serde(skip)]
-    live: usize,
+    live: BTreeSet<Name>,
     /// Index: the bytes of the present values.
     #[serde(skip)]
     live_bytes: usize,
@@ -152,7 +155,7 @@ impl SpaceNeeded {
 impl Configs {
     /// The number of paths with a value.
     pub(crate) fn live(&self) -> usize {
-        self.live
+        self.live.len()
     }
 
     /// The bytes of the present values and of the history.
@@ -181,20 +184,9 @@ impl Configs {
         self.paths.get(path).into_iter().flat_map(|versions| versions.0.iter().rev())
     }
 
-    /// The paths with a value that start with `prefix` and come after `after`, in order.
-    pub(crate) fn named<'a>(
-        &'a self,
-        prefix: &'a str,
-        after: Option<&str>,
-    ) -> impl Iterator<Item = (&'a Name, &'a Entry)> {
-        use std::ops::Bound;
-        let from = match after {
-            Some(after) if after >= prefix => Bound::Excluded(Name::bound(after)),
-            _ => Bound::Included(Name::bound(prefix)),
-        };
-        let starting = self.paths.range((from, Bound::Unbounded));
-        let starting = starting.take_while(move |(name, _)| name.as_str().starts_with(prefix));
-        starting.filter_map(|(name, versions)| Some((name, versions.current()?)))
+    /// The paths with a value from a bound on, in order.
+    pub(crate) fn paths(&self, from: Bound<Name>) -> impl Iterator<Item = &Name> {
+        self.live.range((from, Bound::Unbounded))
     }
 
     /// The version that the next change of a path gets.
@@ -226,7 +218,7 @@ impl Configs {
         if self.live_bytes + self.reserved.bytes + need.bytes > limits::CONFIG_BYTES {
             return Some(Limit::ConfigBytes);
         }
-        (self.live + self.reserved.paths + need.paths > limits::CONFIGS).then_some(Limit::Configs)
+        (self.live.len() + self.reserved.paths + need.paths > limits::CONFIGS).then_some(Limit::Configs)
     }
 
     pub(crate) fn reserve(&mut self, need: SpaceNeeded) {
@@ -257,7 +249,9 @@ impl Configs {
         assert!(kept, "invariant 10: a transaction was promised another version of {path}");
         if let Some(replaced) = versions.0.back().filter(|last| last.content.is_some()) {
             let bytes = replaced.bytes(path);
-            self.live -= 1;
+            if content.is_none() {
+                self.live.remove(path);
+            }
             self.live_bytes -= bytes;
             self.old_bytes += bytes;
             self.old.insert(replaced.revision, path.clone());
@@ -295,7 +289,7 @@ impl Configs {
     fn index(&mut self, path: &Name, entry: &Entry, is_last: bool) {
         let bytes = entry.bytes(path);
         if is_last && entry.content.is_some() {
-            self.live += 1;
+            self.live.insert(path.clone());
             self.live_bytes += bytes;
         } else {
             self.old_bytes += bytes;
@@ -334,7 +328,7 @@ impl Configs {
         self.paths = paths;
         sound
             && self.old_bytes <= limits::CONFIG_OLD_BYTES
-            && self.live <= limits::CONFIGS
+            && self.live.len() <= limits::CONFIGS
             && self.live_bytes <= limits::CONFIG_BYTES
             && self.requests.is_sound(now)
     }
@@ -396,7 +390,7 @@ impl Configs {
             if self.live_bytes + self.reserved.bytes - replaced + bytes > limits::CONFIG_BYTES {
                 return CachedOutcome::Limit(Limit::ConfigBytes);
             }
-            if version == Version(0) && self.live + self.reserved.paths >= limits::CONFIGS {
+            if version == Version(0) && self.live.len() + self.reserved.paths >= limits::CONFIGS {
                 return CachedOutcome::Limit(Limit::Configs);
             }
         }

@@ -70,6 +70,11 @@ impl<A> DedupTable<A> {
         self.answers.range(first..=last).map(|(request, _)| *request).filter(move |request| !is_over(request))
     }
 
+    /// Whether a request has an outcome that is valid at `now`.
+    pub(crate) fn has(&self, request: u128, now: Stamp) -> bool {
+        self.between(request, request, now).next().is_some()
+    }
+
     /// Whether a decoded table is possible at `now`.
     pub(crate) fn is_sound(&self, now: Stamp) -> bool {
         let life = now.after(limits::KEY_LIFE);

@@ -66,7 +66,7 @@ pub enum What {
         /// The value's length in bytes.
         size: u32,
         /// The value, if the version is still stored, the value has at most
-        /// [`limits::EVENT_VALUE_BYTES`](crate::limits::EVENT_VALUE_BYTES), and the page has room. The state stores
+        /// [`limits::EVENT_VALUE_BYTES`](crate::limits::EVENT_VALUE_BYTES). The state stores
         /// each value once, not with its event.
         value: Option<Blob>,
     },

@@ -148,17 +148,17 @@ impl Events {
                 (None, _) => others.next(),
             };
             let Some(mut event) = next.map(PackedEvent::unpack) else { return Ok(EventPage { events, upto: now }) };
-            if events.len() >= limit || event.bytes() > left {
+            let mut bytes = event.bytes();
+            if let What::Configured { version, value, .. } = &mut event.what {
+                let stored = value_of(&event.key.name, *version, event.revision);
+                *value = stored.filter(|value| value.len() <= limits::EVENT_VALUE_BYTES).cloned();
+                bytes += value.as_ref().map_or(0, |value| value.len());
+            }
+            if events.len() >= limit || bytes > left {
                 let upto = events.last().map_or(after, |last: &Event| last.revision);
                 return Ok(EventPage { events, upto });
             }
-            left -= event.bytes();
-            if let What::Configured { version, value, .. } = &mut event.what {
-                *value = value_of(&event.key.name, *version, event.revision)
-                    .cloned()
-                    .filter(|value| value.len() <= limits::EVENT_VALUE_BYTES.min(left));
-                left -= value.as_ref().map_or(0, |value| value.len());
-            }
+            left -= bytes;
             events.push(event);
         }
     }

@@ -66,6 +66,10 @@
 //! deadlines) are B-trees; a command touches them if a name is new or a lease changes. An attached session takes some 160
 //! bytes, a held lock some 320, indexes included. `examples/apply.rs` measures each kind of command.
 //!
+//! Each filter of a list has an index, and a list jumps over the names that its viewer may not see. So a query's work
+//! grows with its page, not with the shard. Only the locks of one session, the instances of one service and the stored
+//! events are searched, and each of these has a limit. Counts over a whole shard proceed in steps.
+//!
 //! # Not done here
 //!
 //! Names are not hashed: the leader checks that they are in the shard's range, and `apply` that the range has not changed
@@ -78,18 +82,20 @@
 //!
 //! - values: `blob` `secret` `small_deque` `thin_deque` `time` `limits` `ids` `counters` `table` `terms` `instance`
 //! - messages: `past` `waits` `event` `command` `effects` `query` `viewer`
-//! - locks: `dedup` `packed_client` `grant` `holders` `queue` `lock` `tree` `deadlines` `locks`
+//! - locks: `dedup` `packed_client` `grant` `holders` `queue` `lock` `tree` `deadlines` `awaited` `locks`
 //! - checks: `fields` `facts`
 //! - beside the locks: `txns` `session` `events` `config` `hooks`
 //! - sessions and their locks: `links` `attached_session` `sets` `trail` `lock_manager` `services`
-//! - the whole: `machine` `reuse` `owners` `snapshot` `usage` `view`
+//! - the whole: `machine` `reuse` `owners` `holdings` `cost` `snapshot` `usage` `view`
 
 #![forbid(unsafe_code)]
 
 mod attached_session;
+mod awaited;
 mod blob;
 pub mod command;
 mod config;
+mod cost;
 mod counters;
 mod deadlines;
 mod dedup;
@@ -100,6 +106,7 @@ mod facts;
 mod fields;
 mod grant;
 mod holders;
+mod holdings;
 mod hooks;
 pub mod ids;
 mod instance;
@@ -138,11 +145,11 @@ pub use command::*;
 pub use effects::{AnsweredWaiter, Contended, Effects};
 pub use event::*;
 pub use facts::{CommandFacts, QueryTarget};
+pub use holdings::{CountCursor, Holdings};
 pub use hooks::HookWork;
 pub use ids::*;
 pub use instance::*;
 pub use machine::{Attachment, Machine};
-pub use owners::Holdings;
 pub use past::PastGrant;
 pub use query::*;
 pub use reuse::{KEY_RECORD, keyed_request};
@@ -150,7 +157,7 @@ pub use secret::Secret;
 pub use snapshot::RestoreError;
 pub use terms::*;
 pub use tree::{NoPath, check_path};
-pub use usage::{LimitUse, Usage};
+pub use usage::{LimitUse, Usage, UsageScan};
 pub use viewer::{SeesAll, Viewer};
 pub use waits::*;
 

@@ -124,6 +124,8 @@ pub const RELEASED_PER_SESSION: usize = 64;
 pub const ENDED_SESSIONS: usize = 10_000;
 /// The most work of one `Tick`, one `DropSession` or one list. The next one continues.
 pub const PAGE: usize = 1_000;
+/// Maximum number of entries that one step of a count over a whole shard visits.
+pub const SCAN: usize = 4_096;
 /// The most bytes of the texts of one answer, so that it fits its frame. An answer with more holders, waiters or
 /// sessions shows the first of them. A list shows at least the first holder of each object, without metadata.
 pub const ANSWER_BYTES: usize = 3 << 19;

@@ -65,3 +65,12 @@ impl DerefMut for Waits {
         self.0.get_or_insert_default()
     }
 }
+
+/// Keeps the first `count` entries in the order of their keys, and sorts only these.
+pub(crate) fn keep_first<T, K: Ord>(entries: &mut Vec<T>, count: usize, key: impl Fn(&T) -> K) {
+    if entries.len() > count {
+        entries.select_nth_unstable_by_key(count, &key);
+        entries.truncate(count);
+    }
+    entries.sort_unstable_by_key(key);
+}

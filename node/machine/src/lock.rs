@@ -23,6 +23,9 @@ pub(crate) struct Lock {
     /// Its handle is in the row of resting ones; see `locks`.
     #[serde(skip)]
     pub(crate) queued: bool,
+    /// It is among the names without a holder; see `locks`.
+    #[serde(skip)]
+    pub(crate) is_unheld: bool,
     /// The number of reservations: the first waiters in the queue (invariant 16).
     #[serde(skip)]
     pub(crate) reserved: u32,

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     attached_session::AttachedSession,
+    awaited::Awaited,
     command::Outcome,
     counters::Counters,
     deadlines::Deadlines,
@@ -43,6 +44,7 @@ pub(crate) struct LockManager {
     pub(crate) grants: Table<Token, LockHandle>,
     pub(crate) events: Events,
     pub(crate) deadlines: Deadlines,
+    pub(crate) awaited: Awaited,
     pub(crate) counts: Counts,
     pub(crate) sets: Sets,
     /// The work that the running command leaves at other locks. Empty between two commands.
@@ -305,7 +307,9 @@ impl LockManager {
         let new = self.attached[waiter.ask.attachment].waits.add(at, waiter.place);
         assert!(new, "invariant 6: a session waits for {} twice", key.name);
         self.counts.waiters += 1;
-        self.counts.serial_waiters += u64::from(self.holder(&waiter.ask).is_serial());
+        let is_serial = self.holder(&waiter.ask).is_serial();
+        self.counts.serial_waiters += u64::from(is_serial);
+        self.awaited.add(key, is_serial || matches!(waiter.ask.mode, Mode::Tree(_)));
         if let Mode::Tree(mode) = waiter.ask.mode {
             self.trees.wait(&key.name, waiter.ask.session, mode, waiter.place);
         }
@@ -334,7 +338,9 @@ impl LockManager {
         self.deadlines.remove_wait(waiter.until, waiter.place, entry.key);
         self.attached[waiter.ask.attachment].waits.remove(entry.at);
         self.counts.waiters -= 1;
-        self.counts.serial_waiters -= u64::from(self.holder(&waiter.ask).is_serial());
+        let is_serial = self.holder(&waiter.ask).is_serial();
+        self.counts.serial_waiters -= u64::from(is_serial);
+        self.awaited.remove(entry.key, is_serial || matches!(waiter.ask.mode, Mode::Tree(_)));
         if let Mode::Tree(_) = waiter.ask.mode {
             self.trees.leave(&entry.key.name, waiter.ask.session);
         }

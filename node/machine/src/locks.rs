@@ -5,7 +5,7 @@
 //! neither in answers nor in snapshots, and their number is bounded.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     ops::Bound,
 };
 
@@ -22,8 +22,10 @@ const RESTING: usize = 512;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Locks {
     table: Table<Key, Lock>,
-    /// The names in the table, resting ones included.
-    names: BTreeSet<Key>,
+    /// The locks that are held or rest.
+    names: BTreeMap<Key, LockHandle>,
+    /// All others: they have only waiters or a lock-delay. A list of held locks does not visit them.
+    unheld: BTreeMap<Key, LockHandle>,
     /// Handles of idle locks, the longest idle first, each once. Some may be in use again.
     resting: VecDeque<LockHandle>,
 }
@@ -50,8 +52,22 @@ impl Locks {
 
     /// Adds a name that has no handle.
     pub(crate) fn enter(&mut self, key: Key, lock: Lock) -> LockHandle {
-        self.names.insert(key.clone());
-        self.table.insert(key, lock)
+        let at = self.table.insert(key.clone(), lock);
+        self.names.insert(key, at);
+        self.reindex(at);
+        at
+    }
+
+    /// Moves a lock that may have changed to the ordered set where it belongs.
+    pub(crate) fn reindex(&mut self, at: LockHandle) {
+        let (key, lock) = self.table.entry_mut(at);
+        let is_unheld = lock.holders.is_empty() && !lock.is_idle();
+        if std::mem::replace(&mut lock.is_unheld, is_unheld) != is_unheld {
+            let (names, unheld) = (&mut self.names, &mut self.unheld);
+            let (from, to) = if is_unheld { (names, unheld) } else { (unheld, names) };
+            let (key, at) = from.remove_entry(key).expect("invariant 6: a lock is in its ordered set");
+            to.insert(key, at);
+        }
     }
 
     /// Puts an idle lock to rest. If too many are at rest, the oldest loses its handle.
@@ -76,18 +92,34 @@ impl Locks {
         }
     }
 
-    /// The locks in use from a bound on, in the order of their names.
-    pub(crate) fn range(&self, from: Bound<Key>) -> impl Iterator<Item = (&Key, &Lock)> {
-        self.names.range((from, Bound::Unbounded)).filter_map(|key| Some((key, self.get(key)?)))
+    /// The number of locks, resting ones included.
+    pub(crate) fn len(&self) -> usize {
+        self.table.len()
     }
 
-    /// All locks, resting ones included. See [`Table::unordered`].
-    pub(crate) fn unordered(&self) -> impl Iterator<Item = (&Key, &Lock)> {
-        self.table.unordered()
+    /// The locks in use from a bound on, in the order of their names.
+    pub(crate) fn range(&self, from: Bound<Key>) -> impl Iterator<Item = (&Key, &Lock)> {
+        let mut unheld = self.unheld.range((from.clone(), Bound::Unbounded)).peekable();
+        let mut held = self.held(from).peekable();
+        std::iter::from_fn(move || {
+            let before = unheld.next_if(|(key, _)| held.peek().is_none_or(|(next, _)| key < next));
+            before.map(|(key, at)| (key, &self.table[*at])).or_else(|| held.next())
+        })
+    }
+
+    /// The same for the locks with a holder.
+    pub(crate) fn held(&self, from: Bound<Key>) -> impl Iterator<Item = (&Key, &Lock)> {
+        let locks = self.names.range((from, Bound::Unbounded)).map(|(key, at)| (key, &self.table[*at]));
+        locks.filter(|(_, lock)| !lock.is_idle())
+    }
+
+    /// The places of all locks from this one on, resting ones included. See [`Table::at_places`].
+    pub(crate) fn at_places(&self, from: usize) -> impl Iterator<Item = Option<(&Key, &Lock)>> {
+        self.table.at_places(from)
     }
 
     /// All locks in use, in the order of their names.
     pub(crate) fn sorted(&self) -> Vec<(&Key, &Lock)> {
-        self.names.iter().filter_map(|key| Some((key, self.get(key)?))).collect()
+        self.range(Bound::Unbounded).collect()
     }
 }

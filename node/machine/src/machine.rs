@@ -264,8 +264,10 @@ impl Machine {
         let (key, lock) = self.locks.entry_mut(at);
         let mut entry = LockEntry { at, key, lock };
         let result = work(&mut self.manager, &mut entry);
-        if entry.lock.is_idle() {
-            self.manager.vanish(entry.lock);
+        self.locks.reindex(at);
+        let lock = self.locks.entry(at).1;
+        if lock.is_idle() {
+            self.manager.vanish(lock);
             self.locks.rest(at);
         }
         while self.manager.trails.is_too_much() {

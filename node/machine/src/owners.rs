@@ -1,23 +1,16 @@
-//! The owners of sessions and webhooks, and the sums that quotas limit. The node decides by them; `apply` never does.
-
-use std::ops::Bound;
+//! The owners of sessions and webhooks. The node decides by them; `apply` never does.
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Acquire, Command, Convert, Reserve, fields, ids::*, machine::Machine, sets::part_id, terms::Mode};
-
-/// The things that one owner or one prefix has in a shard.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Holdings {
-    /// Sessions at home.
-    pub sessions: u64,
-    /// Grants of locks and elections.
-    pub grants: u64,
-    /// Waiting requests.
-    pub waiters: u64,
-    /// The bytes of configuration values.
-    pub bytes: u64,
-}
+use crate::{
+    command::{Acquire, Command, Convert, Reserve},
+    fields,
+    ids::*,
+    machine::Machine,
+    sets::part_id,
+    terms::Mode,
+    viewer::Viewer,
+};
 
 /// All owners, as a snapshot stores them.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
@@ -41,6 +34,12 @@ impl Machine {
         self.session_owner(self.services.get(service, instance)?.session)
     }
 
+    /// The identity that opened the session of a present grant.
+    pub fn grant_owner(&self, token: Token) -> Option<&Name> {
+        let held = self.locks.entry(*self.manager.grants.get(&token)?).1.holder(token)?;
+        self.manager.attached[held.ask.attachment].owner.as_deref()
+    }
+
     /// The identity that created a webhook. The outer `None`: there is no such webhook.
     pub fn hook_owner(&self, hook: &Name) -> Option<Option<&Name>> {
         self.hooks.get(hook).map(|hook| hook.owner.as_ref())
@@ -52,28 +51,9 @@ impl Machine {
         open.filter_map(|(id, session)| Some((id, session.owner.as_ref()?)))
     }
 
-    /// The holdings of each session with an owner, in no order. A session may come twice, with different parts.
-    pub fn holdings_by_owner(&self) -> impl Iterator<Item = (&Name, Holdings)> {
-        let at_home = self.owned_sessions().map(|(_, owner)| (owner, Holdings { sessions: 1, ..Holdings::default() }));
-        let busy = self.manager.attached.unordered().filter(|(_, attached)| attached.entries() > 0);
-        at_home.chain(busy.filter_map(|(_, attached)| {
-            let (grants, waiters) = (attached.held.len() as u64, attached.waits.len() as u64);
-            Some((attached.owner.as_deref()?, Holdings { grants, waiters, ..Holdings::default() }))
-        }))
-    }
-
-    /// The holdings under the names that start with `prefix`, in O(their number).
-    pub fn holdings_under(&self, prefix: &str) -> Holdings {
-        let mut sum = Holdings::default();
-        for kind in [Kind::Lock, Kind::Election] {
-            let from = self.locks.range(Bound::Included(Key { kind, name: Name::bound(prefix) }));
-            for (_, lock) in from.take_while(|(key, _)| key.kind == kind && key.name.as_str().starts_with(prefix)) {
-                sum.grants += lock.holder_count() as u64;
-                sum.waiters += lock.queue.len() as u64;
-            }
-        }
-        let values = self.configs.named(prefix, None).filter_map(|(_, entry)| entry.content.as_ref());
-        Holdings { bytes: values.map(|content| content.value.len() as u64).sum(), ..sum }
+    /// The sessions at home whose owners the viewer sees, owner by owner.
+    pub fn sessions_seen_by<'a>(&'a self, viewer: &'a dyn Viewer) -> impl Iterator<Item = SessionId> {
+        self.home.by_owner().filter(|(owner, _)| viewer.sees_session(Some(owner))).flat_map(|(_, ids)| ids).copied()
     }
 
     /// Whether a lock or an election has a holder or a waiter.
@@ -136,6 +116,7 @@ impl Machine {
         for (session, owner) in owners.home {
             set(&mut self.home.get_mut(session)?.owner, owner)?;
         }
+        self.home.index_owners();
         for (session, owner) in owners.attached {
             let at = self.manager.attached.find(&session)?;
             set(&mut self.manager.attached[at].owner, owner)?;

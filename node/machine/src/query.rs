@@ -29,7 +29,7 @@ pub enum Query {
         kind: Kind,
         /// The beginning of the names.
         prefix: String,
-        /// Only held objects (`true`), or only free ones with waiters (`false`).
+        /// Only objects with a holder (`true`), or only those with waiters, held or not (`false`).
         held: Option<bool>,
         /// Only objects that this session holds or waits for.
         session: Option<SessionId>,

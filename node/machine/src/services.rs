@@ -151,18 +151,9 @@ impl Services {
         self.services.get(service)?.instances.get(id)
     }
 
-    /// The services that start with `prefix` and come after `after`, in order.
-    pub(crate) fn named<'a>(
-        &'a self,
-        prefix: &'a str,
-        after: Option<&str>,
-    ) -> impl Iterator<Item = (&'a Name, &'a Service)> {
-        let from = match after {
-            Some(after) if after >= prefix => Bound::Excluded(Name::bound(after)),
-            _ => Bound::Included(Name::bound(prefix)),
-        };
-        let starting = self.services.range((from, Bound::Unbounded));
-        starting.take_while(move |(name, _)| name.as_str().starts_with(prefix))
+    /// The services from a bound on, in order.
+    pub(crate) fn range(&self, from: Bound<Name>) -> impl Iterator<Item = (&Name, &Service)> {
+        self.services.range((from, Bound::Unbounded))
     }
 
     /// Stores an instance. Returns the one that it replaces.

@@ -74,6 +74,9 @@ pub(crate) struct HomeSessions {
     /// Index: the number of silent sessions.
     #[serde(skip)]
     silent: usize,
+    /// Index: the sessions of each owner.
+    #[serde(skip)]
+    owned: BTreeMap<Name, BTreeSet<SessionId>>,
 }
 
 impl HomeSessions {
@@ -98,6 +101,18 @@ impl HomeSessions {
         use std::ops::Bound::*;
         let from = after.map_or(Unbounded, Excluded);
         self.sessions.range((from, Unbounded)).map(|(id, session)| (*id, session))
+    }
+
+    /// Each owner with its sessions.
+    pub(crate) fn by_owner(&self) -> impl Iterator<Item = (&Name, &BTreeSet<SessionId>)> {
+        self.owned.iter()
+    }
+
+    /// Builds the index of the owners, after these are restored.
+    pub(crate) fn index_owners(&mut self) {
+        for (id, owner) in self.sessions.iter().filter_map(|(id, session)| Some((id, session.owner.as_ref()?))) {
+            self.owned.entry(owner.clone()).or_default().insert(*id);
+        }
     }
 
     pub(crate) fn closing(&self) -> impl Iterator<Item = (SessionId, EndReason, &Session)> {
@@ -163,6 +178,9 @@ impl HomeSessions {
         }
         let created = cx.wall;
         let shards = Vec::new();
+        if let Some(owner) = &owner {
+            self.owned.entry(owner.clone()).or_default().insert(session);
+        }
         let new = Session { holder, created, remaining: None, until: None, shards, closing: None, owner };
         self.sessions.insert(session, new);
         cx.note(|effects| effects.opened.push(session));
@@ -252,6 +270,13 @@ impl HomeSessions {
         assert!(known.closing.is_some(), "session {session} ended without having closed");
         assert!(known.shards.is_empty(), "session {session} ended while shards still held its grants");
         self.closing.remove(&session);
+        if let Some(owner) = &known.owner {
+            let sessions = self.owned.get_mut(owner).expect("invariant 6: an owner is indexed");
+            sessions.remove(&session);
+            if sessions.is_empty() {
+                self.owned.remove(owner);
+            }
+        }
         let new = self.ended_set.insert(session);
         assert!(new, "invariant 7: session {session} ended twice");
         self.ended.push_back(session);

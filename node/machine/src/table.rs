@@ -301,6 +301,17 @@ impl<K: Keyed, V> Table<K, V> {
         self.chunks[at.0 as usize / Self::CHUNK][at.0 as usize % Self::CHUNK].take().expect("it was just found")
     }
 
+    /// The number of places, free ones included.
+    pub(crate) fn places(&self) -> usize {
+        self.len + self.free.len()
+    }
+
+    /// The places from this one on, each with its entry unless it is free. See [`Table::unordered`] for their order.
+    pub(crate) fn at_places(&self, from: usize) -> impl Iterator<Item = Option<(&K, &V)>> {
+        let cells = self.chunks.iter().skip(from / Self::CHUNK).flatten().skip(from % Self::CHUNK);
+        cells.map(|cell| cell.as_ref().map(|(key, value)| (key, value)))
+    }
+
     /// All entries, in an order that differs between replicas: nothing in the state may depend on it.
     pub(crate) fn unordered(&self) -> impl Iterator<Item = (&K, &V)> {
         self.chunks.iter().flatten().flatten().map(|(key, value)| (key, value))

@@ -26,21 +26,55 @@ pub struct Usage {
     pub limits: Vec<LimitUse>,
 }
 
+/// The progress of [`Machine::scan_usage`].
+#[derive(Clone, Debug, Default)]
+pub struct UsageScan {
+    /// The next place in the table of locks.
+    lock: usize,
+    /// The next place in the table of attached sessions.
+    session: usize,
+    holders: usize,
+    waiters: usize,
+    of_session: usize,
+    waiter: Option<Stamp>,
+    contended_hold: Option<Stamp>,
+}
+
 impl Machine {
     /// Visits every lock, waiter and attached session once. An index would make this cheaper and every command dearer.
     pub fn usage(&self) -> Usage {
-        let earlier = |a: Option<Stamp>, b: Option<Stamp>| a.into_iter().chain(b).min();
-        let (mut holders, mut waiters, mut waiter, mut contended_hold) = (0, 0, None, None);
-        for (key, lock) in self.locks.unordered() {
-            holders = holders.max(lock.taken());
-            waiters = waiters.max(lock.queue.len());
-            if !lock.queue.is_empty() && key.kind == Kind::Lock {
-                waiter = earlier(waiter, lock.queue.iter().map(|waiter| waiter.since).min());
-                contended_hold = earlier(contended_hold, lock.holders.first().map(|held| held.granted));
+        let mut scan = UsageScan::default();
+        loop {
+            if let Some(usage) = self.scan_usage(&mut scan) {
+                return usage;
             }
         }
+    }
+
+    /// One step of [`Machine::usage`], which visits about [`limits::SCAN`] entries. The last step returns the result.
+    /// The shard may change between two steps.
+    pub fn scan_usage(&self, scan: &mut UsageScan) -> Option<Usage> {
+        let earlier = |a: Option<Stamp>, b: Option<Stamp>| a.into_iter().chain(b).min();
         let (manager, txns) = (&self.manager, &self.txns);
-        let of_session = manager.attached.unordered().map(|(_, session)| session.entries()).max().unwrap_or(0);
+        let mut left = limits::SCAN;
+        for place in self.locks.at_places(scan.lock) {
+            left = left.checked_sub(1)?;
+            scan.lock += 1;
+            let Some((key, lock)) = place else { continue };
+            scan.holders = scan.holders.max(lock.taken());
+            scan.waiters = scan.waiters.max(lock.queue.len());
+            if !lock.queue.is_empty() && key.kind == Kind::Lock {
+                left = left.saturating_sub(lock.queue.len());
+                scan.waiter = earlier(scan.waiter, lock.queue.iter().map(|waiter| waiter.since).min());
+                scan.contended_hold = earlier(scan.contended_hold, lock.holders.first().map(|held| held.granted));
+            }
+        }
+        for place in manager.attached.at_places(scan.session) {
+            left = left.checked_sub(1)?;
+            scan.session += 1;
+            scan.of_session = scan.of_session.max(place.map_or(0, |(_, session)| session.entries()));
+        }
+        let UsageScan { holders, waiters, of_session, waiter, contended_hold, .. } = *scan;
         let limit = |name, used: usize, most: usize| LimitUse { name, used: used as u64, most: most as u64 };
         let limits = vec![
             limit("sessions", self.home.len(), limits::SESSIONS),
@@ -59,6 +93,6 @@ impl Machine {
             limit("transaction_parts", txns.len(), limits::TXN_PARTS),
             limit("transaction_bytes", txns.bytes, limits::TXN_STANDING_BYTES),
         ];
-        Usage { waiter, contended_hold, prepared: txns.standing.first().map(|(since, ..)| *since), limits }
+        Some(Usage { waiter, contended_hold, prepared: txns.standing.first().map(|(since, ..)| *since), limits })
     }
 }

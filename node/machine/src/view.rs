@@ -1,19 +1,30 @@
 //! The queries of the machine.
 
-use std::ops::Bound;
+use std::{collections::BinaryHeap, ops::Bound};
 
 use crate::{
     command::DeadLetter,
     hooks::Hook,
     ids::*,
     limits,
+    links::keep_first,
     lock::Lock,
     machine::Machine,
     query::*,
     queue::SetRole,
+    session::Session,
     terms::Mode,
-    viewer::{SeesAll, Viewer},
+    viewer::{SeesAll, Viewer, seen},
 };
+
+/// The conditions of a list of locks or elections.
+struct Filter<'a> {
+    kind: Kind,
+    prefix: &'a str,
+    held: Option<bool>,
+    after: Option<&'a str>,
+    viewer: &'a dyn Viewer,
+}
 
 impl Machine {
     /// Answers a query from the present state, and hides nothing.
@@ -26,30 +37,15 @@ impl Machine {
         match query {
             Query::Object { key } => Answer::Object(self.object_in(key, viewer, &mut AnswerBudget::default())),
             Query::List { kind, prefix, held, session, after, limit } => {
-                let wanted = |lock: &Lock| match held {
-                    None => true,
-                    Some(true) => lock.holder_count() > 0,
-                    Some(false) => lock.holder_count() == 0 && !lock.queue.is_empty(),
+                let filter = Filter { kind: *kind, prefix, held: *held, after: after.as_deref(), viewer };
+                let locks = match session {
+                    None => self.named(&filter, page(*limit)),
+                    Some(session) => self.of_session(*session, &filter, page(*limit)),
                 };
-                let page = page(*limit);
                 let mut room = AnswerBudget::default();
-                let shown = |(key, lock): (&Key, &Lock)| self.object(key, lock, limits::SHOWN, &mut room);
-                let list = match session {
-                    None => self
-                        .named(*kind, prefix, after.as_deref())
-                        .filter(|(key, lock)| wanted(lock) && viewer.sees_key(key))
-                        .take(page)
-                        .map(shown)
-                        .collect(),
-                    Some(session) => self
-                        .of_session(*session, *kind, prefix, after.as_deref())
-                        .into_iter()
-                        .filter(|(key, lock)| wanted(lock) && viewer.sees_key(key))
-                        .take(page)
-                        .map(shown)
-                        .collect(),
-                };
-                Answer::List(list)
+                Answer::List(
+                    locks.into_iter().map(|(key, lock)| self.object(key, lock, limits::SHOWN, &mut room)).collect(),
+                )
             }
             Query::Session { session } => Answer::Session(match self.home.get(*session) {
                 // A session without an owner obeys every caller that has its id.
@@ -62,8 +58,7 @@ impl Machine {
             }),
             Query::Sessions { after, limit } => {
                 let mut room = AnswerBudget::default();
-                let seen = self.home.after(*after).filter(|(_, session)| viewer.sees_session(session.owner.as_ref()));
-                let views = seen.take(page(*limit)).map(|(id, session)| {
+                let views = self.sessions(*after, viewer, page(*limit)).into_iter().map(|(id, session)| {
                     let mut view = session.view(id);
                     if !room.take(view.size()) {
                         view.metadata.clear();
@@ -125,9 +120,11 @@ impl Machine {
                 )
             }
             Query::Configs { prefix, after, limit } => {
-                let named = self.configs.named(prefix, after.as_deref());
-                let named = named.filter(|(path, _)| viewer.sees(Kind::Config, path)).take(page(*limit));
-                Answer::Configs(named.map(|(path, entry)| entry.view(path, false)).collect())
+                let range = |from| self.configs.paths(from).map(|path| (path, ()));
+                let paths = seen(viewer, Kind::Config, prefix, after.as_deref(), range).take(page(*limit));
+                Answer::Configs(
+                    paths.filter_map(|(path, ())| Some(self.configs.current(path)?.view(path, false))).collect(),
+                )
             }
             Query::Service { key, healthy, tag, after, limit } => {
                 Answer::Service(self.service_page(key, *healthy, tag.as_deref(), after.as_deref(), page(*limit)))
@@ -153,6 +150,14 @@ impl Machine {
         self.manager.deadlines.waits()
     }
 
+    /// Locks with waiters, among which are the `count` longest queues that the viewer sees. A lock may come twice. A
+    /// viewer that sees few of the [`limits::SCAN`] longest queues may miss some of its own.
+    pub fn longest_queues(&self, viewer: &dyn Viewer, count: usize) -> Vec<&Name> {
+        let crowded = self.manager.awaited.crowded().take(limits::SCAN).filter(|name| viewer.sees(Kind::Lock, name));
+        let filter = Filter { kind: Kind::Lock, prefix: "", held: Some(false), after: None, viewer };
+        crowded.take(count).chain(self.named(&filter, count).into_iter().map(|(key, _)| &key.name)).collect()
+    }
+
     /// The number of waiters of an object, in O(1).
     pub fn queue_length(&self, key: &Key) -> u32 {
         self.locks.get(key).map_or(0, |lock| lock.queue.len() as u32)
@@ -165,36 +170,60 @@ impl Machine {
         if has_intents { self.with_intents(key, object) } else { object }
     }
 
-    /// The objects of a kind whose names start with `prefix` and come after `after`.
-    fn named<'a>(
-        &'a self,
-        kind: Kind,
-        prefix: &'a str,
-        after: Option<&str>,
-    ) -> impl Iterator<Item = (&'a Key, &'a Lock)> {
-        let ours = move |(key, _): &(&Key, &Lock)| key.kind == kind && key.name.as_str().starts_with(prefix);
-        self.locks.range(from(kind, prefix, after)).take_while(ours)
+    /// The first objects that pass a filter, in the order of their names.
+    fn named(&self, filter: &Filter<'_>, count: usize) -> Vec<(&Key, &Lock)> {
+        let Filter { kind, prefix, held, after, viewer } = *filter;
+        let range = |from: Bound<Name>| {
+            let from = from.map(|name| Key { kind, name });
+            let locks: Box<dyn Iterator<Item = (&Key, &Lock)>> = match held {
+                None => Box::new(self.locks.range(from)),
+                Some(true) => Box::new(self.locks.held(from)),
+                Some(false) => {
+                    Box::new(self.manager.awaited.range(from).filter_map(|key| Some((key, self.locks.get(key)?))))
+                }
+            };
+            locks.take_while(move |(key, _)| key.kind == kind).map(|(key, lock)| (&key.name, (key, lock)))
+        };
+        seen(viewer, kind, prefix, after, range).take(count).map(|(_, entry)| entry).collect()
     }
 
     /// The same for the objects that a session holds or waits for.
-    fn of_session<'a>(
-        &'a self,
-        session: SessionId,
-        kind: Kind,
-        prefix: &str,
-        after: Option<&str>,
-    ) -> Vec<(&'a Key, &'a Lock)> {
+    fn of_session(&self, session: SessionId, filter: &Filter<'_>, count: usize) -> Vec<(&Key, &Lock)> {
+        let Filter { kind, prefix, held, after, viewer } = *filter;
         let Some(attachment) = self.manager.attached.get(&session) else { return Vec::new() };
-        let ours = |(key, _): &(&Key, &Lock)| {
+        let passes = |(key, lock): &(&Key, &Lock)| {
             let name = key.name.as_str();
-            key.kind == kind && name.starts_with(prefix) && after.is_none_or(|after| name > after)
+            key.kind == kind
+                && name.starts_with(prefix)
+                && after.is_none_or(|after| name > after)
+                && held.is_none_or(|held| if held { lock.holder_count() > 0 } else { !lock.queue.is_empty() })
+                && viewer.sees_key(key)
         };
-        let places = attachment.held.iter().map(|(at, _)| at).chain(attachment.waits.iter().map(|(at, _)| at));
-        let mut all: Vec<(&Key, &Lock)> = places.map(|at| self.locks.entry(at)).filter(ours).collect();
-        all.sort_unstable_by_key(|(key, _)| *key);
         // An upgrade has two links to one lock.
-        all.dedup_by_key(|(key, _)| *key);
+        let waits = attachment.waits.iter().map(|(at, _)| at).filter(|at| attachment.held.get(*at).is_none());
+        let places = attachment.held.iter().map(|(at, _)| at).chain(waits);
+        let mut all = places.map(|at| self.locks.entry(at)).filter(passes).collect();
+        keep_first(&mut all, count, |(key, _)| *key);
         all
+    }
+
+    /// The first sessions after an id that a viewer sees, in order.
+    fn sessions(&self, after: Option<SessionId>, viewer: &dyn Viewer, count: usize) -> Vec<(SessionId, &Session)> {
+        if viewer.sees_session(None) {
+            let seen = self.home.after(after).filter(|(_, session)| viewer.sees_session(session.owner.as_ref()));
+            return seen.take(count).collect();
+        }
+        // The highest id is on top, so that a lower one replaces it.
+        let mut first = BinaryHeap::new();
+        for (_, ids) in self.home.by_owner().filter(|(owner, _)| viewer.sees_session(Some(owner))) {
+            for id in ids.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)) {
+                first.push(*id);
+                if first.len() > count && first.pop() == Some(*id) {
+                    break;
+                }
+            }
+        }
+        first.into_sorted_vec().into_iter().filter_map(|id| Some((id, self.home.get(id)?))).collect()
     }
 
     fn object(&self, key: &Key, lock: &Lock, shown: usize, room: &mut AnswerBudget) -> Object {
@@ -250,8 +279,10 @@ impl Machine {
     fn tree(&self, root: &Name, viewer: &dyn Viewer) -> TreeView {
         let trees = &self.manager.trees;
         let (mut nodes, mut room) = (Vec::new(), AnswerBudget::default());
-        let names = std::iter::once(root).chain(trees.names_below(root.as_str()));
-        for name in names.filter(|name| viewer.sees(Kind::Lock, name)) {
+        let prefix = format!("{root}/");
+        let below = seen(viewer, Kind::Lock, &prefix, None, |from| trees.names(from).map(|name| (name, ())));
+        let root = Some(root).filter(|root| viewer.sees(Kind::Lock, root));
+        for name in root.into_iter().chain(below.map(|(name, ())| name)) {
             let key = Key::lock(name.clone());
             let counts = if viewer.sees_below(name) { trees.intents(name) } else { IntentCounts::default() };
             let mut object = match self.locks.get(&key) {
@@ -290,12 +321,4 @@ impl Object {
 
 fn page(limit: u32) -> usize {
     (limit as usize).min(limits::PAGE)
-}
-
-/// The start of a range of names.
-fn from(kind: Kind, prefix: &str, after: Option<&str>) -> Bound<Key> {
-    match after.filter(|after| *after >= prefix) {
-        Some(after) => Bound::Excluded(Key { kind, name: Name::bound(after) }),
-        None => Bound::Included(Key { kind, name: Name::bound(prefix) }),
-    }
 }

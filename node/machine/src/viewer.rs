@@ -1,5 +1,7 @@
 //! The part of a shard that a caller may see. A query leaves out the rest before it cuts its page, so pages stay full.
 
+use std::ops::Bound;
+
 use crate::ids::{Key, Kind, Name};
 
 /// Decides which objects an answer may show. The node checks the object that a query names before it asks.
@@ -20,6 +22,39 @@ pub trait Viewer {
     fn sees_key(&self, key: &Key) -> bool {
         self.sees(key.kind, &key.name)
     }
+
+    /// Where a list continues behind a name that may not be shown: all names between that one and the returned text are
+    /// hidden, too. `None` if all later names are.
+    fn skip_hidden<'a>(&'a self, _kind: Kind, hidden: &'a Name) -> Option<&'a str> {
+        Some(hidden.as_str())
+    }
+}
+
+/// The entries that a viewer sees, among those whose names start with `prefix` and come after `after`. `range` returns
+/// the entries from a bound on, in order.
+pub(crate) fn seen<'a, T, I: Iterator<Item = (&'a Name, T)>>(
+    viewer: &dyn Viewer,
+    kind: Kind,
+    prefix: &str,
+    after: Option<&str>,
+    range: impl Fn(Bound<Name>) -> I,
+) -> impl Iterator<Item = (&'a Name, T)> {
+    let mut entries = range(match after.filter(|after| *after >= prefix) {
+        Some(after) => Bound::Excluded(Name::bound(after)),
+        None => Bound::Included(Name::bound(prefix)),
+    });
+    std::iter::from_fn(move || {
+        loop {
+            let (name, entry) = entries.next().filter(|(name, _)| name.as_str().starts_with(prefix))?;
+            if viewer.sees(kind, name) {
+                return Some((name, entry));
+            }
+            let next = viewer.skip_hidden(kind, name)?;
+            if next > name.as_str() {
+                entries = range(Bound::Included(Name::bound(next)));
+            }
+        }
+    })
 }
 
 /// The viewer of a cluster without access control, and of the nodes themselves.

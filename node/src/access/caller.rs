@@ -231,6 +231,10 @@ impl Viewer for Caller {
         self.has(&Need::named(Verb::Read, kind_of(kind), name.as_str()))
     }
 
+    fn skip_hidden<'a>(&'a self, kind: Kind, hidden: &'a Name) -> Option<&'a str> {
+        self.rights.first_after(Verb::Read, kind_of(kind), hidden.as_str())
+    }
+
     fn sees_below(&self, node: &Name) -> bool {
         self.has(&Need { extent: Extent::Subtree, ..Need::named(Verb::Read, RuleKind::Lock, node.as_str()) })
     }

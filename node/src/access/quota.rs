@@ -4,6 +4,8 @@
 //! waits for a message, and a quota can be exceeded by the work of about a second. Requests a second are limited by a
 //! token bucket on each node, which gets the part of the limit that the node has of the demand.
 
+mod calls;
+
 use std::{
     collections::BTreeMap,
     sync::{
@@ -13,10 +15,10 @@ use std::{
     time::Duration,
 };
 
-use wardlock_machine::{Act, BeginTxn, Command, Key, Machine, Millis, Pattern, Query, QueryTarget, Revision, Txn};
+use wardlock_machine::{Command, Key, Machine, Millis, Pattern, Query, Revision};
 use wardlock_wire::{Op, access::QuotaUse};
 
-use super::{lock, needs, rule::Names};
+use super::{lock, rule::Names};
 
 /// The things that a quota limits, in the order of [`QuotaUse`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,49 +118,39 @@ impl Meter {
         self.quota.limits[limited as usize].is_some_and(|limit| self.totals[limited as usize].load(Relaxed) >= limit)
     }
 
-    /// Whether [`Meter::exceeded_by`] can find anything.
-    pub fn is_any_full(&self) -> bool {
-        [Limited::Sessions, Limited::Locks, Limited::Waiters, Limited::Watches, Limited::Bytes]
-            .into_iter()
-            .any(|limited| self.is_full(limited))
+    /// The limit that a command would exceed. Only a command that makes a use grow can do so.
+    pub fn exceeded_by(&self, command: &Command, machine: &Machine) -> Option<Limited> {
+        let full = |limited| Some(limited).filter(|limited| self.is_full(*limited));
+        let takes = |session, key: &Key, mode, priority, wait| {
+            let (locks, waiters) = (full(Limited::Locks), full(Limited::Waiters));
+            let is_new = || self.covers(Some(key.name.as_str())) && !machine.holds_or_waits(session, key);
+            match locks.or(waiters).filter(|_| is_new()) {
+                Some(_) if machine.would_grant(session, key, mode, priority) => locks,
+                // A waiter gets its grant without another check.
+                either => either.filter(|_| wait > Millis(0)),
+            }
+        };
+        match command {
+            Command::OpenSession { .. } => full(Limited::Sessions),
+            Command::Acquire(ask) => takes(ask.session, &ask.key, ask.mode, ask.priority, ask.wait),
+            Command::Reserve(ask) => {
+                ask.members.iter().find_map(|one| takes(ask.session, &one.key, one.mode, ask.priority, ask.wait))
+            }
+            _ => self.full_prefix().filter(|prefix| machine.added_bytes(command, prefix) > 0).map(|_| Limited::Bytes),
+        }
     }
 
-    /// The limit that an operation would exceed. A repeat of one that is in the state already takes no more room.
-    pub fn exceeded_by(&self, op: &Op, machine: &Machine) -> Option<Limited> {
-        let covers = |key: &Key| self.covers(Some(key.name.as_str()));
-        let full = |limited| Some(limited).filter(|limited| self.is_full(*limited));
-        let holds = |session, key: &Key, wait| match covers(key) && !machine.holds_or_waits(session, key) {
-            true => {
-                full(Limited::Locks).or(full(Limited::Waiters).filter(|_| wait > Millis(0) && machine.is_in_use(key)))
-            }
-            false => None,
-        };
-        let puts = |txn: &Txn| {
-            let mut steps = txn.success.iter().chain(&txn.failure);
-            full(Limited::Bytes).filter(|_| steps.any(|step| matches!(step.act, Act::Put(_)) && covers(&step.key)))
-        };
-        match op {
-            Op::Write(Command::OpenSession { session, .. }) if machine.session_ttl(*session).is_none() => {
-                full(Limited::Sessions)
-            }
-            Op::Write(Command::Acquire(ask)) => holds(ask.session, &ask.key, ask.wait),
-            Op::Write(Command::Reserve(ask)) => {
-                ask.members.iter().find_map(|one| holds(ask.session, &one.key, ask.wait))
-            }
-            Op::Write(command @ Command::Configure(ask)) if command.grows() && covers(&ask.key) => full(Limited::Bytes),
-            Op::Write(Command::Transact(ask)) => puts(&ask.txn),
-            Op::Write(Command::BeginTxn(BeginTxn { prepare: ask, .. }) | Command::PrepareTxn(ask)) => puts(&ask.txn),
-            // A new watch begins with this query. One that resumes is never refused.
-            Op::Read(Query::Events { after: Revision(u64::MAX), patterns, .. }) => {
-                full(Limited::Watches).filter(|_| patterns.iter().any(|pattern| self.covers(Some(&pattern.name))))
-            }
+    /// The quota's prefix, if the values under it have all the bytes that it allows.
+    pub fn full_prefix(&self) -> Option<&str> {
+        match &self.quota.scope {
+            Scope::Prefix(prefix) if self.is_full(Limited::Bytes) => Some(prefix),
             _ => None,
         }
     }
 
-    /// Counts a request, and returns whether the rate allows it.
-    pub fn takes(&self, op: &Op, now: impl FnOnce() -> Duration) -> bool {
-        if !self.limits(Limited::Requests) || !counts_as_request(op) || !self.covers(first_name(op)) {
+    /// Counts a message, and returns whether the rate allows it. `owns` says whether its shard owns a text.
+    pub fn takes(&self, op: &Op, owns: impl Fn(&str) -> bool, now: impl FnOnce() -> Duration) -> bool {
+        if !self.limits(Limited::Requests) || !calls::counts(op, |name| self.covers(name), owns) {
             return true;
         }
         let (now, mut bucket) = (now(), lock(&self.bucket));
@@ -170,14 +162,34 @@ impl Meter {
         has_token
     }
 
-    /// Counts the patterns of a poll.
-    pub fn watches<'a>(&self, connection: u64, patterns: impl Iterator<Item = &'a Pattern>, now: Duration) {
-        let mut watched = lock(&self.watched);
-        for pattern in patterns.filter(|pattern| self.covers(Some(&pattern.name))) {
+    /// Counts the patterns of a poll, and returns whether a new watch is allowed. A pattern may go to all shards, and
+    /// counts at the one that `owns` its text.
+    pub fn watches(
+        &self,
+        op: &Op,
+        connection: u64,
+        owns: impl Fn(&str) -> bool,
+        now: impl FnOnce() -> Duration,
+    ) -> bool {
+        let (patterns, is_poll) = match op {
+            _ if !self.limits(Limited::Watches) => return true,
+            Op::Watch { query: Query::Events { patterns, .. }, .. } => (patterns, true),
+            // A new watch begins with this query. One that resumes is never refused.
+            Op::Read(Query::Events { after: Revision(u64::MAX), patterns, .. }) => (patterns, false),
+            _ => return true,
+        };
+        let here = patterns.iter().filter(|pattern| self.covers(Some(&pattern.name)) && owns(&pattern.name));
+        let (mut here, mut watched) = (here.map(|pattern| (connection, pattern.clone())), lock(&self.watched));
+        if !is_poll {
+            return !self.is_full(Limited::Watches) || here.all(|pattern| watched.contains_key(&pattern));
+        }
+        let now = now();
+        for pattern in here {
             if watched.len() < MOST_WATCHED {
-                watched.insert((connection, pattern.clone()), now);
+                watched.insert(pattern, now);
             }
         }
+        true
     }
 
     /// This node's watches, and its requests a second since the last call.
@@ -202,33 +214,5 @@ impl Meter {
     pub fn reason(&self, limited: Limited) -> String {
         let limit = self.quota.limits[limited as usize].unwrap_or(0);
         format!("the quota {:?} allows {limit} {}", self.quota.name, WORDS[limited as usize])
-    }
-}
-
-/// Calls that give something up, keep it, or finish work that has begun are never refused.
-fn counts_as_request(op: &Op) -> bool {
-    let finishes = matches!(
-        op,
-        Op::Watch { .. }
-            | Op::Write(
-                Command::Claim { .. } | Command::DecideTxn(_) | Command::Break { .. } | Command::BreakGrant { .. }
-            )
-    );
-    let records_key = matches!(op, Op::Write(Command::DropHook { .. }));
-    !finishes && !records_key && needs::own(op).is_none()
-}
-
-fn first_name(op: &Op) -> Option<&str> {
-    let query = match op {
-        Op::Write(command) => return command.key().map(|key| key.name.as_str()),
-        Op::Read(query) | Op::Marked(query) | Op::Stale { query, .. } => query,
-        _ => return None,
-    };
-    match (query, query.target()) {
-        (Query::List { prefix, .. } | Query::Configs { prefix, .. } | Query::Services { prefix, .. }, _) => {
-            Some(prefix)
-        }
-        (_, QueryTarget::Key(key) | QueryTarget::Fence([(key, _), ..])) => Some(key.name.as_str()),
-        _ => None,
     }
 }

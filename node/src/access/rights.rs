@@ -69,6 +69,13 @@ impl Rights {
         Some(start + found?)
     }
 
+    /// The beginning of the first entry that lies after a name.
+    pub fn first_after(&self, verb: Verb, kind: RuleKind, name: &str) -> Option<&str> {
+        let number = list(verb, kind);
+        let names = &self.names[self.starts[number]..self.starts[number + 1]];
+        names.get(names.partition_point(|names| &*names.text <= name)).map(|names| &*names.text)
+    }
+
     fn has_all_below(&self, need: &Need<'_>) -> bool {
         self.find(&Need { name: &format!("{}/", need.name), extent: Extent::AllWithPrefix, ..*need }).is_some()
     }
@@ -98,6 +105,10 @@ mod tests {
             prop_assert_eq!(finds(Extent::Subtree), has(&name) && has(&format!("{name}/z")));
             let has_any = has(&name) || names.iter().any(|names| names.text.starts_with(&name));
             prop_assert_eq!(finds(Extent::AnyWithPrefix), has_any);
+            if !has(&name) {
+                let next = names.iter().map(|names| &*names.text).filter(|text| *text > name.as_str()).min();
+                prop_assert_eq!(rights.first_after(Verb::Read, RuleKind::Lock, &name), next);
+            }
             prop_assert_eq!(rights.find(&Need::named(Verb::Write, RuleKind::Lock, &name)), None);
         }
     }

@@ -67,13 +67,14 @@ impl HeatTracker {
     /// The most contended locks, hottest first.
     pub fn hottest(&mut self, machine: &Machine, viewer: &dyn Viewer, by: Heat, limit: u32, now: Duration) -> Hottest {
         self.rotate(now);
+        let limit = (limit as usize).min(limits::PAGE);
         let windows = || std::iter::once(&self.current).chain(&self.last);
         let began = windows().map(|window| window.began).min().unwrap_or(now);
         let names: BTreeSet<&Name> = match by {
             Heat::Waits => windows().flat_map(|window| window.waits.keys()).collect(),
             Heat::Waited => windows().flat_map(|window| window.waited.keys()).collect(),
             // Some wait for longer than a window lasts.
-            Heat::Waiters => machine.waited_for().filter(|key| key.kind == Kind::Lock).map(|key| &key.name).collect(),
+            Heat::Waiters => machine.longest_queues(viewer, limit).into_iter().collect(),
         };
         let sum = |sketch: fn(&Window) -> &Sketch<Name>, name: &Name| {
             windows().map(|window| sketch(window).estimate(name).count).sum::<u64>()
@@ -88,7 +89,7 @@ impl HeatTracker {
             names.into_iter().filter(|name| viewer.sees(Kind::Lock, name)).map(lock).collect();
         // The sort is stable, so equals stay in the order of their names.
         locks.sort_by_key(|lock| Reverse(lock.heat(by)));
-        locks.truncate((limit as usize).min(limits::PAGE));
+        locks.truncate(limit);
         Hottest { locks, over: Millis(now.saturating_sub(began).as_millis() as u64) }
     }
 }

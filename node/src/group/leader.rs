@@ -12,6 +12,7 @@
 //! 5. No session is admitted behind its end in the log. [`unattached`](super::unattached) has the proof.
 
 mod admission;
+mod large_writes;
 mod ownership;
 mod reads;
 mod shard_results;
@@ -111,11 +112,14 @@ pub struct Leader {
     queue: VecDeque<(Command, Recipient)>,
     /// The weight of the queue.
     queue_bytes: usize,
+    large: large_writes::LargeWrites,
     reads: Vec<Read>,
     /// The weight of the reads.
     reads_bytes: usize,
     /// An empty list, whose memory the next reads use.
     spare: Vec<Read>,
+    /// Expensive reads whose round is complete, and that wait for a later turn of the node.
+    deferred: VecDeque<Read>,
     shard_calls: ShardCalls,
     sessions: Deadlines,
     waiters: Waiters,
@@ -140,9 +144,11 @@ impl Leader {
             began: now,
             queue: VecDeque::new(),
             queue_bytes: 0,
+            large: large_writes::LargeWrites::default(),
             reads: Vec::new(),
             reads_bytes: 0,
             spare: Vec::new(),
+            deferred: VecDeque::new(),
             shard_calls: ShardCalls::default(),
             sessions: Deadlines::default(),
             waiters: Waiters::default(),
@@ -198,13 +204,16 @@ impl Leader {
         self.queue.push_back((command, recipient));
     }
 
-    /// The commands of the next entry, and the recipient of each outcome.
-    pub fn take_batch(&mut self) -> Option<(Vec<Command>, Vec<Recipient>)> {
+    /// The commands of the next entry, and the recipient of each outcome. An entry ends at most about a page of
+    /// grants in bulk, because each replica applies it without a pause.
+    pub fn take_batch(&mut self, machine: &Machine) -> Option<(Vec<Command>, Vec<Recipient>)> {
         let count = self.queue.len().min(limits::BATCH_COMMANDS);
         let (mut commands, mut recipients, mut bytes) = (Vec::with_capacity(count), Vec::with_capacity(count), 0);
-        while bytes < BATCH_BYTES && commands.len() < limits::BATCH_COMMANDS {
+        let mut cost = 0;
+        while bytes < BATCH_BYTES && cost < limits::PAGE && commands.len() < limits::BATCH_COMMANDS {
             let Some((command, recipient)) = self.queue.pop_front() else { break };
             bytes += command.size();
+            cost += machine.command_cost(&command);
             commands.push(command);
             recipients.push(recipient);
         }
@@ -305,7 +314,8 @@ impl Leader {
         let refusal = Refusal::NoQuorum;
         self.watches.refuse_all();
         self.txn_waiters.refuse_all(&refusal);
-        for read in self.take_reads() {
+        self.large.refuse_all(&refusal);
+        for read in self.take_reads().into_iter().chain(self.deferred.drain(..)) {
             read.into_reply().send(Err(refusal.clone()));
         }
         self.unattached.refuse_all(&refusal);
@@ -397,7 +407,8 @@ impl Leader {
             }
         }
         self.unattached.refuse_all(refusal);
-        for read in self.reads {
+        self.large.refuse_all(refusal);
+        for read in self.reads.into_iter().chain(self.deferred) {
             read.into_reply().send(Err(refusal.clone()));
         }
         self.txn_waiters.refuse_all(refusal);

@@ -35,7 +35,7 @@ use crate::{
     disk::OnFatal,
     hooks::Leads,
     metrics::ShardMetrics,
-    pacer::{Pacer, Wave},
+    pacer::{Allowance, Pacer, Wave},
 };
 
 /// The most entries of one group under way. The second one forms while the first is on its way to the disk.
@@ -97,6 +97,10 @@ enum Event {
     /// The number of a proposal, and since when its first command has waited.
     Proposed(u64, Duration, Vec<Recipient>, Result<Vec<Outcome>, Refusal>),
     Round(Vec<Read>, Result<(), Refusal>),
+    /// The other tasks of the node have had a turn, so deferred reads go on.
+    Turn,
+    /// Large writes may go on.
+    Allowed(Allowance),
     ShardCall(Box<(ShardCall, Option<ShardCallResult>)>),
     /// The pause after a failed call is over.
     RetryShardCall(ShardCall),
@@ -116,6 +120,8 @@ struct State {
     /// Since when commands wait to be proposed.
     queued_since: Option<Duration>,
     rounds: usize,
+    /// Whether an [`Event::Turn`] is on its way.
+    awaits_turn: bool,
     /// Counts the leaders of this task, one for each time that the replica takes over.
     leader: u64,
     /// A proposal of this leader was refused, or its outcome was lost, although the term goes on. The leader's memory
@@ -139,6 +145,7 @@ impl Runner {
             last_proposal: 0,
             queued_since: None,
             rounds: 0,
+            awaits_turn: false,
             leader: 0,
             is_broken: false,
             lost_quorum: false,
@@ -244,12 +251,27 @@ impl Runner {
             self.propose(state, now).await;
         }
         self.start_shard_calls(state);
+        self.pace(state);
+    }
+
+    /// Waits for the turn of deferred reads, and for the budget of large writes.
+    fn pace(&mut self, state: &mut State) {
+        let Role::Leading(leader) = &mut state.role else { return };
+        let number = state.leader;
+        if leader.has_deferred() && !std::mem::replace(&mut state.awaits_turn, true) {
+            state.running.push(Box::pin(tokio::task::yield_now().map(move |()| (number, Event::Turn))));
+        }
+        if let Some(bytes) = leader.wanted_allowance() {
+            let allowed = self.pacer.budget.take(bytes);
+            state.running.push(Box::pin(allowed.map(move |allowance| (number, Event::Allowed(allowance)))));
+        }
     }
 
     async fn propose(&mut self, state: &mut State, now: Duration) {
         let Role::Leading(leader) = &mut state.role else { return };
         while state.proposals.len() < PROPOSALS
-            && let Some((commands, recipients)) = leader.take_batch()
+            && let Some((commands, recipients)) =
+                self.group.replica.machine(|machine| leader.take_batch(machine)).flatten()
         {
             let epoch = self.group.replica.machine(|machine| machine.epoch()).unwrap_or_default();
             let batch = Batch { at: leader.stamp(now), wall: self.clock.wall(), epoch, commands };
@@ -261,10 +283,11 @@ impl Runner {
             let since = state.queued_since.take().unwrap_or(now);
             let breaks = breaks::find(&batch.commands);
             let under_way = self.pacer.entry(recipients.len());
+            let spent = leader.take_allowance(&batch.commands).map(Allowance::spend);
             let proposed = self.group.raft.propose(leader.term, &batch).await;
             state.running.push(Box::pin(async move {
                 let outcome = proposed.await;
-                drop(under_way);
+                drop((under_way, spent));
                 if let Ok(outcomes) = &outcome {
                     breaks::log(&breaks, outcomes);
                 }
@@ -347,6 +370,11 @@ impl Runner {
                     }
                 }
             }
+            Event::Turn => {
+                state.awaits_turn = false;
+                self.group.replica.machine(|machine| leader.serve_deferred(machine, self.clock.now()));
+            }
+            Event::Allowed(allowance) => leader.allow(allowance, self.clock.now()),
             Event::ShardCall(done) => {
                 let (call, result) = *done;
                 let retry = result.map_or(Some(call), |result| leader.shard_call_done(result));

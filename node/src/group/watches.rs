@@ -21,7 +21,7 @@ use wardlock_wire::{Refusal, Response};
 use crate::access::Caller;
 
 /// The most subscriptions that one leader holds.
-const CAPACITY: usize = 10_000;
+const CAPACITY: usize = 100_000;
 
 /// The longest that a subscription is held. The client then sends another one.
 const HOLD: Duration = Duration::from_secs(60);

@@ -14,6 +14,7 @@ use crate::access::{
     quota::Limited,
     rule::Verb,
 };
+use crate::group::Group;
 
 impl Host {
     /// Decides about a call, and gives its reply the caller.
@@ -26,7 +27,7 @@ impl Host {
         match body {
             Body::Shard { group, op, .. } => {
                 self.check_rules(&caller, *group, op)?;
-                if !caller.meters.is_empty() && !self.is_known_retry(*group, op) {
+                if !caller.meters.is_empty() {
                     self.check_quotas(&caller, *group, op, reply.connection())?;
                 }
                 reply.set_audience(self.fit_to_caller(caller, op));
@@ -90,32 +91,39 @@ impl Host {
         }
     }
 
-    /// Whether an operation only fetches the outcome of an earlier request, as the cancel of a wait does.
-    fn is_known_retry(&self, id: GroupId, op: &Op) -> bool {
-        let Op::Write(command) = op else { return false };
-        self.group(id).and_then(|group| group.replica.machine(|machine| machine.is_known_retry(command))) == Some(true)
-    }
-
     fn check_quotas(&self, caller: &Caller, id: GroupId, op: &Op, connection: u64) -> Result<(), Refusal> {
+        // Another replica sends the caller on to the leader, where the call counts.
+        let answers = |group: &Group| matches!(op, Op::Stale { .. }) || group.is_serving();
+        let Some(group) = self.group(id).filter(answers) else { return Ok(()) };
+        let is_free = |machine: &Machine| match op {
+            // A retry has counted before, and adds nothing.
+            Op::Write(command) => machine.is_retry(command),
+            // Clients check their own grants with each keep-alive.
+            Op::Read(Query::Fence { checks }) => {
+                !checks.is_empty() && checks.iter().all(|(_, token)| machine.grant_owner(*token) == caller.identity())
+            }
+            _ => false,
+        };
+        if group.replica.machine(is_free) == Some(true) {
+            return Ok(());
+        }
+        let owns = |text: &str| {
+            let map = self.map();
+            let range = map.groups.get(&id).and_then(|group| group.range);
+            range.is_some_and(|range| (range.first..=range.last).contains(&hash_name(&map.hash_key, text)))
+        };
+        let now = || self.parts.clock.now();
         for meter in &caller.meters {
-            if meter.is_any_full()
-                && let Some(group) = self.group(id)
-                && let Some(limited) = group.replica.machine(|machine| meter.exceeded_by(op, machine)).flatten()
+            if let Op::Write(command) = op
+                && let Some(limited) = group.replica.machine(|machine| meter.exceeded_by(command, machine)).flatten()
             {
                 caller.exceeds(meter, limited)?;
             }
-            if !meter.takes(op, || self.parts.clock.now()) {
-                caller.exceeds(meter, Limited::Requests)?;
+            if !meter.watches(op, connection, owns, now) {
+                caller.exceeds(meter, Limited::Watches)?;
             }
-            if let (Op::Watch { query: Query::Events { patterns, .. }, .. }, true) =
-                (op, meter.limits(Limited::Watches))
-            {
-                // A pattern may go to all shards, and counts at the one that owns its text.
-                let map = self.map();
-                let range = map.groups.get(&id).and_then(|group| group.range);
-                let is_here = |hash| range.is_some_and(|range| (range.first..=range.last).contains(&hash));
-                let here = patterns.iter().filter(|pattern| is_here(hash_name(&map.hash_key, &pattern.name)));
-                meter.watches(connection, here, self.parts.clock.now());
+            if !meter.takes(op, owns, now) {
+                caller.exceeds(meter, Limited::Requests)?;
             }
         }
         Ok(())

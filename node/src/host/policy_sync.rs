@@ -4,6 +4,8 @@
 //! its part of each quota. The answer brings a newer version and the sums, and confirms the version. If the leader is
 //! out of reach, any other node may have a newer one. A cluster that never had a policy sends nothing.
 
+mod count;
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, MutexGuard, PoisonError},
@@ -11,7 +13,6 @@ use std::{
 };
 
 use tokio::time::{Instant, timeout};
-use wardlock_machine::{Holdings, Machine, Name};
 use wardlock_placement::{NodeId, PLACEMENT};
 use wardlock_wire::{
     Body, Lane, Response,
@@ -19,21 +20,12 @@ use wardlock_wire::{
     policy::Policy,
 };
 
+use self::count::Counted;
 use super::{Host, placement_driver::leads};
-use crate::{
-    access::{
-        gate::Generation,
-        quota::{Limited, Meter, Scope},
-    },
-    disk::policy,
-    group::Group,
-    raft::store::run_blocking,
-};
+use crate::{disk::policy, raft::store::run_blocking};
 
 /// How often the node asks.
 const PERIOD: Duration = Duration::from_millis(250);
-/// How often the shards are counted for quotas. It takes a time that grows with their sessions and locks.
-const COUNTING: Duration = Duration::from_millis(500);
 /// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node's part of the quotas counts.
@@ -44,13 +36,18 @@ pub(super) type Synced = BTreeMap<NodeId, (PolicySync, Duration)>;
 
 /// Runs until the host stops.
 pub(super) async fn run(host: Arc<Host>) {
-    let (gate, clock) = (&host.gate, &host.parts.clock);
-    let mut saved = gate.version();
+    let saved = host.gate.version();
     if saved == 0 {
-        gate.news.notified().await;
+        host.gate.news.notified().await;
     }
+    let counted = Counted::default();
+    futures_util::future::join(count::run(&host, &counted), sync(&host, saved, &counted)).await;
+}
+
+/// `saved` is the version that the node has on its disk.
+async fn sync(host: &Arc<Host>, mut saved: u64, counted: &Counted) {
+    let (gate, clock) = (&host.gate, &host.parts.clock);
     let (mut asked, mut second) = (host.parts.node, clock.now());
-    let (mut used, mut counted) = (Vec::new(), (0, Duration::ZERO));
     for turn in 0_usize.. {
         let next = Instant::now() + PERIOD;
         host.take_logged_policy();
@@ -61,10 +58,8 @@ pub(super) async fn run(host: Arc<Host>) {
                 host.save_policy(&present.rules.policy).await;
                 saved = version;
             }
-            if counted.0 != version || clock.now() >= counted.1 + COUNTING {
-                (used, counted) = (host.count(present).await, (version, clock.now()));
-            }
         }
+        let used = present.as_ref().map(|present| counted.of(present.rules.policy.version)).unwrap_or_default();
         let (sent, request) = (clock.now(), Body::PolicySync(PolicySync { known: saved, used: used.clone() }));
         let update = match timeout(TIMEOUT, host.parts.transport.call(asked, Lane::Client, request)).await {
             Ok(Ok(Response::PolicyUpdate(update))) => *update,
@@ -129,23 +124,6 @@ impl Host {
         }
     }
 
-    /// This node's part of each quota.
-    async fn count(&self, present: &Generation) -> Vec<QuotaUse> {
-        let mut used = vec![QuotaUse::default(); present.meters.len()];
-        if present.meters.iter().any(|meter| limits_holdings(meter)) {
-            let led: Vec<Group> = self.groups.iter().filter(|group| group.is_serving()).map(|g| g.clone()).collect();
-            for group in led {
-                group.replica.machine(|machine| count_shard(machine, &present.meters, &mut used));
-                // Calls get their turn between two shards.
-                tokio::task::yield_now().await;
-            }
-        }
-        for (meter, used) in present.meters.iter().zip(&mut used) {
-            (used[Limited::Watches as usize], used[Limited::Requests as usize]) = meter.traffic(self.parts.clock.now());
-        }
-        used
-    }
-
     pub(super) fn synced(&self) -> MutexGuard<'_, Synced> {
         self.synced.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -173,33 +151,5 @@ impl Host {
         });
         let leader = group.and_then(|group| group.raft.node_of(self.leader(&group)?));
         PolicyUpdate { newer, totals, leader }
-    }
-}
-
-fn limits_holdings(meter: &Meter) -> bool {
-    [Limited::Sessions, Limited::Locks, Limited::Waiters, Limited::Bytes]
-        .into_iter()
-        .any(|limited| meter.limits(limited))
-}
-
-fn count_shard(machine: &Machine, meters: &[Arc<Meter>], used: &mut [QuotaUse]) {
-    let add = |sum: &mut QuotaUse, Holdings { sessions, grants, waiters, bytes }| {
-        sum.iter_mut().zip([sessions, grants, waiters, 0, bytes]).for_each(|(sum, count)| *sum += count);
-    };
-    let mut by_owner: Option<BTreeMap<&Name, QuotaUse>> = None;
-    for (meter, used) in meters.iter().zip(used).filter(|(meter, _)| limits_holdings(meter)) {
-        match &meter.quota.scope {
-            Scope::Prefix(prefix) => add(used, machine.holdings_under(prefix)),
-            Scope::Identities(identities) => {
-                let by_owner = by_owner.get_or_insert_with(|| {
-                    let mut sums = BTreeMap::new();
-                    machine.holdings_by_owner().for_each(|(owner, part)| add(sums.entry(owner).or_default(), part));
-                    sums
-                });
-                for (_, sum) in by_owner.iter().filter(|(owner, _)| identities.has_identity(owner.as_str())) {
-                    used.iter_mut().zip(sum).for_each(|(used, count)| *used += count);
-                }
-            }
-        }
     }
 }

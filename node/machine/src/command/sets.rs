@@ -34,6 +34,19 @@ pub struct Reserve {
     pub hold: Millis,
 }
 
+impl Reserve {
+    /// Marks a part as a further message of a call that another part has begun, so that a set counts as one request for
+    /// quotas. The mark is an odd `hold`, which nodes of every version accept.
+    pub fn continue_call(&mut self) {
+        self.hold.0 |= 1;
+    }
+
+    /// Whether [`Reserve::continue_call`] has marked the part.
+    pub fn continues_call(&self) -> bool {
+        self.hold.0 % 2 == 1
+    }
+}
+
 /// One lock of a set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

@@ -37,6 +37,11 @@ impl TxnId {
         TxnId((self.0 & !0xffff) | ((self.0 + 1) & 0xffff))
     }
 
+    /// Whether no earlier attempt of the transaction has been made.
+    pub fn is_first_attempt(self) -> bool {
+        self.0 & 0xffff == 0
+    }
+
     /// Stands for all transactions of this one's age. The whole id is enough to read a prepared part and to decide, so
     /// other callers learn only this.
     pub fn age_only(self) -> TxnId {

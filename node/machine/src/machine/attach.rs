@@ -7,6 +7,7 @@ use crate::{
     fields,
     ids::*,
     limits,
+    links::keep_first,
     machine::Machine,
     queue::QueueOrder,
     table::LockHandle,
@@ -92,10 +93,12 @@ impl Machine {
         let attachment = &self.manager.attached[attachment_at];
         let mut waits: Vec<(LockHandle, QueueOrder)> = attachment.waits.iter().collect();
         let mut held: Vec<(LockHandle, Token)> = attachment.held.iter().collect();
-        waits.sort_unstable_by_key(|(at, _)| self.locks.entry(*at).0);
-        held.sort_unstable_by_key(|(at, _)| self.locks.entry(*at).0);
-        let pinned = held.iter().find_map(|(_, token)| self.txns.pinned(*token));
+        let name = |at: &LockHandle| self.locks.entry(*at).0;
+        let pins = held.iter().filter_map(|(at, token)| Some((at, self.txns.pinned(*token)?)));
+        let pinned = pins.min_by_key(|(at, _)| name(at)).map(|(_, id)| id);
         held.retain(|(_, token)| self.txns.pinned(*token).is_none());
+        keep_first(&mut waits, limits::PAGE, |(at, _)| name(at));
+        keep_first(&mut held, limits::PAGE, |(at, _)| name(at));
         let instances: Vec<(Name, Name)> = attachment.instances.iter().take(limits::PAGE).cloned().collect();
         let mut left = limits::PAGE;
         let all = waits.len() + held.len() + instances.len();

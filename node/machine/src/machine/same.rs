@@ -1,8 +1,12 @@
 //! Equality of machines: both their states and their indexes are equal (invariant 6). Handles may differ.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
 
 use crate::{
+    awaited::Awaited,
     config::Configs,
     deadlines::Deadlines,
     hooks::Hooks,
@@ -23,6 +27,9 @@ struct Indexes<'a> {
     held: BTreeSet<(SessionId, &'a Key, Token)>,
     waits: BTreeSet<(SessionId, &'a Key, QueueOrder)>,
     deadlines: &'a Deadlines,
+    awaited: &'a Awaited,
+    /// The locks that a list of held ones shows.
+    listed: Vec<&'a Key>,
     counts: Counts,
     trees: &'a Trees,
     home: &'a HomeSessions,
@@ -58,6 +65,8 @@ impl Machine {
             held: held.collect(),
             waits: waits.collect(),
             deadlines: &self.manager.deadlines,
+            awaited: &self.manager.awaited,
+            listed: self.locks.held(Bound::Unbounded).map(|(key, _)| key).collect(),
             counts: self.manager.counts,
             trees: &self.manager.trees,
             home: &self.home,

@@ -1,7 +1,5 @@
 //! The waits of a shard, for the search for deadlocks, and the end of a wait in a deadlock.
 
-use std::collections::BTreeSet;
-
 use crate::{
     command::Outcome,
     dedup::CachedOutcome,
@@ -14,7 +12,7 @@ use crate::{
     queue::{QueueOrder, SetRole, Waiter},
     terms::{Mode, TreeMode},
     tree::{BlockedBy, are_apart},
-    viewer::Viewer,
+    viewer::{Viewer, seen},
     waits::{Blockers, BreakDeadlock, Wait},
 };
 
@@ -27,17 +25,17 @@ impl Machine {
         if self.manager.counts.serial_waiters == 0 {
             return Answer::Waits { waits: Vec::new(), more: false };
         }
-        let waiting: BTreeSet<&Key> =
-            self.manager.deadlines.waits().filter(|key| after.is_none_or(|after| *key > after)).collect();
+        let kinds = [Kind::Lock, Kind::Election].into_iter();
+        let waiting = kinds.filter(|kind| after.is_none_or(|after| after.kind <= *kind)).flat_map(|kind| {
+            let after = after.filter(|after| after.kind == kind).map(|after| after.name.as_str());
+            seen(viewer, kind, "", after, move |from| {
+                let keys = self.manager.awaited.may_deadlock(from.map(|name| Key { kind, name }));
+                keys.take_while(move |key| key.kind == kind).map(|key| (&key.name, key))
+            })
+        });
         let (mut waits, mut room) = (Vec::new(), limits::ANSWER_BYTES);
-        for key in waiting.into_iter().filter(|key| viewer.sees_key(key)) {
-            let Some(lock) = self.locks.get(key) else { continue };
-            let counts = |waiter: &Waiter| {
-                matches!(waiter.ask.mode, Mode::Tree(_)) || self.manager.holder(&waiter.ask).is_serial()
-            };
-            if !lock.queue.iter().any(counts) {
-                continue;
-            }
+        for (_, key) in waiting {
+            let lock = self.locks.get(key).expect("invariant 6: a lock with a waiter is in use");
             let begun = waits.len();
             // A reservation does not wait. To other sessions it counts as a grant.
             let queue = || lock.queue.iter().skip(lock.reserved as usize);

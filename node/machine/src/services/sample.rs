@@ -23,7 +23,13 @@ impl Service {
         let mut drawn: BinaryHeap<(bool, u64, &Name)> = BinaryHeap::with_capacity(count + 1);
         for (id, instance) in healthy {
             let weight = instance.spec.weight;
-            drawn.push((weight == 0, wait(hash(seed, id), weight.max(1)), id));
+            let (chance, rate) = (hash(seed, id), weight.max(1));
+            // −log₂(x) ≥ 1 − x, which rules out most instances without the logarithm.
+            let least = (weight == 0, (!chance >> 8) / u64::from(rate));
+            if drawn.len() == count && drawn.peek().is_some_and(|(is_last, wait, _)| (*is_last, *wait) < least) {
+                continue;
+            }
+            drawn.push((weight == 0, wait(chance, rate), id));
             if drawn.len() > count {
                 drawn.pop();
             }

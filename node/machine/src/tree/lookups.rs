@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::Bound::{Included, Unbounded},
+    ops::Bound::{self, Included, Unbounded},
 };
 
 use super::{
@@ -44,9 +44,9 @@ impl Trees {
         !self.nodes.is_empty() && key.kind == Kind::Lock && self.nodes.contains_key(root(key.name.as_str()))
     }
 
-    /// The nodes below one, in the order of their names.
-    pub(crate) fn names_below(&self, name: &str) -> impl Iterator<Item = &Name> {
-        below(&self.nodes, name).map(|(name, _)| name)
+    /// The nodes from a bound on, in the order of their names.
+    pub(crate) fn names(&self, from: Bound<Name>) -> impl Iterator<Item = &Name> {
+        self.nodes.range((from, Unbounded)).map(|(name, _)| name)
     }
 
     /// The nodes on the path and below it where other sessions hold incompatible grants.
@@ -59,13 +59,14 @@ impl Trees {
         let upper = above(name.as_str()).filter_map(|upper| self.nodes.get_key_value(upper));
         let upper = upper.filter(move |(_, node)| node.held_against(mode.intent(), session) > 0);
         let own = self.nodes.get_key_value(name).filter(|(_, node)| node.held_against(mode, session) > 0);
-        let lower = below(&self.nodes, name.as_str()).take_while(move |_| mode.is_whole());
-        upper.chain(own).chain(lower.filter(|(_, node)| !node.held.is_empty())).map(|(name, _)| name)
+        let lower = self.held_below(name.as_str()).take_while(move |_| mode.is_whole());
+        upper.chain(own).map(|(name, _)| name).chain(lower)
     }
 
     /// The held nodes below one.
     pub(crate) fn held_below(&self, name: &str) -> impl Iterator<Item = &Name> {
-        below(&self.nodes, name).filter(|(_, node)| !node.held.is_empty()).map(|(name, _)| name)
+        let start = Name::bound(&format!("{name}/"));
+        self.held.range(start.clone()..).take_while(move |name| name.as_str().starts_with(start.as_str()))
     }
 
     /// Whether a node itself is held.

@@ -7,7 +7,7 @@
 //! nothing: each waiter is checked again, the first in line of the whole tree first.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Bound::{Excluded, Included, Unbounded},
 };
 
@@ -40,6 +40,8 @@ impl Candidate {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Trees {
     pub(super) nodes: BTreeMap<Name, Node>,
+    /// The nodes that have holders.
+    pub(super) held: BTreeSet<Name>,
     /// The waits of each session.
     pub(super) waits: BTreeMap<(SessionId, Name), (TreeMode, QueueOrder)>,
     /// The waiters that may be granted, the first in line first.
@@ -76,7 +78,13 @@ impl Trees {
             }
         }
         let node = self.nodes.entry(name.clone()).or_default();
+        let was_free = node.held.is_empty();
         here(node);
+        match (was_free, node.held.is_empty()) {
+            (true, false) => drop(self.held.insert(name.clone())),
+            (false, true) => drop(self.held.remove(name)),
+            _ => {}
+        }
         if node.is_empty() {
             self.nodes.remove(name);
         }

@@ -228,6 +228,9 @@ fn an_event_has_its_value_while_the_version_is_kept() {
         let page = shard.events(&[Kind::Config], after, 1_000).unwrap();
         let encoded = postcard::to_allocvec(&page).unwrap().len();
         assert!(encoded <= limits::ANSWER_BYTES, "{encoded} bytes");
+        let is_cut = |event: &&Event| matches!(event.what, What::Configured { value: None, .. });
+        let cut = page.events.iter().filter(is_cut).find(|event| event.key.name.as_str().starts_with("many/"));
+        assert_eq!(cut, None, "the page ends before a value that does not fit");
         all += page.events.len();
         after = page.upto.0;
     }

@@ -12,6 +12,7 @@ mod hooks;
 mod order;
 mod owners;
 mod properties;
+mod scale;
 mod services;
 mod sets;
 mod trails;

@@ -88,7 +88,7 @@ impl Model {
                     .filter(|object| match held {
                         None => true,
                         Some(true) => object.holder_count > 0,
-                        Some(false) => object.holder_count == 0 && object.queue_count > 0,
+                        Some(false) => object.queue_count > 0,
                     })
                     .filter(|object| session.is_none_or(|session| own(object, session)))
                     .collect();

@@ -1,6 +1,6 @@
 //! How a leader admits requests: some are answered at once, the others join a queue.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use wardlock_machine::{
     Acquire, Answer, Attachment, Command, Limit, Machine, Millis, Outcome, Query, Register, Reserve, SessionId, Viewer,
@@ -12,6 +12,7 @@ use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Refusal, Response, Tight};
 use super::{
     super::{GroupRequest, sessions::Heard, txn_waiters::BlockedRequest, unattached::Stage, weight},
     Leader, Read, Recipient,
+    large_writes::is_large,
     ownership::owned,
     respond,
 };
@@ -79,6 +80,7 @@ impl Leader {
                 self.unattached.dropped(session);
                 self.queue(command, Recipient::Reply(reply));
             }
+            Op::Write(command) if is_large(&command) => self.large.push(command, reply, until),
             Op::Write(command) => self.queue(owned(command, Caller::of(&reply)), Recipient::Reply(reply)),
             Op::Read(query) => self.reads.push(Read::Query(query, reply)),
             Op::Marked(query) => self.reads.push(Read::Marked(query, reply)),
@@ -117,7 +119,9 @@ impl Leader {
                 LeaderAnswer::Hottest(self.heat.hottest(machine, viewer, by, limit, now))
             }
             LeaderQuery::Tightest { limit } => {
-                let is_seen = |session| viewer.sees_session(machine.session_owner(session));
+                let seen: Option<BTreeSet<SessionId>> =
+                    (!viewer.sees_session(None)).then(|| machine.sessions_seen_by(viewer).collect());
+                let is_seen = |session| seen.as_ref().is_none_or(|seen| seen.contains(&session));
                 let tightest = self.sessions.tightest((limit as usize).min(SESSIONS_NEAR_EXPIRY), is_seen, now);
                 let view = |(session, pulse)| match machine.query(&Query::Session { session }) {
                     Answer::Session(Ok(session)) => Some(Tight { session, pulse }),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wardlock_machine::{Answer, Machine, Query, SessionId};
+use wardlock_machine::{Answer, Machine, Query, SessionId, limits};
 use wardlock_router::link::Replier;
 use wardlock_wire::{KeptAlive, Pulse, Refusal, Response};
 
@@ -11,6 +11,8 @@ use crate::access::Caller;
 
 /// The longest list of reads whose memory is kept for the next ones.
 const SPARE_READS: usize = 1_024;
+/// Maximum number of expensive reads that wait for a later turn. Further ones are refused as overloaded.
+const DEFERRED: usize = 1_024;
 
 /// A read that waits for its round.
 pub enum Read {
@@ -49,6 +51,10 @@ impl Read {
     pub fn weight(&self) -> usize {
         self.query().map_or(0, Query::size)
     }
+
+    fn cost(&self, machine: &Machine) -> usize {
+        self.query().map_or(0, |query| machine.query_cost(query))
+    }
 }
 
 impl Leader {
@@ -65,14 +71,40 @@ impl Leader {
     }
 
     /// Answers reads after a round that began when they had arrived. The state has every write that was acknowledged
-    /// before them, and the log at least up to the index `applied`.
+    /// before them, and the log at least up to the index `applied`. Expensive reads beyond about a page of work are
+    /// left for [`Leader::serve_deferred`], so that the node's heartbeats and keep-alives do not wait for them.
     pub fn serve(&mut self, machine: &Machine, applied: u64, mut reads: Vec<Read>, now: Duration) {
+        let mut left = if self.deferred.is_empty() { limits::PAGE } else { 0 };
         for read in reads.drain(..) {
-            self.answer(machine, Some(applied), read, now, now);
+            let cost = read.cost(machine);
+            if cost == 0 || left > 0 {
+                left = left.saturating_sub(cost);
+                self.answer(machine, Some(applied), read, now, now);
+            } else if self.deferred.len() < DEFERRED {
+                self.deferred.push_back(read);
+            } else {
+                read.into_reply().send(Err(Refusal::Overloaded));
+            }
         }
         // A burst must not keep its memory for ever.
         if reads.capacity() <= SPARE_READS {
             self.spare = reads;
+        }
+    }
+
+    /// Whether reads are left for [`Leader::serve_deferred`].
+    pub fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    /// Answers deferred reads, about a page of work.
+    pub fn serve_deferred(&mut self, machine: &Machine, now: Duration) {
+        let mut cost = 0;
+        while cost < limits::PAGE
+            && let Some(read) = self.deferred.pop_front()
+        {
+            cost += read.cost(machine);
+            self.answer(machine, None, read, now, now);
         }
     }
 

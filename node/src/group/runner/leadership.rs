@@ -39,6 +39,7 @@ impl Runner {
         state.proposals.clear();
         state.queued_since = None;
         state.rounds = 0;
+        state.awaits_turn = false;
         state.is_broken = false;
         state.leader += 1;
         state.shard_calls.clear();

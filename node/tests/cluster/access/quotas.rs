@@ -1,10 +1,12 @@
 //! Quotas hold over all nodes, and never keep a caller from giving something up.
 
-use wardlock_machine::Kind;
-use wardlock_wire::KeptAlive;
+use futures_util::future::join_all;
+use wardlock_machine::{Acquire, Blob, Change, Configure, Content, Key, Kind, Member, Metadata, Millis, Mode, Version};
+use wardlock_router::client::LockSetRequest;
+use wardlock_wire::{Heat, KeptAlive};
 
 use super::*;
-use crate::support::{key, paused};
+use crate::support::{key, lock_request, paused};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -84,5 +86,98 @@ fn the_rate_holds_over_all_nodes_and_spares_keep_alives() {
             assert_eq!(a.keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
         }
         assert!((340..=460).contains(&passed), "{passed} requests in 10 seconds");
+    });
+}
+
+#[test]
+fn a_full_quota_refuses_only_what_makes_the_use_grow() {
+    paused(async {
+        let quotas = "[quota.a]\nprefix = 'a/'\nbytes = 100\nlocks = 2\nwatches = 1
+            [quota.both]\nprefix = 'both/'\nwaiters = 0";
+        let guarded = Guarded::on(&format!("{TEAMS}{quotas}")).await;
+        let a = guarded.client("a").await;
+        let put = async |path: &str, bytes| a.config(path).put("text/plain", &vec![0; bytes]).await;
+        for (path, bytes) in [("a/{t}/1", 10), ("a/{t}/1", 300), ("a/{t}/2", 200)] {
+            put(path, bytes).await.unwrap();
+        }
+        let ((first, _), second) = (hold(&a, "a/0").await, open_session(&a, 600_000).await);
+        granted(&a, acquire(&a, first, "a/1", 0)).await;
+        let mut watch = a.watch().prefix(Kind::Lock, "a/").open().await.unwrap();
+        tokio::spawn(async move { while watch.next().await.is_ok() {} });
+        sleep(2 * SECOND).await;
+
+        assert_over(put("a/{t}/1", 301).await, "100 bytes");
+        put("a/{t}/1", 300).await.expect("the size stays");
+        put("a/{t}/1", 299).await.expect("the value shrinks");
+        let moved = |bytes| a.txn().delete("a/{t}/2").put("a/{t}/3", "text/plain", &vec![0; bytes]).commit();
+        assert_over(moved(201).await, "100 bytes");
+        moved(200).await.expect("the value only moves");
+        let rollback = |request, to| {
+            let (key, change) = (Key::config(name("a/{t}/1")), Change::Rollback { to: Version(to) });
+            a.write(Command::Configure(Configure { request, key, change, expected: None }), TIMEOUT)
+        };
+        assert_over(rollback(1, 2).await, "100 bytes");
+        assert!(matches!(rollback(2, 1).await, Ok(Outcome::Configured(_))));
+
+        // The first attempt keeps the size. Its retry would grow the value, if it ran again.
+        let content = Content { content_type: "text/plain".into(), value: Blob::new(&[0; 200]) };
+        let (key, change) = (Key::config(name("a/{t}/3")), Change::Put(content));
+        let same = Command::Configure(Configure { request: 3, key, change, expected: None });
+        let done = a.write(same.clone(), TIMEOUT).await.unwrap();
+        put("a/{t}/3", 150).await.unwrap();
+        assert_eq!(a.write(same, TIMEOUT).await, Ok(done));
+
+        assert_over(a.write(acquire(&a, second, "a/2", 0), TIMEOUT).await, "2 locks");
+        assert!(matches!(a.write(acquire(&a, first, "a/1", 0), TIMEOUT).await, Ok(Outcome::AlreadyHeld(_))));
+        assert!(matches!(a.write(acquire(&a, second, "a/1", 0), TIMEOUT).await, Ok(Outcome::Held(_))));
+        for session in [first, second] {
+            let shared = Acquire { mode: Mode::Shared, ..lock_request(&a, session, "both/0", 1_000) };
+            granted(&a, Command::Acquire(shared)).await;
+        }
+
+        assert_over(a.watch().prefix(Kind::Lock, "a/x").open().await, "1 watches");
+        a.watch().prefix(Kind::Lock, "a/").open().await.expect("this client watches the prefix already");
+    });
+}
+
+/// Eight calls a second are within the rate, unless each of the four shards counts them.
+#[test]
+fn a_call_counts_once_however_many_shards_it_needs() {
+    paused(async {
+        let guarded = Guarded::on(&format!("{TEAMS}[quota.a]\nidentity = 'a'\nrequests_per_second = 12")).await;
+        let a = guarded.client("a").await;
+        let (session, grant) = hold(&a, "a/own").await;
+        let (http, session) = (Http::over(a.clone()), session.to_string());
+        let names = |n: usize| (0..16).map(move |at| format!("a/{n}/{at}"));
+        let call = async |kind, n| match kind {
+            0 => http.status("GET /locks?prefix=a/").await == 200,
+            1 => http.status("GET /sessions").await == 200,
+            2 => a.hottest(Heat::Waits, 1, TIMEOUT).await.is_ok(),
+            3 => a.watch().prefix(Kind::Config, "a/").open().await.is_ok(),
+            4 => names(n).fold(a.txn(), |txn, path| txn.put(&path, "text/plain", b"x")).commit().await.is_ok(),
+            _ => {
+                let members = names(n).map(|lock| Member { key: key(&lock), mode: Mode::Shared }).collect();
+                let set = LockSetRequest {
+                    session: session.parse().unwrap(),
+                    members,
+                    lease: Some(Millis(100)),
+                    wait: Duration::ZERO,
+                    priority: 0,
+                    lock_delay: Millis(0),
+                    metadata: Metadata::new(),
+                };
+                a.acquire_set(set, None).await.is_ok()
+            }
+        };
+        for kind in 0..5 {
+            for n in 0..20 {
+                assert!(call(kind, n).await, "call {n} of kind {kind} is within the rate");
+                assert_eq!(a.fence(vec![(name("a/own"), grant.lock_id.token)], TIMEOUT).await, Ok(vec![true]));
+                sleep(SECOND / 8).await;
+            }
+            let burst = join_all((20..60).map(|n| call(kind, n))).await;
+            assert!(burst.contains(&false), "calls of kind {kind} count");
+            sleep(4 * SECOND).await;
+        }
     });
 }

@@ -8,7 +8,7 @@ use crate::{
     machine::Machine,
     query::{AnswerBudget, InstanceView, ServicePage, ServiceView},
     services::{Instance, Service},
-    viewer::Viewer,
+    viewer::{Viewer, seen},
 };
 
 impl InstanceView {
@@ -86,7 +86,7 @@ impl Machine {
         viewer: &dyn Viewer,
         limit: usize,
     ) -> Vec<ServiceView> {
-        let named = self.services.named(prefix, after).filter(|(name, _)| viewer.sees(Kind::Service, name)).take(limit);
+        let named = seen(viewer, Kind::Service, prefix, after, |from| self.services.range(from)).take(limit);
         let view = |(name, service): (&Name, &Service)| ServiceView {
             service: name.clone(),
             total: service.tally.total() as u32,

@@ -33,7 +33,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn all_hold(&self, txn: &Txn) -> bool {
+    pub(crate) fn all_hold(&self, txn: &Txn) -> bool {
         txn.compare.iter().all(|compare| self.holds(compare))
     }
 

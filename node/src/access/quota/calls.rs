@@ -1,0 +1,53 @@
+//! Which message stands for a user's call, when the call takes several. Only that one counts for the request rate.
+
+use wardlock_machine::{Command, Query, QueryTarget};
+use wardlock_wire::{LeaderQuery, Op};
+
+use super::super::needs;
+
+/// Whether a message counts as a call. `covers` says whether the quota covers a name, or a call without a name.
+/// `owns` says whether the receiving shard owns a text.
+pub(super) fn counts(op: &Op, covers: impl Fn(Option<&str>) -> bool, owns: impl Fn(&str) -> bool) -> bool {
+    // Calls that give something up or keep it are never refused.
+    if needs::own(op).is_some() {
+        return false;
+    }
+    // A call that goes to all shards counts at the one that owns its prefix.
+    let of_all = |prefix: Option<&str>| covers(prefix) && owns(prefix.unwrap_or_default());
+    let query = match op {
+        Op::Write(command) => return begins_call(command, covers),
+        Op::Read(query) | Op::Marked(query) | Op::Stale { query, .. } => query,
+        Op::Recall(LeaderQuery::Hottest { .. } | LeaderQuery::Tightest { .. }) => return of_all(None),
+        // Polls and the details of a webhook follow a call that has counted.
+        Op::Watch { .. } | Op::Recall(_) | Op::KeepAlive { .. } | Op::ReadIndex => return false,
+    };
+    match (query, query.target()) {
+        (Query::TxnEnded { .. } | Query::Waits { after: Some(_) }, _) => false,
+        (Query::List { prefix, .. } | Query::Configs { prefix, .. } | Query::Services { prefix, .. }, _) => {
+            of_all(Some(prefix))
+        }
+        (Query::Events { patterns, .. }, _) => {
+            let first = patterns.iter().map(|pattern| pattern.name.as_str()).find(|name| covers(Some(name)));
+            of_all(first)
+        }
+        (_, QueryTarget::Key(key) | QueryTarget::Fence([(key, _), ..])) => covers(Some(key.name.as_str())),
+        (_, QueryTarget::Each) => of_all(None),
+        _ => covers(None),
+    }
+}
+
+fn begins_call(command: &Command, covers: impl Fn(Option<&str>) -> bool) -> bool {
+    match command {
+        // These finish work that has begun. Sets and transactions record their idempotency keys by `DropHook`.
+        Command::Claim { .. }
+        | Command::DecideTxn(_)
+        | Command::Break { .. }
+        | Command::BreakGrant { .. }
+        | Command::DropHook { .. } => false,
+        Command::Reserve(ask) if ask.continues_call() => false,
+        Command::BeginTxn(ask) if !ask.prepare.id.is_first_attempt() => false,
+        // A transaction counts with its record, unless the quota does not cover that.
+        Command::PrepareTxn(ask) if !ask.id.is_first_attempt() || covers(Some(ask.record.name.as_str())) => false,
+        _ => covers(command.key().map(|key| key.name.as_str())),
+    }
+}

@@ -1,0 +1,87 @@
+//! Large writes wait for the node's [budget](crate::pacer::WriteBudget) in a queue of their own, so that they take
+//! neither the time nor the room of locks and keep-alives.
+
+use std::{collections::VecDeque, time::Duration};
+
+use wardlock_machine::Command;
+use wardlock_router::link::Replier;
+use wardlock_wire::Refusal;
+
+use super::{Leader, Recipient};
+use crate::pacer::Allowance;
+
+/// The size above which a write to the configuration is large.
+const LARGE_BYTES: usize = 4 << 10;
+/// Maximum number of bytes that wait in one shard. Further writers are refused, and retry after a backoff.
+const QUEUE_BYTES: usize = 8 << 20;
+
+/// The large writes of one leader.
+#[derive(Default)]
+pub(super) struct LargeWrites {
+    /// Each with the time at which its caller stops waiting.
+    waiting: VecDeque<(Command, Replier, Duration)>,
+    bytes: usize,
+    /// Whether the runner waits for an allowance.
+    is_asking: bool,
+    /// The allowance of the writes that have joined the leader's queue, until they are proposed.
+    allowance: Option<Allowance>,
+}
+
+/// Whether a command waits for the budget.
+pub(super) fn is_large(command: &Command) -> bool {
+    let has_values =
+        matches!(command, Command::Configure(_) | Command::Transact(_) | Command::BeginTxn(_) | Command::PrepareTxn(_));
+    has_values && command.size() > LARGE_BYTES
+}
+
+impl LargeWrites {
+    /// Queues a write, or refuses it if the queue is full.
+    pub(super) fn push(&mut self, command: Command, reply: Replier, until: Duration) {
+        if self.bytes + command.size() > QUEUE_BYTES {
+            return reply.send(Err(Refusal::Overloaded));
+        }
+        self.bytes += command.size();
+        self.waiting.push_back((command, reply, until));
+    }
+
+    pub(super) fn refuse_all(&mut self, refusal: &Refusal) {
+        (self.bytes, self.allowance) = (0, None);
+        self.waiting.drain(..).for_each(|(_, reply, _)| reply.send(Err(refusal.clone())));
+    }
+}
+
+impl Leader {
+    /// The bytes that the runner is to take from the budget now, for [`Leader::allow`].
+    pub fn wanted_allowance(&mut self) -> Option<usize> {
+        let large = &mut self.large;
+        let asks = !large.waiting.is_empty() && !large.is_asking && large.allowance.is_none();
+        large.is_asking |= asks;
+        asks.then_some(large.bytes)
+    }
+
+    /// Queues the large writes that an allowance covers, and at least one.
+    pub fn allow(&mut self, allowance: Allowance, now: Duration) {
+        self.large.is_asking = false;
+        let mut used = 0;
+        while let Some((command, reply, until)) = self.large.waiting.pop_front() {
+            let bytes = command.size();
+            if used > 0 && used + bytes > allowance.bytes() {
+                self.large.waiting.push_front((command, reply, until));
+                break;
+            }
+            self.large.bytes -= bytes;
+            if until <= now {
+                reply.send(Err(Refusal::Overloaded));
+            } else {
+                used += bytes;
+                self.queue(command, Recipient::Reply(reply));
+            }
+        }
+        self.large.allowance = (used > 0).then_some(allowance);
+    }
+
+    /// The allowance for an entry of these commands, if it has large writes.
+    pub fn take_allowance(&mut self, commands: &[Command]) -> Option<Allowance> {
+        self.large.allowance.take_if(|_| commands.iter().any(is_large))
+    }
+}
