@@ -26,6 +26,7 @@ mod inject;
 pub(crate) mod interrupt;
 mod isolated;
 pub(crate) mod members;
+mod mistakes;
 pub(crate) mod net;
 mod node;
 pub(crate) mod outage;

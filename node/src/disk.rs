@@ -1,10 +1,11 @@
 //! The files of a node, and the order in which they become durable.
 //!
-//! A data directory holds four things, each behind one module:
+//! A data directory holds five things, each behind one module:
 //!
 //! - `log.db`, one log for all groups with one writer ([`log`]);
 //! - `snapshots.redb`, one current snapshot for each group ([`snapshots`]), and the node's [`inventory`];
 //! - `identity` and `lock`, which name the directory's node and keep a second process out ([`identity`]);
+//! - `starts`, by which other nodes tell the directory from a copy of it ([`starts`]);
 //! - `reserve`, preallocated space to start on a full disk ([`space`]).
 //!
 //! # Promises
@@ -19,7 +20,7 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io,
+    io::{self, Write},
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -31,6 +32,7 @@ pub mod log;
 pub mod policy;
 pub mod snapshots;
 pub mod space;
+pub mod starts;
 
 /// Called once, with the reason, when the process must stop. Nothing is acknowledged after that.
 pub type OnFatal = Arc<dyn Fn(&str) + Send + Sync>;
@@ -67,6 +69,16 @@ fn open_file<E: From<redb::Error>>(
     fs::rename(&new, &path).map_err(failed)?;
     sync_dir(dir).map_err(failed)?;
     Ok(file)
+}
+
+/// Replaces a small file. After a crash it has either its old or its new content.
+fn replace_file(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+    let new = dir.join(format!("{name}.new"));
+    let mut file = File::create(&new)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(&new, dir.join(name))?;
+    sync_dir(dir)
 }
 
 /// Makes the names in a directory durable.

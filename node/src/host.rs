@@ -11,7 +11,8 @@
 //! - [`moves`] changes the members of the groups that this node leads.
 //! - [`heartbeat`] sends the heartbeats of all groups at once.
 //! - [`compaction`] takes snapshots, one at a time, and purges the logs.
-//! - [`report`] tells the placement group's nodes which groups this node leads.
+//! - [`report`] tells the placement group's nodes which groups this node leads, once [`address_check`] has shown that
+//!   others can dial it.
 //! - [`placement_driver`] and [`deadlocks`] work where this node leads the placement group: the first executes the
 //!   planner's steps, the second ends deadlocks. [`orders`] takes the operators' orders there.
 //! - [`map_sync`] fetches the shard map from other nodes.
@@ -24,6 +25,7 @@
 //! When the node stops, [`drain`] hands the leaderships to other nodes first. [`succession`] decides about every
 //! transfer of a leadership.
 
+mod address_check;
 mod admission;
 mod compaction;
 mod deadlocks;
@@ -130,6 +132,9 @@ pub struct Host {
     synced: Mutex<policy_sync::Synced>,
     /// The name of this node's disk, once the node has founded a cluster or found one.
     disk: OnceLock<Disk>,
+    /// The reason why a node with an empty disk has no cluster yet.
+    awaited: watch::Sender<Option<String>>,
+    address: Mutex<address_check::Address>,
     reports: Mutex<BTreeMap<NodeId, report::Heard>>,
     /// Notified when this node has something to report at once.
     report_now: Notify,
@@ -199,6 +204,8 @@ impl Host {
             gate,
             synced: Mutex::default(),
             disk: OnceLock::new(),
+            awaited: watch::Sender::default(),
+            address: Mutex::default(),
             reports: Mutex::default(),
             report_now: Notify::new(),
             plan_now: Notify::new(),
@@ -224,6 +231,7 @@ impl Host {
         host.spawn(Arc::clone(&host.pacer).run());
         host.spawn(heartbeat::run(Arc::clone(&host)));
         host.spawn(compaction::run(Arc::clone(&host)));
+        host.spawn(address_check::run(Arc::clone(&host)));
         host.spawn(report::run(Arc::clone(&host)));
         host.spawn(trouble::run(Arc::clone(&host)));
         host.spawn(map_sync::run(Arc::clone(&host)));

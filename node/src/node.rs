@@ -134,7 +134,11 @@ impl Node {
         let exporter = metrics::install();
         metrics::start_at_zero();
         let (dir, log, writer, snapshots, space) = open_disk(&settings)?;
-        let is_empty = log.groups().is_empty() && Inventory::load(&snapshots).map_err(HostError::from)?.is_none();
+        let inventory = Inventory::load(&snapshots).map_err(HostError::from)?;
+        let is_empty = log.groups().is_empty() && inventory.is_none();
+        if let Some(inventory) = inventory {
+            arrival::rule_out_original(&settings, &inventory.map).await.map_err(StartError::Join)?;
+        }
         // A list of founders is asked later, by the host.
         let is_listed = settings.founders.len() > 1;
         let has_cluster = is_empty && !is_listed && arrival::ask_seeds(&settings).await.map_err(StartError::Join)?;
@@ -149,8 +153,18 @@ impl Node {
             Arc::clone(&service) as _,
             LinkConfig::default(),
         )?);
+        match disk::starts::record(&settings.data_dir, wardlock_router::random::any()) {
+            Ok(starts) => endpoint.set_starts(starts),
+            Err(error) => {
+                tracing::warn!("this start cannot be recorded, so an older copy of the data may pass: {error}")
+            }
+        }
         for (peer, address) in &settings.peers {
             endpoint.set_peer(*peer, address.clone());
+        }
+        if is_empty && start == Start::Found {
+            // Members that have joined since the founding are in no list, but they keep dialing this address.
+            tokio::time::sleep(settings.bootstrap_delay).await;
         }
         let client = Client::over(Arc::clone(&endpoint) as _, settings.seeds.clone());
         client.within(settings.node, settings.advertise_quic.clone());
@@ -281,6 +295,11 @@ impl Node {
     /// Resolves when the cluster has removed this node.
     pub async fn removed(&self) {
         self.host.removed().await;
+    }
+
+    /// Resolves with the reason when a member refuses this process as a second one with its node's number.
+    pub async fn refused_as_duplicate(&self) -> String {
+        self.endpoint.refused_as_duplicate().await
     }
 
     /// The address of the HTTP gateway.

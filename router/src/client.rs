@@ -233,7 +233,7 @@ impl Client {
         }
     }
 
-    /// Takes a map from elsewhere, unless the client already has one as new.
+    /// Takes a map from elsewhere, unless the client already has one of the same cluster that is as new.
     pub fn update_map(&self, map: Arc<ShardMap>) {
         self.router().update_map(map);
     }

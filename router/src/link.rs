@@ -22,6 +22,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use wardlock_machine::Name;
 use wardlock_placement::{Level, Lineage, NodeId};
@@ -65,6 +66,16 @@ pub trait Transport: Send + Sync + 'static {
     /// are refused.
     fn level(&self, _: NodeId) -> Option<Level> {
         Some(Level::LATEST)
+    }
+
+    /// Returns the other nodes that are connected, whichever side has dialed.
+    fn connected(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Checks that a new connection to `address` reaches `node`. The error is the reason why it does not.
+    fn probe(&self, _node: NodeId, _address: String) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// Accepts from now on only nodes that read this level and are not known to have another lineage.

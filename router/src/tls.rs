@@ -44,8 +44,8 @@ use tokio::sync::watch;
 use credentials::Credentials;
 use files::Files;
 pub(crate) use fresh::Fresh;
+pub(crate) use names::holder;
 pub use names::{CLIENT_NAME, NameError, SEED_NAME, client_identity, is_client_name, node_name, peer_node};
-pub(crate) use names::{holder, validity};
 pub(crate) use peers::PeerCertificate;
 pub use pem::{read_certificates, read_private_key};
 

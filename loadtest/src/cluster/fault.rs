@@ -50,6 +50,12 @@ pub(crate) enum FaultKind {
     Wipe,
     /// Move one replica to another node.
     Move,
+    /// Start a copy of a node's data directory beside the node. It must be refused.
+    Copy,
+    /// Restart a node with an advertised address at which nothing answers. The cluster must not take it.
+    WrongAddress,
+    /// Let a node's certificate expire, sometimes also that of the clients, and renew it some time later.
+    Expire,
     /// Restart a node with the other one of two releases. `--old` asks for this.
     #[value(skip)]
     Upgrade,
@@ -78,6 +84,9 @@ impl FaultKind {
             FaultKind::Replace => "replace",
             FaultKind::Wipe => "wipe",
             FaultKind::Move => "move",
+            FaultKind::Copy => "copy",
+            FaultKind::WrongAddress => "wrong-address",
+            FaultKind::Expire => "expire",
             FaultKind::Upgrade => "upgrade",
         }
     }
@@ -86,6 +95,11 @@ impl FaultKind {
     pub(crate) fn changes_members(self) -> bool {
         use FaultKind::{Drain, Join, Move, Remove, Replace, Wipe};
         matches!(self, Join | Remove | Drain | Replace | Wipe | Move)
+    }
+
+    /// Whether it is an operator's mistake, which earlier releases do not notice.
+    pub(crate) fn is_mistake(self) -> bool {
+        matches!(self, FaultKind::Copy | FaultKind::WrongAddress | FaultKind::Expire)
     }
 
     /// Whether each node needs a disk of its own.

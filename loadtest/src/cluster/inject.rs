@@ -94,7 +94,13 @@ impl Cluster {
     }
 
     async fn disturb(&mut self, faults: &[(FaultKind, u32)], length: Duration) -> anyhow::Result<()> {
-        for (kind, node) in faults {
+        let (mistakes, faults): (Vec<_>, Vec<_>) = faults.iter().copied().partition(|(kind, _)| kind.is_mistake());
+        let mut made = Vec::new();
+        for (kind, node) in mistakes {
+            let mistake = self.make_mistake(kind, node).await;
+            made.push((kind, node, mistake.with_context(|| format!("{} of node {node}", kind.name()))?));
+        }
+        for (kind, node) in &faults {
             self.begin_fault(*kind, *node).await.with_context(|| format!("{} of node {node}", kind.name()))?;
         }
         match faults.iter().find(|(kind, _)| *kind == FaultKind::SlowDisk) {
@@ -104,7 +110,10 @@ impl Cluster {
             }
             None => sleep(length).await,
         }
-        for (kind, node) in faults {
+        for (kind, node, mistake) in made {
+            self.correct(node, mistake).await.with_context(|| format!("the end of {} of node {node}", kind.name()))?;
+        }
+        for (kind, node) in &faults {
             self.end_fault(*kind, *node).with_context(|| format!("the end of {} of node {node}", kind.name()))?;
         }
         Ok(())

@@ -248,7 +248,7 @@ async fn make_certificates(program: &Path, dir: &Path, nodes: impl Iterator<Item
 }
 
 /// Quotes a path for a shell.
-fn quoted(path: &Path) -> String {
+pub(super) fn quoted(path: &Path) -> String {
     format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
 }
 

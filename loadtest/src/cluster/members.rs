@@ -24,7 +24,7 @@ pub(crate) fn set_state(node: u32, state: NodeState) -> Order {
 }
 
 impl Cluster {
-    fn layout(&self) -> anyhow::Result<&Layout> {
+    pub(super) fn layout(&self) -> anyhow::Result<&Layout> {
         self.layout.as_ref().context("the members of this cluster cannot change")
     }
 
@@ -32,7 +32,7 @@ impl Cluster {
         self.layout.as_mut().context("the members of this cluster cannot change")
     }
 
-    fn operator(&self) -> anyhow::Result<&Client> {
+    pub(super) fn operator(&self) -> anyhow::Result<&Client> {
         self.layout()?.operator.as_ref().context("the cluster has not started")
     }
 

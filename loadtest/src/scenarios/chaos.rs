@@ -339,7 +339,8 @@ async fn inject_faults(
     progress: &mut ChaosProgress,
 ) -> anyhow::Result<()> {
     let mut is_mixed = options.old.is_some();
-    let mixed: Vec<FaultKind> = kinds.iter().copied().filter(|kind| !kind.changes_members()).collect();
+    let mixed: Vec<FaultKind> =
+        kinds.iter().copied().filter(|kind| !kind.changes_members() && !kind.is_mistake()).collect();
     // One fault in three changes a node's release.
     let mixed = [vec![FaultKind::Upgrade; mixed.len() / 2 + 1], mixed].concat();
     let mut schedule = Schedule::new(if is_mixed { &mixed } else { kinds }, seed, OVERLAP);

@@ -398,7 +398,7 @@ impl Cluster {
         }
     }
 
-    fn machine(&mut self, node: NodeId) -> &mut SimNode {
+    pub(crate) fn machine(&mut self, node: NodeId) -> &mut SimNode {
         self.nodes.get_mut(&node).expect("the node belongs to the cluster")
     }
 }

@@ -143,6 +143,9 @@ pub struct Injector {
     down: BTreeMap<NodeId, Duration>,
 }
 
+/// How long founders run on empty disks: longer than all timeouts of a founding together.
+const WITHOUT_DISKS: Duration = Duration::from_secs(45);
+
 /// The conditions of a network without faults.
 pub const CALM: LinkConditions = LinkConditions {
     delay: Duration::from_millis(1),
@@ -274,6 +277,32 @@ impl Injector {
         if let Some(node) = groups.choose(random).and_then(|group| cluster.leader(*group)) {
             run_log.count("drivers killed during moves", (groups.len() > 1).into());
             self.stop(node, Stop::PowerOff, cluster, run_log, random).await;
+        }
+    }
+
+    /// Kills all nodes, and runs a majority of the founders on empty disks for a while, as after a mount that has failed.
+    /// They must not found a cluster. Afterwards all nodes are down, and have their disks again.
+    pub async fn start_majority_without_disks(&mut self, cluster: &mut Cluster, run_log: &RunLog, random: &mut StdRng) {
+        run_log.count("fault: wipe majority", 1);
+        run_log.record(Event::Fault { what: "WipeMajority".to_owned() });
+        self.calm(cluster);
+        let nodes: Vec<NodeId> = cluster.nodes.keys().copied().collect();
+        for node in &nodes {
+            cluster.stop(*node, Stop::Kill, random).await;
+        }
+        let founders: Vec<NodeId> = nodes.into_iter().filter(|node| node.0 <= cluster.shape.nodes).collect();
+        let mut kept = Vec::new();
+        for node in founders.sample(random, cluster.shape.nodes as usize / 2 + 1) {
+            kept.push((*node, std::mem::take(&mut cluster.machine(*node).disks)));
+            cluster.start(*node).await;
+        }
+        tokio::time::sleep(WITHOUT_DISKS).await;
+        if let Some((node, _)) = cluster.hosts().find(|(_, host)| host.map().is_founded()) {
+            run_log.violation(format!("node {node} has founded a second cluster"));
+        }
+        for (node, disks) in kept {
+            cluster.stop(node, Stop::Kill, random).await;
+            cluster.machine(node).disks = disks;
         }
     }
 

@@ -144,6 +144,9 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     let lulls =
         random.random_bool(0.3).then(|| tokio::spawn(lulls(phase.clone(), StdRng::seed_from_u64(random.random()))));
     inject_faults(&mut injector, &mut cluster, &run_log, &mix, settings.faults_for, random).await;
+    if nodes > 1 && random.random_bool(0.15) {
+        injector.start_majority_without_disks(&mut cluster, &run_log, random).await;
+    }
     lulls.inspect(JoinHandle::abort);
     drop(of_access);
     phase.send_replace(Phase::Busy);

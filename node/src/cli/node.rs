@@ -1,6 +1,6 @@
 //! `wardlock node`: runs one node of a cluster.
 
-use std::{collections::BTreeSet, path::PathBuf, process::ExitCode};
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Args, CommandFactory};
 use wardlock_placement::Rejected;
@@ -31,8 +31,8 @@ pub(super) struct NodeArgs {
     #[arg(long, env = "WARDLOCK_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// Found a cluster with this node alone, if the data directory is empty and no node of `join` has a cluster. Use it
-    /// for the first start only: after the loss of the disk it could found a second cluster.
+    /// Found a cluster with this node alone, if the data directory is empty and every node of `join` answers that it has
+    /// none. Use it for the first start only: after the loss of the disk it could found a second cluster.
     #[arg(long)]
     pub found: bool,
 
@@ -75,7 +75,11 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
         fields.check_start(args.found).map_err(usage)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let settings = fields.check_start(args.found).map_err(usage)?;
+    let mut settings = fields.check_start(args.found).map_err(usage)?;
+    if args.exit_with_stdin {
+        // No member of such a cluster outlives the process that has started its founders.
+        settings.bootstrap_delay = Duration::ZERO;
+    }
     super::log_to_stderr();
     open_files::raise();
     super::block_on(serve(settings, args.exit_with_stdin))
@@ -87,27 +91,33 @@ async fn serve(settings: Settings, exit_with_stdin: bool) -> Result<ExitCode, Fa
     let id = settings.node;
     // The status of wrong usage keeps a supervisor from starting the node again and again.
     let code = |error: &StartError| if matches!(error, StartError::Join(_)) { Code::Usage } else { Code::Error };
-    let node = Node::start(settings).await.map_err(|e| Failure::new(code(&e), chain(&e)))?;
-    tokio::spawn(notify::alive());
     tokio::pin!(parent_ended);
-    tokio::select! {
-        () = node.ready() => {
-            tracing::info!(node = %id, "ready");
-            notify::ready();
+    let node = tokio::select! {
+        started = Node::start(settings) => started.map_err(|e| Failure::new(code(&e), chain(&e)))?,
+        // The start may wait for other nodes.
+        _ = signals.next() => return Ok(ExitCode::SUCCESS),
+        () = &mut parent_ended => return Ok(ExitCode::SUCCESS),
+    };
+    tokio::spawn(notify::alive());
+    let mut is_ready = false;
+    let failure = loop {
+        tokio::select! {
+            () = node.ready(), if !is_ready => {
+                tracing::info!(node = %id, "ready");
+                notify::ready();
+                is_ready = true;
+            }
+            () = node.removed() => {
+                tracing::info!("this node is removed from its cluster, and stops");
+                break (!is_ready).then(|| Rejected::Removed(id).to_string());
+            }
+            why = node.refused_as_duplicate() => break Some(why),
+            _ = signals.next() => break None,
+            () = &mut parent_ended => break None,
         }
-        () = node.removed() => {
-            drain(node, &mut signals).await?;
-            return Err(Failure::usage(Rejected::Removed(id).to_string()));
-        }
-        _ = signals.next() => return drain(node, &mut signals).await,
-        () = &mut parent_ended => return drain(node, &mut signals).await,
-    }
-    tokio::select! {
-        () = node.removed() => tracing::info!("this node is removed from its cluster, and stops"),
-        _ = signals.next() => {}
-        () = &mut parent_ended => {}
-    }
-    drain(node, &mut signals).await
+    };
+    let code = drain(node, &mut signals).await?;
+    failure.map_or(Ok(code), |why| Err(Failure::usage(why)))
 }
 
 async fn drain(node: Node, signals: &mut Signals) -> Result<ExitCode, Failure> {

@@ -32,6 +32,8 @@ const TIMING_MAX_MS: u64 = 60_000;
 const ORIGINS_MAX: usize = 1_000;
 /// The longest time for which a webhook's delivery is repeated.
 const RETRY_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// Longer than the time between two attempts of a member to dial a node.
+const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 const MIB: u64 = 1 << 20;
 
 impl Fields {
@@ -87,10 +89,18 @@ impl Fields {
         if let Err(why) = split_host_port(&advertise_quic) {
             return wrong("advertise_quic", why);
         }
-        if let Some(listed) = peers.get(&node).filter(|listed| **listed != advertise_quic) {
+        if let Some((other, _)) = peers.iter().find(|(other, listed)| **other != node && **listed == advertise_quic) {
+            return wrong("advertise_quic", format!("{advertise_quic} is the address of node {other} in peers"));
+        }
+        // A member may move, and the others learn its address from the map. Before the founding they have only the list.
+        let is_founding = !founders.is_empty() && matches!(DataDir::owner(&data_dir), Ok(None));
+        if let Some(listed) = peers.get(&node).filter(|listed| is_founding && **listed != advertise_quic) {
             return wrong(
                 "advertise_quic",
-                format!("{advertise_quic} is not this node's address in peers, which is {listed}"),
+                format!(
+                    "{advertise_quic} is not this node's address in peers, which is {listed}; a node with an empty data \
+                     directory and a new address needs `join`"
+                ),
             );
         }
         let advertise_http = check_http(fields.listen_http, fields.advertise_http)?;
@@ -141,7 +151,8 @@ impl Fields {
             fields.webhook_retry_s,
         )?;
         let http_identity = fields.listen_http.filter(|at| !at.ip().is_loopback()).map(|_| identity.clone());
-        let seeds = join.into_iter().chain(peers.values().cloned()).filter(|seed| *seed != advertise_quic).collect();
+        let others = peers.iter().filter(|(peer, _)| **peer != node).map(|(_, address)| address.clone());
+        let seeds = join.into_iter().chain(others).filter(|seed| *seed != advertise_quic).collect();
         Ok(Settings {
             cluster,
             node,
@@ -156,6 +167,7 @@ impl Fields {
             seeds,
             peers,
             founders,
+            bootstrap_delay: BOOTSTRAP_DELAY,
             shards,
             replicas,
             replace_after: fields.replace_after_s.filter(|seconds| *seconds > 0).map(Duration::from_secs),

@@ -39,6 +39,8 @@ pub struct Settings {
     pub seeds: Vec<String>,
     /// The nodes that found a cluster if the data directory is empty. None: this node joins one.
     pub founders: BTreeSet<NodeId>,
+    /// How long a founder with an empty data directory listens for members of an existing cluster before it founds one.
+    pub bootstrap_delay: Duration,
     /// The number of shards of a new cluster.
     pub shards: u32,
     /// The number of replicas of each shard of a new cluster, once it has enough nodes.

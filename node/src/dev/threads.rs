@@ -1,6 +1,6 @@
 //! Runs the nodes as threads of this process, each with its own runtime.
 
-use std::thread;
+use std::{thread, time::Duration};
 
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -34,6 +34,8 @@ impl Threads {
         for node in &plan.nodes {
             let fields = crate::config::layer(None, &node.fields).map_err(|e| Failure::error(chain(&e)))?;
             let settings = fields.check().map_err(|e| Failure::error(chain(&e)))?;
+            // These founders are all the members that there are.
+            let settings = Settings { bootstrap_delay: Duration::ZERO, ..settings };
             let (stop, sender, id) = (stop.clone(), sender.clone(), node.id);
             let body = move || {
                 if let Err(why) = run(settings, &stop) {

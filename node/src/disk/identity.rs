@@ -12,7 +12,7 @@
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
-    io::{self, Write},
+    io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
@@ -20,7 +20,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use wardlock_placement::{Level, NodeId};
 
-use super::{log, snapshots, sync_dir};
+use super::{log, replace_file, snapshots};
 
 const IDENTITY: &str = "identity";
 const LOCK: &str = "lock";
@@ -226,20 +226,9 @@ fn read(dir: &Path) -> Result<Option<Record>, ClaimError> {
     Ok(Some(record))
 }
 
-/// Replaces the whole file: writes a new one, syncs it, renames it, and syncs the directory.
 fn write(dir: &Path, record: &Record) -> Result<(), ClaimError> {
-    let path = dir.join(IDENTITY);
-    let new = dir.join("identity.new");
-    let replace = || {
-        let mut text = serde_json::to_vec_pretty(record)?;
-        text.push(b'\n');
-        let mut file = File::create(&new)?;
-        file.write_all(&text)?;
-        file.sync_all()?;
-        fs::rename(&new, &path)?;
-        sync_dir(dir)
-    };
-    replace().map_err(failed(&path))
+    let text = serde_json::to_string_pretty(record).map_err(io::Error::from);
+    text.and_then(|text| replace_file(dir, IDENTITY, (text + "\n").as_bytes())).map_err(failed(&dir.join(IDENTITY)))
 }
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> ClaimError + use<> {

@@ -46,6 +46,7 @@ impl Host {
             | Body::Confirm(_)
             | Body::Hibernating(_)
             | Body::Presence(_)
+            | Body::DialBack(_)
             | Body::For(..)
             | Body::PolicySync(_) => return Err(only_nodes()),
         }

@@ -92,6 +92,11 @@ impl Host {
             {
                 reply.send(Ok(Response::Raft(RaftReply::TransferRefused("the node is stopping".to_owned()))));
             }
+            Body::Raft { to, request: RaftRequest::Transfer { to: next, .. }, .. }
+                if next == to && self.is_unreachable() =>
+            {
+                reply.send(Ok(Response::Raft(RaftReply::TransferRefused("clients cannot dial the node".to_owned()))));
+            }
             Body::Raft { group, from, to, request } => match self.raft(group, to) {
                 Some(raft) => {
                     // The first poll is here, before the next request is read. In tasks of their own, appends could
@@ -112,6 +117,10 @@ impl Host {
                 reply.send(Ok(Response::Done));
             }
             Body::Presence(presence) => reply.send(self.take_presence(*presence)),
+            Body::DialBack(address) => match peer.node {
+                Some(node) => self.dial_back(node, address, reply),
+                None => reply.send(Err(only_nodes())),
+            },
             Body::Members(order) => self.take_order(order, reply),
             Body::Map { known, wait_ms } => self.answer_map(known, wait_ms, reply),
             Body::Transfer { group, to } => self.transfer(group, to, reply),
@@ -170,6 +179,10 @@ impl Host {
 
     fn answer_map(self: &Arc<Self>, known: MapVersion, wait_ms: u32, reply: Replier) {
         let map = self.map();
+        // Data of the first release has no map until its placement group has a leader. "None" would let others found.
+        if !map.is_founded() && self.stored_groups().iter().any(|group| *group != PLACEMENT) {
+            return reply.send(Err(self.no_replica()));
+        }
         if map.version > known || wait_ms == 0 {
             let newer = (map.version > known).then(|| (*map).clone());
             return reply.send(Ok(Response::map(newer)));

@@ -68,7 +68,7 @@ impl Host {
     }
 
     /// Hands each group to the fittest of the nodes that accept a leadership. False: no node does.
-    async fn offer(&self, leading: &[Group], round: usize) -> bool {
+    pub(super) async fn offer(&self, leading: &[Group], round: usize) -> bool {
         let nodes: BTreeSet<NodeId> =
             leading.iter().flat_map(|group| group.raft.voters()).map(|voter| voter.node).collect();
         let takers = self.takers(nodes).await;

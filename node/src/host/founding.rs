@@ -1,27 +1,27 @@
 //! Decides whether a node with an empty disk founds a cluster or joins one.
 //!
-//! An empty disk may be new, or may have replaced one with votes and data. So a node founds only if the operator
-//! passes `--found`, or if the other nodes of `peers` have no cluster either. Every node with a shard has a map, so
-//! nodes without a map have no data to lose.
+//! An empty disk may be new, or may have replaced one with votes and data. So a node founds only if every other founder,
+//! and every further node that has connected, answers that it has no cluster. A silent node may have the data, so the
+//! wait for it has no limit. Every node with a shard has a map, so nodes without a map have no data to lose.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
-use wardlock_placement::{MapVersion, NodeId, founding_replicas};
+use wardlock_placement::{MapVersion, NodeId};
 use wardlock_router::LogThrottle;
 use wardlock_wire::{Body, Lane};
 
 use super::Host;
 
-/// How long the founding waits for all listed nodes before it goes on without the missing ones.
+/// How long the creation of the shards waits for a founder that has agreed to the founding and then fell silent.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause between two questions.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long another node may take to answer.
 const ANSWER: Duration = Duration::from_secs(1);
 /// A longer wait is logged.
-const NEWSWORTHY: Duration = Duration::from_secs(3);
+const NEWSWORTHY: Duration = Duration::from_secs(5);
 
 /// The way into a cluster for a node with an empty disk. A node with data goes on with its own cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,47 +35,55 @@ pub enum Start {
 impl Host {
     /// Returns true when this node is to found a cluster, and false when it has the map of an existing one.
     pub(super) async fn may_found(&self) -> bool {
-        let (began, waiting) = (Instant::now(), LogThrottle::new());
-        let listed: Vec<NodeId> = self.parts.goal.founders().iter().copied().collect();
+        let (began, warnings) = (Instant::now(), LogThrottle::new());
         loop {
             let why = match self.parts.start {
-                Start::Join => self.parts.client.reached().err().map(|error| error.to_string()),
+                Start::Join => match self.parts.client.reached() {
+                    Ok(()) => "the other nodes have none yet".to_owned(),
+                    Err(error) => error.to_string(),
+                },
                 Start::Found => {
-                    let answers = join_all(listed.iter().map(|node| self.has_no_cluster(*node))).await;
-                    let missing: Vec<NodeId> =
-                        listed.iter().zip(answers).filter(|(_, is_empty)| !is_empty).map(|(node, _)| *node).collect();
-                    let is_enough =
-                        missing.is_empty() || began.elapsed() >= TIMEOUT && self.can_spare(&listed, &missing);
-                    if is_enough && !self.map().is_founded() {
+                    let silent = self.silent_nodes().await;
+                    if silent.is_empty() && !self.map().is_founded() {
                         return true;
                     }
-                    missing.first().map(|node| format!("node {node} does not answer"))
+                    advice(&silent)
                 }
             };
             if self.map().is_founded() {
                 tracing::info!("the data directory is empty and the cluster exists: this node joins it");
                 return false;
             }
-            if began.elapsed() >= NEWSWORTHY && waiting.allow("").is_some() {
-                tracing::warn!("waiting for a cluster: {}", why.as_deref().unwrap_or("the other nodes have none yet"));
+            if began.elapsed() >= NEWSWORTHY && warnings.allow(&why).is_some() {
+                tracing::warn!("waiting for a cluster: {why}");
             }
+            self.awaited.send_replace(Some(why));
             sleep(PAUSE).await;
         }
     }
 
+    /// Returns the nodes that do not confirm that they have no cluster, and takes the map of any that has one.
+    async fn silent_nodes(&self) -> Vec<NodeId> {
+        let mut others: BTreeSet<NodeId> = self.parts.transport.connected().into_iter().collect();
+        others.extend(self.parts.goal.founders());
+        others.remove(&self.parts.node);
+        let answers = join_all(others.iter().map(|node| self.has_no_cluster(*node))).await;
+        others.into_iter().zip(answers).filter(|(_, is_empty)| !is_empty).map(|(node, _)| node).collect()
+    }
+
     async fn has_no_cluster(&self, node: NodeId) -> bool {
-        if node == self.parts.node {
-            return true;
-        }
         let answer = self.parts.transport.call(node, Lane::Client, Body::Map { known: MapVersion(0), wait_ms: 0 });
         let Ok(Ok(answer)) = timeout(ANSWER, answer).await else { return false };
         answer.into_map().is_ok_and(|map| map.map(|map| self.take_map(Arc::new(map))).is_none())
     }
+}
 
-    /// Whether the present nodes are a majority of the placement group, and enough for a shard.
-    fn can_spare(&self, listed: &[NodeId], missing: &[NodeId]) -> bool {
-        let founders = founding_replicas(listed);
-        let present = founders.iter().filter(|founder| !missing.contains(&founder.node)).count();
-        2 * present > founders.len() && listed.len() - missing.len() >= self.parts.goal.replicas()
-    }
+fn advice(silent: &[NodeId]) -> String {
+    let nodes: Vec<String> = silent.iter().map(|node| format!("node {node}")).collect();
+    format!(
+        "no answer from {}, which may have the data of an existing cluster. Start all nodes of `peers`. If a majority \
+         has lost its data, use `wardlock cluster recover`. To bootstrap a new cluster without a node, remove it from \
+         `peers` on the others",
+        nodes.join(" and ")
+    )
 }

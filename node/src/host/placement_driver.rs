@@ -226,8 +226,13 @@ impl Host {
             (driving.since, driving.ordered.keys().copied().collect())
         };
         let timeout_over = now.saturating_sub(since) > founding::TIMEOUT;
+        let doubts_address = self.address_problem().is_some();
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         reports.retain(|node, heard| heard.is_fresh(now) || map.nodes.contains_key(node));
+        if doubts_address {
+            // This report is from the time before a peer could check the address.
+            reports.remove(&self.parts.node);
+        }
         let mut observed = Observed { timeout_over, resting, ..Observed::default() };
         let mut oldest = None;
         for (&node, heard) in

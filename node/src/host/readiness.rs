@@ -52,8 +52,12 @@ impl Host {
     /// Why this node is not ready, for probes. `None` if it is.
     pub fn not_ready(&self) -> Option<String> {
         let map = self.followed.borrow().clone();
+        if let Some(why) = self.address_problem() {
+            return Some(why);
+        }
         if map.shards().next().is_none() {
-            return Some("the cluster has no shards yet".to_owned());
+            let awaited = self.awaited.borrow().as_ref().map_or_else(String::new, |why| format!(": {why}"));
+            return Some(format!("the cluster has no shards yet{awaited}"));
         }
         if !self.is_found_by(&map) {
             return Some("the shard map does not have this node's address and disk yet".to_owned());

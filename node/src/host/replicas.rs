@@ -82,6 +82,7 @@ impl Keeper {
             self.inventory.disk.is_original = true;
             self.open_first_placement().await?;
         }
+        self.host.awaited.send_replace(None);
         self.save().await?;
         self.host.disk.get_or_init(|| self.inventory.disk);
         self.host.report_now.notify_one();
@@ -198,7 +199,7 @@ impl Host {
         }
     }
 
-    /// The groups with data on this node's disk, for tests.
+    /// The groups with data on this node's disk.
     pub fn stored_groups(&self) -> BTreeSet<GroupId> {
         let log = &self.parts.log;
         let logs = log.groups().into_iter().filter(|id| !log.group(*id).is_blank());

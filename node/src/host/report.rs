@@ -28,7 +28,8 @@ impl Heard {
     }
 }
 
-/// Reports until the host stops. A node that has not decided about its founding is silent.
+/// Reports until the host stops. A node that has not decided about its founding, or whose address may be wrong, is
+/// silent.
 pub(super) async fn run(host: Arc<Host>) {
     let mut timer = tokio::time::interval(PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -38,7 +39,7 @@ pub(super) async fn run(host: Arc<Host>) {
             _ = timer.tick() => {}
             () = host.report_now.notified() => {}
         }
-        let Some(disk) = host.disk.get() else { continue };
+        let Some(disk) = host.disk.get().filter(|_| host.address_problem().is_none()) else { continue };
         let presence = host.presence(*disk);
         for node in host.placement_nodes() {
             let body = match host.parts.transport.level(node) {

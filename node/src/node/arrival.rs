@@ -1,16 +1,20 @@
-//! The first look of a node with an empty data directory at its seeds, so that a mistake ends the start with a message.
+//! Checks a starting node against the addresses that it knows, so that a bad configuration or a copied disk fails at
+//! startup.
 //!
-//! It comes before the node listens, over a socket of its own. Otherwise the node could not tell another process with
-//! its number from itself.
+//! The checks come before the node listens, over a socket of their own. Otherwise the node could not tell another process
+//! with its number from itself.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use tokio::time::timeout;
-use wardlock_placement::{MapVersion, ShardMap};
-use wardlock_router::link::{
-    CallError, Transport,
-    quic::{DialError, Endpoint, LinkConfig},
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
+use tokio::time::{sleep, timeout};
+use wardlock_placement::{MapVersion, PLACEMENT, ShardMap};
+use wardlock_router::{
+    LogThrottle,
+    link::{
+        CallError, Transport,
+        quic::{DialError, Endpoint, LinkConfig},
+    },
 };
 use wardlock_wire::{Body, Lane};
 
@@ -18,40 +22,100 @@ use crate::{config::Settings, host::HostService};
 
 /// How long a seed may take to accept a connection, and then to send its map.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a seed is asked that closes the connection. A seed keeps one connection for each number, so a running node
-/// with this one's number takes it back at once, maybe before the answer.
+/// How often a seed is asked that closes the connection. A seed of version 0.1.0 keeps the newest connection for each
+/// number, so a running node with this one's number takes it back at once, maybe before the answer.
 const ATTEMPTS: usize = 20;
+/// The time between two questions to the seeds that a founder waits for.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns whether a seed has a cluster. Seeds that do not answer may start later, so they are no error.
+/// A seed's answer.
+enum Answer {
+    Cluster(Box<ShardMap>),
+    NoCluster,
+    Silence,
+}
+
+/// Fails if a node with data is a copy of one that runs at an address of its own, or at a seed's.
+///
+/// The other members refuse a copy when it connects, so their addresses need no check here. Neither does the node's
+/// present address, unless the node is a whole cluster by itself.
+pub(super) async fn rule_out_original(settings: &Settings, map: &ShardMap) -> Result<(), String> {
+    let is_alone = map.replicas(PLACEMENT).all(|replica| replica.node == settings.node);
+    let is_here = |at: &String| *at == settings.listen_quic.to_string() || *at == settings.advertise_quic && !is_alone;
+    let is_of_other = |at: &String| {
+        let known = map.nodes.iter().map(|(node, known)| (node, &known.quic));
+        known.chain(&settings.peers).any(|(node, known)| *node != settings.node && known == at)
+    };
+    let own = map.nodes.get(&settings.node).map(|own| &own.quic);
+    // The seeds of a node that has not moved are the ones by which it has joined, and may be long gone.
+    let seeds = settings.seeds.iter().filter(|_| own != Some(&settings.advertise_quic));
+    let addresses: Vec<&String> = own.into_iter().chain(seeds).filter(|at| !is_here(at) && !is_of_other(at)).collect();
+    if addresses.is_empty() {
+        return Ok(());
+    }
+    let endpoint = &endpoint(settings)?;
+    let dial = |at| async move { matches!(endpoint.connect_seed(at).await, Err(DialError::Myself)).then_some(at) };
+    let original = join_all(addresses.into_iter().map(|at| dial(at.as_str()))).await.into_iter().flatten().next();
+    endpoint.close().await;
+    original.map_or(Ok(()), |at| Err(taken(settings, at)))
+}
+
+/// Returns whether a seed has a cluster. A node that joins goes on without the silent seeds, which may start later. A
+/// node that would found a cluster waits for each address of `join`, because the cluster may be there.
 pub(super) async fn ask_seeds(settings: &Settings) -> Result<bool, String> {
-    let seeds = &settings.seeds;
-    if seeds.is_empty() {
+    if settings.seeds.is_empty() {
         return Ok(false);
     }
-    let (address, service) = (SocketAddr::new(settings.listen_quic.ip(), 0), Arc::new(HostService::default()));
-    let config = LinkConfig { handshake_timeout: TIMEOUT, ..LinkConfig::default() };
-    let endpoint = Endpoint::bind(address, &settings.identity, &settings.cluster, settings.node, service, config);
-    let endpoint = endpoint.map_err(|error| error.to_string())?;
-    let mut answers: FuturesUnordered<_> = seeds.iter().map(|seed| ask(&endpoint, settings, seed)).collect();
-    let mut verdict = Ok(false);
-    while let Some(answer) = answers.next().await {
-        match answer {
-            // The first map is enough, so that a dead seed costs no time.
-            Ok(Some(map)) => {
-                verdict = check(&endpoint, settings, &map).await.map(|()| true);
-                break;
-            }
-            Ok(None) => {}
-            Err(why) => verdict = Err(why),
+    let (endpoint, warnings) = (endpoint(settings)?, LogThrottle::new());
+    let verdict = loop {
+        let mut silent = match ask_all(&endpoint, settings).await {
+            Ok(Some(silent)) => silent,
+            Ok(None) => break Ok(true),
+            Err(why) => break Err(why),
+        };
+        silent.retain(|seed| settings.peers.values().all(|peer| peer != seed));
+        if silent.is_empty() || settings.founders.is_empty() {
+            break Ok(false);
         }
-    }
-    drop(answers);
+        if warnings.allow("").is_some() {
+            tracing::warn!(
+                "waiting for {}, which may have the data of an existing cluster: start that node. To bootstrap a new \
+                 cluster without it, remove it from `join`",
+                silent.join(" and ")
+            );
+        }
+        sleep(RETRY_INTERVAL).await;
+    };
     endpoint.close().await;
     verdict
 }
 
-async fn ask(endpoint: &Endpoint, settings: &Settings, seed: &str) -> Result<Option<ShardMap>, String> {
-    let mut verdict = Ok(None);
+/// Returns the silent seeds, or `None` if a seed has a cluster that takes this node.
+async fn ask_all<'a>(endpoint: &Endpoint, settings: &'a Settings) -> Result<Option<Vec<&'a str>>, String> {
+    let ask = |seed: &'a String| async move { (seed, ask(endpoint, settings, seed).await) };
+    let mut answers: FuturesUnordered<_> = settings.seeds.iter().map(ask).collect();
+    let (mut silent, mut refusal) = (Vec::new(), None);
+    while let Some((seed, answer)) = answers.next().await {
+        match answer {
+            // The first map is enough, so that a dead seed costs no time.
+            Ok(Answer::Cluster(map)) => return check(endpoint, settings, &map).await.map(|()| None),
+            Ok(Answer::NoCluster) => {}
+            Ok(Answer::Silence) => silent.push(seed.as_str()),
+            Err(why) => refusal = Some(why),
+        }
+    }
+    refusal.map_or(Ok(Some(silent)), Err)
+}
+
+fn endpoint(settings: &Settings) -> Result<Endpoint, String> {
+    let (address, service) = (SocketAddr::new(settings.listen_quic.ip(), 0), Arc::new(HostService::default()));
+    let config = LinkConfig { handshake_timeout: TIMEOUT, ..LinkConfig::default() };
+    let endpoint = Endpoint::bind(address, &settings.identity, &settings.cluster, settings.node, service, config);
+    endpoint.map_err(|error| error.to_string())
+}
+
+async fn ask(endpoint: &Endpoint, settings: &Settings, seed: &str) -> Result<Answer, String> {
+    let mut verdict = Ok(Answer::Silence);
     for _ in 0..ATTEMPTS {
         let node = match endpoint.connect_seed(seed).await {
             Ok(node) => node,
@@ -66,12 +130,15 @@ async fn ask(endpoint: &Endpoint, settings: &Settings, seed: &str) -> Result<Opt
                 verdict = Err(format!("{seed} refuses it: {why}"));
                 continue;
             }
-            Err(_) => return Ok(None),
+            Err(_) => return Ok(Answer::Silence),
         };
         let question = endpoint.call(node, Lane::Client, Body::Map { known: MapVersion(0), wait_ms: 0 });
         match timeout(TIMEOUT, question).await {
-            Ok(Ok(answer)) => return Ok(answer.into_map().ok().flatten()),
-            Ok(Err(CallError::Refused(_))) | Err(_) => return Ok(None),
+            Ok(Ok(answer)) => {
+                let answered = |map: Option<ShardMap>| map.map_or(Answer::NoCluster, |map| Answer::Cluster(map.into()));
+                return Ok(answer.into_map().map_or(Answer::Silence, answered));
+            }
+            Ok(Err(CallError::Refused(_))) | Err(_) => return Ok(Answer::Silence),
             Ok(Err(CallError::Lost | CallError::NotSent(_))) => {
                 verdict =
                     Err(format!("{seed} keeps dropping the connection: does node {} run already?", settings.node));
@@ -95,5 +162,8 @@ async fn check(endpoint: &Endpoint, settings: &Settings, map: &ShardMap) -> Resu
 }
 
 fn taken(settings: &Settings, address: &str) -> String {
-    format!("node {} runs already, at {address}; make a certificate for another number", settings.node)
+    format!(
+        "node {} runs already, at {address}; a further node needs its own number and an empty data directory",
+        settings.node
+    )
 }

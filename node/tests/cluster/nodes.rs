@@ -41,6 +41,29 @@ fn clusters_of_one_four_and_five_nodes_work() {
 }
 
 #[test]
+fn a_wiped_majority_of_the_founders_waits_for_the_silent_ones() {
+    paused(async {
+        let mut cluster = Cluster::of(5).await;
+        let lineage = cluster.hosts[&NodeId(1)].0.map().lineage();
+        for node in 1..=5 {
+            cluster.stop_node(NodeId(node)).await;
+        }
+        for node in (3..=5).map(NodeId) {
+            cluster.disks.remove(&node);
+            cluster.start_node(node).await;
+        }
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        for (host, _) in cluster.hosts.values() {
+            let why = host.not_ready().expect("it has no cluster");
+            assert!(why.contains("no answer from node 1 and node 2") && why.contains("cluster recover"), "{why}");
+        }
+        cluster.start_node(NodeId(1)).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert!(cluster.hosts.values().all(|(host, _)| host.map().lineage() == lineage));
+    });
+}
+
+#[test]
 fn a_restarted_node_catches_up_and_leaders_spread_again() {
     paused(async {
         let mut cluster = Cluster::start().await;

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 /// How long a cluster may take to start on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+pub mod fleet;
 pub mod http;
 
 pub use http::{Answer, exchange};

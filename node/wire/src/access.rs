@@ -108,6 +108,7 @@ impl Body {
             | Body::Presence(_)
             | Body::For(..)
             | Body::Findings(_)
+            | Body::DialBack(_)
             | Body::PolicySync(_) => return self,
         };
         Body::For(credential.clone(), Box::new(call))

@@ -16,7 +16,7 @@ impl Body {
             | Body::Hibernating(_)
             | Body::Presence(_)
             | Body::Members(_) => Level::ELASTIC,
-            Body::Health | Body::Findings(_) => Level::HEALTH,
+            Body::Health | Body::Findings(_) | Body::DialBack(_) => Level::HEALTH,
             Body::For(_, call) if matches!(**call, ClientCall::Health) => Level::HEALTH,
             Body::For(..) | Body::Access(_) | Body::PolicySync(_) => Level::ACCESS,
             Body::Raft { .. }

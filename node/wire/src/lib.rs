@@ -13,12 +13,14 @@ pub mod observed_leader;
 pub mod policy;
 pub mod presence;
 pub mod raft;
+mod starts;
 pub mod stats;
 
 pub use health::*;
 pub use message::*;
 pub use observed_leader::ObservedLeader;
 pub use presence::*;
+pub use starts::Starts;
 pub use stats::*;
 
 /// The earlier name of [`LeadershipClaim`].

@@ -15,6 +15,7 @@ use crate::{
     health::{Finding, NodeHealth},
     presence::Presence,
     raft::{RaftReply, RaftRequest, Vote},
+    starts::Starts,
     stats::{LeaderAnswer, LeaderQuery, Pulse, Vitals},
 };
 
@@ -70,6 +71,8 @@ pub enum Message {
     },
     /// Takes the place of [`Message::Hello`] above the first level, from a node that belongs to a cluster.
     Greeting(Hello, Lineage),
+    /// Takes the place of both between two nodes from [`Level::HEALTH`](wardlock_placement::Level::HEALTH) on.
+    NodeHello(Hello, Option<Lineage>, Box<Starts>),
 }
 
 /// The sender's identity.
@@ -149,6 +152,8 @@ pub enum Body {
     Health,
     /// A router's current findings. They replace its earlier ones, and expire unless it sends them again.
     Findings(Vec<Finding>),
+    /// Asks a node to check that it reaches the sender at this `host:port`. Only nodes send it.
+    DialBack(String),
 }
 
 /// A hibernating group, as its leader describes it to a follower.
@@ -279,6 +284,8 @@ pub enum Response {
     PolicyUpdate(Box<PolicyUpdate>),
     /// To [`Body::Health`].
     Health(Box<NodeHealth>),
+    /// To [`Body::DialBack`]: success, or the reason for the failure.
+    Dialed(Result<(), String>),
 }
 
 impl Response {

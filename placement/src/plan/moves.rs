@@ -39,7 +39,7 @@ pub(crate) enum Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Obstacle::NoLeader => f.write_str("no leader: start a majority of the replicas"),
+            Obstacle::NoLeader => f.write_str("no leader: `wardlock doctor` says why"),
             Obstacle::NoSpare(node) => {
                 write!(f, "no other node can take the replica of node {node}: let a node join, or start a silent one")
             }

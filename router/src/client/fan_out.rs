@@ -9,8 +9,8 @@ use std::{
 
 use futures_util::future::try_join_all;
 use wardlock_machine::{
-    Answer, ConfigView, HookView, Incarnation, Key, Name, Object, Query, Revision, ServiceView, SessionId, SessionView,
-    Token, limits,
+    Answer, ConfigView, HookView, Key, Name, Object, Query, Revision, ServiceView, SessionId, SessionView, Token,
+    limits,
 };
 use wardlock_placement::GroupId;
 use wardlock_wire::{Op, Response};
@@ -43,9 +43,9 @@ impl Client {
             let key = key.clone();
             return self.page_of_owner(&key, query, timeout).await;
         }
-        // Take the incarnation of the map that names these shards. A watch then detects a restore in between.
+        // The token is of the map that names these shards. A watch then detects a restore in between.
         self.ready(timeout).await?;
-        let incarnation = Incarnation(self.map().incarnation);
+        let origin = WatchToken::of(&self.map());
         let query = within_bounds(query)?;
         let mut positions = BTreeMap::new();
         let mut pages = Vec::new();
@@ -54,7 +54,7 @@ impl Client {
             positions.insert(group, revision);
             pages.push(answer);
         }
-        Ok((merge(&query, pages)?, WatchToken { incarnation, positions }))
+        Ok((merge(&query, pages)?, WatchToken { positions, ..origin }))
     }
 
     /// Returns a lock or an election as a list shows it, and the token from which a watch delivers its later events.
@@ -71,12 +71,12 @@ impl Client {
     /// Returns the page of the shard that owns a key, and its token.
     async fn page_of_owner(&self, key: &Key, query: Query, timeout: Duration) -> Result<(Answer, WatchToken), Error> {
         self.ready(timeout).await?;
-        let incarnation = Incarnation(self.map().incarnation);
+        let origin = WatchToken::of(&self.map());
         let owner = self.router().routes().resolve(Target::Key(key)).map(|(group, _)| group.id);
         let owner = owner.ok_or_else(|| Error::unavailable("no shard owns this name"))?;
         let replied = self.router().run(ShardRequest::op_for(owner, Op::Marked(query)), timeout).await?;
         let (revision, answer) = marked(replied.response)?;
-        Ok((answer, WatchToken { incarnation, positions: [(owner, revision)].into() }))
+        Ok((answer, WatchToken { positions: [(owner, revision)].into(), ..origin }))
     }
 
     /// Returns a page over all shards.

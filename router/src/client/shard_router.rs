@@ -3,6 +3,10 @@
 //! One task per client keeps the map fresh: it always has a request for a newer map open at some node. A call that is
 //! refused because of an old map wakes the task, which then asks again at once. However many calls wait for a newer
 //! map, one request serves them all.
+//!
+//! A cluster may be bootstrapped again at the same addresses. The versions of its maps begin at 1, so the first request
+//! to a node, also after a lost connection, asks for the map of any version. The client follows the new cluster when no
+//! node of the old one answers.
 
 use std::{
     collections::BTreeMap,
@@ -27,6 +31,7 @@ use wardlock_placement::{MapVersion, NodeId, ShardMap};
 use wardlock_wire::{Body, Lane, Response};
 
 use super::{
+    WatchToken,
     clock::Clock,
     credentials::Credentials,
     request::{SILENCE, millis},
@@ -108,6 +113,10 @@ pub(crate) struct Routing {
     seeds: Vec<String>,
     /// The node to ask for the next map; 0 if there is none.
     pub(crate) map_source: AtomicU32,
+    /// The node whose last answer showed the cluster of the client's map; 0 if there is none.
+    verified_source: AtomicU32,
+    /// [`WatchToken::of`] the newest map. When it changes, no watch can go on.
+    pub(crate) origin: watch::Sender<WatchToken>,
     /// The number of nodes in a row that have not answered a request for the map.
     silent: AtomicU32,
     /// The number of map fetches that were requested.
@@ -127,6 +136,8 @@ impl ShardRouter {
             peers: Mutex::default(),
             seeds,
             map_source: AtomicU32::new(0),
+            verified_source: AtomicU32::new(0),
+            origin: watch::Sender::new(WatchToken::of(&ShardMap::default())),
             silent: AtomicU32::new(0),
             requested: AtomicU64::new(0),
             wake: Notify::new(),
@@ -153,13 +164,16 @@ impl ShardRouter {
         self.routes.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Takes a map, unless the current one is as new.
+    /// Takes a map, unless the current one is of the same cluster and as new.
     pub(crate) fn update_map(&self, map: Arc<ShardMap>) {
         let mut routes = self.routes.write().unwrap_or_else(PoisonError::into_inner);
         let known = routes.map();
-        if (map.incarnation, map.version) <= (known.incarnation, known.version) {
+        if is_other_cluster(&map, known) {
+            tracing::warn!("the cluster was bootstrapped again: all sessions of the old one are lost");
+        } else if (map.incarnation, map.version) <= (known.incarnation, known.version) {
             return;
         }
+        let origin = WatchToken::of(&map);
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         for (id, node) in &map.nodes {
             if self.has_old_addresses(&map) {
@@ -177,6 +191,7 @@ impl ShardRouter {
         }
         let next = Arc::new(RouteTable::new(map, Some(&routes)));
         *routes = next;
+        self.origin.send_if_modified(|known| std::mem::replace(known, origin) != *known);
     }
 
     /// See [`Client::within`](super::Client::within).
@@ -245,31 +260,65 @@ impl ShardRouter {
 
     /// Requests a newer map from one node: the one that should have it, else any of the map's, else a seed.
     async fn fetch_map(&self, wait: Duration) -> Result<(), Error> {
-        let known = self.routes().map().version;
         let source = match NodeId(self.map_source.load(Ordering::Relaxed)) {
             NodeId(0) => self.find_source().await?,
             node => node,
         };
-        let body = Body::Map { known, wait_ms: millis(wait) };
-        let answered = timeout(wait + SILENCE, self.dialer.call(source, Lane::Client, body)).await;
-        let failed = match answered.map(|answered| answered.map(Response::into_map)) {
-            Ok(Ok(Ok(map))) => {
+        match self.fetch_from(source, wait).await {
+            Ok(()) => {
                 self.silent.store(0, Ordering::Relaxed);
-                if let Some(map) = map {
-                    self.update_map(Arc::new(map));
-                }
                 // A node outside the map waits to join, and may wait for this client's map itself.
                 let is_member = self.routes().map().nodes.contains_key(&source);
                 self.map_source.store(if is_member { source.0 } else { 0 }, Ordering::Relaxed);
-                return Ok(());
+                Ok(())
             }
-            Ok(Ok(_)) => Error::Malformed(format!("node {source} sent an unexpected answer to a request for the map")),
-            Ok(Err(error)) => Error::Unreachable { why: format!("node {source}: {error}") },
-            Err(_) => Error::Unreachable { why: format!("node {source} does not answer") },
+            Err(error) => {
+                self.verified_source.store(0, Ordering::Relaxed);
+                self.map_source.store(0, Ordering::Relaxed);
+                self.silent.fetch_add(1, Ordering::Relaxed);
+                Err(error)
+            }
+        }
+    }
+
+    async fn fetch_from(&self, source: NodeId, wait: Duration) -> Result<(), Error> {
+        let known = self.routes().map().clone();
+        let map = match self.verified_source.load(Ordering::Relaxed) == source.0 {
+            true => self.ask_for_map(source, known.version, wait).await?,
+            false => match self.ask_for_map(source, MapVersion(0), Duration::ZERO).await? {
+                None if known.version > MapVersion(0) => {
+                    return Err(Error::Unreachable { why: format!("node {source} has no cluster yet") });
+                }
+                map => map,
+            },
         };
-        self.map_source.store(0, Ordering::Relaxed);
-        self.silent.fetch_add(1, Ordering::Relaxed);
-        Err(failed)
+        let Some(map) = map else { return Ok(()) };
+        if is_other_cluster(&map, &known) && self.is_alive(&known).await {
+            return Err(Error::Unreachable { why: format!("node {source} belongs to another cluster") });
+        }
+        self.verified_source.store(source.0, Ordering::Relaxed);
+        self.update_map(Arc::new(map));
+        Ok(())
+    }
+
+    /// Returns whether any node of a map still belongs to that map's cluster.
+    async fn is_alive(&self, known: &ShardMap) -> bool {
+        let asked = known.nodes.keys().map(|node| self.ask_for_map(*node, MapVersion(0), Duration::ZERO));
+        let answers: FuturesUnordered<_> = asked.collect();
+        answers.any(|answer| ready(matches!(answer, Ok(Some(map)) if !is_other_cluster(&map, known)))).await
+    }
+
+    async fn ask_for_map(&self, node: NodeId, known: MapVersion, wait: Duration) -> Result<Option<ShardMap>, Error> {
+        let body = Body::Map { known, wait_ms: millis(wait) };
+        let answered = timeout(wait + SILENCE, self.dialer.call(node, Lane::Client, body)).await;
+        match answered.map(|answered| answered.map(Response::into_map)) {
+            Ok(Ok(Ok(map))) => Ok(map),
+            Ok(Ok(_)) => {
+                Err(Error::Malformed(format!("node {node} sent an unexpected answer to a request for the map")))
+            }
+            Ok(Err(error)) => Err(Error::Unreachable { why: format!("node {node}: {error}") }),
+            Err(_) => Err(Error::Unreachable { why: format!("node {node} does not answer") }),
+        }
     }
 
     /// Picks a node to ask: usually one of the map's, and now and then a seed, in case all nodes have moved. After
@@ -311,4 +360,9 @@ impl ShardRouter {
             Err(_) => Err(format!("{seed} does not answer")),
         }
     }
+}
+
+/// Returns whether two maps come from different bootstraps, each of which draws its own key.
+fn is_other_cluster(map: &ShardMap, known: &ShardMap) -> bool {
+    map.is_founded() && known.is_founded() && map.hash_key != known.hash_key
 }

@@ -51,6 +51,7 @@ impl Received for Response {
             Response::Members(_) => "the progress of the members",
             Response::Status(_) => "a status",
             Response::Health(_) => "the health of a node",
+            Response::Dialed(_) => "the check of an address",
             Response::Done => "a confirmation",
             Response::Confirmed(_) | Response::Hibernating(_) => "confirmed leaderships",
             Response::Stale { .. } => "a stale answer",

@@ -68,9 +68,9 @@ pub enum WatchError {
     /// The token is ahead of the cluster, or does not cover a watched shard.
     #[error("the token does not belong to this watch: {0}")]
     Token(&'static str),
-    /// The cluster was restored from a backup, so delivered events may not have happened. Read again and open a new
-    /// watch.
-    #[error("the cluster was restored from a backup: read the watched objects again and open a new watch")]
+    /// The cluster was restored or bootstrapped again, so delivered events may not have happened. Read again and open a
+    /// new watch.
+    #[error("the cluster was restored or bootstrapped again: read the watched objects again and open a new watch")]
     Restored,
     /// The request is invalid, or larger than the limits of one watch.
     #[error("{0}")]
@@ -132,7 +132,10 @@ impl WatchBuilder {
         check(&patterns)?;
         client.ready(timeout).await?;
         let routes = client.router().routes();
-        let incarnation = Incarnation(routes.map().incarnation);
+        let origin = WatchToken::of(routes.map());
+        if since.as_ref().is_some_and(|token| token.cluster.is_some() && token.cluster != origin.cluster) {
+            return Err(WatchError::Restored);
+        }
         let mut groups = BTreeSet::new();
         for pattern in &patterns {
             match owner(&routes, pattern) {
@@ -140,7 +143,7 @@ impl WatchBuilder {
                 None => groups.extend(routes.shards()),
             }
         }
-        let known = since.as_ref().filter(|token| token.incarnation == incarnation);
+        let known = since.as_ref().filter(|token| token.incarnation == origin.incarnation);
         if let Some(token) = known
             && !groups.iter().all(|group| token.positions.contains_key(group))
         {
@@ -173,10 +176,10 @@ impl WatchBuilder {
         if gap {
             // With a gap, the events behind it are not delivered either.
             let positions = parts.iter().map(|part| (part.group, part.upto)).collect();
-            return Err(WatchError::Compacted { resume: WatchToken { incarnation, positions } });
+            return Err(WatchError::Compacted { resume: WatchToken { positions, ..origin } });
         }
         let (queue, reading) = (Arc::new(Queue::new(parts.len())), FuturesUnordered::new());
-        Ok(Watch { client, incarnation, patterns, queue, parts, reading, next_part: 0 })
+        Ok(Watch { client, origin, patterns, queue, parts, reading, next_part: 0 })
     }
 }
 
@@ -226,7 +229,8 @@ type Reading = BoxFuture<'static, (usize, Result<Result<EventPage, NoEvents>, Er
 /// An open watch. Dropping it ends it.
 pub struct Watch {
     client: Client,
-    incarnation: Incarnation,
+    /// The watch's token without its positions.
+    origin: WatchToken,
     patterns: Arc<[Pattern]>,
     queue: Arc<Queue>,
     parts: Vec<ShardPosition>,
@@ -261,8 +265,9 @@ impl Watch {
     /// Returns the next event. An error reports a gap, and the watch goes on behind it; or the caller has lost the
     /// right to read one of its patterns. Dropping the future is harmless: no event is lost.
     pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
+        let mut origins = self.client.router().origin.subscribe();
         loop {
-            if self.client.map().incarnation != self.incarnation.0 {
+            if *origins.borrow_and_update() != self.origin {
                 return Err(WatchError::Restored);
             }
             let count = self.parts.len();
@@ -276,6 +281,7 @@ impl Watch {
                 biased;
                 Some((part, read)) = self.reading.next() => self.read(part, read)?,
                 () = self.queue.wake.notified() => {}
+                _ = origins.changed() => {}
             }
         }
     }
@@ -292,7 +298,7 @@ impl Watch {
             }
         }
         let positions: BTreeMap<_, _> = self.parts.iter().map(|part| (part.group, part.position)).collect();
-        WatchToken { incarnation: self.incarnation, positions }
+        WatchToken { positions, ..self.origin }
     }
 
     /// Returns the next event of a part, if it is here. Otherwise makes sure that it will come.
@@ -340,7 +346,7 @@ impl Watch {
         if part.has_more {
             return self.begin_reading(number);
         }
-        let feed = self.client.inner.feeds.of(part.group);
+        let feed = self.client.inner.feeds.of(&self.origin, part.group);
         let id = feed.attach(self.client.router(), &self.queue, number, &self.patterns, part.position);
         part.feed = Some((feed, id));
     }

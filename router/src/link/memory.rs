@@ -20,7 +20,7 @@ use std::{
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::{mpsc, watch};
 use wardlock_machine::Name;
-use wardlock_placement::NodeId;
+use wardlock_placement::{Level, NodeId};
 use wardlock_wire::{Body, Lane, Message, Refusal, Response, frame};
 
 use super::{CallError, CallHandler, ClientPeer, Peer, PendingReply, ReplySink, Transport, local, pending::Pending};
@@ -344,6 +344,20 @@ impl Transport for Attachment {
             return local::call(&*service, &self.own, to, body);
         }
         self.ask(to, lane, body).unwrap_or_else(PendingReply::failed)
+    }
+
+    fn level(&self, node: NodeId) -> Option<Level> {
+        self.network.attached(Party::Node(node)).map(|_| Level::LATEST)
+    }
+
+    fn connected(&self) -> Vec<NodeId> {
+        let state = self.network.lock();
+        let other = |party: &Party| match (self.party, *party) {
+            (Party::Node(own), Party::Node(node)) if own == node || state.cuts.contains(&(node, own)) => None,
+            (_, Party::Node(node)) => Some(node),
+            (_, Party::Client(_)) => None,
+        };
+        state.attached.keys().filter_map(other).collect()
     }
 }
 

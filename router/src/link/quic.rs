@@ -14,6 +14,7 @@
 //!    clients, streams, frames and queues.
 //! 4. A peer gets only messages of the level on which the two sides have agreed in the TLS handshake.
 //! 5. A connection ends with its peer's certificate, and is replaced before that if the certificate is renewed.
+//! 6. A node is connected to one process of each other node, and [refuses](duplicates) a second one.
 //!
 //! There is no early data, and each client has one connection to a node, because one is enough.
 
@@ -21,6 +22,7 @@ mod accept;
 mod code;
 mod connection;
 mod dial;
+mod duplicates;
 mod hello;
 mod lane;
 mod peer_timeout;
@@ -41,10 +43,11 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 use wardlock_placement::{Level, Lineage, NodeId};
-use wardlock_wire::{Body, ClientCertificate, Hello, Lane, Refusal, VERSION};
+use wardlock_wire::{Body, ClientCertificate, Hello, Lane, Refusal, Starts, VERSION};
 
 use super::{CallError, CallHandler, Peer, PendingReply, Replier, Transport, local, pending::Pending};
 use crate::{
@@ -58,6 +61,8 @@ use table::PeerTable;
 
 /// How long a closing endpoint waits until its queues are sent, and then until the closing frames have arrived.
 const FLUSH: Duration = Duration::from_secs(1);
+/// How long a probe waits for an answer from one address.
+const PROBE: Duration = Duration::from_secs(2);
 
 /// The reason why an endpoint could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -132,6 +137,7 @@ struct Shared {
     dialing: Fresh<quinn::ClientConfig>,
     runtime: Handle,
     table: PeerTable,
+    duplicates: duplicates::Duplicates,
     /// The node's calls to itself.
     own: Arc<Pending>,
     connections: AtomicU64,
@@ -231,6 +237,7 @@ impl Endpoint {
             dialing,
             runtime: Handle::current(),
             table: PeerTable::new(node),
+            duplicates: duplicates::Duplicates::default(),
             own: Pending::new(),
             connections: AtomicU64::new(0),
             writers: TaskTracker::new(),
@@ -243,6 +250,18 @@ impl Endpoint {
             shared.runtime.spawn(accept::accept(shared.clone(), Arc::new(accepting)));
         }
         Ok(Endpoint(shared))
+    }
+
+    /// Sets the starts of this node's data directory, which its hellos name from now on. Only the first call counts.
+    pub fn set_starts(&self, starts: Starts) {
+        self.0.duplicates.own.get_or_init(|| starts);
+    }
+
+    /// Resolves with the reason when another node refuses this process as a duplicate of a node. It should stop then.
+    pub async fn refused_as_duplicate(&self) -> String {
+        let mut refusals = self.0.duplicates.refusal.subscribe();
+        // The endpoint has the sender, so the wait does not fail.
+        refusals.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default()
     }
 
     /// Returns the address that this endpoint listens at or dials from.
@@ -364,6 +383,18 @@ impl Transport for Endpoint {
             true => Some(Level::LATEST),
             false => self.0.table.current(node).map(|connection| connection.level),
         }
+    }
+
+    fn connected(&self) -> Vec<NodeId> {
+        self.peers().into_iter().filter_map(|(node, is_connected)| is_connected.then_some(node)).collect()
+    }
+
+    fn probe(&self, node: NodeId, address: String) -> BoxFuture<'static, Result<(), String>> {
+        let shared = self.0.clone();
+        Box::pin(async move {
+            let dialed = dial::dial(&shared, &address, Some(node), PROBE, Dial::Probe).await;
+            dialed.map(drop).map_err(|error| error.to_string())
+        })
     }
 
     fn restrict(&self, lineage: Lineage, level: Level) {

@@ -19,6 +19,8 @@ fn length(kind: FaultKind, rng: &mut FastRng) -> Duration {
         // Both shorter and longer than the election timeout and the sessions' TTL.
         FaultKind::Pause => (0.3, 5.0),
         FaultKind::Cut | FaultKind::OneWay => (0.5, 5.0),
+        // Both shorter and longer than the check of an address, and than the lifetime of the certificate.
+        FaultKind::WrongAddress | FaultKind::Expire => (1.0, 8.0),
         _ => (1.0, 4.0),
     };
     Duration::from_secs_f64(least + (most - least) * rng.unit())
@@ -64,7 +66,9 @@ impl Schedule {
             let first = next.is_empty();
             let is_second = |is: fn(FaultKind) -> bool| is(kind) && next.iter().any(|other| is(other.kind));
             let is_swap = |kind| kind == FaultKind::Upgrade;
-            if !first && strikes_all(kind) || is_second(FaultKind::changes_members) || is_second(is_swap) {
+            // A mistake may wait for a healthy cluster, which the first of two such faults prevents.
+            let is_by_operator = |kind: FaultKind| kind.changes_members() || kind.is_mistake();
+            if !first && strikes_all(kind) || is_second(is_by_operator) || is_second(is_swap) {
                 // This kind stays in the bag for the next turn.
                 self.bag.push(kind);
                 break;

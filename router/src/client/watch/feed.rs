@@ -25,6 +25,7 @@ use super::{
         retry::GIVE_UP,
         shard_router::ShardRouter,
     },
+    WatchToken,
     queue::{FeedMode, Queue},
 };
 use crate::{PatternIndex, random};
@@ -38,7 +39,7 @@ const DELIVERIES: usize = 2_000;
 
 /// The feeds of a client, by shard.
 #[derive(Default)]
-pub(crate) struct Feeds(Mutex<BTreeMap<GroupId, Arc<Feed>>>);
+pub(crate) struct Feeds(Mutex<BTreeMap<GroupId, (WatchToken, Arc<Feed>)>>);
 
 /// The feed of one shard.
 pub(super) struct Feed {
@@ -71,11 +72,15 @@ struct Entry {
 }
 
 impl Feeds {
-    /// Returns the feed of a shard.
-    pub(super) fn of(&self, group: GroupId) -> Arc<Feed> {
+    /// Returns the feed of a shard. The position of a feed means nothing to a watch of another origin.
+    pub(super) fn of(&self, origin: &WatchToken, group: GroupId) -> Arc<Feed> {
         let mut feeds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = || Arc::new(Feed { group, state: Mutex::default(), changed: Notify::new() });
-        Arc::clone(feeds.entry(group).or_insert_with(new))
+        let new = || (origin.clone(), Arc::new(Feed { group, state: Mutex::default(), changed: Notify::new() }));
+        let known = feeds.entry(group).or_insert_with(new);
+        if known.0 != *origin {
+            *known = new();
+        }
+        Arc::clone(&known.1)
     }
 }
 

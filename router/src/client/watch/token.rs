@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 use wardlock_machine::{Cursor, Incarnation, Revision, ShardId};
-use wardlock_placement::{GroupId, limits};
+use wardlock_placement::{GroupId, PLACEMENT, ShardMap, limits};
 
 /// The version of the format, in the first byte.
 const VERSION: u8 = 1;
@@ -20,11 +20,20 @@ const FADES: u64 = wardlock_machine::limits::LOCK_EVENTS as u64 / 4;
 /// change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchToken {
+    /// Tells the cluster from others that were bootstrapped at the same addresses. Tokens of version 0.1.0 and of
+    /// webhooks lack it.
+    pub(crate) cluster: Option<u32>,
     pub(crate) incarnation: Incarnation,
     pub(crate) positions: BTreeMap<GroupId, Revision>,
 }
 
 impl WatchToken {
+    /// Returns a token for the cluster of `map`, without positions.
+    pub(crate) fn of(map: &ShardMap) -> WatchToken {
+        let cluster = map.lineage().map(|lineage| lineage.founding as u32);
+        WatchToken { cluster, incarnation: Incarnation(map.incarnation), positions: BTreeMap::new() }
+    }
+
     /// Returns whether so many events lie between this token and a newer one that this one may soon be too old.
     pub(crate) fn fades_before(&self, newer: &WatchToken) -> bool {
         let since = |group| self.positions.get(group).map_or(0, |at| at.0);
@@ -42,7 +51,7 @@ impl From<&WatchToken> for Cursor {
 impl From<&Cursor> for WatchToken {
     fn from(cursor: &Cursor) -> WatchToken {
         let positions = cursor.positions.iter().map(|(shard, at)| (GroupId(shard.0), *at)).collect();
-        WatchToken { incarnation: cursor.incarnation, positions }
+        WatchToken { cluster: None, incarnation: cursor.incarnation, positions }
     }
 }
 
@@ -55,6 +64,7 @@ pub struct ParseTokenError;
 struct Form {
     version: u8,
     incarnation: u16,
+    /// The cluster takes the place of the placement group, which has no events. So version 0.1.0 reads the token, too.
     positions: Vec<(u32, u64)>,
 }
 
@@ -66,7 +76,8 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 
 impl fmt::Display for WatchToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let positions = self.positions.iter().map(|(group, at)| (group.0, at.0)).collect();
+        let cluster = self.cluster.map(|cluster| (PLACEMENT.0, u64::from(cluster)));
+        let positions = cluster.into_iter().chain(self.positions.iter().map(|(group, at)| (group.0, at.0))).collect();
         let form = Form { version: VERSION, incarnation: self.incarnation.0, positions };
         let mut bytes = postcard::to_allocvec(&form).map_err(|_| fmt::Error)?;
         bytes.extend(checksum(&bytes));
@@ -87,12 +98,17 @@ impl FromStr for WatchToken {
             return Err(ParseTokenError);
         }
         let (form, rest) = postcard::take_from_bytes::<Form>(form).map_err(|_| ParseTokenError)?;
-        let positions: BTreeMap<GroupId, Revision> =
+        let mut positions: BTreeMap<GroupId, Revision> =
             form.positions.iter().map(|(group, at)| (GroupId(*group), Revision(*at))).collect();
         if form.version != VERSION || !rest.is_empty() || positions.len() != form.positions.len() {
             return Err(ParseTokenError);
         }
-        Ok(WatchToken { incarnation: Incarnation(form.incarnation), positions })
+        let cluster = positions.remove(&PLACEMENT).map(|at| u32::try_from(at.0)).transpose();
+        Ok(WatchToken {
+            cluster: cluster.map_err(|_| ParseTokenError)?,
+            incarnation: Incarnation(form.incarnation),
+            positions,
+        })
     }
 }
 
@@ -105,11 +121,12 @@ mod tests {
     proptest! {
         #[test]
         fn a_token_comes_back_as_it_went(
+            cluster in any::<Option<u32>>(),
             incarnation in any::<u16>(),
-            positions in proptest::collection::btree_map(any::<u32>(), any::<u64>(), 0..70),
+            positions in proptest::collection::btree_map(1..=u32::MAX, any::<u64>(), 0..70),
         ) {
             let positions = positions.into_iter().map(|(group, at)| (GroupId(group), Revision(at))).collect();
-            let token = WatchToken { incarnation: Incarnation(incarnation), positions };
+            let token = WatchToken { cluster, incarnation: Incarnation(incarnation), positions };
             let text = token.to_string();
             prop_assert!(text.len() <= TEXT_BYTES);
             prop_assert_eq!(text.parse(), Ok(token));

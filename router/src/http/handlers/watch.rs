@@ -88,14 +88,16 @@ impl<B: Backend> Gateway<B> {
         let (slot, timeout) = (self.watch_slot()?, call.timeout);
         let (mut events, gap) = match self.backend().watch(patterns.clone(), since, timeout).await {
             Err(error) if stream::is_gap(&error, reconnects) => {
-                (self.backend().watch(patterns, None, timeout).await?, true)
+                (self.backend().watch(patterns, None, timeout).await?, Some(error))
             }
-            opened => (opened?, false),
+            opened => (opened?, None),
         };
         let id = events.token();
         let mut first = stream::opening(&id);
-        if gap {
-            first += &gap_event(WatchError::Compacted { resume: id.clone() }).0;
+        match gap {
+            Some(WatchError::Restored) => first += &gap_event(WatchError::Restored).0,
+            Some(_) => first += &gap_event(WatchError::Compacted { resume: id.clone() }).0,
+            None => {}
         }
         let listener = EventStream {
             gateway: self.clone(),
@@ -210,7 +212,7 @@ impl From<WatchError> for Problem {
             }
             WatchError::Restored => {
                 let detail = "read again what you watch, then watch without a token";
-                Problem::gone("restored", "The cluster was restored from a backup", detail)
+                Problem::gone("restored", "The cluster was restored or bootstrapped again", detail)
             }
             WatchError::Token(why) => Problem::invalid("invalid-token", format!("the token does not fit: {why}")),
             WatchError::Malformed(why) => Problem::invalid("invalid-field", why),

@@ -25,6 +25,8 @@ pub(super) enum CloseCode {
     Late = 8,
     /// The peer does not acknowledge anything.
     Silent = 9,
+    /// The peer is a second process with a node's number, or runs on an outdated copy of the node's data.
+    Duplicate = 20,
 }
 
 /// Closes a connection with a code and a reason.

@@ -146,8 +146,12 @@ impl Connection {
     /// Returns the certificate of the peer if it is a client.
     pub(super) fn client(&self) -> Option<ClientCertificate> {
         let expires = self.slot.as_ref().and(u64::try_from(self.certificates.peer.expires()).ok())?;
+        Some(ClientCertificate { from: self.remote_address(), expires })
+    }
+
+    pub(super) fn remote_address(&self) -> SocketAddr {
         let from = self.quic.remote_address();
-        Some(ClientCertificate { from: SocketAddr::new(from.ip().to_canonical(), from.port()), expires })
+        SocketAddr::new(from.ip().to_canonical(), from.port())
     }
 
     /// Returns whether calls can be sent.
@@ -178,7 +182,7 @@ impl Connection {
                 self.pending.complete(id, result.map_err(Into::into));
                 Ok(())
             }
-            Message::Hello(_) | Message::Greeting(..) => Err("a second hello"),
+            Message::Hello(_) | Message::Greeting(..) | Message::NodeHello(..) => Err("a second hello"),
         }
     }
 }
@@ -232,6 +236,9 @@ async fn run(shared: Arc<Shared>, connection: Arc<Connection>, urgent: RecvStrea
     };
     expiry.abort();
     tracing::debug!(peer = ?connection.peer, %ended, "a connection has ended");
+    if let Some(node) = connection.peer.node {
+        shared.duplicates.note_close(node, &connection.quic);
+    }
     // Readers end by themselves once they have delivered what had arrived.
     let delivered = async { while readers.join_next().await.is_some() {} };
     let _ = tokio::time::timeout(LAST_WORDS, delivered).await;

@@ -89,6 +89,8 @@ pub(super) enum Dial {
     Once,
     /// Replace it by a new one.
     Again,
+    /// Keep it, and close the new one as soon as the node has shown its certificate.
+    Probe,
 }
 
 /// Connects to the node at `address`, which must be `node` if that is given. Afterwards there is a connection to it.
@@ -99,7 +101,8 @@ pub(super) async fn dial(
     timeout: Duration,
     mode: Dial,
 ) -> Result<NodeId, DialError> {
-    let resolved = shared.resolver.resolve(address, node).await;
+    // A probe is about this name, so the address of the node's last connection must not stand in for it.
+    let resolved = shared.resolver.resolve(address, node.filter(|_| mode != Dial::Probe)).await;
     let resolved = resolved.map_err(|source| DialError::Resolve { address: address.to_owned(), source })?;
     let mut last = DialError::Unreachable(format!("{address} resolves to no usable address"));
     for address in resolved {
@@ -129,7 +132,7 @@ async fn connect(
     if shared.hello.node == Some(certified) {
         return Err(DialError::Myself);
     }
-    if mode == Dial::Once && shared.table.is_connected(certified) {
+    if mode == Dial::Probe || mode == Dial::Once && shared.table.is_connected(certified) {
         return Ok(certified);
     }
     let certificates = Certificates::new(shared, &quic, shown)?;

@@ -10,16 +10,16 @@ use tokio::io::AsyncReadExt;
 use wardlock_machine::Name;
 use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_wire::{
-    ANY_CLUSTER, Hello, Lane, Message, VERSION,
+    ANY_CLUSTER, Hello, Lane, Message, Starts, VERSION,
     frame::{self, Decoder},
 };
 
 use super::{
     DialError, Shared,
     code::{self, CloseCode},
-    lane,
+    duplicates, lane,
 };
-use crate::tls::{PROTOCOLS, client_identity, holder, peer_node, validity};
+use crate::tls::{PROTOCOLS, client_identity, holder, peer_node};
 
 /// The urgent streams of both directions, and the peer's hello.
 pub(super) struct Handshake {
@@ -48,11 +48,6 @@ pub(super) fn identity(connection: &Connection) -> Result<Name, String> {
     client_identity(&shown(connection).ok_or("the peer showed no certificate")?)
 }
 
-/// Returns the period in which the peer's certificate is valid.
-pub(super) fn certified_for(connection: &Connection) -> Option<(i64, i64)> {
-    shown(connection).and_then(|shown| validity(&shown).ok())
-}
-
 fn shown(connection: &Connection) -> Option<CertificateDer<'static>> {
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     chain.into_iter().next()
@@ -65,14 +60,19 @@ fn level(connection: &Connection) -> Level {
     Level(Level::FIRST.0 + above_first.unwrap_or(0) as u16)
 }
 
-/// A hello, and the lineage that came with it.
-type Greeting = (Hello, Option<Lineage>);
+/// A hello, and what came with it.
+struct Greeting {
+    hello: Hello,
+    lineage: Option<Lineage>,
+    starts: Option<Starts>,
+}
 
 /// Exchanges hellos with a node that this side dialed.
 pub(super) async fn dialed(connection: &Connection, own: &Shared, node: NodeId) -> Result<Handshake, DialError> {
-    let sending = send_hello(connection, own).await?;
-    let ((hello, lineage), receiving, buffer) = read_hello(connection).await?;
-    check(connection, &hello, lineage, own, Some(node))?;
+    let sending = send_hello(connection, own, Some(node)).await?;
+    let read = read_hello(connection).await.inspect_err(|_| own.duplicates.note_close(node, connection));
+    let (greeting, receiving, buffer) = read?;
+    let (hello, lineage) = check(connection, greeting, own, Some(node)).await?;
     Ok(Handshake { hello, level: level(connection), lineage, sending, receiving, buffer })
 }
 
@@ -82,19 +82,23 @@ pub(super) async fn accepted(
     own: &Shared,
     node: Option<NodeId>,
 ) -> Result<Handshake, DialError> {
-    let ((hello, lineage), receiving, buffer) = read_hello(connection).await?;
-    check(connection, &hello, lineage, own, node)?;
-    let sending = send_hello(connection, own).await?;
+    let (greeting, receiving, buffer) = read_hello(connection).await?;
+    let (hello, lineage) = check(connection, greeting, own, node).await?;
+    let sending = send_hello(connection, own, node).await?;
     Ok(Handshake { hello, level: level(connection), lineage, sending, receiving, buffer })
 }
 
-async fn send_hello(connection: &Connection, own: &Shared) -> Result<SendStream, DialError> {
+async fn send_hello(connection: &Connection, own: &Shared, to: Option<NodeId>) -> Result<SendStream, DialError> {
     let mut stream = connection.open_uni().await.map_err(DialError::from)?;
     let _ = stream.set_priority(lane::priority(Lane::Urgent));
     let mut bytes = BytesMut::from(&[Lane::Urgent as u8][..]);
-    let hello = match own.restriction() {
-        Some((lineage, _)) if level(connection) > Level::FIRST => Message::Greeting(own.hello.clone(), lineage),
-        _ => Message::Hello(own.hello.clone()),
+    let (hello, lineage) = (own.hello.clone(), own.restriction().map(|(lineage, _)| lineage));
+    let hello = match (lineage, own.duplicates.own.get()) {
+        (_, Some(starts)) if to.is_some() && level(connection) >= Level::HEALTH => {
+            Message::NodeHello(hello, lineage, Box::new(starts.clone()))
+        }
+        (Some(lineage), _) if level(connection) > Level::FIRST => Message::Greeting(hello, lineage),
+        _ => Message::Hello(hello),
     };
     frame::encode(&hello, Lane::Urgent.frame_bytes(), &mut bytes)
         .map_err(|error| DialError::Refused(error.to_string()))?;
@@ -116,15 +120,19 @@ async fn read_hello(connection: &Connection) -> Result<(Greeting, RecvStream, By
     let decoder = Decoder::new(Lane::Urgent.frame_bytes());
     let mut buffer = BytesMut::new();
     loop {
-        match decoder.next(&mut buffer) {
-            Ok(Some(Message::Hello(hello))) => return Ok(((hello, None), stream, buffer)),
-            Ok(Some(Message::Greeting(hello, lineage))) => return Ok(((hello, Some(lineage)), stream, buffer)),
+        let greeting = match decoder.next(&mut buffer) {
+            Ok(Some(Message::Hello(hello))) => Some((hello, None, None)),
+            Ok(Some(Message::Greeting(hello, lineage))) => Some((hello, Some(lineage), None)),
+            Ok(Some(Message::NodeHello(hello, lineage, starts))) => Some((hello, lineage, Some(*starts))),
             Ok(Some(_)) => {
                 let why = "the first message is not a hello".into();
                 return Err(refuse(connection, Unacceptable(CloseCode::Protocol, why)));
             }
-            Ok(None) => {}
+            Ok(None) => None,
             Err(error) => return Err(refuse(connection, Unacceptable(CloseCode::Protocol, error.to_string()))),
+        };
+        if let Some((hello, lineage, starts)) = greeting {
+            return Ok((Greeting { hello, lineage, starts }, stream, buffer));
         }
         match stream.read_buf(&mut buffer).await {
             Ok(0) => {
@@ -137,15 +145,19 @@ async fn read_hello(connection: &Connection) -> Result<(Greeting, RecvStream, By
     }
 }
 
-fn check(
+async fn check(
     connection: &Connection,
-    hello: &Hello,
-    lineage: Option<Lineage>,
+    Greeting { hello, lineage, starts }: Greeting,
     own: &Shared,
     node: Option<NodeId>,
-) -> Result<(), DialError> {
-    let admitted = |()| node.map_or(Ok(()), |node| admit(node, level(connection), lineage, own.restriction()));
-    compare(hello, &own.hello, node).and_then(admitted).map_err(|unacceptable| refuse(connection, unacceptable))
+) -> Result<(Hello, Option<Lineage>), DialError> {
+    let refused = |unacceptable| refuse(connection, unacceptable);
+    compare(&hello, &own.hello, node).map_err(refused)?;
+    if let Some(node) = node.filter(|_| own.hello.node.is_some()) {
+        admit(node, level(connection), lineage, own.restriction()).map_err(refused)?;
+        duplicates::admit(own, node, hello.boot, starts).await.map_err(refused)?;
+    }
+    Ok((hello, lineage))
 }
 
 /// Checks a node against the lineage and the level of this side's cluster. Both sides log the reason.

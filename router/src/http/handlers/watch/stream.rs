@@ -30,7 +30,7 @@ pub(crate) fn last_event_id(headers: &HeaderMap) -> Result<Option<WatchToken>, P
 pub(crate) fn is_gap(error: &WatchError, reconnects: bool) -> bool {
     match error {
         WatchError::Compacted { .. } => true,
-        WatchError::Token(_) => reconnects,
+        WatchError::Token(_) | WatchError::Restored => reconnects,
         _ => false,
     }
 }

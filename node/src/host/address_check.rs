@@ -1,0 +1,142 @@
+//! Checks that other nodes can dial this node at the address that it advertises.
+//!
+//! Nodes need no address for a peer that dials them, but clients do. So a node with a wrong address would work well in
+//! its groups, and lead shards that no client reaches. Each process asks its peers to dial it, until one of them can.
+//! Until then it sends no reports, so its address stays out of the map and the planner gives it no work. If the peers
+//! fail, it also gives up its leaderships.
+//!
+//! The check is not repeated after a success: an outage of DNS must not make all nodes give up their work.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tokio::time::{sleep, timeout};
+use wardlock_placement::{Level, NodeId};
+use wardlock_router::{LogThrottle, link::Replier};
+use wardlock_wire::{Body, Finding, Lane, Response};
+
+use super::Host;
+
+/// The shortest and the longest backoff between two checks.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+/// How long a peer may take to dial and to answer.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than the time between two failed checks.
+const FINDING_LIFETIME: Duration = Duration::from_secs(5);
+/// The time between two attempts to give up the leaderships.
+const SHED_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The result of the check so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Address {
+    #[default]
+    Unchecked,
+    Reachable,
+    /// With the reason, and what to do.
+    Unreachable(String),
+}
+
+/// Runs until a peer has reached this node.
+pub(super) async fn run(host: Arc<Host>) {
+    tokio::select! {
+        biased;
+        () = check(&host) => {}
+        () = shed_leaderships(&host) => {}
+    }
+    host.report_now.notify_one();
+}
+
+async fn check(host: &Host) {
+    let (address, warnings) = (&host.parts.addresses.quic, LogThrottle::new());
+    let mut backoff = BACKOFF.0;
+    loop {
+        let ask = |peer| async move {
+            let answer = host.parts.transport.call(peer, Lane::Client, Body::DialBack(address.clone()));
+            (peer, timeout(TIMEOUT, answer).await)
+        };
+        let mut answers: FuturesUnordered<_> = host.checkers().into_iter().map(ask).collect();
+        let mut failure = None;
+        while let Some((peer, answer)) = answers.next().await {
+            match answer {
+                Ok(Ok(Response::Dialed(Ok(())))) => {
+                    if host.set_address(Address::Reachable) != Address::Unchecked {
+                        tracing::info!("node {peer} has reached this node at {address}");
+                    }
+                    return;
+                }
+                Ok(Ok(Response::Dialed(Err(why)))) => failure = Some(format!("node {peer}: {why}")),
+                _ => {}
+            }
+        }
+        if let Some(failure) = failure {
+            let why = format!(
+                "other nodes cannot dial this node at {address} ({failure}), so it takes no work: correct advertise_quic, \
+                 or open that UDP port"
+            );
+            if warnings.allow("").is_some() {
+                tracing::warn!("{why}");
+            }
+            host.set_address(Address::Unreachable(why));
+        }
+        sleep(backoff).await;
+        backoff = (2 * backoff).min(BACKOFF.1);
+    }
+}
+
+/// A member goes on voting, so it can win elections.
+async fn shed_leaderships(host: &Host) {
+    for round in 0_usize.. {
+        sleep(SHED_INTERVAL).await;
+        if host.is_unreachable() {
+            host.offer(&host.leading(), round).await;
+        }
+    }
+}
+
+impl Host {
+    /// Returns why this node's address may be wrong. A node without a peer that could check it trusts its address.
+    pub(super) fn address_problem(&self) -> Option<String> {
+        match &*self.address.lock().unwrap_or_else(PoisonError::into_inner) {
+            Address::Reachable => None,
+            Address::Unreachable(why) => Some(why.clone()),
+            Address::Unchecked if self.checkers().is_empty() => None,
+            Address::Unchecked => Some(format!("no other node has dialed {} yet", self.parts.addresses.quic)),
+        }
+    }
+
+    /// Whether other nodes have tried in vain to dial this node.
+    pub(super) fn is_unreachable(&self) -> bool {
+        matches!(*self.address.lock().unwrap_or_else(PoisonError::into_inner), Address::Unreachable(_))
+    }
+
+    fn set_address(&self, address: Address) -> Address {
+        std::mem::replace(&mut self.address.lock().unwrap_or_else(PoisonError::into_inner), address)
+    }
+
+    /// The connected members that can check an address.
+    fn checkers(&self) -> BTreeSet<NodeId> {
+        let mut nodes = self.placement_nodes();
+        nodes.extend(self.map().nodes.keys());
+        nodes.retain(|node| *node != self.parts.node && self.parts.transport.level(*node) >= Some(Level::HEALTH));
+        nodes
+    }
+
+    /// Answers a peer's [`Body::DialBack`]. A failure is a finding of this node, because `doctor` cannot ask the peer.
+    pub(super) fn dial_back(self: &Arc<Self>, node: NodeId, address: String, reply: Replier) {
+        let host = Arc::clone(self);
+        self.spawn(async move {
+            let dialed = host.parts.transport.probe(node, address.clone()).await;
+            if dialed.is_err() {
+                let what = format!("node {node} cannot be dialed at the address that it advertises, {address}");
+                let why = "clients would not reach it, so it gets no replicas and leads no shards";
+                let act = format!("correct advertise_quic of node {node}, or open that UDP port");
+                host.findings().raise(Finding::new("wrong-address", what, why, act), FINDING_LIFETIME);
+            }
+            reply.send(Ok(Response::Dialed(dialed)));
+        });
+    }
+}
