@@ -2,7 +2,7 @@
 
 use std::{sync::PoisonError, time::Duration};
 
-use wardlock_machine::{Health, Machine};
+use wardlock_machine::{Health, Machine, Usage};
 use wardlock_placement::{PLACEMENT, ShardMap};
 
 use super::{Host, LEADER_TIMEOUT, placement_driver::Driving};
@@ -20,7 +20,7 @@ impl Host {
         sample.add("wardlock_log_bytes", &[], self.parts.log.bytes() as f64);
         // A node without replicas or leaderships reports zeros.
         sample.add("wardlock_shards_without_leader", &[], 0.0);
-        sample_shard(sample, &Machine::new(), None, now);
+        sample_shard(sample, &Machine::new(), Machine::new().usage(), None, now);
         sample.min("wardlock_cluster_level", &[], map.roster.level.0.into());
         let present = self.gate.present();
         let (version, mode) =
@@ -32,8 +32,10 @@ impl Host {
         for group in groups {
             let view = *group.leader_view.lock().unwrap_or_else(PoisonError::into_inner);
             // A leader without a majority does not count, or its shard would count twice once there is another.
-            if self.sample_replica(sample, &group, view, &map) {
-                group.replica.machine(|machine| sample_shard(sample, machine, view, now));
+            if self.sample_replica(sample, &group, view, &map)
+                && let Some(usage) = group.usage_blocking()
+            {
+                group.replica.machine(|machine| sample_shard(sample, machine, usage, view, now));
             }
         }
     }
@@ -79,7 +81,7 @@ impl Host {
 }
 
 /// Adds the contents of a shard that this node leads.
-fn sample_shard(sample: &mut Sample, machine: &Machine, view: Option<LeaderView>, now: Duration) {
+fn sample_shard(sample: &mut Sample, machine: &Machine, usage: Usage, view: Option<LeaderView>, now: Duration) {
     let counts = machine.counts();
     let mut add = |name, labels: &[(&'static str, &str)], count: u64| sample.add(name, labels, count as f64);
     add("wardlock_locks_held", &[("mode", "exclusive")], counts.exclusive);
@@ -97,7 +99,6 @@ fn sample_shard(sample: &mut Sample, machine: &Machine, view: Option<LeaderView>
         add("wardlock_service_instances", &[("health", health.name())], counts.instances.of(health));
     }
 
-    let usage = machine.usage();
     for (what, since) in
         [("waiter", usage.waiter), ("contended_hold", usage.contended_hold), ("prepared", usage.prepared)]
     {

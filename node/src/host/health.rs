@@ -117,7 +117,7 @@ impl Host {
     async fn nearly_full_limits(&self) -> Vec<LimitFill> {
         let mut fills = Vec::new();
         for group in self.leading() {
-            let Some(usage) = group.replica.machine(|machine| machine.usage()) else { continue };
+            let Some(usage) = group.usage().await else { continue };
             let view = *group.leader_view.lock().unwrap_or_else(PoisonError::into_inner);
             let shares = usage.limits.iter().map(|limit| (limit.name, limit.used as f64 / limit.most as f64));
             let shares = shares.chain(view.map(|view| ("subscriptions", view.subscriptions)));

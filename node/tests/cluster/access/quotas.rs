@@ -169,7 +169,7 @@ fn a_call_counts_once_however_many_shards_it_needs() {
                 a.acquire_set(set, None).await.is_ok()
             }
         };
-        for kind in 0..5 {
+        for kind in 0..6 {
             for n in 0..20 {
                 assert!(call(kind, n).await, "call {n} of kind {kind} is within the rate");
                 assert_eq!(a.fence(vec![(name("a/own"), grant.lock_id.token)], TIMEOUT).await, Ok(vec![true]));

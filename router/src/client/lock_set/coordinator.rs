@@ -209,7 +209,10 @@ impl SetCoordinator<'_> {
                 self.hand_over(|grant| sent + less_drift(to_duration(grant.waited).saturating_add(lease(grant))))
             );
         }
+        // For quotas, only the first request of the first part counts as the call.
+        self.parts.iter_mut().skip(usize::from(round == 0)).for_each(|part| part.command.continue_call());
         let asked = join_all(self.parts.iter_mut().map(|part| part.reserve(client, Duration::ZERO))).await;
+        self.parts.iter_mut().for_each(|part| part.command.continue_call());
         if let Some(first) = asked.iter().position(Result::is_err) {
             // Return at once if waiting cannot help.
             let may_help =

@@ -161,7 +161,7 @@ pub(crate) fn calls() -> Vec<Operation> {
                  pages, use the token of the first.",
             )
             .query::<schemas::Prefix>("prefix", json!("orders/"), "Only names with this prefix.")
-            .query::<bool>("held", json!(true), "`true`: only locks with a holder. `false`: only locks without one.")
+            .query::<bool>("held", json!(true), "`true`: only locks with a holder. `false`: only locks with waiters.")
             .query::<schemas::SessionId>(
                 "session",
                 json!(SESSION_ID),
