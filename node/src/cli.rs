@@ -141,11 +141,7 @@ pub(crate) fn log_to_stderr() {
     use std::io::IsTerminal;
 
     let filter = tracing_subscriber::EnvFilter::try_from_env("WARDLOCK_LOG");
-    let filter = filter.unwrap_or_else(|_| {
-        tracing_subscriber::EnvFilter::new(
-            "info,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat=off",
-        )
-    });
+    let filter = filter.unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(crate::raft::LOG_FILTER));
     let ansi = std::io::stderr().is_terminal();
     // If logging has started before, as in tests, that stays.
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(ansi).with_writer(record::stderr).try_init();

@@ -23,7 +23,7 @@ const LIFETIME: Duration = Duration::from_secs(4);
 #[derive(Debug)]
 pub(super) enum Mistake {
     /// The process of a copy, its log, and its data.
-    Copy(Node, PathBuf, tempfile::TempDir),
+    Copy(Box<Node>, PathBuf, tempfile::TempDir),
     /// The advertised socket, which never answers.
     WrongAddress(UdpSocket),
     /// Certificate files with their proper contents.
@@ -69,7 +69,7 @@ impl Cluster {
         let log = data.path().join("log");
         let mut copy = Node::to_be_started(node, command, log.clone());
         copy.restart()?;
-        Ok(Mistake::Copy(copy, log, data))
+        Ok(Mistake::Copy(Box::new(copy), log, data))
     }
 
     /// Restarts a node with an advertised address at which nothing answers.
