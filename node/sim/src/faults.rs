@@ -143,6 +143,8 @@ pub struct Injector {
     down: BTreeMap<NodeId, Duration>,
 }
 
+/// The name of the fault that ends some runs: see [`Injector::start_majority_without_disks`].
+pub const WIPE_MAJORITY: &str = "fault: wipe majority";
 /// How long founders run on empty disks: longer than all timeouts of a founding together.
 const WITHOUT_DISKS: Duration = Duration::from_secs(45);
 
@@ -283,7 +285,7 @@ impl Injector {
     /// Kills all nodes, and runs a majority of the founders on empty disks for a while, as after a mount that has failed.
     /// They must not found a cluster. Afterwards all nodes are down, and have their disks again.
     pub async fn start_majority_without_disks(&mut self, cluster: &mut Cluster, run_log: &RunLog, random: &mut StdRng) {
-        run_log.count("fault: wipe majority", 1);
+        run_log.count(WIPE_MAJORITY, 1);
         run_log.record(Event::Fault { what: "WipeMajority".to_owned() });
         self.calm(cluster);
         let nodes: Vec<NodeId> = cluster.nodes.keys().copied().collect();

@@ -118,8 +118,8 @@ fn the_checks_and_faults_of_the_simulator_and_of_chaos_are_listed() {
     assert_eq!(code(&rows(&page, "### Checks of the simulator"), 1), checks.collect());
 
     let listed = rows(&page, "## Faults");
-    let simulated =
-        faults::ALL.iter().chain(&faults::ELASTIC).map(|kind| kind.name().trim_start_matches("fault: ").to_owned());
+    let simulated = faults::ALL.iter().chain(&faults::ELASTIC).map(|kind| kind.name()).chain([faults::WIPE_MAJORITY]);
+    let simulated = simulated.map(|name| name.trim_start_matches("fault: ").to_owned());
     assert_eq!(code(&listed, 1), simulated.collect());
     let source = read("loadtest/src/cluster/fault.rs");
     let chaos = source.lines().filter(|line| line.contains("Kind::")).filter_map(|line| line.split_once("=> \""));
