@@ -34,6 +34,8 @@ FRESH = itertools.count()
 KEY_BYTES = 255
 # Fields that are numbers, and parameters that are flags.
 NUMBERS = {"timeout", "wait", "permits", "priority", "lockDelay", "ttl", "fencingToken", "version", "expectedVersion", "port", "weight", "to"}
+NUMBERS |= {"seq", "low"}
+SEQ_END = 1 << 48
 FLAGS = {"raw", "versions", "history", "held", "healthy", "tightest"}
 
 
@@ -49,6 +51,19 @@ def stale_or_no_age(query):
     age = number(query.get("maxAge"))
     if query.get("consistency", "linearizable") == "linearizable" and age is not None and 0 <= age <= OLDEST:
         del query["maxAge"]
+
+
+def is_seq(value):
+    return isinstance(value, (int, float)) and not isinstance(value, bool) and 0 <= value < SEQ_END and value % 1 == 0
+
+
+def fit_to_seq(body):
+    """Drops a valid `low` or `cancel` that does not fit `seq`."""
+    seq, low = body.get("seq"), body.get("low")
+    if is_seq(low) and (seq is None or is_seq(seq) and low > seq):
+        del body["low"]
+    if body.get("cancel") is True and seq is None:
+        del body["cancel"]
 
 
 def in_hierarchy(body):
@@ -106,6 +121,8 @@ def before_call(ctx, case, kwargs):
             case.body["wait"] = LONGEST
     if case.operation.path == "/api/v1/locks/{lockName}/acquire" and isinstance(case.body, dict) and in_hierarchy(case.body):
         case.path_parameters["lockName"] = "{hierarchy}/part"
+    if isinstance(case.body, dict):
+        fit_to_seq(case.body)
     if "TARGET" in os.environ and isinstance(case.body, dict) and "url" in case.body:
         case.body["url"] = os.environ["TARGET"]
     if case.query:

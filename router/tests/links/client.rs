@@ -159,7 +159,7 @@ async fn a_node_of_another_cluster_is_no_seed() {
     let (_shard, nodes) = cluster(&authority);
     let builder = Client::builder().cluster("other").identity(authority.client()).timeout(Duration::from_millis(500));
     let refused = builder.connect([address(&nodes[0])]).await.unwrap_err();
-    assert!(refused.to_string().contains("no node answers"), "{refused}");
+    assert!(refused.to_string().contains("clusters differ"), "{refused}");
 }
 
 /// A gateway that returns one of these lists of nodes after the other, and then always the last one.
