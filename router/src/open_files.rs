@@ -40,7 +40,7 @@ impl Cap {
     }
 }
 
-/// What a process runs beside its gateway.
+/// The parts that a process runs beside its gateway.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Beside {
     /// The number of nodes.

@@ -1,4 +1,4 @@
-//! What an expired bearer token may still do: finish work of its identity, and start nothing.
+//! Lets an expired bearer token finish work of its identity, but start nothing.
 //!
 //! A gateway or a client owes its caller the cancel of a wait, the release of a late grant and the end of a set or a
 //! transaction, whenever the caller's token expires. It marks the token for these commands. The caller of a gateway

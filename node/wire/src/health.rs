@@ -1,4 +1,4 @@
-//! What a node or a router knows about its own health, for `wardlock doctor`. It decides nothing.
+//! A node's or a router's report of its own health, for `wardlock doctor`. It decides nothing.
 
 use serde::{Deserialize, Serialize};
 use wardlock_placement::{GroupId, NodeId};

@@ -8,7 +8,7 @@ use wardlock_wire::Refusal;
 
 use crate::link::{CallError, CallResult};
 
-/// What the attempts of one call have shown about its shard's leader.
+/// The evidence from a call's attempts about its shard's leader.
 #[derive(Default)]
 pub(super) struct LeaderReach {
     /// The leader, according to the last replica that answered.

@@ -321,7 +321,7 @@ where
     exchange(stream, Visitor::default(), None, handler, terms).await;
 }
 
-/// What a listener gives to each of its connections.
+/// The state that a listener shares with its connections.
 struct Terms {
     /// The listener's regular slots.
     regular: Arc<Capacity>,

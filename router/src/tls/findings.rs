@@ -1,4 +1,4 @@
-//! What `wardlock doctor` and the metrics say about the certificates of a process and of its clients.
+//! Reports the certificates of a process and of its clients to `wardlock doctor` and the metrics.
 
 use std::{net::SocketAddr, sync::Arc};
 

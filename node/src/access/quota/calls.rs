@@ -1,4 +1,4 @@
-//! Which message stands for a user's call, when the call takes several. Only that one counts for the request rate.
+//! Picks the message that stands for a call with several messages. Only that one counts for the request rate.
 
 use wardlock_machine::{Command, Query, QueryTarget};
 use wardlock_wire::{LeaderQuery, Op};

@@ -74,7 +74,7 @@ pub(super) fn limits(Observations { survey, .. }: &Observations, diagnosis: &mut
     }
 }
 
-/// What a shard refuses at a limit, and the remedy.
+/// Describes the calls that a shard refuses at a limit, and the remedy.
 fn advice(limit: &str) -> (&'static str, &'static str) {
     match limit {
         "configurations" | "configuration_bytes" => (
