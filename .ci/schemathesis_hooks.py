@@ -6,8 +6,8 @@ each watch a `wait`, and lengthen every valid timeout.
 
 OpenAPI cannot express that two valid parameters exclude each other. The hooks drop the second one.
 
-The gateway accepts a number in quotes, and 0 or 1 for a flag. The description names only one form of each, so that
-generated clients use it. The other forms are not invalid, so the hooks skip requests that use them.
+The gateway accepts a number in quotes, a duration with a unit, and 0 or 1 for a flag. The description names only one
+form of each, so that generated clients use it. The other forms are not invalid, so the hooks skip requests that use them.
 
 An Idempotency-Key belongs to one request. The hooks make each key unique, including the description's example.
 
@@ -22,7 +22,7 @@ import re
 import schemathesis
 
 LONGEST = 0.2
-PATIENCE = 20
+TIMEOUT = 20
 # The largest `maxAge`.
 OLDEST = 3600
 # The gateway accepts unknown headers, because every proxy adds some.
@@ -35,6 +35,7 @@ KEY_BYTES = 255
 # Fields that are numbers, and parameters that are flags.
 NUMBERS = {"timeout", "wait", "permits", "priority", "lockDelay", "ttl", "fencingToken", "version", "expectedVersion", "port", "weight", "to"}
 NUMBERS |= {"seq", "low"}
+DURATIONS = {"timeout", "wait", "lockDelay", "ttl", "maxAge", "X-Wardlock-Timeout"}
 SEQ_END = 1 << 48
 FLAGS = {"raw", "versions", "history", "held", "healthy", "tightest"}
 
@@ -100,6 +101,12 @@ def has_quoted_number(value):
     return any(quoted) or any(has_quoted_number(inner) for inner in value.values())
 
 
+def has_unit(part: object) -> bool:
+    """Whether a duration in the body, the query or the headers has a unit."""
+    values = (part.get(name) for name in DURATIONS) if hasattr(part, "get") else ()
+    return any(isinstance(value, str) and re.fullmatch(r"\s*(\d[\d.\s]*[a-zA-Zµ]+\s*)+", value) for value in values)
+
+
 def has_short_flag(query):
     return any(str(query[name]) in ("0", "1") for name in FLAGS if name in query)
 
@@ -109,7 +116,7 @@ def filter_case(ctx, case):
     parts = (case.path_parameters, case.query, case.headers, case.body)
     if any(is_longer_in_bytes(text) for part in parts if isinstance(part, (dict, list)) for text in texts(part)):
         return False
-    if has_quoted_number(case.body) or has_short_flag(case.query or {}):
+    if has_quoted_number(case.body) or has_short_flag(case.query or {}) or any(map(has_unit, parts)):
         return False
     return UNKNOWN not in {name.lower() for name in case.headers or {}}
 
@@ -127,9 +134,9 @@ def before_call(ctx, case, kwargs):
         case.body["url"] = os.environ["TARGET"]
     if case.query:
         stale_or_no_age(case.query)
-    patience = number(case.headers.get("X-Wardlock-Timeout", PATIENCE))
-    if patience is not None and 0.1 <= patience <= PATIENCE:
-        case.headers["X-Wardlock-Timeout"] = str(PATIENCE)
+    timeout = number(case.headers.get("X-Wardlock-Timeout", TIMEOUT))
+    if timeout is not None and 0.1 <= timeout <= TIMEOUT:
+        case.headers["X-Wardlock-Timeout"] = str(TIMEOUT)
     key = case.headers.get("Idempotency-Key")
     if key:
         fresh = f"{key}-{next(FRESH)}"

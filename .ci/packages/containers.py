@@ -86,7 +86,8 @@ def kubernetes():
     assert (spec["podManagementPolicy"], spec["updateStrategy"]["type"]) == ("Parallel", "OnDelete")
     (container,) = spec["template"]["spec"]["containers"]
     volumes = {"certs": WORK / "secret", "config": WORK / "config"}
-    options = re.search(r"^wardlock certs --dir certs (.*)", Path("deploy/PACKAGES.md").read_text(), re.M)[1]
+    manual = Path("deploy/INSTALL.md").read_text().split("\n## Kubernetes\n")[1]
+    options = re.search(r"^wardlock certs --dir certs (.*)", manual, re.M)[1]
     run(sys.argv[1], "certs", "--dir", volumes["certs"], *options.split())
     volumes["config"].mkdir()
     for name, text in objects["ConfigMap"]["data"].items():
@@ -117,7 +118,7 @@ def kubernetes():
     wait_until_ready()
     use(pods[0], pods[1], "api.wardlock.svc", volumes["certs"])
     # The manual's update stops no pod while one with a lower number is down.
-    check = re.search(r"exec wardlock-\$n -- wardlock (.*) --wait", Path("deploy/PACKAGES.md").read_text())[1]
+    check = re.search(r"exec wardlock-\$n -- wardlock (.*) --wait", manual)[1]
     last = check.replace("$n", str(indexes[-1])).split()
     processes[0].kill()
     assert pods[-1].start(*last).wait(60) == 1

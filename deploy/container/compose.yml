@@ -1,8 +1,8 @@
-# Three nodes on one machine, with Prometheus and Grafana in the profile `observe`. ../PACKAGES.md has the commands.
+# Three nodes on one machine, with Prometheus and Grafana in the profile `observe`. ../INSTALL.md has the commands.
 name: wardlock
 
 x-wardlock: &wardlock
-  image: wardlock:0.1.0
+  image: wardlock:0.2.0
   pull_policy: never
   read_only: true
   cap_drop: [ALL]

@@ -1,4 +1,4 @@
-# Three nodes in the namespace `wardlock`, for Kubernetes 1.31 or later. ../PACKAGES.md has the commands.
+# Three nodes in the namespace `wardlock`, for Kubernetes 1.31 or later. ../INSTALL.md has the commands.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: wardlock, namespace: wardlock}
@@ -51,13 +51,13 @@ kind: StatefulSet
 metadata: {name: wardlock, namespace: wardlock}
 spec:
   serviceName: nodes
-  # As many as `peers`. Add a further node there and to the certificates first; `wardlock cluster remove` one that goes.
+  # As many as `peers`. Add a new node there and to the certificates first; `wardlock cluster remove` one that you retire.
   replicas: 3
   ordinals: {start: 1}
   # No node gets ready alone, so OrderedReady would wait for ever: at the first start, and whenever all pods have stopped.
   podManagementPolicy: Parallel
   # With Parallel, a RollingUpdate stops a pod even while one with a lower number is down, and so loses the majority.
-  # A changed template therefore restarts nothing by itself: ../PACKAGES.md has the loop that does.
+  # A changed template therefore restarts nothing by itself: ../INSTALL.md has the loop that does.
   updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app.kubernetes.io/name: wardlock}
@@ -90,7 +90,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: wardlock}
       containers:
         - name: wardlock
-          image: wardlock:0.1.0
+          image: wardlock:0.2.0
           args: [node, --config=/etc/wardlock/wardlock.toml]
           env:
             - name: WARDLOCK_NODE
@@ -119,7 +119,7 @@ spec:
           # The service `api` must stop sending here before the gateway closes.
           lifecycle:
             preStop: {sleep: {seconds: 5}}
-          # No limit for the processor: a throttled leader misses its heartbeats.
+          # No CPU limit: a throttled leader misses its heartbeats.
           resources:
             requests: {cpu: "1", memory: 2Gi}
             limits: {memory: 2Gi}

@@ -12,7 +12,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Shards of {{ $labels.cluster }} have no leader, or no node answers"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockshardsdown
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockshardsdown
 
       # A restart takes seconds.
       - alert: WardlockNodeDown
@@ -25,7 +25,7 @@ groups:
           node: &node >-
             {{ range printf "last_over_time(wardlock_node_info{cluster=%q, instance=%q}[1d])" $labels.cluster $labels.instance
             | query }}{{ .Labels.node }}{{ end }}
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocknodedown
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodedown
 
       # Of three nodes no further one may fail.
       - alert: WardlockNodeDown
@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.cluster }} does not answer"
           node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocknodedown
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodedown
 
       # systemd restarts a node within a second, so a crash loop never looks down for long. An upgrade and its rollback
       # are two.
@@ -45,7 +45,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.cluster }} restarts again and again"
           node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocknoderestarts
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknoderestarts
 
       # The other nodes have a leader, and this one does not hear it.
       - alert: WardlockNodeCutOff
@@ -57,7 +57,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.cluster }} runs, but does not hear the leaders"
           node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocknodecutoff
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodecutoff
 
       # A restart takes seconds.
       - alert: WardlockRouterDown
@@ -66,7 +66,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "The router {{ $labels.instance }} of {{ $labels.cluster }} does not answer"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockrouterdown
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrouterdown
 
       # A change counts twice, where it ends and where it begins. A rolling restart moves a leadership up to twice for
       # each replica.
@@ -76,7 +76,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} shards of {{ $labels.cluster }} change their leader again and again"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockleadersflap
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockleadersflap
 
       # It lacks an entry that another replica had a minute ago. Less is only the time between two scrapes.
       - alert: WardlockReplicaBehind
@@ -90,7 +90,7 @@ groups:
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} of {{ $labels.cluster }} are more than a minute behind"
           node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockreplicabehind
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockreplicabehind
 
       # Only while all nodes run and the shard has a leader: other alerts name those causes.
       - alert: WardlockReplicaMissing
@@ -103,7 +103,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} shards of {{ $labels.cluster }} lack a replica although all nodes run"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockreplicamissing
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockreplicamissing
 
       # Six commits of 50 ms in a row are the silence that starts an election.
       - alert: WardlockDiskSlow
@@ -113,7 +113,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the fsyncs on {{ $labels.instance }} take more than 50 ms"
           node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockdiskslow
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdiskslow
 
       # Four times the mark below which the node refuses new locks, as in `wardlock doctor`.
       - alert: WardlockDiskFull
@@ -123,7 +123,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space"
           node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockdiskfull
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdiskfull
 
       # In the last fifth of a certificate's lifetime, as in `wardlock doctor`. An earlier release does not report that time.
       - alert: WardlockCertificateEnds
@@ -136,7 +136,7 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }}, of its CA or of a client there is due for renewal"
           node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockcertificateends
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockcertificateends
 
       # One wrong token is a typo. A steady stream is a rotated key of an issuer, or a credential that has expired.
       - alert: WardlockUnauthenticated
@@ -145,7 +145,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.cluster }} keeps refusing credentials"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockunauthenticated
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockunauthenticated
 
       # At 1 requests are refused. The last fifth is the time to act.
       - alert: WardlockLimitNear
@@ -157,7 +157,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}"
           node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocklimitnear
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocklimitnear
 
       # Waits and watches are refused already. The use drops below 1 whenever a connection ends, so its peak counts.
       - alert: WardlockGatewayFull
@@ -167,7 +167,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has reached its limit of HTTP connections, and refuses waits and watches"
           node: *node
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockgatewayfull
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockgatewayfull
 
       # Single clients die every day. One in twenty at once is a network or a release.
       - alert: WardlockSessionsLost
@@ -177,7 +177,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value | humanize }} sessions of {{ $labels.cluster }} expired within five minutes"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocksessionslost
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocksessionslost
 
       # Clients send a keep-alive with two thirds of the TTL left. With a fifth left they have missed one and are late.
       - alert: WardlockSessionsAtRisk
@@ -186,7 +186,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the keep-alives of {{ $labels.cluster }} come almost too late"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocksessionsatrisk
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocksessionsatrisk
 
       # One stuck lock hides behind a thousand busy ones in every rate. Candidates of elections do not count.
       - alert: WardlockQueueStands
@@ -194,7 +194,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "A request in {{ $labels.cluster }} has waited for a lock for {{ $value | humanizeDuration }}"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockqueuestands
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockqueuestands
 
       # Ten times what an availability of 99.9 % allows.
       - alert: WardlockHttpFails
@@ -203,7 +203,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the HTTP requests to {{ $labels.cluster }} fail"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockhttpfails
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockhttpfails
 
       # Ten times the 10 ms that a write should take. The time in the queue of a lock is no part of it.
       - alert: WardlockWritesSlow
@@ -212,7 +212,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the commits of {{ $labels.cluster }} take more than 100 ms"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockwritesslow
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockwritesslow
 
       # Each dead letter is an event that its target has not got.
       - alert: WardlockWebhooksDead
@@ -220,7 +220,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "Webhooks of {{ $labels.cluster }} gave up on {{ $value | humanize }} events within an hour"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlockwebhooksdead
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockwebhooksdead
 
       # Without targets all other alerts are silent.
       - alert: WardlockNotScraped
@@ -229,4 +229,4 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "Prometheus has no target in the job wardlock"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocknotscraped
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknotscraped

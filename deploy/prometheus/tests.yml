@@ -51,7 +51,7 @@ tests:
             exp_annotations: &down
               summary: n2 of c does not answer
               node: "2"
-              runbook_url: file:///usr/share/doc/wardlock/deploy/OPERATIONS.md#wardlocknodedown
+              runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodedown
           - exp_labels: {job: wardlock, cluster: c, instance: n2, severity: page}
             exp_annotations: *down
 

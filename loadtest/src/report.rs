@@ -83,7 +83,7 @@ impl Report {
             schema: u32,
         }
         let Version { schema } = serde_json::from_str(text).context("this is not the report of a run")?;
-        ensure!(schema == SCHEMA, "this report has schema {schema}, and this program reads schema {SCHEMA}");
+        ensure!(schema == SCHEMA, "this report has schema {schema}, and this binary reads schema {SCHEMA}");
         serde_json::from_str(text).context("this is not the report of a run")
     }
 }

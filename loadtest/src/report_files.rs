@@ -62,7 +62,7 @@ fn sweep_of(value: Value) -> anyhow::Result<Sweep> {
     match value["schema"].as_u64() {
         Some(found) if found == u64::from(SCHEMA) => {}
         Some(found) => {
-            bail!("this sweep has schema {found}, and this program reads schema {SCHEMA}: measure again with it")
+            bail!("this sweep has schema {found}, and this binary reads schema {SCHEMA}: measure again with it")
         }
         None => bail!("this is not a sweep: it has no \"schema\""),
     }
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn an_error_names_the_file_and_the_reason() {
         let old = read_back("{\"schema\": 1, \"clients\": 3}").expect_err("old");
-        assert!(old.contains("wardlock-load-") && old.contains("schema 1, and this program reads schema 2"), "{old}");
+        assert!(old.contains("wardlock-load-") && old.contains("schema 1, and this binary reads schema 2"), "{old}");
         let cut = read_back("{\"schema\": 2, \"env\": ").expect_err("cut");
         assert!(cut.contains("not JSON") && cut.contains("EOF"), "{cut}");
         let other = read_back("{\"a\": 1}").expect_err("something else");

@@ -1,11 +1,11 @@
-//! Makes certificates: an authority, and the certificates that it signs for nodes and clients.
+//! Makes certificates: a CA, and the certificates that it signs for nodes and clients.
 //!
-//! They are for trials, and for clusters without an authority of their own. The subject alternative names of a
+//! They are for trials, and for clusters without a CA of their own. The subject alternative names of a
 //! certificate name its holder ([`wardlock_router::tls`]). Keys are ECDSA on P-256, and files are PEM.
 //!
 //! # Promises
 //! 1. Only its owner can read a key file, from the moment it exists.
-//! 2. An existing file is replaced only on request, because a lost authority key cannot be restored.
+//! 2. An existing file is replaced only on request, because a lost CA key cannot be restored.
 //! 3. No `Debug` shows a key.
 
 mod key;
@@ -33,11 +33,11 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
 /// The reasons why there is no certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The certificate cannot be made, or the authority cannot be read.
-    #[error("cannot make the certificate: {0}")]
+    /// The certificate cannot be made, or the CA cannot be read.
+    #[error("cannot create the certificate: {0}")]
     Make(#[from] rcgen::Error),
     /// The file exists already.
-    #[error("{0} already exists: to make a new certificate, delete this file and its key first")]
+    #[error("{0} already exists: to issue a new certificate, delete this file and its key first")]
     Exists(PathBuf),
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
@@ -96,7 +96,7 @@ impl fmt::Debug for Issued {
     }
 }
 
-/// An authority. It signs every certificate of a cluster.
+/// A CA. It signs every certificate of a cluster.
 pub struct Authority {
     issued: Issued,
     issuer: Issuer<'static, KeyPair>,
@@ -108,7 +108,7 @@ impl fmt::Debug for Authority {
     }
 }
 
-/// Makes a new authority.
+/// Makes a new CA.
 pub fn make_ca(common_name: &str, validity: Duration) -> Result<Authority, Error> {
     let mut params = params(common_name, Vec::new(), validity)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -119,12 +119,12 @@ pub fn make_ca(common_name: &str, validity: Duration) -> Result<Authority, Error
 }
 
 impl Authority {
-    /// An authority from its certificate and key.
+    /// A CA from its certificate and key.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Authority, Error> {
         Authority::load(Path::new(""), certificate.as_bytes(), key.as_bytes())
     }
 
-    /// The authority in a directory: `ca.pem` and `ca.key`.
+    /// The CA in a directory: `ca.pem` and `ca.key`.
     pub fn from_dir(dir: &Path) -> Result<Authority, Error> {
         Authority::load(dir, &read(&dir.join("ca.pem"))?, &read(&dir.join("ca.key"))?)
     }
@@ -164,7 +164,7 @@ impl Authority {
         Ok(authority)
     }
 
-    /// The authority's own certificate and key.
+    /// The CA's own certificate and key.
     pub fn issued(&self) -> &Issued {
         &self.issued
     }
@@ -222,7 +222,7 @@ pub fn write_dir(dir: &Path, name: &str, issued: &Issued, replace: bool) -> Resu
     write(&certificate, &issued.certificate, 0o644, replace)
 }
 
-/// Writes a directory for `--certs`: a client's certificate and key, and the authority's certificate.
+/// Writes a directory for `--certs`: a client's certificate and key, and the CA's certificate.
 pub fn write_client_dir(dir: &Path, authority: &Authority, issued: &Issued) -> Result<(), Error> {
     write_dir(dir, &Holder::Client.file_name(), issued, false)?;
     write(&dir.join("ca.pem"), &authority.issued.certificate, 0o644, true)
@@ -266,7 +266,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let authority = make_ca("Wardlock test", YEAR).unwrap();
         write_dir(dir.path(), "ca", authority.issued(), false).unwrap();
-        // The authority is read back, as a later run of the command does.
+        // The CA is read back, as a later run of the command does.
         let authority = Authority::from_dir(dir.path()).unwrap();
         let node = Holder::Node(NodeId(3));
         let issued = authority.issue(node, YEAR / 2, &["localhost".into(), "127.0.0.1".into()]).unwrap();

@@ -12,18 +12,20 @@
 //!    which cannot have it, and the separate listener for probes and metrics.
 
 mod check;
+pub mod duration;
 mod fields;
 mod peers;
 mod settings;
 
 pub use fields::Fields;
 pub use peers::Peers;
-pub use settings::{Disk, Settings, Timing};
+pub use settings::{BackupSchedule, Disk, Settings, Timing};
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use figment::{
     Figment,
+    error::Kind,
     providers::{Format, Serialized, Toml},
 };
 
@@ -39,7 +41,7 @@ pub enum Error {
         why: std::io::Error,
     },
     /// The file has an unknown field, or a value of the wrong type. The message names it.
-    #[error("{0}")]
+    #[error("{}", describe(.0))]
     Shape(Box<figment::Error>),
     /// A value is impossible, by itself or together with another one.
     #[error("{field}: {why}")]
@@ -50,8 +52,29 @@ pub enum Error {
         why: String,
     },
     /// The environment has a variable for an unknown setting.
-    #[error("{0}: there is no such setting (see `wardlock node --help`)")]
+    #[error("{0}: unknown setting (see `wardlock node --help`)")]
     Environment(String),
+}
+
+/// Describes a mistake in the file on one line that starts with the field, like all other errors.
+fn describe(error: &figment::Error) -> String {
+    match (&error.kind, error.path.join(".")) {
+        (Kind::UnknownField(field, _), _) => format!("{field}: unknown setting (see `wardlock node --help`)"),
+        (kind, field) if field.is_empty() => describe_syntax(&kind.to_string()),
+        (kind, field) => format!("{field}: {kind}"),
+    }
+}
+
+/// Shortens a report of the TOML parser, which draws the wrong line behind a gutter: `1 | key = 10m`.
+fn describe_syntax(report: &str) -> String {
+    let quoted = report.lines().nth(2).and_then(|line| line.split_once(" | ")).map(|(_, line)| line.trim());
+    let (Some(position), Some(quoted)) = (report.lines().next(), quoted) else { return report.trim().to_owned() };
+    let value = quoted.split_once('=').and_then(|(_, rest)| rest.split('#').next()).unwrap_or_default().trim();
+    let why = match value.ends_with(char::is_alphabetic) && duration::parse(value, Duration::ZERO).is_ok() {
+        true => format!("a duration with a unit needs quotes: \"{value}\""),
+        false => report.lines().skip(4).collect::<Vec<_>>().join(", "),
+    };
+    format!("{position}, in `{quoted}`: {why}")
 }
 
 /// Combines the flags (which already have the environment's values), the file and the defaults.

@@ -51,7 +51,7 @@ impl ConnectionLimit {
 }
 
 /// Parses the flag `--http-connections`.
-pub(crate) fn parse(text: &str) -> Result<usize, String> {
+pub fn parse(text: &str) -> Result<usize, String> {
     let number = text.parse().ok().filter(|number| *number >= CONNECTIONS_MIN);
     number.ok_or_else(|| format!("must be a whole number of at least {CONNECTIONS_MIN}"))
 }

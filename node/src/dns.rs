@@ -28,7 +28,7 @@ pub struct Settings {
 #[derive(Debug, thiserror::Error)]
 pub enum Wrong {
     /// The address is beyond loopback, and that is not allowed.
-    #[error("{0} is not a loopback address, and DNS knows no certificates: dns_beyond_loopback = true allows it")]
+    #[error("{0} is not a loopback address, and DNS has no authentication: dns_beyond_loopback = true allows it")]
     Beyond(SocketAddr),
     /// The zone or the TTL is impossible.
     #[error(transparent)]
@@ -93,7 +93,7 @@ impl DnsThread {
             }
         };
         std::thread::Builder::new().name("dns".to_owned()).spawn(serve)?;
-        let address = bound.recv().unwrap_or_else(|_| Err(io::Error::other("the listener's thread has ended")))?;
+        let address = bound.recv().unwrap_or_else(|_| Err(io::Error::other("the listener's thread has stopped")))?;
         tracing::info!("DNS at {address}");
         Ok(DnsThread { address, _stop: stop.drop_guard() })
     }

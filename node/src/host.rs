@@ -4,43 +4,39 @@
 //! socket and starts no thread, and its tasks run on the runtime that started it. A process passes real parts
 //! ([`crate::node`]). A test passes them to three hosts on one thread with a paused clock.
 //!
-//! Beside the groups' own runners these tasks run:
-//! - The [`Pacer`] starts the groups' entries and read rounds together, and the [`Barrier`] runs those rounds.
-//! - [`replicas`] opens, closes and erases replicas as the shard map says, after [`founding`] has decided whether an
-//!   empty node founds a cluster or joins one.
-//! - [`moves`] changes the members of the groups that this node leads.
+//! It consists of parts that own their state. Each uses only those before it in this list:
+//!
+//! | part | does |
+//! |---|---|
+//! | [`context`] | has the open groups, the shard map and the tasks; [`admission`] checks each call against the policy |
+//! | [`succession`] | decides about every transfer of a leadership, and hands all over when the node stops |
+//! | [`address_check`] | checks that other nodes can dial this one |
+//! | [`placement`] | plans moves, takes operators' orders and ends deadlocks, where this node leads the placement group |
+//! | [`policy`] | fetches and changes the policy of access control |
+//! | [`replicas`] | opens, closes and erases replicas, after [`founding`] has decided between bootstrap and join |
+//! | [`readiness`], [`health`], [`stale`] | answer probes, `wardlock doctor` and stale reads |
+//!
+//! [`dispatch`] hands each incoming call to its part. These tasks run beside the groups, and share no state of their own:
 //! - [`heartbeat`] sends the heartbeats of all groups at once.
 //! - [`compaction`] takes snapshots, one at a time, and purges the logs.
-//! - [`report`] tells the placement group's nodes which groups this node leads, once [`address_check`] has shown that
-//!   others can dial it.
-//! - [`placement_driver`] and [`deadlocks`] work where this node leads the placement group: the first executes the
-//!   planner's steps, the second ends deadlocks. [`orders`] takes the operators' orders there.
-//! - [`map_sync`] fetches the shard map from other nodes.
-//! - [`policy_sync`] fetches the policy of access control, by which [`admission`] decides about each call.
-//!   [`policy_calls`] changes it.
+//! - [`report`] tells the placement group's nodes which groups this node leads.
 //! - [`trouble`] logs failures between the replicas.
-//!
-//! [`readiness`] answers probes, and [`health`] answers `wardlock doctor`.
-//!
-//! When the node stops, [`drain`] hands the leaderships to other nodes first. [`succession`] decides about every
-//! transfer of a leadership.
+//! - [`map_sync`] fetches the shard map from other nodes.
+//! - [`moves`] changes the members of the groups that this node leads.
 
 mod address_check;
 mod admission;
 mod compaction;
-mod deadlocks;
+mod context;
 mod dispatch;
-mod drain;
 mod founding;
 mod gauges;
 mod health;
 mod heartbeat;
 mod map_sync;
 mod moves;
-mod orders;
-mod placement_driver;
-mod policy_calls;
-mod policy_sync;
+mod placement;
+mod policy;
 mod readiness;
 mod replicas;
 mod report;
@@ -49,42 +45,32 @@ mod status;
 mod succession;
 mod trouble;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
-use dashmap::DashMap;
-use futures_util::future::join_all;
-use tokio::sync::{Notify, Semaphore, watch};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use wardlock_placement::{Disk, Goal, GroupId, Level, NodeId, ReplicaId, ShardMap};
-use wardlock_router::{Client, findings::Findings, link::Transport, random};
+use tokio::sync::{Semaphore, watch};
+use wardlock_placement::{Goal, GroupId, NodeId, ShardMap};
+use wardlock_router::{Client, findings::Findings, link::Transport};
 use wardlock_wire::Vitals;
 
+use self::{
+    address_check::AddressCheck, context::Context, health::HealthReport, placement::PlacementLeader, policy::Policies,
+    readiness::Readiness, replicas::Replicas, stale::StaleReads, succession::Succession,
+};
 pub use self::{dispatch::HostService, founding::Start};
 use crate::{
     access::Gate,
-    barrier::Barrier,
     clock::Clock,
     config::Timing,
     disk::{
-        OnFatal,
+        self, OnFatal,
         log::SharedLog,
-        policy,
         snapshots::{SnapshotError, Snapshots},
     },
-    group::Group,
     hooks,
-    metrics::StaleMetrics,
-    pacer::Pacer,
-    raft::{self, contacts::Contacts, snapshot::Traffic},
 };
 
-/// A leader counts as gone after a silence of this many times the longest election timeout. So a failover that succeeds
-/// at once raises no alarm.
-const LEADER_TIMEOUT: u32 = 3;
+/// The maximum number of requests that wait here for a newer shard map.
+const MAP_WAITS: usize = 1024;
 
 /// The parts that a host is made of.
 pub struct Parts {
@@ -122,45 +108,16 @@ pub struct Parts {
 
 /// The replicas of one node.
 pub struct Host {
-    parts: Parts,
-    config: Arc<raft::Config>,
-    groups: DashMap<GroupId, Group, random::Hashing>,
-    barrier: Arc<Barrier>,
-    pacer: Arc<Pacer>,
-    deliverers: Arc<hooks::Deliverers>,
-    gate: Arc<Gate>,
-    synced: Mutex<policy_sync::Synced>,
-    /// The name of this node's disk, once the node has founded a cluster or found one.
-    disk: OnceLock<Disk>,
-    /// The reason why a node with an empty disk has no cluster yet.
-    awaited: watch::Sender<Option<String>>,
-    address: Mutex<address_check::Address>,
-    reports: Mutex<BTreeMap<NodeId, report::Heard>>,
-    /// Notified when this node has something to report at once.
-    report_now: Notify,
-    /// Notified when a report asks for the next plan at once.
-    plan_now: Notify,
-    driving: Mutex<placement_driver::Driving>,
-    traffic: Arc<Traffic>,
-    /// Results of the calls to other nodes, for the log.
-    contacts: Contacts,
-    /// Where the logs of the groups that this node leads end.
-    ends: Mutex<succession::Ends>,
-    /// The last map by which all replicas here are opened and erased.
-    followed: watch::Sender<Arc<ShardMap>>,
-    /// Set when this node is ready for the first time.
-    was_ready: AtomicBool,
-    /// Set when this node stops. From then on it takes no leadership.
-    draining: AtomicBool,
-    /// Bounds the requests for a newer shard map that wait here.
-    held_maps: Arc<Semaphore>,
-    /// Bounds the operators' orders that wait for their commit.
-    held_orders: Arc<Semaphore>,
-    stale_metrics: StaleMetrics,
-    findings: Findings,
-    router_reports: health::RouterReports,
-    tasks: TaskTracker,
-    stop: CancellationToken,
+    cx: Arc<Context>,
+    succession: Arc<Succession>,
+    address: Arc<AddressCheck>,
+    placement: Arc<PlacementLeader>,
+    policies: Arc<Policies>,
+    replicas: Arc<Replicas>,
+    readiness: Arc<Readiness>,
+    health: Arc<HealthReport>,
+    stale: Arc<StaleReads>,
+    map_waits: Arc<Semaphore>,
 }
 
 /// The reasons why a host cannot start or open a group.
@@ -185,124 +142,90 @@ pub enum HostError {
 impl Host {
     /// Starts the placement group's replica, if this node has one, and each replica that the shard map gives this node.
     pub async fn start(parts: Parts) -> Result<Arc<Host>, HostError> {
-        let config = raft::config(&parts.timing).map_err(HostError::Timing)?;
-        let gate = Arc::new(Gate::new(parts.node, Arc::clone(&parts.clock)));
-        if let Some(policy) = policy::load(&parts.snapshots)? {
-            gate.install(policy);
+        let cx = Arc::new(Context::new(parts));
+        if let Some(policy) = disk::policy::load(&cx.parts.snapshots)? {
+            cx.gate.install(policy);
         }
-        let host = Arc::new(Host {
-            config: Arc::new(config),
-            groups: DashMap::default(),
-            barrier: Arc::new(Barrier::new(Arc::clone(&parts.transport), parts.timing.election_max)),
-            pacer: Arc::default(),
-            deliverers: hooks::Deliverers::new(
-                parts.webhooks.clone(),
-                parts.client.clone(),
-                Arc::clone(&parts.clock),
-                Arc::clone(&gate),
-            ),
-            gate,
-            synced: Mutex::default(),
-            disk: OnceLock::new(),
-            awaited: watch::Sender::default(),
-            address: Mutex::default(),
-            reports: Mutex::default(),
-            report_now: Notify::new(),
-            plan_now: Notify::new(),
-            driving: Mutex::default(),
-            traffic: Arc::default(),
-            contacts: Contacts::default(),
-            ends: Mutex::default(),
-            followed: watch::Sender::default(),
-            was_ready: AtomicBool::new(false),
-            draining: AtomicBool::new(false),
-            held_maps: Arc::new(Semaphore::new(1024)),
-            held_orders: Arc::new(Semaphore::new(64)),
-            stale_metrics: StaleMetrics::default(),
-            findings: Findings::default(),
-            router_reports: health::RouterReports::default(),
-            tasks: TaskTracker::new(),
-            stop: CancellationToken::new(),
-            parts,
-        });
-        let keeper = replicas::Keeper::start(Arc::clone(&host)).await?;
-        host.spawn(keeper.run());
-        host.spawn(Arc::clone(&host.barrier).run());
-        host.spawn(Arc::clone(&host.pacer).run());
-        host.spawn(heartbeat::run(Arc::clone(&host)));
-        host.spawn(compaction::run(Arc::clone(&host)));
-        host.spawn(address_check::run(Arc::clone(&host)));
-        host.spawn(report::run(Arc::clone(&host)));
-        host.spawn(trouble::run(Arc::clone(&host)));
-        host.spawn(map_sync::run(Arc::clone(&host)));
-        host.spawn(moves::run(Arc::clone(&host)));
-        host.spawn(policy_sync::run(Arc::clone(&host)));
-        Ok(host)
+        let succession = Arc::new(Succession::new(cx.clone()));
+        let address = Arc::new(AddressCheck::new(cx.clone(), succession.clone()));
+        let placement = Arc::new(PlacementLeader::new(cx.clone(), address.clone()));
+        let policies = Arc::new(Policies::new(cx.clone(), placement.clone()));
+        let replicas = Replicas::start(cx.clone(), placement.clone()).await?;
+        let readiness = Arc::new(Readiness::new(cx.clone(), replicas.clone(), address.clone()));
+        let health = Arc::new(HealthReport::new(cx.clone(), readiness.clone()));
+        let stale = Arc::new(StaleReads::new(cx.clone()));
+        cx.spawn(heartbeat::run(cx.clone(), succession.clone()));
+        cx.spawn(compaction::run(cx.clone()));
+        cx.spawn(address_check::run(address.clone()));
+        cx.spawn(report::run(cx.clone(), replicas.clone(), address.clone(), succession.clone()));
+        cx.spawn(trouble::run(cx.clone(), replicas.clone()));
+        cx.spawn(map_sync::run(cx.clone()));
+        cx.spawn(moves::run(cx.clone(), succession.clone()));
+        cx.spawn(policy::run(policies.clone()));
+        let map_waits = Arc::new(Semaphore::new(MAP_WAITS));
+        Ok(Arc::new(Host {
+            cx,
+            succession,
+            address,
+            placement,
+            policies,
+            replicas,
+            readiness,
+            health,
+            stale,
+            map_waits,
+        }))
     }
 
     /// The node's access control.
     pub fn gate(&self) -> &Arc<Gate> {
-        &self.gate
+        &self.cx.gate
+    }
+
+    /// The findings of this node alone. The nodes of `wardlock dev` share those of [`Findings::process`].
+    pub fn findings(&self) -> &Findings {
+        &self.cx.findings
     }
 
     /// The newest shard map that this node knows.
     pub fn map(&self) -> Arc<ShardMap> {
-        Arc::clone(&self.parts.maps.borrow())
+        self.cx.map()
     }
 
-    /// Whether the shard map has the right address and disk of this node. After a restart at another address it does
-    /// not, until the node is registered again.
-    fn is_found_by(&self, map: &ShardMap) -> bool {
-        let birth = map.roster.births.get(&self.parts.node);
-        let has_disk = self.disk.get().is_some_and(|disk| birth.map_or(disk.is_original, |birth| *birth == disk.birth));
-        has_disk && map.nodes.get(&self.parts.node).is_some_and(|known| known.quic == self.parts.addresses.quic)
+    /// The groups with data on this node's disk.
+    pub fn stored_groups(&self) -> BTreeSet<GroupId> {
+        self.cx.stored_groups()
     }
 
-    /// The level that all nodes are known to read.
-    fn level(&self) -> Level {
-        self.parts.maps.borrow().roster.level
+    /// Resolves when [`Self::not_ready`] has no reason.
+    pub async fn ready(&self) {
+        self.readiness.ready().await;
     }
 
-    fn group(&self, id: GroupId) -> Option<Group> {
-        self.groups.get(&id).map(|group| group.clone())
+    /// Why this node is not ready, for probes. `None` if it is.
+    pub fn not_ready(&self) -> Option<String> {
+        self.readiness.not_ready()
     }
 
-    /// The replica that leads a group now, as far as this node knows.
-    fn leader(&self, group: &Group) -> Option<ReplicaId> {
-        group.raft.leader(LEADER_TIMEOUT * self.parts.timing.election_max)
+    /// Resolves when the cluster has removed this node, and its replicas are erased.
+    pub async fn removed(&self) {
+        self.replicas.removed().await;
+    }
+
+    /// Takes a snapshot of the replica here and purges the log up to it, even if little is gained. Followers that lag
+    /// then get the snapshot. False: there is no such replica here, or the snapshot failed.
+    pub async fn compact(&self, group: GroupId) -> bool {
+        compaction::compact(&self.cx, group).await
     }
 
     /// Hands every leadership to another node, then stops the groups.
     pub async fn shutdown(&self) {
-        self.hand_over().await;
+        self.succession.hand_over(&self.replicas.deliverers).await;
         self.halt().await;
     }
 
     /// Stops the groups. The leaderships stay here until other nodes time out.
     pub async fn halt(&self) {
-        self.stop.cancel();
-        self.tasks.close();
-        let _ = tokio::time::timeout(Duration::from_secs(5), self.tasks.wait()).await;
-        let groups: Vec<Group> = self.groups.iter().map(|group| group.clone()).collect();
-        let stops = groups.iter().map(|group| async {
-            if let Err(error) = group.raft.stop().await {
-                tracing::warn!("group {} did not stop cleanly: {error}", group.id);
-            }
-        });
-        join_all(stops).await;
-    }
-
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawn_until(self.stop.clone(), task);
-    }
-
-    fn spawn_until(&self, stop: CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(async move {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = task => {}
-            }
-        });
+        self.cx.halt().await;
     }
 }

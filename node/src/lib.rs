@@ -1,17 +1,16 @@
-//! The library behind the `wardlock` program: one node of a cluster, and the command line.
+//! One node of a Wardlock cluster: its Raft groups, its disk and its access control. [`node`] puts the parts together.
 
 #![forbid(unsafe_code)]
 
 pub mod access;
 pub mod barrier;
 pub mod certs;
-pub mod cli;
 pub mod clock;
 pub mod config;
 pub mod connections;
-pub mod dev;
 pub mod disk;
 pub mod dns;
+pub mod error_chain;
 pub mod group;
 pub mod hooks;
 pub mod host;

@@ -330,7 +330,7 @@ impl Node {
         self.log.close();
         let writer = self.writer;
         if tokio::task::spawn_blocking(move || writer.join()).await.is_err() {
-            tracing::warn!("the log's writer did not end in order");
+            tracing::warn!("the log writer did not stop cleanly");
         }
         if let Some(probes) = self.probes {
             probes.stop().await;
@@ -355,7 +355,7 @@ async fn note_level(dir: Weak<Mutex<DataDir>>, mut maps: watch::Receiver<Arc<Sha
         let raise = move || dir.upgrade().map(|dir| dir.lock().unwrap_or_else(PoisonError::into_inner).raise(level));
         if let Ok(Some(Err(error))) = tokio::task::spawn_blocking(raise).await {
             tracing::warn!(
-                "the cluster's level cannot be noted, so an older program would not refuse this data: {error}"
+                "the cluster version cannot be saved, so an older binary would not refuse this data: {error}"
             );
         }
         noted = level;
@@ -364,7 +364,7 @@ async fn note_level(dir: Weak<Mutex<DataDir>>, mut maps: watch::Receiver<Arc<Sha
 
 /// Serves the console from the time at which the cluster has a policy.
 async fn serve_console(dir: PathBuf, node: NodeId, endpoint: Arc<Endpoint>, mut maps: watch::Receiver<Arc<ShardMap>>) {
-    let has_policy = maps.wait_for(|map| map.roster.level >= Level::ACCESS).await.is_ok();
+    let has_policy = maps.wait_for(|map| map.roster.has_policy).await.is_ok();
     if has_policy && let Err(error) = unix::serve(&dir, node, &*endpoint).await {
         tracing::warn!("{} cannot be opened in {}: {error}", unix::SOCKET, dir.display());
     }

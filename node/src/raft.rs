@@ -27,7 +27,7 @@ pub use self::{
 };
 
 /// The default filter of the log. It leaves out the library's errors about events that are normal here.
-pub(crate) const LOG_FILTER: &str = "info,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat=off";
+pub const LOG_FILTER: &str = "info,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat=off";
 
 #[cfg(test)]
 mod tests {

@@ -219,7 +219,7 @@ impl Recovery {
         // A cluster whose policy is lost must not come back open. Its console still works.
         let closed = || Policy { version: 1, mode: AccessMode::On, salt: random::any(), ..Policy::default() };
         let policy = policies.into_iter().flatten().max_by_key(|policy| policy.version);
-        let policy = policy.or_else(|| (map.roster.level >= Level::ACCESS).then(closed));
+        let policy = policy.or_else(|| map.roster.has_policy.then(closed));
         Ok(Recovery { node: survivors[0].node, incarnation, sources, map, policy, survivors })
     }
 
@@ -275,8 +275,9 @@ impl Recovery {
         map.version.0 += JUMP * u64::from(self.incarnation - map.incarnation);
         map.next_replica.0 += JUMP * u64::from(self.incarnation - map.incarnation);
         map.incarnation = self.incarnation;
-        let level = if self.policy.is_some() { Level::ACCESS } else { Level::UPGRADED };
-        map.roster = Roster { level, aim, births: [(self.node, birth)].into(), ..Roster::default() };
+        let has_policy = self.policy.is_some();
+        let level = if has_policy { Level::ACCESS } else { Level::UPGRADED };
+        map.roster = Roster { level, has_policy, aim, births: [(self.node, birth)].into(), ..Roster::default() };
         for (&id, group) in &mut map.groups {
             group.replicas = vec![Replica { id: map.next_replica, node: self.node }];
             group.epoch.0 += u64::from(id != PLACEMENT);

@@ -122,13 +122,13 @@ pub struct Settled {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejected {
     /// The first change must be [`Change::FoundCluster`].
-    #[error("the cluster has not been founded")]
+    #[error("the cluster has not been bootstrapped")]
     NotFounded,
     /// The cluster exists.
-    #[error("the cluster has already been founded")]
+    #[error("the cluster has already been bootstrapped")]
     AlreadyFounded,
     /// The founding list is empty, too long, names node 0 or names a node twice.
-    #[error("not a list of founding nodes")]
+    #[error("the list of initial members is invalid")]
     Founders,
     /// Node ids begin at 1.
     #[error("node {0} is not a valid id")]
@@ -143,7 +143,7 @@ pub enum Rejected {
     #[error("the shards have already been created")]
     AlreadyCreated,
     /// Not 1 to [`limits::SHARDS`] shards.
-    #[error("{0} shards are not between 1 and {max}", max = limits::SHARDS)]
+    #[error("the number of shards must be between 1 and {max}, not {0}", max = limits::SHARDS)]
     ShardCount(usize),
     /// Not 1 to [`limits::REPLICAS`] replicas.
     #[error("shard {shard} has {replicas} replicas, which is not between 1 and {max}", max = limits::REPLICAS)]
@@ -182,7 +182,7 @@ pub enum Rejected {
     #[error("node {0} was removed; `wardlock cluster activate {0}` frees its number")]
     Removed(NodeId),
     /// Not 1 to [`limits::REPLICAS`] replicas.
-    #[error("{0} replicas are not between 1 and {max}", max = limits::REPLICAS)]
+    #[error("the number of replicas must be between 1 and {max}, not {0}", max = limits::REPLICAS)]
     Aim(u8),
     /// The other nodes could not hold all replicas.
     #[error(

@@ -69,8 +69,8 @@ impl Level {
     pub const FIRST: Level = Level(1);
     /// Members that change, hibernation, snapshot form 6.
     pub const ELASTIC: Level = Level(2);
-    /// Access control: the policy, owners, snapshot form 7. A cluster gets this level with its first policy and not
-    /// before, so the map tells each node whether there is one.
+    /// Access control: the policy, owners, snapshot form 7. A cluster below this level gets it with its first policy.
+    /// Whether there is one is [`Roster::has_policy`](crate::Roster::has_policy), never a comparison of levels.
     pub const ACCESS: Level = Level(3);
     /// Calls about health and about copies of nodes. It adds no command and no snapshot form, so only connections have
     /// this level, never a map or a data directory.

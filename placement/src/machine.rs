@@ -18,7 +18,7 @@ use crate::{
     ids::*,
     limits,
     map::{equal_ranges, *},
-    roster::WholeMap,
+    roster::{POLICY_BIT, WholeMap},
 };
 
 /// The shard map as the placement group replicates it.
@@ -44,7 +44,7 @@ pub enum Corrupt {
     #[error("the snapshot holds no map: {0}")]
     Encoding(#[from] postcard::Error),
     /// The policy is impossible.
-    #[error("the snapshot's policy of access control does not fit its map")]
+    #[error("the snapshot's access policy does not fit its map")]
     Policy,
     /// The map breaks a promise.
     #[error(transparent)]
@@ -77,7 +77,7 @@ impl Placement {
     pub fn with_policy(self, policy: StoredPolicy) -> Result<Placement, Corrupt> {
         let is_possible = match policy.version {
             0 => policy.data.is_empty(),
-            version => version < limits::COUNTER_END && self.map.roster.level >= Level::ACCESS,
+            version => version < limits::COUNTER_END && self.map.roster.has_policy,
         };
         match is_possible && policy.data.len() <= limits::POLICY_BYTES {
             true => Ok(Placement { policy, ..self }),
@@ -109,6 +109,8 @@ impl Placement {
             }
             Change::Register { node, info } => self.register(node, info)?,
             Change::CreateShards { assignments } => self.create_shards(&assignments)?,
+            // Only a policy leads to this level, and the highest bit of a level is no part of it.
+            Change::Raise { level } if level == Level::ACCESS || level.0 >= POLICY_BIT => return Err(Rejected::Level),
             Change::Raise { level } => self.raise(level)?,
             _ if self.map.roster.level < Level::ELASTIC => return Err(Rejected::Level),
             Change::Admit { node, info, disk } => self.admit(node, info, disk)?,
@@ -172,10 +174,11 @@ impl Placement {
     }
 
     fn body(&self) -> Vec<u8> {
+        let whole = || WholeMap::from(self.map.clone());
         let encoded = match self.format() {
             FIRST_FORMAT => postcard::to_stdvec(&self.map),
-            FORMAT => postcard::to_stdvec(&(&self.map, &self.map.roster)),
-            _ => postcard::to_stdvec(&(&self.map, &self.map.roster, &self.policy)),
+            FORMAT => postcard::to_stdvec(&whole()),
+            _ => postcard::to_stdvec(&(whole(), &self.policy)),
         };
         encoded.expect("a map has nothing that postcard refuses")
     }
@@ -197,9 +200,11 @@ impl Placement {
         if policy.data.len() > limits::POLICY_BYTES {
             return Err(Rejected::PolicySize);
         }
-        let is_raised = self.raise(Level::ACCESS)?;
+        let is_first = !self.map.roster.has_policy;
+        self.raise(Level::ACCESS)?;
+        self.map.roster.has_policy = true;
         self.policy = policy;
-        Ok(is_raised)
+        Ok(is_first)
     }
 
     fn found(&mut self, hash_key: HashKey, incarnation: u16, nodes: Vec<NodeId>) -> Result<bool, Rejected> {

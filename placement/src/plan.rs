@@ -51,10 +51,10 @@ pub struct Goal {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GoalError {
     /// Not 1 to [`limits::SHARDS`].
-    #[error("{0} shards are not between 1 and {max}", max = limits::SHARDS)]
+    #[error("the number of shards must be between 1 and {max}, not {0}", max = limits::SHARDS)]
     Shards(u32),
     /// Not 1 to [`limits::REPLICAS`].
-    #[error("{0} replicas are not between 1 and {max}", max = limits::REPLICAS)]
+    #[error("the number of replicas must be between 1 and {max}, not {0}", max = limits::REPLICAS)]
     Replicas(u8),
     /// More replicas than nodes to hold them.
     #[error("{replicas} replicas do not fit on {nodes} nodes")]

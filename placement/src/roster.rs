@@ -16,6 +16,9 @@ use crate::{ids::*, map::*};
 pub struct Roster {
     /// The level that every node reads.
     pub level: Level,
+    /// Whether the cluster has a policy of access control. [`WholeMap`] encodes it together with the level.
+    #[serde(skip)]
+    pub has_policy: bool,
     /// The number of replicas that each shard should have. `None` until the shards exist.
     pub aim: Option<u8>,
     /// The disk of each admitted node.
@@ -86,19 +89,29 @@ pub struct Disk {
 }
 
 /// A map with its roster, for encoding.
+///
+/// The format has no field for [`Roster::has_policy`], because version 0.1.0 gives a cluster [`Level::ACCESS`] with its
+/// first policy and not before. So that level implies the flag, and at higher levels the flag is a bit of the level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WholeMap(ShardMap, Roster);
 
+pub(crate) const POLICY_BIT: u16 = 1 << 15;
+
 impl From<ShardMap> for WholeMap {
     fn from(mut map: ShardMap) -> WholeMap {
-        let roster = std::mem::take(&mut map.roster);
+        let mut roster = std::mem::take(&mut map.roster);
+        if std::mem::take(&mut roster.has_policy) && roster.level > Level::ACCESS {
+            roster.level.0 |= POLICY_BIT;
+        }
         WholeMap(map, roster)
     }
 }
 
 impl From<WholeMap> for ShardMap {
     fn from(WholeMap(map, roster): WholeMap) -> ShardMap {
-        ShardMap { roster, ..map }
+        let level = Level(roster.level.0 & !POLICY_BIT);
+        let has_policy = level == Level::ACCESS || level != roster.level;
+        ShardMap { roster: Roster { level, has_policy, ..roster }, ..map }
     }
 }
 

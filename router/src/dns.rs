@@ -37,7 +37,7 @@ mod zone;
 
 use std::time::Duration;
 
-use wardlock_machine::Name;
+use wardlock_protocol::Name;
 
 pub use self::{
     server::{Listener, serve},

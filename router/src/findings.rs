@@ -19,9 +19,15 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
-pub use wardlock_wire::Finding;
 use wardlock_wire::LimitFill;
+
+use crate::{Client, Error, LogThrottle};
+pub use wardlock_wire::Finding;
+
+/// How often a router sends its findings, while it has any.
+const REPORT_PERIOD: Duration = Duration::from_secs(2);
 
 type Check = dyn Fn() -> Vec<Finding> + Send + Sync;
 
@@ -90,6 +96,23 @@ impl Findings {
             }
         }
         all.into_iter().take(Finding::MAX_COUNT).map(Finding::truncated).collect()
+    }
+
+    /// Keeps sending the findings to all nodes, where `wardlock doctor` reads them. Never returns.
+    pub async fn report(&self, client: Client) {
+        let (mut had_findings, refused) = (false, LogThrottle::new());
+        loop {
+            tokio::time::sleep(REPORT_PERIOD).await;
+            let (current, map) = (self.collect(), client.raw().shard_map());
+            if !std::mem::replace(&mut had_findings, !current.is_empty()) && current.is_empty() {
+                continue;
+            }
+            let sent = map.nodes.keys().map(|node| client.admin().send_findings(*node, current.clone(), REPORT_PERIOD));
+            let mut errors = join_all(sent).await.into_iter().filter_map(Result::err);
+            if let Some(error) = errors.find(Error::is_access_error).filter(|_| refused.allow("").is_some()) {
+                tracing::warn!("`wardlock doctor` cannot show the findings of this router: {error}");
+            }
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Registered> {

@@ -14,7 +14,7 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
-use wardlock_machine::{Millis, Mode, Trail, WallMs};
+use wardlock_protocol::{Millis, Mode, Trail, WallMs};
 
 /// The least number of holds for an estimate.
 const LEAST: usize = 3;
@@ -116,7 +116,7 @@ fn goes_with(held: Option<Mode>, holders: usize, wanted: Mode) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use wardlock_machine::{
+    use wardlock_protocol::{
         Grant, Incarnation, Key, LockId, Metadata, Name, Object, Revision, SessionId, Token, TreeMode, Waiting,
     };
 

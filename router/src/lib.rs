@@ -1,36 +1,40 @@
-//! The client library of Wardlock, its HTTP API and its DNS server. All of them send each request to the leader of the
-//! right shard.
+//! The gateway of Wardlock: the [`api`] with its [`http`] front, and a [`dns`] server. They call the cluster through the
+//! Rust client, which this crate re-exports. A program that needs only the client depends on
+//! [`wardlock_client`].
 
 #![forbid(unsafe_code)]
 
-mod address;
-mod address_shares;
-pub mod client;
-pub mod deadlock;
+pub mod api;
 pub mod dns;
-mod error;
 pub mod findings;
 pub mod forecast;
 pub mod http;
 pub mod link;
-mod log_throttle;
 pub mod open_files;
-mod pattern_index;
-pub mod random;
-mod route_table;
-pub mod tls;
 pub mod webhook;
 
-pub use address::split_host_port;
+#[doc(no_inline)]
 #[allow(deprecated, reason = "programs written for the earlier names still compile")]
-pub use client::{Builder, Config, Connected, Registering, ServerError, StepDone, Watched};
+pub use client::{Builder, Config, Connected, Registering, ServerError, StepDone, TreeMode, Watched};
+#[doc(no_inline)]
 pub use client::{
     Candidate, Client, ClientBuilder, Clock, Committed, ConfigEntry, ConfigError, ConnectError, Dialer, DirectDialer,
-    DiscoverError, Election, Endpoint, Guard, Guards, Leader, LeaderWatch, Leadership, Lock, LockError, LockSet,
-    OpenError, RegisterError, Registration, RegistrationBuilder, Service, ServiceWatch, Session, SessionState,
-    SetError, Transaction, TxnError, TxnStepResult, Watch, WatchBuilder, WatchError, WatchEvent, WatchToken,
+    DiscoverError, Election, Endpoint, Error, Guard, Guards, Kind, Leader, LeaderWatch, Leadership, Lock, LockError,
+    LockSet, Mode, OpenError, PatternIndex, RegisterError, Registration, RegistrationBuilder, Service, ServiceWatch,
+    Session, SessionState, SetError, Transaction, TxnError, TxnStepResult, Watch, WatchBuilder, WatchError, WatchEvent,
+    WatchToken, split_host_port,
 };
-pub use error::Error;
-pub use log_throttle::LogThrottle;
-pub use pattern_index::PatternIndex;
-pub use wardlock_machine::{Kind, Mode, TreeMode};
+pub use wardlock_client::deadlock;
+use wardlock_client::internal::{blocked_text, limit_text};
+use wardlock_link::address_shares;
+pub use wardlock_link::{LogThrottle, random, tls};
+
+/// The whole of [`wardlock_client`], with its low-level types.
+pub mod client {
+    #[doc(no_inline)]
+    pub use wardlock_client::{
+        internal::*,
+        raw::{AcquireSetError, AcquiredLock, AcquiredSet, Dialer, DirectDialer, LockSetRequest, SetId},
+        *,
+    };
+}

@@ -2,11 +2,11 @@
 
 use std::sync::LazyLock;
 
-use wardlock::access::{
+use wardlock_machine::{Secret, WallMs};
+use wardlock_node::access::{
     rulebook::Rulebook,
     rules::{Origin, Rules},
 };
-use wardlock_machine::{Secret, WallMs};
 use wardlock_wire::{
     access::{Credential, Proof},
     policy::{Policy, RulesFile},

@@ -4,16 +4,14 @@ mod backend;
 
 use std::time::Duration;
 
-use axum::response::Response;
 use bytes::Bytes;
-use http::{Method, Request};
+use http::{Method, Request, Response};
 use http_body_util::{BodyExt, Full};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wardlock_machine::{Name, limits};
-use wardlock_router::http::{
-    ServerConfig,
-    path::{self, PREFIX, Route},
-    server,
+use wardlock_router::{
+    api::path::{self, PREFIX, Route},
+    http::{ServerConfig, server},
 };
 
 use self::backend::Fake;
@@ -210,7 +208,7 @@ pub fn calls(data: &[u8]) {
 }
 
 /// The status, type and body of an answer; for a stream, its first piece.
-async fn read(response: Response) -> (u16, String, Vec<u8>) {
+async fn read(response: Response<impl BodyExt<Data = Bytes> + Unpin>) -> (u16, String, Vec<u8>) {
     let status = response.status().as_u16();
     let kind =
         response.headers().get("content-type").and_then(|kind| kind.to_str().ok()).unwrap_or_default().to_owned();

@@ -11,7 +11,7 @@ use openraft::{
     type_config::TypeConfigExt,
 };
 use redb::StorageBackend;
-use wardlock::{
+use wardlock_node::{
     disk::log::{
         GroupLog, LogWriter, OpenError, Options, SharedLog,
         inspect::{RowRecord, write},
@@ -138,7 +138,7 @@ pub struct View {
     /// The vote.
     pub vote: Option<Vote>,
     /// The purge point.
-    pub purged: Option<wardlock::raft::types::LogId>,
+    pub purged: Option<wardlock_node::raft::types::LogId>,
     /// The entries.
     pub entries: Vec<Entry>,
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary, Unstructured};
-use wardlock::disk::{
+use wardlock_node::disk::{
     log::inspect::{self, RowRecord},
     snapshots,
 };
@@ -273,7 +273,7 @@ fn open_and_use(disk: MemDisk) {
     assert_eq!(shown_again, shown, "a log shows something else when it is opened again");
 }
 
-async fn views(log: &wardlock::disk::log::SharedLog) -> BTreeMap<GroupId, View> {
+async fn views(log: &wardlock_node::disk::log::SharedLog) -> BTreeMap<GroupId, View> {
     let mut all = BTreeMap::new();
     for id in log.groups() {
         let view = image::view(&mut log.group(id)).await;

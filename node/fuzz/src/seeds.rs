@@ -6,8 +6,8 @@ mod shard;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use wardlock::disk::log::inspect::{self, RowRecord};
 use wardlock_machine::*;
+use wardlock_node::disk::log::inspect::{self, RowRecord};
 use wardlock_placement::{
     Change, GroupId, HashKey, MapVersion, Node, NodeId, Placement, ReplicaId, limits as placement_limits,
 };

@@ -1,7 +1,7 @@
 //! Messages from the network.
 
 use bytes::BytesMut;
-use wardlock::raft::types;
+use wardlock_node::raft::types;
 use wardlock_wire::{
     Lane, Message,
     frame::{Decoder, FrameError, encode, encode_call},

@@ -1,8 +1,7 @@
 //! The counters of a shard.
 
 use serde::{Deserialize, Serialize};
-
-use crate::ids::*;
+use wardlock_protocol::*;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Counters {

@@ -15,14 +15,9 @@ use std::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
 use self::packed::{PackedEvent, PackedEvents};
-use crate::{
-    blob::Blob,
-    event::{Event, EventPage, NoEvents, Pattern, What},
-    fields,
-    ids::*,
-    limits,
-    viewer::Viewer,
-};
+use wardlock_protocol::*;
+
+use crate::viewer::Viewer;
 
 /// The newest events of one class.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

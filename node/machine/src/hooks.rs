@@ -13,18 +13,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use wardlock_protocol::*;
 
-use crate::{
-    command::*,
-    config::ApplyTime,
-    dedup::DedupTable,
-    event::{Event, Pattern, What},
-    fields,
-    ids::*,
-    limits,
-    query::HookView,
-    secret::Secret,
-};
+use crate::{config::values::ApplyTime, sessions::dedup::DedupTable};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Hook {
@@ -76,50 +67,6 @@ pub struct HookWork {
     pub again: Vec<DeadLetter>,
     /// The error of the last attempt, if it failed.
     pub error: Option<String>,
-}
-
-impl Cursor {
-    /// The size that counts towards the bounds.
-    fn bytes(&self) -> usize {
-        self.positions.len() * 16
-    }
-
-    /// Advances to another cursor. Returns false if that one has an older incarnation or too many shards.
-    fn advance(&mut self, to: Cursor) -> bool {
-        if to.incarnation < self.incarnation {
-            return false;
-        }
-        if to.incarnation > self.incarnation {
-            *self = to;
-            return true;
-        }
-        let new = to.positions.keys().filter(|shard| !self.positions.contains_key(shard)).count();
-        if self.positions.len() + new > limits::HOOK_SHARDS {
-            return false;
-        }
-        for (shard, position) in to.positions {
-            let mine = self.positions.entry(shard).or_default();
-            *mine = position.max(*mine);
-        }
-        true
-    }
-}
-
-impl DeadLetter {
-    /// The shard and revision of its event, which identify it within its webhook.
-    pub fn id(&self) -> (ShardId, Revision) {
-        (self.shard, self.revision)
-    }
-
-    /// The size that counts towards the bounds.
-    pub fn weight(&self) -> usize {
-        let value = |event: &Event| match &event.what {
-            What::Configured { value: Some(value), .. } => value.len(),
-            _ => 0,
-        };
-        let event = self.event.as_ref().map_or(0, |event| event.bytes() + value(event));
-        limits::DEAD_FIXED_BYTES + self.error.len() + event
-    }
 }
 
 impl Hook {

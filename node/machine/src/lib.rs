@@ -80,86 +80,32 @@
 //!
 //! Each module uses only modules before it in this list; `tests/machine/order.rs` checks that.
 //!
-//! - values: `blob` `secret` `small_deque` `thin_deque` `time` `limits` `ids` `counters` `table` `terms` `instance`
-//! - messages: `past` `waits` `event` `command` `effects` `query` `viewer`
-//! - locks: `dedup` `packed_client` `grant` `holders` `queue` `lock` `tree` `deadlines` `awaited` `locks`
-//! - checks: `fields` `facts`
-//! - beside the locks: `txns` `session` `events` `config` `hooks`
-//! - sessions and their locks: `links` `attached_session` `sets` `trail` `lock_manager` `services`
-//! - the whole: `machine` `reuse` `owners` `holdings` `cost` `snapshot` `usage` `view`
+//! - shared parts: `collections` `counters` `effects` `budget` `viewer`
+//! - state: `sessions` `events` `config` `hooks` `locks` `services`
+//! - the whole, with the code behind each command and query: `machine`
+//!
+//! The commands, queries and events themselves come from [`wardlock_protocol`], and are re-exported here.
 
 #![forbid(unsafe_code)]
 
-mod attached_session;
-mod awaited;
-mod blob;
-pub mod command;
+mod budget;
+mod collections;
 mod config;
-mod cost;
 mod counters;
-mod deadlines;
-mod dedup;
 mod effects;
-mod event;
 mod events;
-mod facts;
-mod fields;
-mod grant;
-mod holders;
-mod holdings;
 mod hooks;
-pub mod ids;
-mod instance;
-pub mod limits;
-mod links;
-mod lock;
-mod lock_manager;
 mod locks;
 mod machine;
-mod owners;
-mod packed_client;
-mod past;
-pub mod query;
-mod queue;
-mod reuse;
-mod secret;
 mod services;
-mod session;
-mod sets;
-mod small_deque;
-mod snapshot;
-mod table;
-mod terms;
-mod thin_deque;
-mod time;
-mod trail;
-mod tree;
-mod txns;
-mod usage;
-mod view;
+mod sessions;
 mod viewer;
-mod waits;
 
-pub use blob::Blob;
-pub use command::*;
 pub use effects::{AnsweredWaiter, Contended, Effects};
-pub use event::*;
-pub use facts::{CommandFacts, QueryTarget};
-pub use holdings::{CountCursor, Holdings};
 pub use hooks::HookWork;
-pub use ids::*;
-pub use instance::*;
-pub use machine::{Attachment, Machine};
-pub use past::PastGrant;
-pub use query::*;
-pub use reuse::{KEY_RECORD, keyed_request};
-pub use secret::Secret;
-pub use snapshot::RestoreError;
-pub use terms::*;
-pub use tree::{NoPath, check_path};
-pub use usage::{LimitUse, Usage, UsageScan};
+pub use machine::{Attachment, CountCursor, Holdings, LimitUse, Machine, RestoreError, Usage, UsageScan};
 pub use viewer::{SeesAll, Viewer};
-pub use waits::*;
+pub use wardlock_protocol::*;
 
 /// The earlier name of [`ClientInfo`].
 #[deprecated = "renamed to `ClientInfo`"]

@@ -1,40 +1,50 @@
 //! The machine: its clock, its range, and the method behind each command.
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::{Batch, Command, Limit, Outcome},
-    config::{ApplyTime, Configs},
+    collections::table::{LockHandle, RingAt},
+    config::{
+        txns::Txns,
+        values::{ApplyTime, Configs},
+    },
     counters::Counters,
     effects::{ApplyContext, Effects},
-    event::Event,
     hooks::{HookWork, Hooks},
-    ids::*,
-    limits,
-    lock_manager::{LockEntry, LockManager},
-    locks::Locks,
-    query::Counts,
-    queue::SetRole,
+    locks::{
+        index::Locks,
+        manager::{LockEntry, LockManager},
+        queue::SetRole,
+        sets::part_id,
+    },
     services::Services,
-    session::{HomeSessions, Session},
-    sets::part_id,
-    table::{LockHandle, RingAt},
-    terms::EndReason,
-    txns::Txns,
+    sessions::home::{HomeSessions, Session},
 };
 
 mod acquire;
 mod attach;
+mod cost;
 mod grants;
+mod holdings;
 mod lazy_outcome;
+mod owners;
 mod reserve;
+mod reuse;
 mod same;
 mod services;
+mod snapshot;
 mod tick;
 mod trail;
 mod trees;
 mod txns;
+mod usage;
+mod view;
 mod waits;
 
+pub use holdings::{CountCursor, Holdings};
 pub(crate) use lazy_outcome::{LazyFailure, LazyOutcome};
+pub use snapshot::RestoreError;
+pub use usage::{LimitUse, Usage, UsageScan};
 
 /// The replicated state of one shard. See the crate's documentation.
 #[derive(Clone, Debug, Default)]

@@ -10,18 +10,9 @@
 use std::{collections::BTreeMap, ops::Bound};
 
 use serde::{Deserialize, Serialize};
+use wardlock_protocol::*;
 
-use crate::{
-    command::{Deregistered, Limit, Outcome, Registered},
-    dedup::DedupTable,
-    event::What,
-    fields,
-    ids::*,
-    instance::{ByHealth, Health, InstanceSpec},
-    limits,
-    lock_manager::LockManager,
-    query::InstanceView,
-};
+use crate::{locks::manager::LockManager, sessions::dedup::DedupTable};
 
 mod sample;
 
@@ -36,20 +27,6 @@ pub(crate) struct Instance {
     pub(crate) registered: WallMs,
     /// The shard's revision of the last change.
     pub(crate) revision: Revision,
-}
-
-impl InstanceSpec {
-    /// The bytes of its texts.
-    pub(crate) fn texts(&self) -> usize {
-        let tags: usize = self.tags.iter().map(String::len).sum();
-        let metadata: usize = self.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
-        self.address.len() + tags + metadata
-    }
-
-    /// The size of an instance, which counts towards the bounds.
-    pub(crate) fn bytes(&self, service: &Name, id: &Name) -> usize {
-        limits::INSTANCE_FIXED_BYTES + service.as_str().len() + id.as_str().len() + self.texts()
-    }
 }
 
 impl Instance {

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use crate::ids::{Key, Kind, Name};
+use wardlock_protocol::{Key, Kind, Name};
 
 /// Decides which objects an answer may show. The node checks the object that a query names before it asks.
 pub trait Viewer {

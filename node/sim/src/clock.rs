@@ -9,8 +9,8 @@ use std::{
 };
 
 use tokio::time::Instant;
-use wardlock::clock::Clock;
 use wardlock_machine::WallMs;
+use wardlock_node::clock::Clock;
 use wardlock_router::client::BootTime;
 
 /// The largest error of a clock, in parts per million. Two such clocks stay within the one percent that holders allow

@@ -12,7 +12,8 @@ use std::{
 
 use rand::{RngExt, rngs::StdRng};
 use tokio::sync::{mpsc, watch};
-use wardlock::{
+use wardlock_machine::{Answer, Query, SessionView};
+use wardlock_node::{
     config::Timing,
     disk::{
         log::{Options, SharedLog},
@@ -20,7 +21,6 @@ use wardlock::{
     },
     host::{Host, HostService, Parts, Start},
 };
-use wardlock_machine::{Answer, Query, SessionView};
 use wardlock_placement::{Goal, GroupId, NodeId, PLACEMENT, ReplicaId, ShardMap};
 use wardlock_router::{
     Client, DirectDialer,
@@ -228,7 +228,7 @@ impl Cluster {
             disk_low: Arc::new(|| false),
             on_fatal,
             maps: watch::Sender::new(Arc::new(ShardMap::default())),
-            webhooks: wardlock::hooks::Settings::default(),
+            webhooks: wardlock_node::hooks::Settings::default(),
             vitals: Arc::new(wardlock_wire::Vitals::default),
         });
         match started.await {

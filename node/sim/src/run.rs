@@ -10,8 +10,8 @@ use tokio::{
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep},
 };
-use wardlock::config::Timing;
 use wardlock_machine::Name;
+use wardlock_node::config::Timing;
 use wardlock_placement::NodeId;
 use wardlock_router::Client;
 

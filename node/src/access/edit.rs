@@ -60,7 +60,7 @@ fn revoke(policy: &mut Policy, identity: Name) -> Result<(), String> {
         return Err("name one identity, as `wardlock access report` and the audit show it".to_owned());
     }
     if policy.revoked.len() >= MOST {
-        return Err(format!("{MOST} identities are revoked already: restore those whose credentials have ended"));
+        return Err(format!("{MOST} identities are revoked already: restore those whose credentials have expired"));
     }
     policy.tokens.retain(|_, token| token.identity != identity);
     policy.revoked.insert(identity);

@@ -97,7 +97,7 @@ enum Audience {
 
 /// Reads a key set. Keys of other types and uses are no error, as RFC 7517 says, and verify nothing.
 pub fn keys(text: &str) -> Result<Vec<PublicKey>, String> {
-    let set: KeySet = serde_json::from_str(text).map_err(|error| format!("it is no JSON Web Key Set: {error}"))?;
+    let set: KeySet = serde_json::from_str(text).map_err(|error| format!("it is not a JSON Web Key Set: {error}"))?;
     if set.keys.iter().any(|key| key.d.is_some() || key.k.is_some()) {
         return Err("it has a private key; give only the public ones".to_owned());
     }

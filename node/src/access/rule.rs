@@ -170,7 +170,7 @@ fn find<T: Copy>(words: &[(T, &str)], what: &str, text: &str) -> Result<T, Strin
     let found = words.iter().find(|(_, word)| word.eq_ignore_ascii_case(text));
     found.map(|(value, _)| *value).ok_or_else(|| {
         let all: Vec<&str> = words.iter().map(|(_, word)| *word).collect();
-        format!("{text:?} is no {what}: use one of {}", all.join(", "))
+        format!("{text:?} is not a valid {what}: use one of {}", all.join(", "))
     })
 }
 

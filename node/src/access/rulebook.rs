@@ -230,8 +230,8 @@ mod tests {
     fn a_mistake_is_named_with_its_place() {
         let rule = |rule: &str| format!("[role.a]\nmembers = ['a']\n\nrules = ['{rule}']");
         for (text, expected) in [
-            (rule("wirte lock a"), "line 4: \"wirte lock a\": \"wirte\" is no verb"),
-            (rule("write locks a"), "\"locks\" is no kind"),
+            (rule("wirte lock a"), "line 4: \"wirte lock a\": \"wirte\" is not a valid verb"),
+            (rule("write locks a"), "\"locks\" is not a valid kind"),
             (rule("write lock"), "the name is missing"),
             (rule("write lock a/*/b"), "only at the end"),
             (rule("break config a"), "goes only with lock, election, service, session, webhook"),

@@ -48,7 +48,7 @@ impl Origin {
     /// The origin of a call of this peer.
     pub fn of(peer: &Peer, credential: Option<Arc<Credential>>) -> Origin {
         let client = peer.client.as_deref();
-        let unnamed = || Err("the peer has shown no certificate".to_owned());
+        let unnamed = || Err("the peer has presented no certificate".to_owned());
         let sender = peer.node.is_none().then(|| client.map_or_else(unnamed, |client| client.identity.clone()));
         Origin { sender, address: client.and_then(|client| client.address), credential }
     }
@@ -166,7 +166,7 @@ impl Rules {
                 let identity = match self.book.speaks_for(router.as_str(), name.as_str()) {
                     _ if self.policy.revoked.contains(name) => return Err(refused(format!("{name} is revoked"))),
                     Some(true) if is_of_certificate(name.as_str()) => name,
-                    Some(_) => return Err(refused(format!("the router {router} does not speak for {name}"))),
+                    Some(_) => return Err(refused(format!("the router {router} may not act on behalf of {name}"))),
                     None => router,
                 };
                 Ok(Identified { identity: identity.clone(), is_vouched: true, expires: None })

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -15,25 +15,27 @@ use wardlock_router::{
     webhook::{Origin, Roots, Targets},
 };
 
-use super::{Disk, Error, Fields, Settings, Timing};
-use crate::{cli::failure::chain, disk::identity::DataDir, dns, hooks};
+use super::{BackupSchedule, Disk, Error, Fields, Settings, Timing};
+use crate::{disk::identity::DataDir, dns, error_chain::chain, hooks};
 
-/// The most shards of a cluster. Each is a Raft group on several nodes.
+/// Maximum number of shards of a cluster. Each is a Raft group on several nodes.
 const SHARDS_MAX: u32 = 1024;
 /// The default number of replicas of a shard.
 const REPLICAS: u8 = 3;
-/// The most replicas of a shard. With more, each commit only waits for more disks.
+/// Maximum number of replicas of a shard. With more, each commit only waits for more disks.
 const REPLICAS_MAX: u8 = 7;
 /// The longest name of a cluster or domain, in bytes.
 const NAME_MAX: usize = 64;
 /// The longest of Raft's timeouts.
 const TIMING_MAX_MS: u64 = 60_000;
-/// The most webhook targets, and the most origins whose pages may call the gateway.
+/// Maximum number of webhook targets, and of origins whose pages may call the gateway.
 const ORIGINS_MAX: usize = 1_000;
-/// The longest time for which a webhook's delivery is repeated.
+/// The longest time for which a webhook's delivery is retried.
 const RETRY_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// Longer than the time between two attempts of a member to dial a node.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
+/// Maximum interval between scheduled backups.
+const BACKUP_EVERY_MAX_S: u64 = 366 * 86_400;
 const MIB: u64 = 1 << 20;
 
 impl Fields {
@@ -45,15 +47,15 @@ impl Fields {
         self.check_start(false)
     }
 
-    /// Like [`Fields::check`]. With `found`, a node with an empty data directory founds a cluster alone.
+    /// Like [`Fields::check`]. With `bootstrap`, a node with an empty data directory bootstraps a single-node cluster.
     ///
     /// # Errors
     /// [`Error::Field`], for the first field that is wrong.
-    pub fn check_start(self, found: bool) -> Result<Settings, Error> {
+    pub fn check_start(self, bootstrap: bool) -> Result<Settings, Error> {
         let fields = self.effective();
         let cluster = name("cluster", required("cluster", fields.cluster)?)?;
         let Some(node) = fields.node.map(NodeId) else {
-            return wrong("node", "must be given, unless `certs` has the key of exactly one node");
+            return wrong("node", "is required, unless `certs` has the key of exactly one node");
         };
         let data_dir = required("data_dir", fields.data_dir)?;
         if node.0 == 0 {
@@ -62,7 +64,7 @@ impl Fields {
         let peers = check_peers(fields.peers.unwrap_or_default().0)?;
         let join = check_join(fields.join.unwrap_or_default())?;
         let founders = match () {
-            () if found => BTreeSet::from([node]),
+            () if bootstrap => BTreeSet::from([node]),
             () if join.is_empty() => peers.keys().copied().collect(),
             () => BTreeSet::new(),
         };
@@ -70,21 +72,21 @@ impl Fields {
             let all = peers.keys().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
             return wrong(
                 "peers",
-                format!("this node, {node}, is not among them ({all}); a further node needs `join`"),
+                format!("this node, {node}, is not listed ({all}); to add a node to a cluster, use `join`"),
             );
         }
         if founders.is_empty() && join.is_empty() && matches!(DataDir::owner(&data_dir), Ok(None)) {
-            return wrong("peers", "must be given for an empty data directory, or else --join HOST:PORT or --found");
+            return wrong(
+                "peers",
+                "is required for an empty data directory, unless you pass --join HOST:PORT or --bootstrap",
+            );
         }
         let listen_quic = required("listen_quic", fields.listen_quic)?;
         if listen_quic.port() == 0 {
-            return wrong("listen_quic", "port 0 would change at every start");
+            return wrong("listen_quic", "port 0 is not allowed, because the port would change at every start");
         }
         let Some(advertise_quic) = fields.advertise_quic else {
-            return wrong(
-                "advertise_quic",
-                format!("must be given: others cannot reach {listen_quic} by that address"),
-            );
+            return wrong("advertise_quic", format!("is required, because others cannot connect to {listen_quic}"));
         };
         if let Err(why) = split_host_port(&advertise_quic) {
             return wrong("advertise_quic", why);
@@ -119,14 +121,17 @@ impl Fields {
 
         let shards = required("shards", fields.shards)?;
         if !(1..=SHARDS_MAX).contains(&shards) {
-            return wrong("shards", format!("{shards} is not from 1 to {SHARDS_MAX}"));
+            return wrong("shards", format!("must be between 1 and {SHARDS_MAX}, not {shards}"));
         }
         let replicas = fields.replicas.unwrap_or(REPLICAS);
         if !(1..=REPLICAS_MAX).contains(&replicas) {
-            return wrong("replicas", format!("{replicas} is not from 1 to {REPLICAS_MAX}"));
+            return wrong("replicas", format!("must be between 1 and {REPLICAS_MAX}, not {replicas}"));
         }
-        if fields.replicas.is_some() && !found && join.is_empty() && (1..replicas.into()).contains(&peers.len()) {
-            return wrong("replicas", format!("{replicas} replicas need as many peers, and there are {}", peers.len()));
+        if fields.replicas.is_some() && !bootstrap && join.is_empty() && (1..replicas.into()).contains(&peers.len()) {
+            return wrong(
+                "replicas",
+                format!("{replicas} replicas need as many peers, but there are only {}", peers.len()),
+            );
         }
         let domain = fields.domain.map(|domain| name("domain", domain)).transpose()?;
         let timing = check_timing(
@@ -137,6 +142,12 @@ impl Fields {
         let disk = check_disk(
             required("disk_low_mark_mib", fields.disk_low_mark_mib)?,
             required("disk_reserve_mib", fields.disk_reserve_mib)?,
+        )?;
+
+        let backup = check_backup(
+            fields.backup_dir,
+            required("backup_every_s", fields.backup_every_s)?,
+            required("backup_keep", fields.backup_keep)?,
         )?;
 
         let (zone, ttl) = (required("dns_zone", fields.dns_zone)?, required("dns_ttl", fields.dns_ttl)?);
@@ -176,6 +187,7 @@ impl Fields {
             domain,
             timing,
             disk,
+            backup,
             certs_hint: fields.certs_hint,
             webhooks,
             dns,
@@ -183,8 +195,8 @@ impl Fields {
     }
 }
 
-/// Loads the node's certificate. If it is another node's or cannot be used, this node refuses to start, instead of being refused by every
-/// other node.
+/// Loads the node's certificate. An unusable one, or that of another node, fails at startup instead of at every
+/// connection.
 fn load(certs: &Path, node: NodeId) -> Result<Identity, Error> {
     let unusable = |error: TlsError| match error {
         TlsError::Read { .. } => wrong("certs", chain(&error)),
@@ -210,13 +222,13 @@ fn wrong<T>(field: &'static str, why: impl Into<String>) -> Result<T, Error> {
 }
 
 fn required<T>(field: &'static str, value: Option<T>) -> Result<T, Error> {
-    value.ok_or_else(|| Error::Field { field, why: "must be given".to_owned() })
+    value.ok_or_else(|| Error::Field { field, why: "is required".to_owned() })
 }
 
 fn name(field: &'static str, text: String) -> Result<String, Error> {
     let plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
     if text.is_empty() || text.len() > NAME_MAX || !plain {
-        return wrong(field, format!("{text:?} is not 1 to {NAME_MAX} letters, digits, '-', '_' or '.'"));
+        return wrong(field, format!("{text:?} must be 1 to {NAME_MAX} letters, digits, '-', '_' or '.'"));
     }
     Ok(text)
 }
@@ -231,7 +243,7 @@ fn check_peers(peers: BTreeMap<NodeId, String>) -> Result<BTreeMap<NodeId, Strin
             return wrong("peers", format!("node {node}: {why}"));
         }
         if !seen.insert(address) {
-            return wrong("peers", format!("{address} is there twice"));
+            return wrong("peers", format!("{address} is listed twice"));
         }
     }
     Ok(peers)
@@ -240,15 +252,15 @@ fn check_peers(peers: BTreeMap<NodeId, String>) -> Result<BTreeMap<NodeId, Strin
 fn check_join(seeds: Vec<String>) -> Result<Vec<String>, Error> {
     let seeds: Vec<String> = seeds.iter().map(|seed| seed.trim().to_owned()).filter(|seed| !seed.is_empty()).collect();
     match seeds.iter().find_map(|seed| split_host_port(seed).err()) {
-        Some(why) => wrong("join", format!("{why}; it takes the QUIC addresses of nodes")),
+        Some(why) => wrong("join", format!("{why}; expected the QUIC addresses of nodes")),
         None => Ok(seeds),
     }
 }
 
 fn check_http(listen: Option<SocketAddr>, advertise: Option<String>) -> Result<Option<String>, Error> {
     match (listen, advertise) {
-        (None, Some(_)) => wrong("advertise_http", "there is no gateway without listen_http"),
-        (Some(at), None) => wrong("advertise_http", format!("must be given: others cannot reach {at} by that address")),
+        (None, Some(_)) => wrong("advertise_http", "requires listen_http"),
+        (Some(at), None) => wrong("advertise_http", format!("is required, because others cannot connect to {at}")),
         (Some(_), Some(advertise)) => match split_host_port(&advertise) {
             Ok(_) => Ok(Some(advertise)),
             Err(why) => wrong("advertise_http", why),
@@ -276,7 +288,7 @@ fn check_timing(heartbeat: u64, election_min: u64, election_max: u64) -> Result<
         return wrong("heartbeat_ms", "must be at least 1");
     }
     if election_max > TIMING_MAX_MS {
-        return wrong("election_max_ms", format!("{election_max} is more than {TIMING_MAX_MS}"));
+        return wrong("election_max_ms", format!("{election_max} exceeds the maximum of {TIMING_MAX_MS}"));
     }
     if election_min >= election_max {
         return wrong(
@@ -308,7 +320,7 @@ fn check_timing(heartbeat: u64, election_min: u64, election_max: u64) -> Result<
 
 fn check_disk(low_mark_mib: u64, reserve_mib: u64) -> Result<Disk, Error> {
     let bytes = |field, mib: u64| {
-        mib.checked_mul(MIB).ok_or_else(|| Error::Field { field, why: format!("{mib} MiB is too much") })
+        mib.checked_mul(MIB).ok_or_else(|| Error::Field { field, why: format!("{mib} MiB is too large") })
     };
     let disk = Disk {
         low_mark_bytes: bytes("disk_low_mark_mib", low_mark_mib)?,
@@ -323,15 +335,28 @@ fn check_disk(low_mark_mib: u64, reserve_mib: u64) -> Result<Disk, Error> {
     Ok(disk)
 }
 
+fn check_backup(dir: Option<PathBuf>, every_s: u64, keep: usize) -> Result<Option<BackupSchedule>, Error> {
+    if dir.as_ref().is_some_and(|dir| dir.as_os_str().is_empty()) {
+        return wrong("backup_dir", "must not be empty; leave it out to turn scheduled backups off");
+    }
+    if !(1..=BACKUP_EVERY_MAX_S).contains(&every_s) {
+        return wrong("backup_every_s", "must be between 1 second and 366 days");
+    }
+    if keep == 0 {
+        return wrong("backup_keep", "must be at least 1");
+    }
+    Ok(dir.map(|dir| BackupSchedule { dir, every: Duration::from_secs(every_s), keep }))
+}
+
 fn origins(field: &'static str, texts: &[String]) -> Result<Vec<Origin>, Error> {
     if texts.len() > ORIGINS_MAX {
-        return wrong(field, format!("at most {ORIGINS_MAX}"));
+        return wrong(field, format!("must have at most {ORIGINS_MAX} entries"));
     }
     let parse = |text: &String| text.parse().map_err(|error| Error::Field { field, why: format!("{error}") });
     texts.iter().map(parse).collect()
 }
 
-/// Names the first list with a wrong target. Authorities are loaded only if a target needs them.
+/// Names the first list with a wrong target. CAs are loaded only if a target needs them.
 pub(crate) fn check_webhooks(
     targets: Vec<String>,
     private: Vec<String>,
@@ -340,7 +365,10 @@ pub(crate) fn check_webhooks(
 ) -> Result<hooks::Settings, Error> {
     let retry_for = retry_s.map_or(hooks::Settings::default().retry_for, Duration::from_secs);
     if retry_for > RETRY_MAX {
-        return wrong("webhook_retry_s", format!("{} is more than {}", retry_for.as_secs(), RETRY_MAX.as_secs()));
+        return wrong(
+            "webhook_retry_s",
+            format!("{} exceeds the maximum of {}", retry_for.as_secs(), RETRY_MAX.as_secs()),
+        );
     }
     let https = targets.iter().chain(&private).any(|target| target.starts_with("https:"));
     let targets = Targets::new(origins("webhook_targets", &targets)?, origins("webhook_private_targets", &private)?);
@@ -355,116 +383,4 @@ pub(crate) fn check_webhooks(
 }
 
 #[cfg(test)]
-mod tests {
-    use std::path::PathBuf;
-
-    use super::*;
-
-    fn good() -> Fields {
-        Fields {
-            node: Some(1),
-            data_dir: Some(PathBuf::from("data")),
-            peers: "1=a:7401,2=b:7401,3=c:7401".parse().ok(),
-            certs: Some(PathBuf::from("no-such-directory")),
-            ..Fields::defaults()
-        }
-    }
-
-    #[track_caller]
-    fn refused(change: impl FnOnce(&mut Fields)) -> (&'static str, String) {
-        let mut fields = good();
-        change(&mut fields);
-        match fields.check() {
-            Err(Error::Field { field, why }) => (field, why),
-            other => panic!("not refused by a field: {other:?}"),
-        }
-    }
-
-    /// Each wrong value is refused with the name of its own field.
-    #[test]
-    fn wrong_values_name_their_field() {
-        type Change = fn(&mut Fields);
-        let cases: [(&str, Change); 30] = [
-            ("certs", |_| ()),
-            ("certs", |f| f.certs = None),
-            ("cluster", |f| f.cluster = Some("two words".to_owned())),
-            ("node", |f| f.node = None),
-            ("node", |f| f.node = Some(0)),
-            ("peers", |f| f.node = Some(4)),
-            ("peers", |f| f.peers = None),
-            ("peers", |f| f.peers = "1=a:7401,2=a:7401".parse().ok()),
-            ("peers", |f| f.peers = "1=a".parse().ok()),
-            ("join", |f| f.join = Some(vec!["a".to_owned()])),
-            ("certs", |f| (f.peers, f.join) = (None, Some(vec![" a:7401".to_owned(), String::new()]))),
-            ("advertise_quic", |f| {
-                (f.peers, f.join) = (None, Some(vec!["a:7401".to_owned()]));
-                f.listen_quic = Some(SocketAddr::from(([0, 0, 0, 0], 7401)));
-            }),
-            ("data_dir", |f| f.data_dir = None),
-            ("listen_quic", |f| f.listen_quic = Some(SocketAddr::from(([0, 0, 0, 0], 0)))),
-            ("advertise_quic", |f| f.advertise_quic = Some("b:7401".to_owned())),
-            ("advertise_http", |f| f.advertise_http = Some("a:7400".to_owned())),
-            ("advertise_http", |f| f.listen_http = Some(SocketAddr::from(([0, 0, 0, 0], 7400)))),
-            ("http_origins", |f| f.http_origins = Some(vec!["http://a/path".to_owned()])),
-            ("listen_probes", |f| {
-                f.listen_http = Some(SocketAddr::from(([127, 0, 0, 1], 7400)));
-                f.listen_probes = f.listen_http;
-            }),
-            ("shards", |f| f.shards = Some(0)),
-            ("replicas", |f| f.replicas = Some(4)),
-            ("replicas", |f| f.replicas = Some(0)),
-            ("domain", |f| f.domain = Some(String::new())),
-            ("heartbeat_ms", |f| f.heartbeat_ms = Some(0)),
-            ("heartbeat_ms", |f| f.heartbeat_ms = Some(1000)),
-            ("election_min_ms", |f| f.election_min_ms = Some(2000)),
-            ("disk_reserve_mib", |f| f.disk_reserve_mib = Some(512)),
-            ("dns_listen", |f| f.dns_listen = Some(SocketAddr::from(([0, 0, 0, 0], 53)))),
-            ("dns_zone", |f| f.dns_zone = Some("two words".to_owned())),
-            ("dns_ttl", |f| f.dns_ttl = Some(2)),
-        ];
-        for (number, (field, change)) in cases.into_iter().enumerate() {
-            assert_eq!(refused(change).0, field, "case {number}");
-        }
-    }
-
-    #[test]
-    fn webhooks_are_off_and_a_wrong_target_names_its_field() {
-        let check = |targets: &[&str], private: &[&str], retry| {
-            let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-            check_webhooks(own(targets), own(private), None, retry)
-        };
-        assert!(check(&[], &[], None).unwrap().targets.is_empty());
-        let one = check(&["http://127.0.0.1:9000"], &[], Some(5)).unwrap();
-        assert_eq!(one.retry_for, Duration::from_secs(5));
-        for (refused, field) in [
-            (check(&["http://127.0.0.1:9000/path"], &[], None), "webhook_targets"),
-            (check(&[], &["hooks.example.com"], None), "webhook_private_targets"),
-            (check(&[], &[], Some(u64::MAX)), "webhook_retry_s"),
-            (check_webhooks(Vec::new(), Vec::new(), Some(Path::new("no-such-file")), None), "webhook_ca"),
-        ] {
-            let Err(Error::Field { field: named, .. }) = refused else { panic!("{field} was not refused") };
-            assert_eq!(named, field);
-        }
-    }
-
-    #[test]
-    fn the_heartbeat_leaves_room_for_an_election() {
-        let at = |heartbeat| check_timing(heartbeat, 500, 600);
-        assert!(at(439).is_ok(), "439 × 2.5 < 1100");
-        let Err(Error::Field { field, why }) = at(440) else { panic!("440 × 2.5 = 1100") };
-        assert_eq!(field, "heartbeat_ms");
-        assert!(why.contains("1100"), "{why}");
-    }
-
-    #[test]
-    fn the_number_is_that_of_the_only_key() {
-        let certs = tempfile::tempdir().unwrap();
-        let node = || Fields { node: None, certs: Some(certs.path().to_owned()), ..good() }.effective().node;
-        for (file, expected) in
-            [("ca.key", None), ("node-4.key", Some(4)), ("node-5.pem", Some(4)), ("node-5.key", None)]
-        {
-            std::fs::write(certs.path().join(file), "").unwrap();
-            assert_eq!(node(), expected, "with {file}");
-        }
-    }
-}
+mod tests;

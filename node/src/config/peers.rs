@@ -37,9 +37,9 @@ impl<'de> Deserialize<'de> for Peers {
 }
 
 fn insert(peers: &mut BTreeMap<NodeId, String>, node: &str, address: &str) -> Result<(), String> {
-    let id: NodeId = node.parse().map_err(|_| format!("peers: {node:?} is not a node's number"))?;
+    let id: NodeId = node.parse().map_err(|_| format!("peers: {node:?} is not a node number"))?;
     if peers.insert(id, address.to_owned()).is_some() {
-        return Err(format!("peers: node {id} is there twice"));
+        return Err(format!("peers: node {id} is listed twice"));
     }
     Ok(())
 }

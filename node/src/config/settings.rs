@@ -37,7 +37,7 @@ pub struct Settings {
     pub peers: BTreeMap<NodeId, String>,
     /// The `host:port` for QUIC of other nodes that may have a cluster already.
     pub seeds: Vec<String>,
-    /// The nodes that found a cluster if the data directory is empty. None: this node joins one.
+    /// The nodes that bootstrap a cluster if the data directory is empty. None: this node joins one.
     pub founders: BTreeSet<NodeId>,
     /// How long a founder with an empty data directory listens for members of an existing cluster before it founds one.
     pub bootstrap_delay: Duration,
@@ -47,7 +47,7 @@ pub struct Settings {
     pub replicas: u8,
     /// The silence after which a node's replicas are replaced, if they ever are.
     pub replace_after: Option<Duration>,
-    /// The node's certificate and key, and the authority that it trusts.
+    /// The node's certificate and key, and the CA that it trusts.
     pub identity: Identity,
     /// The gateway's certificate and key. `None` on loopback, where it serves plain HTTP.
     pub http_identity: Option<Identity>,
@@ -57,12 +57,25 @@ pub struct Settings {
     pub timing: Timing,
     /// The limits for free space on the disk.
     pub disk: Disk,
+    /// The schedule of backups, if this node saves any.
+    pub backup: Option<BackupSchedule>,
     /// A directory of client certificates, whose path `/cluster` returns to callers on loopback.
     pub certs_hint: Option<PathBuf>,
     /// The settings for webhooks.
     pub webhooks: crate::hooks::Settings,
     /// The settings of its DNS listener, if it has one.
     pub dns: Option<crate::dns::Settings>,
+}
+
+/// The schedule of a node's backups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupSchedule {
+    /// The directory of the files.
+    pub dir: PathBuf,
+    /// The time between two backups.
+    pub every: Duration,
+    /// The number of files to keep; at least 1.
+    pub keep: usize,
 }
 
 /// Raft's timeouts. `heartbeat × 2.5 < election_min + election_max` and `heartbeat < election_min < election_max` hold.

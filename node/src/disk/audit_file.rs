@@ -33,7 +33,7 @@ pub async fn run(gate: Arc<Gate>, dir: PathBuf) {
             Ok(()) => continue,
         };
         if let Some(suppressed) = failures.allow(&why) {
-            tracing::warn!(suppressed, "lines of the audit are missing in {FILE}: {why}");
+            tracing::warn!(suppressed, "lines of the audit log are missing in {FILE}: {why}");
         }
     }
 }

@@ -220,7 +220,7 @@ fn read(dir: &Path) -> Result<Option<Record>, ClaimError> {
     let text = fs::read(&path).map_err(failed(&path))?;
     let record: Record = serde_json::from_slice(&text).map_err(|e| unreadable(e.to_string()))?;
     if !(Level::FIRST..=Level::STORED).contains(&record.format) {
-        let why = format!("it has format version {}, this program reads up to {}", record.format, Level::STORED);
+        let why = format!("it has format version {}, this binary reads up to {}", record.format, Level::STORED);
         return Err(unreadable(why));
     }
     Ok(Some(record))

@@ -19,7 +19,7 @@ pub fn load(file: &Snapshots) -> Result<Option<Policy>, SnapshotError> {
         Err(TableError::TableDoesNotExist(_)) => return Ok(None),
         table => table?,
     };
-    let unknown = || DecodeError::Malformed("it is no policy that this version reads".to_owned());
+    let unknown = || DecodeError::Malformed("it is not a policy that this version reads".to_owned());
     let decode = |value: &[u8]| Policy::decode(unseal(KEY, value)?).ok_or_else(unknown);
     table.get(())?.map(|value| decode(value.value()).map_err(SnapshotError::Policy)).transpose()
 }

@@ -54,7 +54,7 @@ pub enum SnapshotError {
     #[error("the node's inventory in {FILE} cannot be used: {0}")]
     Inventory(DecodeError),
     /// The copy of the access policy is damaged.
-    #[error("the node's policy of access control in {FILE} cannot be used: {0}")]
+    #[error("the node's access policy in {FILE} cannot be used: {0}")]
     Policy(DecodeError),
     /// The log was purged beyond the end of the snapshot: the entries in between are lost.
     #[error("the log of group {group} was purged up to entry {purged}, but its snapshot in {FILE} ends at {found:?}")]

@@ -9,7 +9,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -19,7 +19,7 @@ use wardlock_placement::{Level, NodeId};
 use wardlock_router::{LogThrottle, link::Replier};
 use wardlock_wire::{Body, Finding, Lane, Response};
 
-use super::Host;
+use super::{context::Context, succession::Succession};
 
 /// The shortest and the longest backoff between two checks.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
@@ -32,7 +32,7 @@ const SHED_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of the check so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Address {
+enum Address {
     #[default]
     Unchecked,
     Reachable,
@@ -40,30 +40,37 @@ pub(super) enum Address {
     Unreachable(String),
 }
 
-/// Runs until a peer has reached this node.
-pub(super) async fn run(host: Arc<Host>) {
-    tokio::select! {
-        biased;
-        () = check(&host) => {}
-        () = shed_leaderships(&host) => {}
-    }
-    host.report_now.notify_one();
+/// The check of this node's address.
+pub(super) struct AddressCheck {
+    cx: Arc<Context>,
+    succession: Arc<Succession>,
+    address: Mutex<Address>,
 }
 
-async fn check(host: &Host) {
-    let (address, warnings) = (&host.parts.addresses.quic, LogThrottle::new());
+/// Runs until a peer has reached this node.
+pub(super) async fn run(check: Arc<AddressCheck>) {
+    tokio::select! {
+        biased;
+        () = ask_peers(&check) => {}
+        () = shed_leaderships(&check) => {}
+    }
+    check.cx.report_now.notify_one();
+}
+
+async fn ask_peers(check: &AddressCheck) {
+    let (address, warnings) = (&check.cx.parts.addresses.quic, LogThrottle::new());
     let mut backoff = BACKOFF.0;
     loop {
         let ask = |peer| async move {
-            let answer = host.parts.transport.call(peer, Lane::Client, Body::DialBack(address.clone()));
+            let answer = check.cx.parts.transport.call(peer, Lane::Client, Body::DialBack(address.clone()));
             (peer, timeout(TIMEOUT, answer).await)
         };
-        let mut answers: FuturesUnordered<_> = host.checkers().into_iter().map(ask).collect();
+        let mut answers: FuturesUnordered<_> = check.checkers().into_iter().map(ask).collect();
         let mut failure = None;
         while let Some((peer, answer)) = answers.next().await {
             match answer {
                 Ok(Ok(Response::Dialed(Ok(())))) => {
-                    if host.set_address(Address::Reachable) != Address::Unchecked {
+                    if check.set_address(Address::Reachable) != Address::Unchecked {
                         tracing::info!("node {peer} has reached this node at {address}");
                     }
                     return;
@@ -80,7 +87,7 @@ async fn check(host: &Host) {
             if warnings.allow("").is_some() {
                 tracing::warn!("{why}");
             }
-            host.set_address(Address::Unreachable(why));
+            check.set_address(Address::Unreachable(why));
         }
         sleep(backoff).await;
         backoff = (2 * backoff).min(BACKOFF.1);
@@ -88,23 +95,27 @@ async fn check(host: &Host) {
 }
 
 /// A member goes on voting, so it can win elections.
-async fn shed_leaderships(host: &Host) {
+async fn shed_leaderships(check: &AddressCheck) {
     for round in 0_usize.. {
         sleep(SHED_INTERVAL).await;
-        if host.is_unreachable() {
-            host.offer(&host.leading(), round).await;
+        if check.is_unreachable() {
+            check.succession.offer(&check.cx.leading(), round).await;
         }
     }
 }
 
-impl Host {
+impl AddressCheck {
+    pub(super) fn new(cx: Arc<Context>, succession: Arc<Succession>) -> AddressCheck {
+        AddressCheck { cx, succession, address: Mutex::default() }
+    }
+
     /// Returns why this node's address may be wrong. A node without a peer that could check it trusts its address.
     pub(super) fn address_problem(&self) -> Option<String> {
         match &*self.address.lock().unwrap_or_else(PoisonError::into_inner) {
             Address::Reachable => None,
             Address::Unreachable(why) => Some(why.clone()),
             Address::Unchecked if self.checkers().is_empty() => None,
-            Address::Unchecked => Some(format!("no other node has dialed {} yet", self.parts.addresses.quic)),
+            Address::Unchecked => Some(format!("no other node has dialed {} yet", self.cx.parts.addresses.quic)),
         }
     }
 
@@ -119,22 +130,22 @@ impl Host {
 
     /// The connected members that can check an address.
     fn checkers(&self) -> BTreeSet<NodeId> {
-        let mut nodes = self.placement_nodes();
-        nodes.extend(self.map().nodes.keys());
-        nodes.retain(|node| *node != self.parts.node && self.parts.transport.level(*node) >= Some(Level::HEALTH));
+        let mut nodes = self.cx.placement_nodes();
+        nodes.extend(self.cx.map().nodes.keys());
+        nodes.retain(|node| *node != self.cx.parts.node && self.cx.parts.transport.level(*node) >= Some(Level::HEALTH));
         nodes
     }
 
     /// Answers a peer's [`Body::DialBack`]. A failure is a finding of this node, because `doctor` cannot ask the peer.
     pub(super) fn dial_back(self: &Arc<Self>, node: NodeId, address: String, reply: Replier) {
-        let host = Arc::clone(self);
-        self.spawn(async move {
-            let dialed = host.parts.transport.probe(node, address.clone()).await;
+        let check = Arc::clone(self);
+        self.cx.spawn(async move {
+            let dialed = check.cx.parts.transport.probe(node, address.clone()).await;
             if dialed.is_err() {
                 let what = format!("node {node} cannot be dialed at the address that it advertises, {address}");
                 let why = "clients would not reach it, so it gets no replicas and leads no shards";
                 let act = format!("correct advertise_quic of node {node}, or open that UDP port");
-                host.findings().raise(Finding::new("wrong-address", what, why, act), FINDING_LIFETIME);
+                check.cx.findings.raise(Finding::new("wrong-address", what, why, act), FINDING_LIFETIME);
             }
             reply.send(Ok(Response::Dialed(dialed)));
         });

@@ -7,7 +7,7 @@ use wardlock_placement::{GroupId, hash_name};
 use wardlock_router::link::{Audience, Replier};
 use wardlock_wire::{Body, Op, Refusal, access::AccessCall};
 
-use super::Host;
+use super::context::Context;
 use crate::access::{
     Caller,
     needs::{self, ADMINISTER, Demand, Own, READ_CLUSTER},
@@ -16,7 +16,7 @@ use crate::access::{
 };
 use crate::group::Group;
 
-impl Host {
+impl Context {
     /// Decides about a call, and gives its reply the caller.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn admit(&self, caller: Arc<Caller>, body: &mut Body, reply: &mut Replier) -> Result<(), Refusal> {

@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use wardlock_placement::GroupId;
 
-use super::Host;
+use super::context::Context;
 use crate::{group::Group, raft::Voter};
 
 /// How often the groups are checked.
@@ -45,16 +45,16 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const LEFT_OUT: Duration = Duration::from_secs(30);
 
 /// Takes snapshots until the host stops.
-pub(super) async fn run(host: Arc<Host>) {
+pub(super) async fn run(cx: Arc<Context>) {
     let mut timer = tokio::time::interval(PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut left_out = BTreeMap::new();
     loop {
         timer.tick().await;
         loop {
-            let count = host.groups.len();
+            let count = cx.groups.len();
             let share = |group: &Group| share(count, group.replica.snapshot_bytes());
-            let long = host.groups.iter().filter(|group| group.log.exceeds(KEPT, SHARE_MIN / 8));
+            let long = cx.groups.iter().filter(|group| group.log.exceeds(KEPT, SHARE_MIN / 8));
             let groups: Vec<Group> = long.map(|group| group.clone()).collect();
             let worth = |group: &Group| (group.id, gain(group, share(group)).worth(share(group)));
             left_out.retain(|_, until| *until > Instant::now());
@@ -74,13 +74,10 @@ pub(super) async fn run(host: Arc<Host>) {
     }
 }
 
-impl Host {
-    /// Takes a snapshot of the replica here and purges the log up to it, even if little is gained. Followers that lag
-    /// then get the snapshot. False: there is no such replica here, or the snapshot failed.
-    pub async fn compact(&self, group: GroupId) -> bool {
-        let Some(group) = self.group(group) else { return false };
-        snapshot(&group).await && group.raft.purge(covered(&group)).await
-    }
+/// Takes a snapshot of a group now, and purges its log. Returns whether that succeeded.
+pub(super) async fn compact(cx: &Context, group: GroupId) -> bool {
+    let Some(group) = cx.group(group) else { return false };
+    snapshot(&group).await && group.raft.purge(covered(&group)).await
 }
 
 /// The memory for the log of a group. Within its bounds, a snapshot is due when the log has three quarters of the size of

@@ -14,7 +14,7 @@ use wardlock_wire::{
     raft::{RaftReply, RaftRequest},
 };
 
-use super::{Host, admission::only_nodes};
+use super::{Host, admission::only_nodes, heartbeat};
 use crate::{
     access::{Caller, rules::Origin},
     barrier::stands,
@@ -46,16 +46,16 @@ impl CallHandler for HostService {
 
     fn closed(&self, peer: &Peer) {
         let Some(host) = self.0.get() else { return };
-        host.router_reports.remove(peer);
+        host.health.routers.remove(peer);
         // Followers get this, too: one may be about to lead, with requests of this connection in its inbox.
-        for group in host.groups.iter().filter(|group| group.id != PLACEMENT) {
+        for group in host.cx.groups.iter().filter(|group| group.id != PLACEMENT) {
             group.inbox.closed(peer.connection);
         }
     }
 }
 
 impl Host {
-    fn dispatch(self: &Arc<Self>, peer: &Peer, body: Body, mut reply: Replier) {
+    fn dispatch(&self, peer: &Peer, body: Body, mut reply: Replier) {
         let (credential, mut body) = match body {
             Body::For(credential, call) => (Some(credential), Body::from(*call)),
             body => (None, body),
@@ -68,9 +68,9 @@ impl Host {
         }
         // The map says where the nodes are, and whether there is a policy.
         let caller =
-            if matches!(body, Body::Map { .. }) { Ok(None) } else { self.gate.caller(peer, credential.as_ref()) };
+            if matches!(body, Body::Map { .. }) { Ok(None) } else { self.cx.gate.caller(peer, credential.as_ref()) };
         if let Err(refusal) =
-            caller.and_then(|caller| caller.map_or(Ok(()), |caller| self.admit(caller, &mut body, &mut reply)))
+            caller.and_then(|caller| caller.map_or(Ok(()), |caller| self.cx.admit(caller, &mut body, &mut reply)))
         {
             return reply.send(Err(refusal));
         }
@@ -82,18 +82,19 @@ impl Host {
                 reply.send(Err(only_nodes()));
             }
             Body::PolicySync(request) => {
-                let update = peer.node.map(|node| Response::PolicyUpdate(Box::new(self.answer_sync(node, request))));
+                let update =
+                    peer.node.map(|node| Response::PolicyUpdate(Box::new(self.policies.answer_sync(node, request))));
                 reply.send(update.ok_or_else(only_nodes));
             }
-            Body::Access(call) => self.answer_access(Origin::of(peer, credential), *call, reply),
+            Body::Access(call) => self.policies.answer_access(Origin::of(peer, credential), *call, reply),
             Body::For(..) => reply.send(Err(Refusal::Malformed("a call has one caller".to_owned()))),
             Body::Raft { to, request: RaftRequest::Transfer { to: next, .. }, .. }
-                if next == to && self.is_draining() =>
+                if next == to && self.succession.is_draining() =>
             {
                 reply.send(Ok(Response::Raft(RaftReply::TransferRefused("the node is stopping".to_owned()))));
             }
             Body::Raft { to, request: RaftRequest::Transfer { to: next, .. }, .. }
-                if next == to && self.is_unreachable() =>
+                if next == to && self.address.is_unreachable() =>
             {
                 reply.send(Ok(Response::Raft(RaftReply::TransferRefused("clients cannot dial the node".to_owned()))));
             }
@@ -104,65 +105,63 @@ impl Host {
                     let mut answer = Box::pin(raft.answer(from, request));
                     match (&mut answer).now_or_never() {
                         Some(answer) => reply.send(answer),
-                        None => drop(self.tasks.spawn(async move { reply.send(answer.await) })),
+                        None => drop(self.cx.tasks.spawn(async move { reply.send(answer.await) })),
                     }
                 }
-                None => reply.send(Err(self.no_replica())),
+                None => reply.send(Err(self.cx.no_replica())),
             },
             Body::Report(_) | Body::Presence(_) if reporter(&body) != peer.node => {
                 reply.send(Err(Refusal::NotAllowed("a node reports for itself only".to_owned())));
             }
             Body::Report(report) => {
-                self.take_report(report);
+                self.placement.take_report(report);
                 reply.send(Ok(Response::Done));
             }
-            Body::Presence(presence) => reply.send(self.take_presence(*presence)),
+            Body::Presence(presence) => reply.send(self.placement.take_presence(*presence)),
             Body::DialBack(address) => match peer.node {
-                Some(node) => self.dial_back(node, address, reply),
+                Some(node) => self.address.dial_back(node, address, reply),
                 None => reply.send(Err(only_nodes())),
             },
-            Body::Members(order) => self.take_order(order, reply),
+            Body::Members(order) => self.placement.take_order(order, reply),
             Body::Map { known, wait_ms } => self.answer_map(known, wait_ms, reply),
             Body::Transfer { group, to } => self.transfer(group, to, reply),
             Body::Confirm(claims) => {
                 let standings = claims.iter().map(|claim| self.standing(claim)).collect();
                 reply.send(Ok(Response::Confirmed(standings)));
             }
-            Body::Hibernating(groups) => reply.send(Ok(Response::Hibernating(self.follow_idle(&groups)))),
-            Body::Status if self.is_draining() => reply.send(Err(Refusal::Stopping)),
+            Body::Hibernating(groups) => {
+                reply.send(Ok(Response::Hibernating(heartbeat::follow_idle(&self.cx, &groups))))
+            }
+            Body::Status if self.succession.is_draining() => reply.send(Err(Refusal::Stopping)),
             Body::Status => reply.send(Ok(Response::Status(self.status()))),
-            Body::Clients => reply.send(Ok(Response::Clients(self.parts.transport.clients()))),
-            Body::Health => self.answer_health(reply),
-            Body::Findings(findings) => reply.send(self.router_reports.put(peer, findings, self.parts.clock.now())),
+            Body::Clients => reply.send(Ok(Response::Clients(self.cx.parts.transport.clients()))),
+            Body::Health => self.health.answer(reply),
+            Body::Findings(findings) => reply.send(self.health.routers.put(peer, findings, self.cx.parts.clock.now())),
         }
     }
 
     /// Answers by the durable vote of the replica that the claim names.
     fn standing(&self, claim: &LeadershipClaim) -> Standing {
-        match self.groups.get(&claim.group).filter(|group| group.replica_id == claim.to) {
+        match self.cx.groups.get(&claim.group).filter(|group| group.replica_id == claim.to) {
             Some(group) => stands(group.log.vote().map(|vote| vote_to_wire(&vote)), claim.vote),
             None => Standing::Unknown,
         }
     }
 
     fn raft(&self, id: GroupId, replica: ReplicaId) -> Option<Raft> {
-        self.groups.get(&id).filter(|group| group.replica_id == replica).map(|group| group.raft.clone())
+        self.cx.groups.get(&id).filter(|group| group.replica_id == replica).map(|group| group.raft.clone())
     }
 
-    pub(super) fn no_replica(&self) -> Refusal {
-        Refusal::NoReplica { map: self.map().version }
-    }
-
-    fn shard(self: &Arc<Self>, id: GroupId, timeout_ms: u32, op: Op, reply: Replier) {
-        if self.stop.is_cancelled() {
+    fn shard(&self, id: GroupId, timeout_ms: u32, op: Op, reply: Replier) {
+        if self.cx.stop.is_cancelled() {
             return reply.send(Err(Refusal::Stopping));
         }
-        let Some(group) = self.groups.get(&id) else {
-            return reply.send(Err(self.no_replica()));
+        let Some(group) = self.cx.groups.get(&id) else {
+            return reply.send(Err(self.cx.no_replica()));
         };
         let timeout = Duration::from_millis(u64::from(timeout_ms));
         if let Op::Stale { query, max_age_ms } = op {
-            return self.stale(&group, query, max_age_ms, timeout, reply);
+            return self.stale.answer(&group, query, max_age_ms, timeout, reply);
         }
         if let Op::Recall(LeaderQuery::Outstanding { hook }) = op {
             let is_seen = |machine: &Machine| {
@@ -170,28 +169,28 @@ impl Host {
             };
             return match group.replica.machine(is_seen) {
                 Some(false) => reply.send(Ok(Response::Recalled(LeaderAnswer::Outstanding(None)))),
-                _ => self.deliverers.outstanding(id, hook, reply),
+                _ => self.replicas.deliverers.outstanding(id, hook, reply),
             };
         }
-        let until = self.parts.clock.now() + timeout;
+        let until = self.cx.parts.clock.now() + timeout;
         group.inbox.push(GroupRequest { op, until, reply });
     }
 
-    fn answer_map(self: &Arc<Self>, known: MapVersion, wait_ms: u32, reply: Replier) {
-        let map = self.map();
+    fn answer_map(&self, known: MapVersion, wait_ms: u32, reply: Replier) {
+        let map = self.cx.map();
         // Data of the first release has no map until its placement group has a leader. "None" would let others found.
-        if !map.is_founded() && self.stored_groups().iter().any(|group| *group != PLACEMENT) {
-            return reply.send(Err(self.no_replica()));
+        if !map.is_founded() && self.cx.stored_groups().iter().any(|group| *group != PLACEMENT) {
+            return reply.send(Err(self.cx.no_replica()));
         }
         if map.version > known || wait_ms == 0 {
             let newer = (map.version > known).then(|| (*map).clone());
             return reply.send(Ok(Response::map(newer)));
         }
-        let Ok(permit) = Arc::clone(&self.held_maps).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.map_waits).try_acquire_owned() else {
             return reply.send(Ok(Response::Map(None)));
         };
-        let mut maps = self.parts.maps.subscribe();
-        self.spawn(async move {
+        let mut maps = self.cx.parts.maps.subscribe();
+        self.cx.spawn(async move {
             let wait = Duration::from_millis(u64::from(wait_ms)).min(MAP_WAIT);
             let newer = tokio::time::timeout(wait, maps.wait_for(|map| map.version > known)).await;
             let newer = newer.ok().and_then(Result::ok).map(|map| (**map).clone());
@@ -200,13 +199,13 @@ impl Host {
         });
     }
 
-    fn transfer(self: &Arc<Self>, id: GroupId, to: NodeId, reply: Replier) {
-        let Some(group) = self.group(id) else {
-            return reply.send(Err(self.no_replica()));
+    fn transfer(&self, id: GroupId, to: NodeId, reply: Replier) {
+        let Some(group) = self.cx.group(id) else {
+            return reply.send(Err(self.cx.no_replica()));
         };
-        let host = Arc::clone(self);
-        self.spawn(async move {
-            let handed = host.hand_to(&group, to).await;
+        let succession = Arc::clone(&self.succession);
+        self.cx.spawn(async move {
+            let handed = succession.hand_to(&group, to).await;
             reply.send(handed.map(|()| Response::Done));
         });
     }

@@ -7,12 +7,15 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 use wardlock_placement::{MapVersion, NodeId};
 use wardlock_router::LogThrottle;
 use wardlock_wire::{Body, Lane};
 
-use super::Host;
+use super::context::Context;
 
 /// How long the creation of the shards waits for a founder that has agreed to the founding and then fell silent.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,50 +35,48 @@ pub enum Start {
     Join,
 }
 
-impl Host {
-    /// Returns true when this node is to found a cluster, and false when it has the map of an existing one.
-    pub(super) async fn may_found(&self) -> bool {
-        let (began, warnings) = (Instant::now(), LogThrottle::new());
-        loop {
-            let why = match self.parts.start {
-                Start::Join => match self.parts.client.reached() {
-                    Ok(()) => "the other nodes have none yet".to_owned(),
-                    Err(error) => error.to_string(),
-                },
-                Start::Found => {
-                    let silent = self.silent_nodes().await;
-                    if silent.is_empty() && !self.map().is_founded() {
-                        return true;
-                    }
-                    advice(&silent)
+/// Returns true when this node is to found a cluster, and false when it has the map of an existing one.
+pub(super) async fn may_found(cx: &Context, awaited: &watch::Sender<Option<String>>) -> bool {
+    let (began, warnings) = (Instant::now(), LogThrottle::new());
+    loop {
+        let why = match cx.parts.start {
+            Start::Join => match cx.parts.client.reached() {
+                Ok(()) => "the other nodes have none yet".to_owned(),
+                Err(error) => error.to_string(),
+            },
+            Start::Found => {
+                let silent = silent_nodes(cx).await;
+                if silent.is_empty() && !cx.map().is_founded() {
+                    return true;
                 }
-            };
-            if self.map().is_founded() {
-                tracing::info!("the data directory is empty and the cluster exists: this node joins it");
-                return false;
+                advice(&silent)
             }
-            if began.elapsed() >= NEWSWORTHY && warnings.allow(&why).is_some() {
-                tracing::warn!("waiting for a cluster: {why}");
-            }
-            self.awaited.send_replace(Some(why));
-            sleep(PAUSE).await;
+        };
+        if cx.map().is_founded() {
+            tracing::info!("the data directory is empty and the cluster exists: this node joins it");
+            return false;
         }
+        if began.elapsed() >= NEWSWORTHY && warnings.allow(&why).is_some() {
+            tracing::warn!("waiting for a cluster: {why}");
+        }
+        awaited.send_replace(Some(why));
+        sleep(PAUSE).await;
     }
+}
 
-    /// Returns the nodes that do not confirm that they have no cluster, and takes the map of any that has one.
-    async fn silent_nodes(&self) -> Vec<NodeId> {
-        let mut others: BTreeSet<NodeId> = self.parts.transport.connected().into_iter().collect();
-        others.extend(self.parts.goal.founders());
-        others.remove(&self.parts.node);
-        let answers = join_all(others.iter().map(|node| self.has_no_cluster(*node))).await;
-        others.into_iter().zip(answers).filter(|(_, is_empty)| !is_empty).map(|(node, _)| node).collect()
-    }
+/// Returns the nodes that do not confirm that they have no cluster, and takes the map of any that has one.
+async fn silent_nodes(cx: &Context) -> Vec<NodeId> {
+    let mut others: BTreeSet<NodeId> = cx.parts.transport.connected().into_iter().collect();
+    others.extend(cx.parts.goal.founders());
+    others.remove(&cx.parts.node);
+    let answers = join_all(others.iter().map(|node| has_no_cluster(cx, *node))).await;
+    others.into_iter().zip(answers).filter(|(_, is_empty)| !is_empty).map(|(node, _)| node).collect()
+}
 
-    async fn has_no_cluster(&self, node: NodeId) -> bool {
-        let answer = self.parts.transport.call(node, Lane::Client, Body::Map { known: MapVersion(0), wait_ms: 0 });
-        let Ok(Ok(answer)) = timeout(ANSWER, answer).await else { return false };
-        answer.into_map().is_ok_and(|map| map.map(|map| self.take_map(Arc::new(map))).is_none())
-    }
+async fn has_no_cluster(cx: &Context, node: NodeId) -> bool {
+    let answer = cx.parts.transport.call(node, Lane::Client, Body::Map { known: MapVersion(0), wait_ms: 0 });
+    let Ok(Ok(answer)) = timeout(ANSWER, answer).await else { return false };
+    answer.into_map().is_ok_and(|map| map.map(|map| cx.take_map(Arc::new(map))).is_none())
 }
 
 fn advice(silent: &[NodeId]) -> String {

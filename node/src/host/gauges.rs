@@ -5,30 +5,29 @@ use std::{sync::PoisonError, time::Duration};
 use wardlock_machine::{Health, Machine, Usage};
 use wardlock_placement::{PLACEMENT, ShardMap};
 
-use super::{Host, LEADER_TIMEOUT, placement_driver::Driving};
+use super::{Host, context::LEADER_TIMEOUT};
 use crate::{
     group::{Group, leader::LeaderView},
     metrics::{self, Sample},
-    raft::Raft,
 };
 
 impl Host {
     /// Adds this node's gauges to a sample. Any thread may call it.
     pub fn sample(&self, sample: &mut Sample) {
-        let (map, now) = (self.map(), self.parts.clock.now());
-        sample.max("wardlock_node_info", &[("node", &self.parts.node.to_string())], 1.0);
-        sample.add("wardlock_log_bytes", &[], self.parts.log.bytes() as f64);
+        let (map, now) = (self.cx.map(), self.cx.parts.clock.now());
+        sample.max("wardlock_node_info", &[("node", &self.cx.parts.node.to_string())], 1.0);
+        sample.add("wardlock_log_bytes", &[], self.cx.parts.log.bytes() as f64);
         // A node without replicas or leaderships reports zeros.
         sample.add("wardlock_shards_without_leader", &[], 0.0);
         sample_shard(sample, &Machine::new(), Machine::new().usage(), None, now);
         sample.min("wardlock_cluster_level", &[], map.roster.level.0.into());
-        let present = self.gate.present();
+        let present = self.cx.gate.present();
         let (version, mode) =
             present.map(|present| (present.rules.policy.version, present.rules.policy.mode)).unwrap_or_default();
         sample.min("wardlock_access_policy_version", &[], version as f64);
         sample.min("wardlock_access_mode", &[], f64::from(mode as u8));
-        self.sample_moves(sample, now);
-        let groups: Vec<Group> = self.groups.iter().map(|group| group.clone()).collect();
+        self.placement.sample_moves(sample, now);
+        let groups: Vec<Group> = self.cx.groups.iter().map(|group| group.clone()).collect();
         for group in groups {
             let view = *group.leader_view.lock().unwrap_or_else(PoisonError::into_inner);
             // A leader without a majority does not count, or its shard would count twice once there is another.
@@ -40,22 +39,11 @@ impl Host {
         }
     }
 
-    /// Only the placement leader counts, so that a sum over the nodes has each move once.
-    fn sample_moves(&self, sample: &mut Sample, now: Duration) {
-        let leads = self.group(PLACEMENT).is_some_and(|group| self.leader(&group) == Some(group.replica_id));
-        let (idle, driving) = (Driving::default(), self.driving());
-        let Driving { moves, blocked, .. } = if leads { &*driving } else { &idle };
-        sample.add("wardlock_replica_moves", &[("state", "running")], moves.len() as f64);
-        sample.add("wardlock_replica_moves", &[("state", "blocked")], *blocked as f64);
-        let oldest = moves.values().map(|(_, began)| now.saturating_sub(*began)).max().unwrap_or_default();
-        sample.max("wardlock_oldest_seconds", &[("what", "move")], oldest.as_secs_f64());
-    }
-
     /// Returns whether the replica leads.
     fn sample_replica(&self, sample: &mut Sample, group: &Group, view: Option<LeaderView>, map: &ShardMap) -> bool {
         let id = group.id.to_string();
         let shard = ("shard", id.as_str());
-        let leader = self.leader(group);
+        let leader = self.cx.leader(group);
         let leads = leader == Some(group.replica_id);
         sample.min("wardlock_server_has_leader", &[shard], leader.is_some().into());
         sample.add("wardlock_shards_without_leader", &[], leader.is_none().into());
@@ -69,7 +57,7 @@ impl Host {
             sample.add("wardlock_raft_proposals_pending", &[shard], view.map_or(0, |view| view.proposals) as f64);
         }
 
-        let timeout = LEADER_TIMEOUT * self.parts.timing.election_max;
+        let timeout = LEADER_TIMEOUT * self.cx.parts.timing.election_max;
         let voters = group.raft.voters();
         let others = voters.iter().filter(|voter| !voter.lost && voter.answered.is_some_and(|ago| ago < timeout));
         let present = if leads { 1 + others.count() } else { 0 };
@@ -109,17 +97,4 @@ fn sample_shard(sample: &mut Sample, machine: &Machine, usage: Usage, view: Opti
         sample.limit(limit.name, limit.used as f64 / limit.most as f64);
     }
     sample.limit("subscriptions", view.map_or(0.0, |view| view.subscriptions));
-}
-
-/// Counts the leaderships of the placement group that begin or end here. For a shard, its runner does that. Returns
-/// when the group has stopped.
-pub(super) async fn count_placement_leaders(raft: Raft) {
-    let (changes, mut leadership, mut known) = (metrics::leader_changes(PLACEMENT), raft.leadership(), None);
-    loop {
-        let own = leadership.current().own;
-        changes.increment(u64::from(std::mem::replace(&mut known, own) != own));
-        if !leadership.changed().await {
-            return;
-        }
-    }
 }

@@ -15,7 +15,7 @@ use wardlock_router::{
 };
 use wardlock_wire::{Body, Finding, Lane, LimitFill, NodeHealth, Refusal, Response};
 
-use super::Host;
+use super::{context::Context, readiness::Readiness};
 
 /// How long another node may take to answer before its link counts as broken.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,37 +76,44 @@ fn router_name(peer: &Peer) -> String {
     format!("router{}{}", identity.unwrap_or_default(), address.unwrap_or_default())
 }
 
-impl Host {
-    /// The findings of this node alone. The nodes of `wardlock dev` share those of [`Findings::process`].
-    pub fn findings(&self) -> &Findings {
-        &self.findings
+/// Collects this node's health.
+pub(super) struct HealthReport {
+    cx: Arc<Context>,
+    readiness: Arc<Readiness>,
+    pub(super) routers: RouterReports,
+}
+
+impl HealthReport {
+    pub(super) fn new(cx: Arc<Context>, readiness: Arc<Readiness>) -> HealthReport {
+        HealthReport { cx, readiness, routers: RouterReports::default() }
     }
 
-    pub(super) fn answer_health(self: &Arc<Self>, reply: Replier) {
-        self.hold_order(reply, async |host, reply| {
-            reply.send(Ok(Response::Health(Box::new(host.health().await))));
+    pub(super) fn answer(self: &Arc<Self>, reply: Replier) {
+        let report = Arc::clone(self);
+        self.cx.answer_later(reply, async move |reply| {
+            reply.send(Ok(Response::Health(Box::new(report.health().await))));
         });
     }
 
     async fn health(&self) -> NodeHealth {
-        let map = self.map();
-        let others = map.nodes.keys().copied().filter(|node| *node != self.parts.node);
+        let map = self.cx.map();
+        let others = map.nodes.keys().copied().filter(|node| *node != self.cx.parts.node);
         let probes = others.map(|node| async move { Some((node, self.probe(node).await.err()?)) });
         let unreachable = join_all(probes).await.into_iter().flatten().collect();
         let limits = self.nearly_full_limits().await;
         NodeHealth {
-            not_ready: self.not_ready(),
+            not_ready: self.readiness.not_ready(),
             unreachable,
             limits,
-            findings: [self.findings.collect(), Findings::process().collect()].concat(),
-            routers: self.router_reports.all(self.parts.clock.now()),
+            findings: [self.cx.findings.collect(), Findings::process().collect()].concat(),
+            routers: self.routers.all(self.cx.parts.clock.now()),
         }
     }
 
     /// Makes the cheapest call that nodes of every level answer.
     async fn probe(&self, node: NodeId) -> Result<(), String> {
         let call = Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 };
-        match tokio::time::timeout(PROBE_TIMEOUT, self.parts.transport.call(node, Lane::Urgent, call)).await {
+        match tokio::time::timeout(PROBE_TIMEOUT, self.cx.parts.transport.call(node, Lane::Urgent, call)).await {
             Ok(Ok(_) | Err(CallError::Refused(_))) => Ok(()),
             Ok(Err(CallError::NotSent(why))) => Err(why),
             Ok(Err(error)) => Err(error.to_string()),
@@ -116,7 +123,7 @@ impl Host {
 
     async fn nearly_full_limits(&self) -> Vec<LimitFill> {
         let mut fills = Vec::new();
-        for group in self.leading() {
+        for group in self.cx.leading() {
             let Some(usage) = group.usage().await else { continue };
             let view = *group.leader_view.lock().unwrap_or_else(PoisonError::into_inner);
             let shares = usage.limits.iter().map(|limit| (limit.name, limit.used as f64 / limit.most as f64));

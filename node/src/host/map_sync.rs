@@ -7,7 +7,7 @@ use wardlock_placement::{NodeId, ShardMap};
 use wardlock_router::LogThrottle;
 use wardlock_wire::{Body, Lane};
 
-use super::Host;
+use super::context::Context;
 
 /// How long another node may hold the request until there is a newer map. That node may be cut off from the others.
 const HOLD: Duration = Duration::from_secs(2);
@@ -18,24 +18,23 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Asks one node after the other, until the host stops. Whatever the answer is, the next request comes no sooner than
 /// [`PAUSE`] after the last.
-pub(super) async fn run(host: Arc<Host>) {
+pub(super) async fn run(cx: Arc<Context>) {
     for turn in 0_usize.. {
         let next = tokio::time::Instant::now() + PAUSE;
         // The client also knows the seeds, which help if all nodes of the map are gone.
-        host.take_map(host.parts.client.map());
-        let map = host.map();
+        cx.take_map(cx.parts.client.map());
+        let map = cx.map();
         let mut others: Vec<NodeId> = match map.is_founded() {
-            true => map.nodes.keys().copied().chain(host.placement_nodes()).collect(),
-            false => host.placement_nodes().into_iter().collect(),
+            true => map.nodes.keys().copied().chain(cx.placement_nodes()).collect(),
+            false => cx.placement_nodes().into_iter().collect(),
         };
-        others.retain(|node| *node != host.parts.node);
+        others.retain(|node| *node != cx.parts.node);
         match others.get(turn % others.len().max(1)) {
             Some(node) => {
                 let request = Body::Map { known: map.version, wait_ms: HOLD.as_millis() as u32 };
-                let answer =
-                    tokio::time::timeout(HOLD + GRACE, host.parts.transport.call(*node, Lane::Client, request));
+                let answer = tokio::time::timeout(HOLD + GRACE, cx.parts.transport.call(*node, Lane::Client, request));
                 if let Ok(Ok(Ok(Some(newer)))) = answer.await.map(|answer| answer.map(|answer| answer.into_map())) {
-                    host.take_map(Arc::new(newer));
+                    cx.take_map(Arc::new(newer));
                 }
             }
             None if map.is_founded() => tokio::time::sleep(HOLD).await,
@@ -45,7 +44,7 @@ pub(super) async fn run(host: Arc<Host>) {
     }
 }
 
-impl Host {
+impl Context {
     /// Takes a map if it is a later one of this node's cluster.
     pub(super) fn take_map(&self, map: Arc<ShardMap>) {
         static INVALID: LogThrottle = LogThrottle::new();

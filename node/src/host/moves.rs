@@ -14,7 +14,10 @@ use tokio::time::{Instant, sleep, timeout};
 use wardlock_placement::{GroupId, Move, NodeId, ReplicaId, ShardMap, reshape};
 use wardlock_wire::Stage;
 
-use super::{Host, placement_driver::leads, succession::Unfit};
+use super::{
+    context::{Context, leads},
+    succession::{Succession, Unfit},
+};
 use crate::{group::Group, raft::Voter};
 
 /// How long a learner must keep up before it is promoted. One that only just gets there would delay the commits.
@@ -37,16 +40,16 @@ struct Mover {
 }
 
 /// Executes moves until the host stops. It sleeps while the map has none.
-pub(super) async fn run(host: Arc<Host>) {
-    let (mut maps, mut mover) = (host.parts.maps.subscribe(), Mover::default());
+pub(super) async fn run(cx: Arc<Context>, succession: Arc<Succession>) {
+    let (mut maps, mut mover) = (cx.parts.maps.subscribe(), Mover::default());
     let mut steps = FuturesUnordered::new();
     loop {
         let map = Arc::clone(&maps.borrow_and_update());
         mover.steady.retain(|id, _| map.roster.moves.values().any(|moving| moving.add.iter().any(|new| new.id == *id)));
         mover.transferred.retain(|id, at| at.elapsed() < BETWEEN_TRANSFERS && map.roster.moves.contains_key(id));
         for (&id, moving) in &map.roster.moves {
-            let group = host.group(id).filter(|group| leads(group) && !mover.busy.contains(&id));
-            if let Some(step) = group.and_then(|group| mover.step(&host, &map, moving, group)) {
+            let group = cx.group(id).filter(|group| leads(group) && !mover.busy.contains(&id));
+            if let Some(step) = group.and_then(|group| mover.step(&cx, &succession, &map, moving, group)) {
                 mover.busy.insert(id);
                 steps.push(step.map(move |()| id));
             }
@@ -57,7 +60,7 @@ pub(super) async fn run(host: Arc<Host>) {
                 mover.busy.remove(&id);
             }
             _ = maps.changed() => {}
-            () = sleep(host.parts.timing.heartbeat), if !map.roster.moves.is_empty() => {}
+            () = sleep(cx.parts.timing.heartbeat), if !map.roster.moves.is_empty() => {}
         }
     }
 }
@@ -65,21 +68,24 @@ pub(super) async fn run(host: Arc<Host>) {
 impl Mover {
     fn step(
         &mut self,
-        host: &Arc<Host>,
+        cx: &Arc<Context>,
+        succession: &Arc<Succession>,
         map: &ShardMap,
         moving: &Move,
         group: Group,
     ) -> Option<BoxFuture<'static, ()>> {
-        let (present, host, now) = (group.raft.committed_members()?, Arc::clone(host), Instant::now());
+        let (present, now) = (group.raft.committed_members()?, Instant::now());
+        let (cx, succession) = (Arc::clone(cx), Arc::clone(succession));
         let followers = group.raft.followers();
-        let fit: Vec<&Voter> = followers.iter().filter(|follower| host.fitness(group.id, follower).is_ok()).collect();
+        let fit: Vec<&Voter> =
+            followers.iter().filter(|follower| succession.fitness(group.id, follower).is_ok()).collect();
         let votes = |id: ReplicaId| present.voters.iter().any(|voters| voters.contains(&id));
         let may_lead = |voter: &&&Voter| votes(voter.replica) && !moving.remove.contains(&voter.replica);
         let successors: BTreeSet<NodeId> = fit.iter().filter(may_lead).map(|voter| voter.node).collect();
         let is_leaving = moving.remove.contains(&group.replica_id) && !moving.cancelled;
         if is_leaving && !successors.is_empty() && !self.transferred.contains_key(&group.id) {
             self.transferred.insert(group.id, now);
-            return Some(async move { host.hand_on(&group, successors).await }.boxed());
+            return Some(async move { hand_on(&succession, &group, successors).await }.boxed());
         }
         for new in &moving.add {
             match fit.iter().any(|follower| follower.replica == new.id) {
@@ -96,42 +102,40 @@ impl Mover {
                 Ok(Ok(())) => sleep(Duration::from_millis(2)).await,
                 failed => {
                     tracing::debug!("the members of group {} have not changed: {failed:?}", group.id);
-                    sleep(host.parts.timing.heartbeat).await;
+                    sleep(cx.parts.timing.heartbeat).await;
                 }
             }
-            host.report_now.notify_one();
+            cx.report_now.notify_one();
         };
         Some(step.boxed())
     }
 }
 
-impl Host {
-    /// Hands a group to one of these nodes, and gives the election its time.
-    async fn hand_on(&self, group: &Group, among: BTreeSet<NodeId>) {
-        if self.hand_to_fittest(group, &self.takers(among).await, group.id.0 as usize).await {
-            sleep(TRANSFER).await;
-        }
+/// Hands a group to one of these nodes, and gives the election its time.
+async fn hand_on(succession: &Succession, group: &Group, among: BTreeSet<NodeId>) {
+    if succession.hand_to_fittest(group, &succession.takers(among).await, group.id.0 as usize).await {
+        sleep(TRANSFER).await;
     }
+}
 
-    /// How far the move of a group has come that this node leads.
-    pub(super) fn stage(&self, map: &ShardMap, group: &Group) -> Option<Stage> {
-        let moving = map.roster.moves.get(&group.id)?;
-        let settled = group.raft.committed_members().and_then(|members| members.settled());
-        if let Some(settled) = settled.filter(|settled| settled.at > map.position(group.id)) {
-            return Some(Stage::Ended(settled));
-        }
-        let obstacle = |follower: &Voter| {
-            let node = follower.node;
-            match (self.fitness(group.id, follower).err()?, follower.sending) {
-                (_, Some(snapshot)) => Some(Stage::Copying { node, sent: snapshot.sent, total: snapshot.total }),
-                (Unfit::Behind(entries), None) => Some(Stage::CatchingUp { node, entries }),
-                (Unfit::Silent | Unfit::Lost, None) => Some(Stage::Silent(node)),
-            }
-        };
-        // The new replicas have the highest ids, and matter most.
-        let mut followers = group.raft.followers();
-        followers.retain(|follower| !moving.remove.contains(&follower.replica));
-        followers.sort_unstable_by_key(|follower| std::cmp::Reverse(follower.replica));
-        Some(followers.iter().find_map(obstacle).unwrap_or(Stage::Switching))
+/// How far the move of a group has come that this node leads.
+pub(super) fn stage(succession: &Succession, map: &ShardMap, group: &Group) -> Option<Stage> {
+    let moving = map.roster.moves.get(&group.id)?;
+    let settled = group.raft.committed_members().and_then(|members| members.settled());
+    if let Some(settled) = settled.filter(|settled| settled.at > map.position(group.id)) {
+        return Some(Stage::Ended(settled));
     }
+    let obstacle = |follower: &Voter| {
+        let node = follower.node;
+        match (succession.fitness(group.id, follower).err()?, follower.sending) {
+            (_, Some(snapshot)) => Some(Stage::Copying { node, sent: snapshot.sent, total: snapshot.total }),
+            (Unfit::Behind(entries), None) => Some(Stage::CatchingUp { node, entries }),
+            (Unfit::Silent | Unfit::Lost, None) => Some(Stage::Silent(node)),
+        }
+    };
+    // The new replicas have the highest ids, and matter most.
+    let mut followers = group.raft.followers();
+    followers.retain(|follower| !moving.remove.contains(&follower.replica));
+    followers.sort_unstable_by_key(|follower| std::cmp::Reverse(follower.replica));
+    Some(followers.iter().find_map(obstacle).unwrap_or(Stage::Switching))
 }

@@ -7,11 +7,21 @@
 //! unready whenever they take over the replicas of a dead one. No rule asks for another node to be ready, so nodes that
 //! start together never wait for each other in a cycle.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use wardlock_placement::{GroupId, NodeState, ReplicaId, ShardMap};
 
-use super::{Host, LEADER_TIMEOUT};
+use super::{
+    address_check::AddressCheck,
+    context::{Context, LEADER_TIMEOUT},
+    replicas::Replicas,
+};
 
 /// How far a ready replica may be behind its leader, beyond the time that a failover may take.
 const MAX_LAG: Duration = Duration::from_secs(5);
@@ -27,13 +37,26 @@ enum Obstacle {
     Growing,
 }
 
-impl Host {
+/// Answers the probes of this node.
+pub(super) struct Readiness {
+    cx: Arc<Context>,
+    replicas: Arc<Replicas>,
+    address: Arc<AddressCheck>,
+    /// Set when this node is ready for the first time.
+    was_ready: AtomicBool,
+}
+
+impl Readiness {
+    pub(super) fn new(cx: Arc<Context>, replicas: Arc<Replicas>, address: Arc<AddressCheck>) -> Readiness {
+        Readiness { cx, replicas, address, was_ready: AtomicBool::new(false) }
+    }
+
     /// Resolves when [`Self::not_ready`] has no reason.
-    pub async fn ready(&self) {
-        let mut followed = self.followed.subscribe();
+    pub(super) async fn ready(&self) {
+        let mut followed = self.replicas.followed.subscribe();
         loop {
             let map = followed.borrow_and_update().clone();
-            let first = self.obstacles(&map).into_iter().find_map(|(_, id)| self.group(id));
+            let first = self.obstacles(&map).into_iter().find_map(|(_, id)| self.cx.group(id));
             let mut news = first.map(|group| group.raft.leader_news());
             if self.not_ready().is_none() {
                 return;
@@ -44,26 +67,26 @@ impl Host {
                 _ = followed.changed() => {}
                 Some(()) = has_news => {}
                 // Other groups change without news.
-                () = tokio::time::sleep(self.parts.timing.heartbeat) => {}
+                () = tokio::time::sleep(self.cx.parts.timing.heartbeat) => {}
             }
         }
     }
 
     /// Why this node is not ready, for probes. `None` if it is.
-    pub fn not_ready(&self) -> Option<String> {
-        let map = self.followed.borrow().clone();
-        if let Some(why) = self.address_problem() {
+    pub(super) fn not_ready(&self) -> Option<String> {
+        let map = self.replicas.followed.borrow().clone();
+        if let Some(why) = self.address.address_problem() {
             return Some(why);
         }
         if map.shards().next().is_none() {
-            let awaited = self.awaited.borrow().as_ref().map_or_else(String::new, |why| format!(": {why}"));
+            let awaited = self.replicas.awaited.borrow().as_ref().map_or_else(String::new, |why| format!(": {why}"));
             return Some(format!("the cluster has no shards yet{awaited}"));
         }
-        if !self.is_found_by(&map) {
+        if !self.replicas.is_found_by(&map) {
             return Some("the shard map does not have this node's address and disk yet".to_owned());
         }
-        if self.gate.is_pending() {
-            return Some("this node does not have the policy of access control yet".to_owned());
+        if self.cx.gate.is_pending() {
+            return Some("this node does not have the access policy yet".to_owned());
         }
         let obstacles = self.obstacles(&map);
         let Some((worst, _)) = obstacles.iter().min() else {
@@ -83,11 +106,11 @@ impl Host {
         // A node that joins a cluster of one or two is the reason why its groups grow. A node that serves already
         // does not turn unready for that.
         let awaits_growth = !self.was_ready.load(Ordering::Relaxed)
-            && map.state(self.parts.node) == NodeState::Active
+            && map.state(self.cx.parts.node) == NodeState::Active
             && map.roster.aim.is_some_and(|aim| usize::from(aim) >= REDUNDANT)
             && map.active().count() >= REDUNDANT;
         let of_group = |(&id, group): (&GroupId, &wardlock_placement::Group)| {
-            let obstacle = match group.replicas.iter().find(|voter| voter.node == self.parts.node) {
+            let obstacle = match group.replicas.iter().find(|voter| voter.node == self.cx.parts.node) {
                 Some(voter) => self.obstacle(map, id, voter.id),
                 None => (awaits_growth && group.replicas.len() < REDUNDANT).then_some(Obstacle::Growing),
             };
@@ -104,12 +127,12 @@ impl Host {
         if map.is_moving(id, voter) && self.was_ready.load(Ordering::Relaxed) {
             return None;
         }
-        let Some(group) = self.group(id).filter(|group| group.replica_id == voter) else {
+        let Some(group) = self.cx.group(id).filter(|group| group.replica_id == voter) else {
             return Some(Obstacle::Lost);
         };
-        let failover = LEADER_TIMEOUT * self.parts.timing.election_max;
+        let failover = LEADER_TIMEOUT * self.cx.parts.timing.election_max;
         let is_older = |max_age| group.raft.caught_up().is_none_or(|at| at.elapsed() >= max_age);
-        match self.leader(&group) {
+        match self.cx.leader(&group) {
             // There is no leader during an election, also during that of a transfer.
             None => is_older(failover).then_some(Obstacle::NoLeader),
             Some(leader) if leader == voter => None,

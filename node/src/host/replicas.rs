@@ -1,220 +1,109 @@
-//! Opens, closes and erases this node's replicas, as the shard map says.
-//!
-//! # Invariants
-//! 1. A replica opens only on the disk that the map gives it to. So a node that has lost its data never answers for a
-//!    replica whose votes it has forgotten.
-//! 2. A replica never finds the data of another one: the [`Inventory`] names it before it opens, after the data of
-//!    the group's earlier replica is erased.
-//! 3. Data is erased only if a map on the disk says that its replica is gone. So an erasure that a crash interrupts is
-//!    finished at the next start, and the replica never opens again.
-//! 4. Only a replica of a group's first membership initializes the group. Any other would found a second one.
+//! Opens and closes this node's replicas. The [`keeper`] decides when.
+
+mod keeper;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use tokio::sync::watch;
-use wardlock_placement::{Birth, Disk, GroupId, Level, PLACEMENT, Replica, ReplicaId, ShardMap, founding_replicas};
-use wardlock_router::random;
-use wardlock_wire::raft::Payload;
+use wardlock_placement::{Disk, GroupId, PLACEMENT, Replica, ReplicaId, ShardMap};
 
-use super::{Host, HostError, deadlocks, gauges, placement_driver};
+use self::keeper::Keeper;
+use super::{HostError, context::Context, placement::PlacementLeader};
 use crate::{
-    disk::inventory::Inventory,
+    barrier::Barrier,
     group::{Group, Inbox, runner::Runner},
     hooks,
-    metrics::ShardMetrics,
-    raft::{
-        Raft,
-        network::Network,
-        store::{Store, run_blocking},
-    },
+    metrics::{self, ShardMetrics},
+    pacer::Pacer,
+    raft::{self, Raft, contacts::Contacts, network::Network, snapshot::Traffic, store::Store},
 };
 
 /// How long the other replicas of a new group leave it to the first one to initialize the group.
 const INITIALIZE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a removed node goes on. It may hear that its number is free again, and clients get its last answers.
-const FAREWELL: Duration = Duration::from_secs(3);
+const REMOVAL_GRACE: Duration = Duration::from_secs(3);
 
-/// The task that follows the map.
-pub(super) struct Keeper {
-    host: Arc<Host>,
-    inventory: Inventory,
-    /// The groups with data on the disk.
-    stored: BTreeSet<GroupId>,
+/// Opens and closes replicas, and has the parts that all of them share.
+pub(super) struct Replicas {
+    cx: Arc<Context>,
+    placement: Arc<PlacementLeader>,
+    config: Arc<raft::Config>,
+    barrier: Arc<Barrier>,
+    pacer: Arc<Pacer>,
+    pub(super) deliverers: Arc<hooks::Deliverers>,
+    pub(super) traffic: Arc<Traffic>,
+    /// Results of the calls to other nodes, for the log.
+    pub(super) contacts: Contacts,
+    /// The id of this node's disk, once the node has bootstrapped a cluster or found one.
+    pub(super) disk: OnceLock<Disk>,
+    /// The reason why a node with an empty disk has no cluster yet.
+    pub(super) awaited: watch::Sender<Option<String>>,
+    /// The last map by which all replicas here are opened and erased.
+    pub(super) followed: watch::Sender<Arc<ShardMap>>,
 }
 
-impl Keeper {
-    /// Reads the inventory and opens the placement group's replica, whose log may have a newer map.
-    pub(super) async fn start(host: Arc<Host>) -> Result<Keeper, HostError> {
-        let parts = &host.parts;
-        let logs = parts.log.groups().into_iter().filter(|id| !parts.log.group(*id).is_blank());
-        let stored: BTreeSet<GroupId> = logs.chain(parts.snapshots.groups()?).collect();
-        // Data without an inventory is of the first release, whose replicas never moved.
-        let disk = || Disk { birth: Birth(random::within(1..=u64::MAX)), is_original: !stored.is_empty() };
-        let fresh = || Inventory { disk: disk(), map: ShardMap::default(), replicas: BTreeMap::new() };
-        let inventory = Inventory::load(&parts.snapshots)?.unwrap_or_else(fresh);
-        let map = Arc::new(inventory.map.clone());
-        host.take_map(Arc::clone(&map));
-        host.announce(&map);
-        let mut keeper = Keeper { host, inventory, stored };
-        if map.is_founded() {
-            keeper.follow_group(&map, PLACEMENT).await?;
-        } else if keeper.inventory.disk.is_original {
-            keeper.open_first_placement().await?;
-        }
-        Ok(keeper)
-    }
-
-    /// Follows the map until the host stops.
-    pub(super) async fn run(mut self) {
-        // A replica that cannot be recovered must not look like an empty one, so the process stops.
-        if let Err(error) = self.follow_maps().await {
-            (self.host.parts.on_fatal)(&error.to_string());
-        }
-    }
-
-    async fn follow_maps(&mut self) -> Result<(), HostError> {
-        let is_new = !self.inventory.disk.is_original && !self.inventory.map.is_founded();
-        if is_new && self.host.may_found().await {
-            self.inventory.disk.is_original = true;
-            self.open_first_placement().await?;
-        }
-        self.host.awaited.send_replace(None);
-        self.save().await?;
-        self.host.disk.get_or_init(|| self.inventory.disk);
-        self.host.report_now.notify_one();
-        let mut maps = self.host.parts.maps.subscribe();
-        loop {
-            let map = Arc::clone(&maps.borrow_and_update());
-            self.host.announce(&map);
-            self.follow(&map).await?;
-            self.host.followed.send_replace(map);
-            if maps.changed().await.is_err() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Opens the placement group's replica before there is a map, if this node is one of its founders.
-    async fn open_first_placement(&mut self) -> Result<(), HostError> {
-        let parts = &self.host.parts;
-        // The log knows better than the configuration, which may have changed since the founding.
-        let logged = parts.log.group(PLACEMENT).entries().into_iter().find_map(|entry| match entry.payload {
-            Payload::Members(members) => Some(members),
-            _ => None,
+impl Replicas {
+    /// Opens the placement group's replica, if this node has one, and follows the map from then on.
+    pub(super) async fn start(cx: Arc<Context>, placement: Arc<PlacementLeader>) -> Result<Arc<Replicas>, HostError> {
+        let parts = &cx.parts;
+        let replicas = Arc::new(Replicas {
+            placement,
+            config: Arc::new(raft::config(&parts.timing).map_err(HostError::Timing)?),
+            barrier: Arc::new(Barrier::new(Arc::clone(&parts.transport), parts.timing.election_max)),
+            pacer: Arc::default(),
+            deliverers: hooks::Deliverers::new(
+                parts.webhooks.clone(),
+                parts.client.clone(),
+                Arc::clone(&parts.clock),
+                Arc::clone(&cx.gate),
+            ),
+            traffic: Arc::default(),
+            contacts: Contacts::default(),
+            disk: OnceLock::new(),
+            awaited: watch::Sender::default(),
+            followed: watch::Sender::default(),
+            cx: Arc::clone(&cx),
         });
-        let founders = match logged.or(parts.snapshots.load_meta(PLACEMENT)?.map(|meta| meta.members)) {
-            Some(members) => members.nodes.into_iter().map(|(id, node)| Replica { id, node }).collect(),
-            None if parts.start == super::Start::Join => Vec::new(),
-            None => founding_replicas(&parts.goal.founders().iter().copied().collect::<Vec<_>>()),
-        };
-        let Some(own) = founders.iter().find(|founder| founder.node == parts.node).map(|own| own.id) else {
-            return Ok(());
-        };
-        self.inventory.replicas.insert(PLACEMENT, own);
-        self.stored.insert(PLACEMENT);
-        self.save().await?;
-        self.host.open_group(PLACEMENT, own, founders).await
+        cx.spawn(Keeper::start(Arc::clone(&replicas)).await?.run());
+        cx.spawn(Arc::clone(&replicas.barrier).run());
+        cx.spawn(Arc::clone(&replicas.pacer).run());
+        Ok(replicas)
     }
 
-    async fn follow(&mut self, map: &ShardMap) -> Result<(), HostError> {
-        let is_news = map.version > self.inventory.map.version;
-        if is_news {
-            self.inventory.map = map.clone();
-            // One write for all new replicas that find no data.
-            for id in map.groups.keys().filter(|id| !self.stored.contains(id)) {
-                self.inventory.replicas.remove(id);
-                let own = self.own(map, *id);
-                self.inventory.replicas.extend(own.map(|own| (*id, own)));
-            }
-            self.save().await?;
-        }
-        for id in map.groups.keys() {
-            self.follow_group(map, *id).await?;
-        }
-        Ok(())
+    /// Whether the shard map has the right address and disk of this node. After a restart at another address it does
+    /// not, until the node is registered again.
+    pub(super) fn is_found_by(&self, map: &ShardMap) -> bool {
+        let birth = map.roster.births.get(&self.cx.parts.node);
+        let has_disk = self.disk.get().is_some_and(|disk| birth.map_or(disk.is_original, |birth| *birth == disk.birth));
+        has_disk && map.nodes.get(&self.cx.parts.node).is_some_and(|known| known.quic == self.cx.parts.addresses.quic)
     }
 
-    fn own(&self, map: &ShardMap, id: GroupId) -> Option<ReplicaId> {
-        map.own_replica(id, self.host.parts.node, self.inventory.disk)
-    }
-
-    /// `map` must be on the disk.
-    async fn follow_group(&mut self, map: &ShardMap, id: GroupId) -> Result<(), HostError> {
-        let (own, node, voters) = (self.own(map, id), self.host.parts.node, &map.groups[&id].replicas);
-        let running = self.host.groups.get(&id).map(|group| group.replica_id);
-        if running.is_some() && running == own {
-            return Ok(());
-        }
-        self.host.close_group(id).await;
-        if self.stored.contains(&id) {
-            let first = || voters.iter().find(|voter| voter.node == node).map(|voter| voter.id);
-            let owner = self.inventory.replicas.get(&id).copied().or_else(first);
-            let is_gone = map.replicas(id).all(|replica| Some(replica.id) != owner);
-            if is_gone || own.is_some() && own != owner {
-                self.erase(id).await?;
-            }
-        }
-        let Some(own) = own else { return Ok(()) };
-        if self.inventory.replicas.insert(id, own) != Some(own) {
-            self.save().await?;
-        }
-        self.stored.insert(id);
-        let is_founder = map.position(id) == 0 && voters.iter().any(|voter| voter.id == own);
-        self.host.open_group(id, own, if is_founder { voters.clone() } else { Vec::new() }).await
-    }
-
-    async fn erase(&mut self, id: GroupId) -> Result<(), HostError> {
-        let failed = |error: std::io::Error| HostError::Group { group: id, why: error.to_string() };
-        self.host.parts.log.group(id).erase().await.map_err(failed)?;
-        let snapshots = Arc::clone(&self.host.parts.snapshots);
-        run_blocking(move || snapshots.erase(id)).await.map_err(failed)??;
-        self.stored.remove(&id);
-        tracing::info!("the data of shard {id} is erased: its replica is no longer a member");
-        Ok(())
-    }
-
-    async fn save(&self) -> Result<(), HostError> {
-        let (inventory, snapshots) = (self.inventory.clone(), Arc::clone(&self.host.parts.snapshots));
-        let saved = run_blocking(move || inventory.save(&snapshots)).await;
-        Ok(saved.map_err(|error| HostError::Group { group: PLACEMENT, why: error.to_string() })??)
-    }
-}
-
-impl Host {
     /// Resolves when the cluster has removed this node, and its replicas are erased.
-    pub async fn removed(&self) {
-        let is_removed = |map: &Arc<ShardMap>| map.roster.removed.contains(&self.parts.node);
+    pub(super) async fn removed(&self) {
+        let is_removed = |map: &Arc<ShardMap>| map.roster.removed.contains(&self.cx.parts.node);
         let mut followed = self.followed.subscribe();
         loop {
-            // The host has the sender, so the wait does not fail.
+            // This struct has the sender, so the wait does not fail.
             drop(followed.wait_for(is_removed).await);
-            tokio::time::sleep(FAREWELL).await;
-            if is_removed(&self.map()) {
+            tokio::time::sleep(REMOVAL_GRACE).await;
+            if is_removed(&self.cx.map()) {
                 return;
             }
         }
     }
 
-    /// The groups with data on this node's disk.
-    pub fn stored_groups(&self) -> BTreeSet<GroupId> {
-        let log = &self.parts.log;
-        let logs = log.groups().into_iter().filter(|id| !log.group(*id).is_blank());
-        logs.chain(self.parts.snapshots.groups().into_iter().flatten()).collect()
-    }
-
     /// Passes a map to the node's client and its connections.
     fn announce(&self, map: &Arc<ShardMap>) {
-        if map.roster.level >= Level::ACCESS {
-            self.gate.expect_policy();
+        if map.roster.has_policy {
+            self.cx.gate.expect_policy();
         }
         if let Some(lineage) = map.lineage() {
-            self.parts.transport.restrict(lineage, map.roster.level);
+            self.cx.parts.transport.restrict(lineage, map.roster.level);
             // So the client needs no other node to learn the map, which matters most if there is no other node.
-            self.parts.client.update_map(Arc::clone(map));
+            self.cx.parts.client.update_map(Arc::clone(map));
         }
     }
 
@@ -226,11 +115,12 @@ impl Host {
         founders: Vec<Replica>,
     ) -> Result<(), HostError> {
         let failed = |why: String| HostError::Group { group: id, why };
-        let (log, snapshots) = (self.parts.log.group(id), Arc::clone(&self.parts.snapshots));
-        let opened = Store::open(log.clone(), snapshots, self.parts.maps.clone(), Arc::clone(&self.parts.on_fatal));
+        let (log, snapshots) = (self.cx.parts.log.group(id), Arc::clone(&self.cx.parts.snapshots));
+        let opened =
+            Store::open(log.clone(), snapshots, self.cx.parts.maps.clone(), Arc::clone(&self.cx.parts.on_fatal));
         let (store, replica) = opened.await.map_err(|error| failed(error.to_string()))?;
         let network = Network {
-            transport: Arc::clone(&self.parts.transport),
+            transport: Arc::clone(&self.cx.parts.transport),
             group: id,
             from: own,
             followers: Arc::default(),
@@ -246,17 +136,17 @@ impl Host {
             log,
             inbox: Arc::new(Inbox::default()),
             freshness: Arc::default(),
-            stop: self.stop.child_token(),
+            stop: self.cx.stop.child_token(),
             leader_view: Arc::default(),
         };
-        self.groups.insert(id, group.clone());
+        self.cx.groups.insert(id, group.clone());
         match id {
             PLACEMENT => self.run_placement(&group),
             _ => self.run_shard(&group),
         }
         // The group's first replica starts at once, so that it becomes the first leader.
         if let Some(is_first) = founders.first().map(|first| first.id == own) {
-            self.spawn_until(group.stop, async move {
+            self.cx.spawn_until(group.stop, async move {
                 if !is_first {
                     tokio::time::sleep(INITIALIZE_TIMEOUT).await;
                 }
@@ -267,42 +157,54 @@ impl Host {
     }
 
     fn run_placement(self: &Arc<Self>, group: &Group) {
-        let (raft, on_fatal) = (group.raft.clone(), Arc::clone(&self.parts.on_fatal));
-        self.spawn_until(group.stop.clone(), async move {
-            gauges::count_placement_leaders(raft).await;
+        let (raft, on_fatal) = (group.raft.clone(), Arc::clone(&self.cx.parts.on_fatal));
+        self.cx.spawn_until(group.stop.clone(), async move {
+            count_placement_leaders(raft).await;
             on_fatal("the placement group has stopped");
         });
-        self.spawn_until(group.stop.clone(), placement_driver::run(Arc::clone(self), group.clone()));
-        self.spawn_until(group.stop.clone(), deadlocks::run(Arc::clone(self), group.clone()));
+        self.placement.start(group);
     }
 
     fn run_shard(&self, group: &Group) {
         let (hooks, hook_changes) = watch::channel(None);
-        self.spawn_until(group.stop.clone(), hooks::run(Arc::clone(&self.deliverers), group.clone(), hook_changes));
+        self.cx.spawn_until(group.stop.clone(), hooks::run(Arc::clone(&self.deliverers), group.clone(), hook_changes));
         let runner = Runner {
             group: group.clone(),
-            clock: Arc::clone(&self.parts.clock),
+            clock: Arc::clone(&self.cx.parts.clock),
             barrier: Arc::clone(&self.barrier),
             pacer: Arc::clone(&self.pacer),
-            client: self.parts.client.clone(),
-            disk_low: Arc::clone(&self.parts.disk_low),
-            maps: self.parts.maps.subscribe(),
+            client: self.cx.parts.client.clone(),
+            disk_low: Arc::clone(&self.cx.parts.disk_low),
+            maps: self.cx.parts.maps.subscribe(),
             // The library's own leader lease: it refuses proposals after this silence.
-            quorum_timeout: self.parts.timing.election_max,
+            quorum_timeout: self.cx.parts.timing.election_max,
             metrics: ShardMetrics::new(group.id),
-            on_fatal: Arc::clone(&self.parts.on_fatal),
+            on_fatal: Arc::clone(&self.cx.parts.on_fatal),
             hooks,
-            gate: Arc::clone(&self.gate),
+            gate: Arc::clone(&self.cx.gate),
         };
-        self.tasks.spawn(runner.run());
+        self.cx.tasks.spawn(runner.run());
     }
 
     /// Stops a replica, if it runs. Afterwards it writes nothing more.
     async fn close_group(&self, id: GroupId) {
-        let Some((_, group)) = self.groups.remove(&id) else { return };
+        let Some((_, group)) = self.cx.groups.remove(&id) else { return };
         group.stop.cancel();
         if let Err(error) = group.raft.stop().await {
             tracing::warn!("group {id} did not stop cleanly: {error}");
+        }
+    }
+}
+
+/// Counts the leaderships of the placement group that begin or end here. For a shard, its runner does that. Returns
+/// when the group has stopped.
+async fn count_placement_leaders(raft: Raft) {
+    let (changes, mut leadership, mut known) = (metrics::leader_changes(PLACEMENT), raft.leadership(), None);
+    loop {
+        let own = leadership.current().own;
+        changes.increment(u64::from(std::mem::replace(&mut known, own) != own));
+        if !leadership.changed().await {
+            return;
         }
     }
 }

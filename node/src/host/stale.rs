@@ -16,12 +16,15 @@ use wardlock_machine::{Answer, Query};
 use wardlock_router::{Error, link::Replier};
 use wardlock_wire::{Refusal, Response};
 
-use super::Host;
-use crate::access::Caller;
-use crate::group::{
-    Freshness, Group,
-    freshness::{Admission, ProvenAge, StaleRead, TooStale},
-    range_check,
+use super::context::Context;
+use crate::{
+    access::Caller,
+    group::{
+        Freshness, Group,
+        freshness::{Admission, ProvenAge, StaleRead, TooStale},
+        range_check,
+    },
+    metrics::StaleMetrics,
 };
 
 /// How long one request for a proof may take.
@@ -34,9 +37,19 @@ const WAIT: Duration = Duration::from_secs(60);
 /// A request for a proof: when it was sent, and its answer.
 type ProofRequest = BoxFuture<'static, (Duration, Result<u64, Error>)>;
 
-impl Host {
+/// Answers the stale reads of all groups.
+pub(super) struct StaleReads {
+    cx: Arc<Context>,
+    metrics: StaleMetrics,
+}
+
+impl StaleReads {
+    pub(super) fn new(cx: Arc<Context>) -> StaleReads {
+        StaleReads { cx, metrics: StaleMetrics::default() }
+    }
+
     /// Answers now, or when the replica has proved to be as fresh as the caller wants.
-    pub(super) fn stale(
+    pub(super) fn answer(
         self: &Arc<Self>,
         group: &Group,
         query: Query,
@@ -48,7 +61,7 @@ impl Host {
             let why = "events are watched, and fences are checked by the leader: neither may be stale";
             return reply.send(Err(Refusal::Malformed(why.to_owned())));
         }
-        let arrived = self.parts.clock.now();
+        let arrived = self.cx.parts.clock.now();
         let bytes = query.size();
         let until = arrived + timeout.min(WAIT);
         let read = StaleRead { query, max_age_ms: max_age_ms.map(u64::from), arrived, until, reply };
@@ -59,22 +72,22 @@ impl Host {
         let needs_task = freshness.needs_task();
         drop(freshness);
         if needs_task {
-            self.spawn(prove(Arc::clone(self), group.clone()));
+            self.cx.spawn(prove(Arc::clone(self), group.clone()));
         }
         match admission {
             Admission::Now(read, age) => self.end(group, read, Ok(age)),
             Admission::Waits => {}
             Admission::Full(read) => {
-                self.stale_metrics.overloaded();
+                self.metrics.overloaded();
                 read.reply.send(Err(Refusal::Overloaded));
             }
         }
     }
 
     fn end(&self, group: &Group, read: StaleRead<Replier>, age: ProvenAge) {
-        self.stale_metrics.ended(age);
+        self.metrics.ended(age);
         let answered = age.map_err(|TooStale| Refusal::TooStale).and_then(|age_ms| {
-            let map = self.map();
+            let map = self.cx.map();
             let answer = group.replica.machine(|machine| {
                 let elsewhere = range_check::check_query(machine.range(), machine.epoch(), &map, &read.query);
                 let undecided = machine.query_blocked_by(&read.query).is_some();
@@ -95,8 +108,8 @@ impl Host {
 }
 
 /// Asks for proofs while reads need them.
-async fn prove(host: Arc<Host>, group: Group) {
-    let clock = Arc::clone(&host.parts.clock);
+async fn prove(reads: Arc<StaleReads>, group: Group) {
+    let clock = Arc::clone(&reads.cx.parts.clock);
     let (mut request, mut not_before): (Option<ProofRequest>, _) = (None, Duration::ZERO);
     loop {
         let mut progressed = pin!(group.replica.progressed.notified());
@@ -115,13 +128,13 @@ async fn prove(host: Arc<Host>, group: Group) {
             wake = Some(wake.map_or(not_before, |wake| wake.min(not_before)));
         }
         for (read, age) in ended {
-            host.end(&group, read, age);
+            reads.end(&group, read, age);
         }
         if is_done {
             return;
         }
         if asks {
-            request = Some(ask(&host, &group));
+            request = Some(ask(&reads, &group));
         }
         let answered = async {
             match &mut request {
@@ -149,8 +162,8 @@ async fn prove(host: Arc<Host>, group: Group) {
 }
 
 /// The time is taken before the request is sent.
-fn ask(host: &Host, group: &Group) -> ProofRequest {
-    let (client, id, asked) = (host.parts.client.clone(), group.id, host.parts.clock.now());
+fn ask(reads: &StaleReads, group: &Group) -> ProofRequest {
+    let (client, id, asked) = (reads.cx.parts.client.clone(), group.id, reads.cx.parts.clock.now());
     async move { (asked, client.read_index(id, PROOF_TIMEOUT).await) }.boxed()
 }
 

@@ -9,24 +9,29 @@ use super::Host;
 use crate::{group::Group, raft::replica::Replica};
 
 impl Host {
+    /// The number of hibernating groups that this node leads.
+    pub fn hibernating(&self) -> usize {
+        self.cx.groups.iter().filter(|group| group.raft.hibernates()).count()
+    }
+
     /// This node's replica of a group, for tests that compare replicas.
     pub fn replica(&self, group: GroupId) -> Option<Arc<Replica>> {
-        Some(Arc::clone(&self.groups.get(&group)?.replica))
+        Some(Arc::clone(&self.cx.groups.get(&group)?.replica))
     }
 
     /// The committed membership of a group, as the replica here knows it, for tests.
     pub fn membership(&self, group: GroupId) -> Option<Membership> {
-        self.groups.get(&group)?.raft.committed_members()
+        self.cx.groups.get(&group)?.raft.committed_members()
     }
 
     /// The current status of this node and its groups.
     pub fn status(&self) -> Status {
-        let map = self.map();
+        let map = self.cx.map();
         let mut groups: Vec<GroupStatus> =
-            self.groups.iter().map(|group| group_status(&group, self.leader(&group), &map)).collect();
+            self.cx.groups.iter().map(|group| group_status(&group, self.cx.leader(&group), &map)).collect();
         groups.sort_unstable_by_key(|status| status.group);
-        let vitals = Vitals { clock: self.parts.clock.wall(), ..(self.parts.vitals)() };
-        Status { node: self.parts.node, version: env!("CARGO_PKG_VERSION").to_owned(), groups, vitals }
+        let vitals = Vitals { clock: self.cx.parts.clock.wall(), ..(self.cx.parts.vitals)() };
+        Status { node: self.cx.parts.node, version: env!("CARGO_PKG_VERSION").to_owned(), groups, vitals }
     }
 }
 

@@ -6,16 +6,19 @@
 //! entries but those on their way. With any other successor the group may stand still for ever: one that never gets
 //! ready still answers its old leader, and while it does, no other replica is elected.
 
+mod drain;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
 
 use wardlock_placement::{GroupId, NodeId};
 use wardlock_wire::Refusal;
 
-use super::Host;
+use super::context::Context;
 use crate::{group::Group, raft::Voter};
 
 /// The successor must have answered a message that was sent at most this many heartbeats ago.
@@ -25,14 +28,14 @@ const TIMEOUT: u32 = 3;
 
 /// Where the logs of the groups that this node leads ended at its last two heartbeats.
 #[derive(Debug, Default)]
-pub(super) struct Ends {
+struct Ends {
     last: BTreeMap<GroupId, u64>,
     before: BTreeMap<GroupId, u64>,
 }
 
 impl Ends {
     /// Stores the ends at the next heartbeat.
-    pub(super) fn beat(&mut self, ends: BTreeMap<GroupId, u64>) {
+    fn beat(&mut self, ends: BTreeMap<GroupId, u64>) {
         self.before = std::mem::replace(&mut self.last, ends);
     }
 
@@ -64,7 +67,7 @@ impl fmt::Display for Unfit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Unfit::Lost => f.write_str("has lost its log: try again when it has a new replica"),
-            Unfit::Silent => f.write_str("does not answer the shard's leader: see whether it runs, and try again"),
+            Unfit::Silent => f.write_str("does not answer the shard's leader: check that it is running, and try again"),
             Unfit::Behind(entries) => write!(f, "lacks {entries} entries of the shard's log: try again in a while"),
         }
     }
@@ -94,20 +97,37 @@ fn fittest(voters: &[Voter], ended: Option<u64>, heartbeat: Duration, turn: usiz
     able.get(turn % able.len()).map(|voter| **voter)
 }
 
-impl Host {
+/// Transfers the leaderships of this node.
+pub(super) struct Succession {
+    cx: Arc<Context>,
+    ends: Mutex<Ends>,
+    /// Set when this node stops. From then on it takes no leadership.
+    draining: AtomicBool,
+}
+
+impl Succession {
+    pub(super) fn new(cx: Arc<Context>) -> Succession {
+        Succession { cx, ends: Mutex::default(), draining: AtomicBool::new(false) }
+    }
+
+    /// Notes where the logs of the groups that this node leads end at a heartbeat.
+    pub(super) fn beat(&self, ends: BTreeMap<GroupId, u64>) {
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner).beat(ends);
+    }
+
     fn ended(&self, group: GroupId) -> Option<u64> {
-        self.ends.lock().unwrap_or_else(std::sync::PoisonError::into_inner).ended(group)
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner).ended(group)
     }
 
     /// Whether a follower answers and has caught up.
     pub(super) fn fitness(&self, group: GroupId, follower: &Voter) -> Result<u64, Unfit> {
-        judge(follower, self.ended(group), self.parts.timing.heartbeat)
+        judge(follower, self.ended(group), self.cx.parts.timing.heartbeat)
     }
 
     /// Hands a group to the fittest of these nodes. False: none is fit now, and nothing has happened.
     pub(super) async fn hand_to_fittest(&self, group: &Group, among: &BTreeSet<NodeId>, turn: usize) -> bool {
         let voters: Vec<Voter> = group.raft.voters().into_iter().filter(|voter| among.contains(&voter.node)).collect();
-        let Some(next) = fittest(&voters, self.ended(group.id), self.parts.timing.heartbeat, turn) else {
+        let Some(next) = fittest(&voters, self.ended(group.id), self.cx.parts.timing.heartbeat, turn) else {
             return false;
         };
         group.raft.transfer_to(next.replica).await
@@ -115,7 +135,7 @@ impl Host {
 
     /// Hands a group to this node, or returns the reason why not and what to do.
     pub(super) async fn hand_to(&self, group: &Group, to: NodeId) -> Result<(), Refusal> {
-        let heartbeat = self.parts.timing.heartbeat;
+        let heartbeat = self.cx.parts.timing.heartbeat;
         let refused = |why: &dyn fmt::Display| Err(Refusal::NotAllowed(format!("node {to} {why}")));
         let mut timeout = TIMEOUT;
         loop {
@@ -123,11 +143,11 @@ impl Host {
                 let leader = group.raft.leadership().current().leader;
                 return Err(Refusal::NotLeader { hint: leader.and_then(|leader| group.raft.node_of(leader)) });
             }
-            if to == self.parts.node {
+            if to == self.cx.parts.node {
                 return Ok(());
             }
             if !self.accepts_leadership(to).await {
-                return refused(&"takes no leadership now: it does not answer, or it is stopping");
+                return refused(&"cannot become the leader now: it is unreachable, or it is stopping");
             }
             let voters = group.raft.voters();
             let Some(voter) = voters.iter().filter(|voter| voter.node == to).max_by_key(|voter| voter.replica) else {

@@ -11,7 +11,7 @@ use std::{
 
 use wardlock_placement::{GroupId, NodeId};
 
-use super::Host;
+use super::{context::Context, replicas::Replicas};
 use crate::raft::contacts::Tally;
 
 /// How often the counters are read.
@@ -24,30 +24,27 @@ const CALM: Duration = Duration::from_secs(5);
 const REMINDER: Duration = Duration::from_secs(60);
 
 /// Reads the counters until the host stops.
-pub(super) async fn run(host: Arc<Host>) {
+pub(super) async fn run(cx: Arc<Context>, replicas: Arc<Replicas>) {
     let mut troubles: BTreeMap<NodeId, Trouble> = BTreeMap::new();
     let (mut lost, mut logged) = (BTreeMap::new(), Duration::ZERO);
     let mut timer = tokio::time::interval(PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         timer.tick().await;
-        let now = host.parts.clock.now();
-        for (node, contact) in host.contacts.all() {
+        let now = cx.parts.clock.now();
+        for (node, contact) in replicas.contacts.all() {
             let (tally, why) = contact.take();
             let Some(line) = troubles.entry(node).or_default().update(now, tally) else { continue };
             match line {
-                Line::Begins => tracing::warn!("replicas on node {node} decline calls or leave them unanswered: {why}"),
+                Line::Begins => tracing::warn!("replicas on node {node} reject calls or do not answer them: {why}"),
                 Line::Lasts(failed) => {
-                    tracing::warn!(
-                        failed,
-                        "replicas on node {node} still decline calls or leave them unanswered: {why}"
-                    );
+                    tracing::warn!(failed, "replicas on node {node} still reject calls or do not answer them: {why}");
                 }
                 Line::Ends(failed) => tracing::info!(failed, "replicas on node {node} answer again"),
             }
         }
-        host.traffic.drop_abandoned();
-        let now_lost = host.lost_logs();
+        replicas.traffic.drop_abandoned();
+        let now_lost = lost_logs(&cx);
         if now_lost != lost || !now_lost.is_empty() && now.saturating_sub(logged) >= REMINDER {
             logged = now;
             for (node, groups) in &now_lost {
@@ -66,17 +63,15 @@ pub(super) async fn run(host: Arc<Host>) {
     }
 }
 
-impl Host {
-    /// The nodes that lack entries which they acknowledged to this node, with the groups concerned.
-    fn lost_logs(&self) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
-        let mut lost: BTreeMap<NodeId, BTreeSet<GroupId>> = BTreeMap::new();
-        for group in self.leading() {
-            for voter in group.raft.voters().into_iter().filter(|voter| voter.lost) {
-                lost.entry(voter.node).or_default().insert(group.id);
-            }
+/// The nodes that lack entries which they acknowledged to this node, with the groups concerned.
+fn lost_logs(cx: &Context) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
+    let mut lost: BTreeMap<NodeId, BTreeSet<GroupId>> = BTreeMap::new();
+    for group in cx.leading() {
+        for voter in group.raft.voters().into_iter().filter(|voter| voter.lost) {
+            lost.entry(voter.node).or_default().insert(group.id);
         }
-        lost
     }
+    lost
 }
 
 /// The failures of the calls to one node.

@@ -3,19 +3,19 @@
 use metrics::{describe_counter, describe_gauge, describe_histogram};
 
 pub(super) fn describe() {
-    describe_gauge!("wardlock_build_info", "1, with the version of this program");
+    describe_gauge!("wardlock_build_info", "Always 1; the label is the version of this binary");
     describe_gauge!("wardlock_node_info", "1, with the number of this node");
     describe_gauge!("wardlock_server_is_leader", "1 if this node leads the shard and a majority answers it");
     describe_gauge!(
         "wardlock_shard_replicas",
         "Replicas that the shard should have, and that its leader finds present"
     );
-    describe_gauge!("wardlock_limit_used_ratio", "Part of a hard limit that is in use, where it is fullest");
+    describe_gauge!("wardlock_limit_used_ratio", "Fraction of a hard limit that is in use, in the fullest shard");
     describe_gauge!(
         "wardlock_oldest_seconds",
         "Age of the oldest wait, contended grant, prepared transaction and move"
     );
-    describe_gauge!("wardlock_cluster_level", "Level of messages and snapshots that all nodes read");
+    describe_gauge!("wardlock_cluster_level", "Cluster version: the message and snapshot formats that all nodes read");
     describe_gauge!(
         "wardlock_replica_moves",
         "Shards whose replicas move, or need to and cannot; on the placement leader"
@@ -36,7 +36,7 @@ pub(super) fn describe() {
     describe_histogram!("wardlock_proposal_commands_entries", "Commands in one log entry");
     describe_histogram!(
         "wardlock_session_keepalive_margin_ratio",
-        "Part of a session's TTL that was left at a keep-alive"
+        "Fraction of a session's TTL that was left at a keep-alive"
     );
     describe_counter!("wardlock_fence_checks_total", "Fencing tokens checked, by result");
     describe_counter!("wardlock_stale_reads_total", "Stale reads, by result");
@@ -67,10 +67,7 @@ pub(super) fn describe() {
     );
     describe_gauge!("wardlock_watchers", "Open watches at this gateway");
     describe_histogram!("wardlock_watch_lag_seconds", "Time from a change to its delivery to a watch, by wall clocks");
-    describe_counter!(
-        "wardlock_watch_resets_total",
-        "Watches that started anew because events were missing, by reason"
-    );
+    describe_counter!("wardlock_watch_resets_total", "Watches that restarted because events were missing, by reason");
     describe_counter!("wardlock_webhook_deliveries_total", "Attempts to deliver to webhook targets, by result");
     describe_histogram!(
         "wardlock_webhook_lag_seconds",
@@ -86,10 +83,10 @@ pub(super) fn describe() {
     describe_gauge!("wardlock_lock_waiters", "Queued requests in the shards that this node leads");
     describe_gauge!("wardlock_sessions", "Open sessions in the shards that this node leads");
     describe_counter!("wardlock_session_expired_total", "Sessions that ended, by reason");
-    describe_gauge!("wardlock_cert_expiry_timestamp_seconds", "Unix time at which this process's certificate ends");
+    describe_gauge!("wardlock_cert_expiry_timestamp_seconds", "Unix time at which this process's certificate expires");
     describe_gauge!(
         "wardlock_client_cert_expiry_timestamp_seconds",
-        "Unix time at which the first certificate of the connected clients ends"
+        "Unix time at which the first certificate of the connected clients expires"
     );
     describe_gauge!(
         "wardlock_cert_renewal_timestamp_seconds",

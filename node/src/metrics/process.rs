@@ -18,7 +18,7 @@ pub(super) fn render(started: SystemTime) -> String {
     let most = getrlimit(Resource::Nofile).current.map(|most| most as f64);
     let started = started.duration_since(SystemTime::UNIX_EPOCH).ok().map(|since| since.as_secs_f64());
     let metrics = [
-        ("process_cpu_seconds_total", "counter", "Processor time of all threads", cpu),
+        ("process_cpu_seconds_total", "counter", "CPU time of all threads", cpu),
         ("process_resident_memory_bytes", "gauge", "Memory in RAM", resident_bytes()),
         ("process_open_fds", "gauge", "Open files and sockets", open),
         ("process_max_fds", "gauge", "Limit of open files and sockets", most),

@@ -163,7 +163,7 @@ async fn check(endpoint: &Endpoint, settings: &Settings, map: &ShardMap) -> Resu
 
 fn taken(settings: &Settings, address: &str) -> String {
     format!(
-        "node {} runs already, at {address}; a further node needs its own number and an empty data directory",
+        "node {} runs already, at {address}; another node needs its own number and an empty data directory",
         settings.node
     )
 }

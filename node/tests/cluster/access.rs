@@ -20,8 +20,8 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 use tokio::time::sleep;
-use wardlock::{access::token, clock::Clock};
 use wardlock_machine::{Command, Grant, Name, Outcome, SessionId, WallMs};
+use wardlock_node::{access::token, clock::Clock};
 use wardlock_router::{
     Client, DirectDialer, Error,
     http::{Gateway, GatewayInfo},

@@ -153,7 +153,7 @@ fn the_findings_of_a_router_reach_the_nodes_and_end_with_their_cause_or_their_ro
             assert_eq!(reported(3).await, ["full"]);
         };
         tokio::select! {
-            () = client.clone().report_findings(&findings) => unreachable!("it never returns"),
+            () = findings.report(client.clone()) => unreachable!("it never returns"),
             () = while_it_runs => {}
         }
         assert!(reported(11).await.is_empty());

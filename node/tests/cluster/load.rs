@@ -11,11 +11,11 @@ use std::{
 
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
-use wardlock::{
+use wardlock_machine::*;
+use wardlock_node::{
     group::leader::{Leader, Read, Recipient},
     metrics::ShardMetrics,
 };
-use wardlock_machine::*;
 use wardlock_placement::GroupId;
 use wardlock_router::link::{Replier, ReplySink};
 use wardlock_wire::{Refusal, Response};

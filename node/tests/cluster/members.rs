@@ -10,8 +10,8 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep};
-use wardlock::disk::log::{Options, SharedLog};
 use wardlock_machine::{Outcome, SessionId};
+use wardlock_node::disk::log::{Options, SharedLog};
 use wardlock_placement::{GroupId, NodeId, NodeState, Order, PLACEMENT, ShardMap, hash_name};
 use wardlock_router::{Client, Error, client::OrderError, link::memory::LinkConditions};
 use wardlock_sim::disk::Call;
@@ -334,7 +334,7 @@ fn a_change_of_placement_that_a_node_cannot_read_stops_its_process() {
         let log: SharedLog = log_support::start(&disk, Options::default());
         let last = log.group(PLACEMENT).entries().last().expect("it has entries").pos;
         let mut unknown = log_support::entry(last.term, last.index + 1, 0);
-        unknown.payload = openraft::EntryPayload::Normal(wardlock::raft::types::Proposal(vec![100].into()));
+        unknown.payload = openraft::EntryPayload::Normal(wardlock_node::raft::types::Proposal(vec![100].into()));
         log_support::append(&mut log.group(PLACEMENT), vec![unknown]).await.expect("it is written");
         log.close();
         sleep(Duration::from_secs(1)).await;

@@ -181,7 +181,7 @@ fn the_log_is_truncated_by_its_size_and_an_idle_group_writes_no_snapshots() {
 
 /// The term of each group, as each node reports it.
 fn terms(cluster: &Cluster) -> BTreeMap<(NodeId, GroupId), u64> {
-    let of = |(node, (host, _)): (&NodeId, &(Arc<wardlock::host::Host>, _))| {
+    let of = |(node, (host, _)): (&NodeId, &(Arc<wardlock_node::host::Host>, _))| {
         let groups = host.status().groups;
         groups.into_iter().map(|status| ((*node, status.group), status.term)).collect::<Vec<_>>()
     };

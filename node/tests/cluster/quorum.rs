@@ -4,8 +4,8 @@ use std::{cell::Cell, sync::Arc, time::Duration};
 
 use crate::support::{Cluster, TIMEOUT, acquire, holder_count, key, lock_request, open_session, paused};
 use tokio::time::{Instant, sleep};
-use wardlock::{disk::log::SharedLog, host::Host};
 use wardlock_machine::{Answer, Command, Millis, Outcome, Query};
+use wardlock_node::{disk::log::SharedLog, host::Host};
 use wardlock_placement::NodeId;
 use wardlock_wire::{Body, Response};
 

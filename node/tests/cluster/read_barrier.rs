@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::Membership;
-use wardlock::{
+use wardlock_node::{
     barrier::{Round, Standing, stands},
     raft::types::ReplicaNode,
 };

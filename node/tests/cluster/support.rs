@@ -16,7 +16,10 @@ use tokio::{
     sync::watch,
     time::Instant,
 };
-use wardlock::{
+use wardlock_machine::{
+    Acquire, Answer, ClientInfo, Command, Key, Metadata, Millis, Name, Outcome, Query, SessionId, WallMs,
+};
+use wardlock_node::{
     clock::Clock,
     config::Timing,
     disk::{
@@ -24,9 +27,6 @@ use wardlock::{
         snapshots::Snapshots,
     },
     host::{Host, HostService, Parts, Start},
-};
-use wardlock_machine::{
-    Acquire, Answer, ClientInfo, Command, Key, Metadata, Millis, Name, Outcome, Query, SessionId, WallMs,
 };
 use wardlock_placement::{Goal, GroupId, NodeId, ShardMap};
 use wardlock_router::{
@@ -120,7 +120,7 @@ pub struct Cluster {
     pub calls: Arc<CallCounts>,
     pub hosts: BTreeMap<NodeId, (Arc<Host>, SharedLog)>,
     /// Gets the reason why a node's process would stop.
-    pub on_fatal: wardlock::disk::OnFatal,
+    pub on_fatal: wardlock_node::disk::OnFatal,
 }
 
 impl Cluster {
@@ -190,7 +190,7 @@ impl Cluster {
             disk_low: Arc::new(|| false),
             on_fatal: Arc::clone(&self.on_fatal),
             maps: watch::Sender::new(Arc::new(ShardMap::default())),
-            webhooks: wardlock::hooks::Settings::default(),
+            webhooks: wardlock_node::hooks::Settings::default(),
             vitals: Arc::new(wardlock_wire::Vitals::default),
         })
         .await

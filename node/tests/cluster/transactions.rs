@@ -205,7 +205,7 @@ fn a_new_leader_applies_the_decision() {
             let since = coordinator.begin(puts(&paths[0])).await;
             coordinator.prepare(puts(&paths[1])).await;
             let of = owner(&client, &paths[usize::from(decided_first)]);
-            let leads = |node, host: &wardlock::host::Host| {
+            let leads = |node, host: &wardlock_node::host::Host| {
                 host.status().groups.iter().any(|group| group.group == of && group.leader == Some(node))
             };
             let leader = cluster.hosts.iter().find(|(node, (host, _))| leads(**node, host)).map(|(node, _)| *node);

@@ -12,7 +12,7 @@ use openraft::{
     type_config::TypeConfigExt,
 };
 use redb::{Database, ReadableTable, TableDefinition};
-use wardlock::{
+use wardlock_node::{
     disk::{
         log::{JournalError, OpenError, Options, SharedLog},
         snapshots::{SnapshotError, Snapshots},
@@ -120,7 +120,7 @@ fn a_snapshot_is_saved_only_when_the_truncation_before_it_is_durable() {
 
         log.group(A).truncate_after(Some(id(1, 3))).await.unwrap();
         let installing = tokio::spawn(async move {
-            let meta = wardlock::raft::types::SnapshotMeta { last_log_id: Some(id(2, 7)), ..Default::default() };
+            let meta = wardlock_node::raft::types::SnapshotMeta { last_log_id: Some(id(2, 7)), ..Default::default() };
             let data = SnapshotData::Received(wardlock_machine::Machine::new().snapshot().into());
             store.install_snapshot(&meta, data).await
         });

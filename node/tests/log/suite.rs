@@ -13,7 +13,7 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine},
     testing::log::{StoreBuilder, Suite},
 };
-use wardlock::{
+use wardlock_node::{
     disk::log::GroupLog,
     raft::types::{LogId, SnapshotMeta, StoredMembership, Types},
 };

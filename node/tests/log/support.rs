@@ -4,7 +4,7 @@
 use std::{io, sync::Arc};
 
 use openraft::{EntryPayload, RaftLogReader, storage::RaftLogStorage, type_config::TypeConfigExt};
-use wardlock::{
+use wardlock_node::{
     disk::{
         OnFatal,
         log::{GroupLog, LogWriter, OpenError, Options, SharedLog},

@@ -195,3 +195,20 @@ fn a_policy_follows_its_predecessor_and_raises_the_level() {
     assert_eq!(placement.map(), &map, "clients need no new map for new rules");
     assert_eq!(Placement::restore(&placement.snapshot()), Ok(placement));
 }
+
+#[test]
+fn a_level_above_access_does_not_imply_a_policy() {
+    let mut placement = Placement::default();
+    let found = Change::FoundCluster { hash_key: HashKey::default(), incarnation: 1, placement: vec![NodeId(1)] };
+    placement.apply(found).unwrap();
+    assert_eq!(placement.apply(Change::Raise { level: Level::ACCESS }), Err(Rejected::Level));
+    placement.apply(Change::Raise { level: Level(4) }).unwrap();
+    let decoded = |placement: &Placement| Placement::restore(&placement.snapshot()).unwrap().map().clone();
+    let before = decoded(&placement);
+    assert_eq!((before.roster.level, before.roster.has_policy), (Level(4), false));
+
+    placement.apply(Change::SetPolicy(StoredPolicy { version: 1, data: vec![7] })).unwrap();
+    let after = decoded(&placement);
+    assert_eq!((after.roster.level, after.roster.has_policy), (Level(4), true));
+    assert!(after.version > before.version, "nodes and clients learn of the first policy by a new map");
+}

@@ -41,16 +41,19 @@ impl fmt::Display for Obstacle {
         match self {
             Obstacle::NoLeader => f.write_str("no leader: `wardlock doctor` says why"),
             Obstacle::NoSpare(node) => {
-                write!(f, "no other node can take the replica of node {node}: let a node join, or start a silent one")
+                write!(
+                    f,
+                    "no other node can take the replica of node {node}: let a node join, or start an unreachable one"
+                )
             }
             Obstacle::SeveralSilent(node) => write!(
                 f,
-                "node {node} is not replaced while other nodes are silent, too: start them, or use `wardlock cluster \
+                "node {node} is not replaced while other nodes are unreachable, too: start them, or use `wardlock cluster \
                  remove {node}`"
             ),
-            Obstacle::NoRoom => f.write_str("more replicas need more nodes that answer: start the silent ones"),
+            Obstacle::NoRoom => f.write_str("more replicas need more nodes that answer: start the unreachable ones"),
             Obstacle::NoMajority => {
-                f.write_str("the replicas that would stay have no majority: start the silent nodes")
+                f.write_str("the replicas that would stay have no majority: start the unreachable nodes")
             }
         }
     }

@@ -96,7 +96,7 @@ async fn look_up<D: Directory>(zone: &Zone, directory: &D, question: &Question) 
     match found {
         Ok(Some(found)) => found,
         Ok(None) => refused(ResponseCode::NXDomain),
-        Err(error) if error.is_about_access() => refused(ResponseCode::Refused),
+        Err(error) if error.is_access_error() => refused(ResponseCode::Refused),
         Err(error) => {
             tracing::debug!("a lookup of {name} failed: {error}");
             refused(ResponseCode::ServFail)
@@ -110,7 +110,7 @@ async fn look_up_service<D: Directory>(
     question: &Question,
     service: &str,
 ) -> Result<Option<RecordSet>, Error> {
-    let Ok(key) = wardlock_machine::Name::new(service) else { return Ok(None) };
+    let Ok(key) = wardlock_protocol::Name::new(service) else { return Ok(None) };
     let Some(found) = directory.service(key).await? else {
         // A resolver that asks label by label takes NXDOMAIN to mean that there are no names below this one (RFC 8020).
         return Ok(is_protocol(service).then(RecordSet::default));
@@ -125,7 +125,7 @@ async fn look_up_instance<D: Directory>(
     service: &str,
     instance: &str,
 ) -> Result<Option<RecordSet>, Error> {
-    let (Ok(key), Ok(id)) = (wardlock_machine::Name::new(service), wardlock_machine::Name::new(instance)) else {
+    let (Ok(key), Ok(id)) = (wardlock_protocol::Name::new(service), wardlock_protocol::Name::new(instance)) else {
         return Ok(None);
     };
     let Some(found) = directory.instance(key, id).await? else { return Ok(None) };

@@ -1,35 +1,33 @@
 //! The cluster as a source of services, by stale reads of limited age.
 
-use wardlock_machine::{Answer, InstanceView, Key, Name, Query};
+use wardlock_protocol::{Answer, InstanceView, Key, Name, Query};
 
 use super::{Directory, INSTANCES, InstanceRecord, MAX_AGE, TIMEOUT};
-use crate::{Client, Error, client::unpack::unpack, random};
+use crate::{Client, Error, random};
 
 impl Directory for Client {
     async fn service(&self, service: Name) -> Result<Option<Vec<InstanceRecord>>, Error> {
         let key = Key::service(service);
         // A new seed for each query, so that clients that take the first record choose each instance by its weight.
         let sample = Query::Sample { key: key.clone(), count: INSTANCES, seed: random::any() };
-        let drawn = unpack!(Answer::Sample, self.read_recent(sample).await?)?;
+        let Answer::Sample(drawn) = read_recent(self, sample).await? else { return Err(unexpected()) };
         if !drawn.is_empty() {
             return Ok(Some(drawn.into_iter().map(InstanceRecord::from).collect()));
         }
         let all = Query::Service { key, healthy: false, tag: None, after: None, limit: 1 };
-        let page = unpack!(Answer::Service, self.read_recent(all).await?)?;
+        let Answer::Service(page) = read_recent(self, all).await? else { return Err(unexpected()) };
         Ok((page.total > 0).then(Vec::new))
     }
 
     async fn instance(&self, service: Name, instance: Name) -> Result<Option<InstanceRecord>, Error> {
         let query = Query::Instance { key: Key::service(service), instance };
-        let found = unpack!(Answer::Instance, self.read_recent(query).await?)?;
+        let Answer::Instance(found) = read_recent(self, query).await? else { return Err(unexpected()) };
         Ok(found.map(InstanceRecord::from))
     }
 }
 
-impl Client {
-    async fn read_recent(&self, query: Query) -> Result<Answer, Error> {
-        self.read_stale(query, Some(MAX_AGE), TIMEOUT).await.map(|(answer, _)| answer)
-    }
+async fn read_recent(client: &Client, query: Query) -> Result<Answer, Error> {
+    client.raw().read_stale(query, Some(MAX_AGE), TIMEOUT).await.map(|(answer, _)| answer)
 }
 
 impl From<InstanceView> for InstanceRecord {
@@ -37,4 +35,8 @@ impl From<InstanceView> for InstanceRecord {
         let (instance, spec) = (view.instance.as_str().to_owned(), view.spec);
         InstanceRecord { instance, address: spec.address, port: spec.port, weight: spec.weight }
     }
+}
+
+fn unexpected() -> Error {
+    Error::Malformed("unexpected response from a node: the answer to another query".into())
 }

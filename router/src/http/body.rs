@@ -3,11 +3,15 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, HeaderValue, header};
 use http_body_util::BodyExt;
 use hyper::body::Body;
 
-use super::{handlers::config, problem::Problem};
+use crate::api::{
+    Code, Problem,
+    handlers::config,
+    media_type::{essence, is_document},
+};
 
 /// The time that a body may take to arrive, after its headers.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +27,7 @@ pub(crate) async fn read<R: Body<Data = Bytes>>(body: R, limit: usize) -> Result
         let mut all = BytesMut::new();
         while let Some(frame) = body.frame().await {
             let Ok(frame) = frame else {
-                return Err(Problem::invalid("incomplete-body", "the connection ended within the body").malformed());
+                return Err(Code::IncompleteBody.because("the connection closed before the end of the body"));
             };
             let Ok(data) = frame.into_data() else { continue };
             if first.len() + all.len() + data.len() > limit {
@@ -40,7 +44,7 @@ pub(crate) async fn read<R: Body<Data = Bytes>>(body: R, limit: usize) -> Result
     };
     tokio::time::timeout(BODY_TIMEOUT, collect).await.unwrap_or_else(|_| {
         let detail = "the body took more than 10 s to arrive";
-        Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "The request took too long", detail))
+        Err(Code::RequestTimeout.because(detail))
     })
 }
 
@@ -62,4 +66,41 @@ pub(crate) async fn discard<R: Body<Data = Bytes>>(headers: &HeaderMap, body: R)
     };
     // The request is refused in any case.
     let _ = tokio::time::timeout(BODY_TIMEOUT, all).await;
+}
+
+/// Refuses a body whose type is neither JSON nor text. `fetch` sends strings as text/plain.
+pub(crate) fn check_type(headers: &HeaderMap) -> Result<(), Problem> {
+    let is_text =
+        |given: &HeaderValue| matches!(&*essence(given.to_str().unwrap_or_default()), "text/plain" | "text/json");
+    if headers.get(header::CONTENT_TYPE).is_none_or(|given| is_document(given) || is_text(given)) {
+        return Ok(());
+    }
+    let detail = "send the body as application/json";
+    let problem = Code::UnsupportedMediaType.because(detail);
+    Err(problem.asking(header::ACCEPT, "application/json"))
+}
+
+/// Refuses compressed and partial bodies. Otherwise compressed bytes, or a part in place of the whole, could be stored
+/// as a value.
+pub(crate) fn check_whole(headers: &HeaderMap) -> Result<(), Problem> {
+    if headers.contains_key(header::CONTENT_RANGE) {
+        let detail = "the header Content-Range marks the body as a part: send the whole body, without this header";
+        return Err(Code::PartialBody.because(detail));
+    }
+    if !codings(headers, header::CONTENT_ENCODING).all(|coding| coding.eq_ignore_ascii_case("identity")) {
+        let detail = "send the body uncompressed, without the header Content-Encoding";
+        let problem = Code::UnsupportedEncoding.because(detail);
+        return Err(problem.asking(header::ACCEPT_ENCODING, "identity"));
+    }
+    if !codings(headers, header::TRANSFER_ENCODING).all(|coding| coding.eq_ignore_ascii_case("chunked")) {
+        let detail = "Transfer-Encoding can only be chunked";
+        return Err(Code::UnsupportedTransfer.because(detail));
+    }
+    Ok(())
+}
+
+/// The members of a header's list. A line that is not ASCII counts as an unknown member.
+fn codings(headers: &HeaderMap, name: header::HeaderName) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(name).into_iter();
+    lines.flat_map(|line| line.to_str().unwrap_or("?").split(',')).map(str::trim).filter(|coding| !coding.is_empty())
 }

@@ -10,21 +10,20 @@
 
 use std::{future::Future, time::Duration};
 
-use axum::response::Response;
+use axum_core::response::Response;
 use bytes::Bytes;
 use http::Method;
 use hyper::body::Body;
 use tokio::{net::TcpListener, time::Instant};
 
 use crate::{
-    http::{
-        Gateway, Health, ServerConfig,
-        backend::Backend,
-        callers::Visitor,
+    api::{
+        Backend, NO_OP, Route,
         capacity::Capacity,
-        path::{self, Route, Unroutable},
-        problem::Problem,
-        reply::Reply,
+        path::{self, Unroutable},
+    },
+    http::{
+        Gateway, ServerConfig, Visitor, respond,
         server::{self, RequestHandler},
     },
     open_files,
@@ -64,16 +63,15 @@ impl<B: Backend> RequestHandler for Probes<B> {
     ) -> Response {
         let started = Instant::now();
         let route = probe(request.method(), request.uri().path());
-        let op = route.as_ref().map_or("none", Route::op);
-        let reply = match route {
-            Ok(Route::Livez) => Reply::ok(&Health { status: "alive" }),
-            Ok(Route::Readyz) => self.0.ready(),
-            Ok(Route::Metrics) => Ok(Reply::metrics((self.0.info().metrics)())),
+        let (api, op) = (self.0.api(), route.as_ref().map_or(NO_OP, Route::op));
+        let response = respond(match route {
+            Ok(Route::Livez) => api.liveness(),
+            Ok(Route::Readyz) => api.readiness(),
+            Ok(Route::Metrics) => Ok(api.metrics()),
             Ok(_) => Err(Unroutable::NotFound.into()),
-            Err(why) => Err(Problem::from(why)),
-        };
-        let response = Response::from(reply.unwrap_or_else(Reply::from));
-        self.0.record(op, response.status(), started);
+            Err(why) => Err(why.into()),
+        });
+        api.record(op, response.status(), started);
         response
     }
 

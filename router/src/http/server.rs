@@ -14,7 +14,7 @@
 //!    [`ServerConfig::drain`], then closes the rest.
 
 mod read_timer;
-mod slots;
+pub(crate) mod slots;
 mod stall;
 
 use std::{
@@ -26,11 +26,11 @@ use std::{
     time::Duration,
 };
 
-use axum::response::Response;
+use axum_core::response::Response;
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use http::{
-    HeaderValue, Request, StatusCode, Version,
+    HeaderValue, Request, Version,
     header::{CONNECTION, HOST},
 };
 use hyper::{
@@ -53,17 +53,18 @@ use wardlock_wire::access::Proof;
 use self::{read_timer::ReadTimer, slots::Slots, stall::Measured};
 use crate::{
     LogThrottle,
-    http::{Gateway, backend::Backend, callers::Visitor, capacity::Capacity, problem::Problem, sites::Sites},
+    api::{Backend, Code, Problem, capacity::Capacity},
+    http::{Gateway, Sites, Visitor},
     tls::{Fresh, Identity, PeerCertificate, TlsError, client_identity},
     webhook::Origin,
 };
 
-/// The most bytes of a request's head: the longest name with every byte escaped, and some headers. hyper allows 100
+/// Maximum size of a request's head: the longest name with every byte escaped, and some headers. hyper allows 100
 /// headers; another number would cost an allocation for each request.
 const HEAD_BYTES: usize = 16 * 1024;
 
 /// The requested length of the queue of connections that are not accepted yet. `net.core.somaxconn` limits it.
-const BACKLOG: i32 = 65_535;
+pub(crate) const BACKLOG: i32 = 65_535;
 
 /// The default maximum number of connections.
 pub const CONNECTIONS: usize = 50_000;
@@ -104,7 +105,7 @@ impl Default for ServerConfig {
     }
 }
 
-/// TLS that requires a client certificate of its own authority, or a token that the nodes accept. This type cannot be
+/// TLS that requires a client certificate of its own CA, or a token that the nodes accept. This type cannot be
 /// made in any other way, so a value proves that other clients stay out.
 #[derive(Clone, Debug)]
 pub struct MutualTls(Arc<Fresh<Handshakes>>);
@@ -117,7 +118,7 @@ struct Handshakes {
 }
 
 impl MutualTls {
-    /// TLS with this identity, for clients of its authority. If its files are replaced, new connections use the new
+    /// TLS with this identity, for clients of its CA. If its files are replaced, new connections use the new
     /// ones.
     pub fn new(identity: &Identity) -> Result<MutualTls, TlsError> {
         let config = Fresh::new(identity, |identity| {
@@ -127,14 +128,15 @@ impl MutualTls {
         Ok(MutualTls(Arc::new(config)))
     }
 
-    async fn accept(
+    /// With `takes_tokens`, a client may come without a certificate.
+    pub(crate) async fn accept(
         &self,
         stream: TcpStream,
         from: SocketAddr,
-        handler: &impl RequestHandler,
+        takes_tokens: bool,
     ) -> io::Result<(TlsStream<TcpStream>, Proof, Option<PeerCertificate>)> {
         let Handshakes { strict, lenient } = self.0.get().await;
-        let config = if handler.takes_tokens().await { lenient } else { strict };
+        let config = if takes_tokens { lenient } else { strict };
         let stream = TlsAcceptor::from(config).accept(stream).await?;
         let chain = stream.get_ref().1.peer_certificates();
         let proof = match chain.and_then(<[_]>::first) {
@@ -191,13 +193,13 @@ pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
 }
 
 /// A gateway with the rules that one listener has for browsers.
-struct GatewayHandler<B> {
+pub(super) struct GatewayHandler<B> {
     gateway: Gateway<B>,
     sites: Sites,
 }
 
 impl<B: Backend> GatewayHandler<B> {
-    fn new(gateway: Gateway<B>, config: &ServerConfig) -> Arc<GatewayHandler<B>> {
+    pub(super) fn new(gateway: Gateway<B>, config: &ServerConfig) -> Arc<GatewayHandler<B>> {
         Arc::new(GatewayHandler { gateway, sites: Sites::new(&config.origins, config.tls.is_some()) })
     }
 }
@@ -218,11 +220,11 @@ impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
     }
 
     async fn takes_tokens(&self) -> bool {
-        self.gateway.takes_tokens().await
+        self.gateway.api().takes_tokens().await
     }
 
     fn stop(&self) {
-        self.gateway.stopping().cancel();
+        self.gateway.api().stopping().cancel();
     }
 }
 
@@ -236,7 +238,7 @@ fn check_host<R>(request: &Request<R>) -> Result<(), Problem> {
         (Some(_), None) => "the Host header must be HOST or HOST:PORT",
         (Some(_), Some(_)) => "the request has more than one Host header",
     };
-    Err(Problem::new(StatusCode::BAD_REQUEST, "invalid-host", "Invalid Host header", detail))
+    Err(Code::InvalidHost.because(detail))
 }
 
 /// Serves until `shutdown` completes, then drains.
@@ -247,7 +249,7 @@ pub async fn serve<B: Backend>(
     config: ServerConfig,
 ) -> Result<(), ServeError> {
     check(listener.local_addr()?, config.tls.as_ref())?;
-    let regular = gateway.size_for(config.connections);
+    let regular = gateway.api().size_for(config.connections);
     listen(listener, GatewayHandler::new(gateway, &config), regular, shutdown, config).await;
     Ok(())
 }
@@ -341,18 +343,18 @@ async fn connection<A: RequestHandler>(
         tracing::debug!(%error, "TCP_NODELAY");
     }
     let visitor = |proof| Visitor { proof, address: Some(from.ip().to_canonical()) };
-    match tls {
-        None => exchange(stream, visitor(Proof::Local), None, handler, terms).await,
-        Some(tls) => match tokio::time::timeout(terms.timer.first, tls.accept(stream, from, &handler)).await {
-            Ok(Ok((stream, proof, certificate))) => tokio::select! {
-                () = exchange(stream, visitor(proof), certificate.as_ref(), handler, terms) => {}
-                Some(why) = OptionFuture::from(certificate.as_ref().map(PeerCertificate::ended)) => {
-                    tracing::debug!(%from, why, "closing a connection");
-                }
-            },
-            Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
-            Err(_) => tracing::debug!("a TLS handshake took too long"),
+    let Some(tls) = tls else { return exchange(stream, visitor(Proof::Local), None, handler, terms).await };
+    let handshake = async { tls.accept(stream, from, handler.takes_tokens().await).await };
+    let accepted = tokio::time::timeout(terms.timer.first, handshake).await;
+    match accepted {
+        Ok(Ok((stream, proof, certificate))) => tokio::select! {
+            () = exchange(stream, visitor(proof), certificate.as_ref(), handler, terms) => {}
+            Some(why) = OptionFuture::from(certificate.as_ref().map(PeerCertificate::ended)) => {
+                tracing::debug!(%from, why, "closing a connection");
+            }
         },
+        Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
+        Err(_) => tracing::debug!("a TLS handshake took too long"),
     }
 }
 

@@ -14,7 +14,7 @@
 //!
 //! Pages of allowed origins can also read the responses, by the Fetch standard's CORS protocol.
 
-use axum::{body::Body, response::Response};
+use axum_core::{body::Body, response::Response};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, StatusCode,
     header::{
@@ -25,8 +25,10 @@ use http::{
     request::Parts,
 };
 
-use super::problem::Problem;
-use crate::webhook::Origin;
+use crate::{
+    api::{Code, Problem},
+    webhook::Origin,
+};
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
@@ -66,7 +68,7 @@ impl Sites {
                  the origin that browsers see to http_origins",
                 brief(host)
             );
-            return Err(Problem::new(StatusCode::FORBIDDEN, "unknown-host", "Unknown host name", detail));
+            return Err(Code::UnknownHost.because(detail));
         }
         let origin = headers.get(ORIGIN);
         let own = match (headers.get(FETCH_SITE), origin) {
@@ -84,7 +86,7 @@ impl Sites {
         let of = origin.map_or_else(|| "another site".to_owned(), brief);
         let detail =
             format!("a browser sent this for a page of {of}: to allow such pages, add their origin to http_origins");
-        Err(Problem::new(StatusCode::FORBIDDEN, "cross-site", "Pages of this site may not call the gateway", detail))
+        Err(Code::CrossSite.because(detail))
     }
 
     fn allows(&self, origin: Option<&HeaderValue>) -> bool {

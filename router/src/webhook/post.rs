@@ -73,7 +73,7 @@ pub enum RootsError {
         source: rustls_pki_types::pem::Error,
     },
     /// There is no file.
-    #[error("no authorities: set webhook_ca, because this system has no file of trusted authorities in a usual place")]
+    #[error("no CA certificates: set webhook_ca, because this system has no CA bundle in a usual place")]
     None,
     /// The file has no usable certificate.
     #[error("{0} has no certificate that can be used")]

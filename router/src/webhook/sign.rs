@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use ring::hmac;
-use wardlock_machine::Secret;
+use wardlock_protocol::Secret;
 
 /// Returns the value of `Wardlock-Signature` for a body that is sent at `unix_seconds`.
 pub fn sign(secret: &Secret, unix_seconds: u64, body: &[u8]) -> String {

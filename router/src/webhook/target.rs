@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fmt, net::IpAddr, str::FromStr};
 
 use http::{Uri, uri::PathAndQuery};
-use wardlock_machine::limits;
+use wardlock_protocol::limits;
 
 /// The scheme, host and port of a target, normalised for comparison.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

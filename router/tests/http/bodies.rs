@@ -1,6 +1,6 @@
 //! Invalid requests: each refusal names the field, and none reaches the cluster.
 
-use std::convert::Infallible;
+use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -28,7 +28,11 @@ async fn wrong_fields_are_named() {
         (r#""timeout": 1e300"#, "timeout"),
         (r#""timeout": 2592000.001"#, "timeout"),
         (r#""timeout": 99999999999999999999999"#, "timeout"),
-        (r#""timeout": "30s""#, "timeout"),
+        (r#""timeout": "30 apples""#, "timeout"),
+        (r#""timeout": "50ms""#, "timeout"),
+        (r#""timeout": "31d""#, "timeout"),
+        (r#""timeout": "-5s""#, "timeout"),
+        (r#""priority": "5s""#, "priority"),
         (r#""timeout": " 30""#, "timeout"),
         (r#""timeout": "+30""#, "timeout"),
         (r#""timeout": "030""#, "timeout"),
@@ -161,6 +165,49 @@ async fn a_number_in_quotes_is_that_number() {
 }
 
 #[tokio::test]
+async fn a_duration_takes_a_unit_in_a_body_a_query_and_a_header() {
+    for (with_unit, plain) in [
+        (r#""timeout": "30s""#, r#""timeout": 30"#),
+        (r#""wait": "1m30s""#, r#""wait": 90"#),
+        (r#""wait": "1.5s""#, r#""wait": 1.5"#),
+        (r#""lockDelay": "250ms""#, r#""lockDelay": 0.25"#),
+    ] {
+        assert_eq!(commands_of_fields(with_unit).await, commands_of_fields(plain).await, "{with_unit}");
+    }
+
+    let fake = Fake::new();
+    fake.answers(Answer::Object(None)).ages.lock().unwrap().push_back(None);
+    send(&fake.gateway(), "GET", "/api/v1/locks/a?consistency=stale&maxAge=2m", "").await;
+    assert_eq!(*fake.bounds.lock().unwrap(), [Some(Duration::from_secs(120))]);
+
+    fake.will(Outcome::Granted(grant(1)));
+    let mut request = request("POST", ACQUIRE, format!("{{{SESSION_FIELD}}}"));
+    request.headers_mut().insert("x-wardlock-timeout", "750ms".parse().unwrap());
+    assert_eq!(fake.gateway().handle(request).await.status(), 200);
+    assert_eq!(fake.commands.lock().unwrap()[0].1, Duration::from_millis(750));
+}
+
+#[tokio::test]
+async fn an_error_in_a_list_names_the_item_and_its_field() {
+    let check = r#"{"name": "a", "fencingToken": 1}"#;
+    for (path, body, code, field) in [
+        (
+            "fence/check",
+            format!(r#"{{"checks": [{check}, {{"name": "b"}}]}}"#),
+            "missing-field",
+            "checks[1].fencingToken",
+        ),
+        ("fence/check", format!(r#"{{"checks": [{check}, 7]}}"#), "invalid-field", "checks[1]"),
+        ("fence/check", format!(r#"{{"checks": {check}}}"#), "invalid-field", "checks"),
+        ("batch", r#"{"requests": [{"method": "BREW", "path": "/"}]}"#.into(), "invalid-field", "requests[0].method"),
+        ("txn", r#"{"failure": [{"op": "get", "path": "a", "value": 1}]}"#.into(), "unknown-field", "failure[0].value"),
+    ] {
+        let (status, problem) = refuse(&format!("/api/v1/{path}"), body).await;
+        assert_eq!((status, problem["code"].as_str(), problem["field"].as_str()), (422, Some(code), Some(field)));
+    }
+}
+
+#[tokio::test]
 async fn utf_16_and_byte_order_marks_are_read() {
     let text = format!(r#"{{{SESSION_FIELD}, "metadata": {{"who": "Jürgen 🔒"}}}}"#);
     let plain = commands_of(text.clone().into_bytes()).await;
@@ -189,19 +236,19 @@ async fn bodies_are_bounded_announced_or_not() {
     // An endless body without an announced length.
     let fake = Fake::new();
     let chunks = stream::repeat_with(|| Ok::<_, Infallible>(Bytes::from_static(&[b' '; 1024])));
-    let endless = http::Request::post(ACQUIRE).body(axum::body::Body::from_stream(chunks)).unwrap();
+    let endless = http::Request::post(ACQUIRE).body(axum_core::body::Body::from_stream(chunks)).unwrap();
     assert_eq!(fake.gateway().handle(endless).await.status(), 413);
 
     let body = format!("{{{SESSION_FIELD}}}");
     let pieces: Vec<_> = body.as_bytes().chunks(7).map(|c| Ok::<_, Infallible>(Bytes::copy_from_slice(c))).collect();
     fake.will(Outcome::Granted(Grant { ..grant(1) }));
-    let chunked = http::Request::post(ACQUIRE).body(axum::body::Body::from_stream(stream::iter(pieces))).unwrap();
+    let chunked = http::Request::post(ACQUIRE).body(axum_core::body::Body::from_stream(stream::iter(pieces))).unwrap();
     assert_eq!(fake.gateway().handle(chunked).await.status(), 200);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_body_that_never_arrives_times_out() {
-    let never = axum::body::Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
+    let never = axum_core::body::Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
     let request = http::Request::post(ACQUIRE).body(never).unwrap();
     assert_eq!(Fake::new().gateway().handle(request).await.status(), 408);
 }

@@ -101,3 +101,17 @@ async fn a_leader_proclaims() {
     let (_, doc) = send(&gateway, "POST", "/api/v1/leader/election/e", campaign).await;
     assert_eq!((&doc["isLeader"], &doc["lockId"]), (&json!(true), &json!(lock_id(4).to_string())));
 }
+
+#[tokio::test]
+async fn elections_are_listed_page_by_page() {
+    let fake = Fake::new();
+    fake.answers(Answer::List(vec![object(Key::election(name("jobs/a")), led(4, "me"), 9)]));
+    let path = format!("/api/v1/leader?prefix=jobs/&session={SID}&after=jobs/0&limit=1");
+    let (status, page) = send(&fake.gateway(), "GET", &path, "").await;
+    assert_eq!((status, &page["next"], &page["token"]), (200, &json!("jobs/a"), &json!(TOKEN)));
+    let election = &page["elections"][0];
+    assert_eq!((&election["electionName"], &election["leaderId"]), (&json!("jobs/a"), &json!("me")));
+    let (prefix, after) = ("jobs/".to_owned(), Some("jobs/0".to_owned()));
+    let asked = Query::List { kind: Kind::Election, prefix, held: None, session: Some(SESSION), after, limit: 1 };
+    assert_eq!(*fake.queries.lock().unwrap(), [asked]);
+}

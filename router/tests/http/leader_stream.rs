@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::response::Response;
+use axum_core::response::Response;
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ fn leads(fake: &Fake, token: u64, who: &str, revision: u8) {
 
 /// A client of the stream.
 struct Listener {
-    body: axum::body::Body,
+    body: axum_core::body::Body,
     /// The id of the last event.
     id: String,
 }

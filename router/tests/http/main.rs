@@ -4,6 +4,7 @@
 mod authority;
 mod support;
 
+mod api;
 mod batch;
 mod bodies;
 mod cluster;

@@ -13,8 +13,7 @@ async fn described() -> Value {
     document
 }
 
-/// Sends a wrong value in every described field. A field that no handler reads would be refused as unknown. A handler
-/// that reads a field without a description panics in a debug build.
+/// Sends each call's example with a wrong value in one field, for every field.
 #[tokio::test]
 async fn every_described_field_is_read_and_checked() {
     let document = described().await;

@@ -3,7 +3,7 @@
 use http::Method;
 use wardlock_machine::{Name, SessionId};
 use wardlock_placement::GroupId;
-use wardlock_router::http::path::{BadName, Route, Unroutable, pairs, route};
+use wardlock_router::api::path::{BadName, Route, Unroutable, pairs, route};
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -191,7 +191,6 @@ fn unknown_paths_are_not_found() {
         ("GET", "/services/a/b"),
         ("GET", "/configs"),
         ("POST", "/txns"),
-        ("GET", "/leader"),
         ("GET", "/batch/x"),
         ("GET", "/fence"),
         ("GET", "/fence/authority"),

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use axum::response::Response;
+use axum_core::response::Response;
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Full};

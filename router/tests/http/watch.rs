@@ -169,7 +169,7 @@ async fn each_error_of_a_watch_has_its_status() {
 }
 
 /// The chunks of a stream.
-struct Chunks(axum::body::Body);
+struct Chunks(axum_core::body::Body);
 
 impl Chunks {
     async fn of(gateway: &Gateway<Fake>, path: &str, last: Option<&str>) -> Chunks {

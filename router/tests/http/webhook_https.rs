@@ -144,5 +144,5 @@ async fn nothing_goes_to_a_target_of_another_name() {
 async fn nothing_goes_over_https_without_trusted_authorities() {
     let mut target = Target::start(&Authority::new(), "localhost").await;
     let reason = refused(&mut target, "localhost", None).await;
-    assert!(reason.contains("no authorities"), "{reason}");
+    assert!(reason.contains("no CA certificates"), "{reason}");
 }

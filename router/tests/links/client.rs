@@ -17,7 +17,7 @@ use wardlock_placement::{
 use wardlock_router::{
     Client, DirectDialer, SessionState,
     link::{
-        CallHandler, Peer, Replier,
+        CallHandler, Peer, Rejection, Replier,
         memory::MemoryNetwork,
         quic::{Endpoint, LinkConfig},
     },
@@ -146,7 +146,7 @@ async fn within_a_process_nodes_are_found_by_their_numbers() {
         network.attach(NodeId(id), Arc::new(service))
     };
     let _nodes: Vec<_> = (1..=3).map(attach).collect();
-    let client = Client::over(Arc::new(DirectDialer(network.attach_client(1))), ["3"]);
+    let client = Client::with_dialer(Arc::new(DirectDialer(network.attach_client(1))), ["3"]);
     client.ready(Duration::from_secs(1)).await.unwrap();
     let session = client.session("worker").open().await.unwrap();
     session.lock("orders/42").acquire().await.unwrap().release().await.unwrap();
@@ -159,7 +159,23 @@ async fn a_node_of_another_cluster_is_no_seed() {
     let (_shard, nodes) = cluster(&authority);
     let builder = Client::builder().cluster("other").identity(authority.client()).timeout(Duration::from_millis(500));
     let refused = builder.connect([address(&nodes[0])]).await.unwrap_err();
-    assert!(refused.to_string().contains("clusters differ"), "{refused}");
+    let text = refused.to_string();
+    assert!(text.starts_with("the connection was rejected") && text.contains("clusters differ"), "{text}");
+}
+
+#[tokio::test]
+async fn a_rejected_certificate_is_not_blamed_on_udp_even_beside_a_silent_seed() {
+    let (_shard, nodes) = cluster(&Authority::new());
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let endpoint = Arc::new(client(&Authority::called("another CA")));
+    let stranger =
+        Client::with_dialer(endpoint.clone(), [address(&nodes[0]), silent.local_addr().unwrap().to_string()]);
+    let text = stranger.raw().refresh_map().await.unwrap_err().to_string();
+    assert!(text.starts_with("the TLS handshake failed") && !text.contains("UDP"), "{text}");
+
+    // The endpoint also keeps the cause for a node that it dials again and again.
+    endpoint.set_peer(NodeId(1), address(&nodes[0]));
+    until("the rejection is known", || endpoint.rejection(NodeId(1)) == Some(Rejection::Certificate)).await;
 }
 
 /// A gateway that returns one of these lists of nodes after the other, and then always the last one.
@@ -192,5 +208,5 @@ async fn a_gateway_whose_nodes_do_not_answer_is_asked_again() {
     let now = nodes.iter().map(address).collect();
     let builder = Client::builder().cluster(CLUSTER).identity(authority.client()).timeout(Duration::from_secs(60));
     let client = builder.connect_at(&gateway(vec![before.clone(), before, now])).await.unwrap();
-    assert_eq!(client.map().version, MapVersion(1));
+    assert_eq!(client.raw().shard_map().version, MapVersion(1));
 }

@@ -12,9 +12,10 @@ use wardlock_machine::*;
 use wardlock_placement::{GroupId, NodeId, ShardMap};
 use wardlock_router::{
     Committed, Error, TxnError, TxnStepResult, WatchError, WatchEvent, WatchToken,
+    api::{Backend, EventSource, GatewayInfo, openapi},
     client::{AcquireSetError, AcquiredLock, AcquiredSet, LockSetRequest},
     deadlock::{Deadlock, WaitSnapshot, find},
-    http::{Backend, EventSource, Gateway, GatewayInfo, openapi},
+    http::Gateway,
 };
 use wardlock_wire::{Heat, HotLock, Hottest, KeptAlive, Pulse, Status, Tight, Vitals};
 

@@ -6,8 +6,7 @@
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
-
-use crate::{event::Event, ids::*};
+use wardlock_protocol::*;
 
 /// Events, oldest first. They are encoded like a deque.
 #[derive(Clone, Debug, Default)]
@@ -133,7 +132,7 @@ impl<'de> Deserialize<'de> for PackedEvents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{event::What, instance::Health};
+    use wardlock_protocol::{Health, What};
 
     /// Events of many lengths go round the buffer, while their places pass the end of `u32`.
     #[test]

@@ -1,18 +1,17 @@
 //! The command that requests a lock.
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::{Acquire, Limit, Outcome},
-    dedup::{CachedOutcome, RequestStatus},
+    collections::table::{LockHandle, SessionHandle},
     effects::ApplyContext,
-    fields,
-    grant::LockRequest,
-    ids::*,
-    limits,
-    lock::Lock,
+    locks::{
+        grant::LockRequest,
+        lock::Lock,
+        queue::{QueueOrder, SetRole, UPGRADE_PRIORITY},
+    },
     machine::{LazyOutcome, Machine},
-    queue::{QueueOrder, SetRole, UPGRADE_PRIORITY},
-    table::{LockHandle, SessionHandle},
-    terms::Mode,
+    sessions::dedup::{CachedOutcome, RequestStatus},
 };
 
 impl Machine {

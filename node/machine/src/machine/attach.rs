@@ -1,17 +1,12 @@
 //! The attachment of sessions to a shard, and its end.
 
+use wardlock_protocol::*;
+
 use crate::{
-    attached_session::AttachedSession,
-    command::{Limit, Outcome},
+    collections::table::LockHandle,
     effects::ApplyContext,
-    fields,
-    ids::*,
-    limits,
-    links::keep_first,
+    locks::{attached_session::AttachedSession, links::keep_first, queue::QueueOrder},
     machine::Machine,
-    queue::QueueOrder,
-    table::LockHandle,
-    terms::{ClientInfo, EndReason},
 };
 
 impl Machine {

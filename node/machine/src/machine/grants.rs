@@ -1,18 +1,17 @@
 //! The commands on existing grants: release, renewal, proclamation, break, cancellation.
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::{Limit, Outcome},
-    dedup::{CachedOutcome, RequestStatus},
+    budget::AnswerBudget,
+    collections::table::{LockHandle, SessionHandle},
     effects::ApplyContext,
-    fields,
-    grant::{HeldGrant, Short},
-    ids::*,
-    limits,
+    locks::{
+        grant::{HeldGrant, Short},
+        queue::QueueOrder,
+    },
     machine::{LazyOutcome, Machine},
-    query::AnswerBudget,
-    queue::QueueOrder,
-    table::{LockHandle, SessionHandle},
-    terms::EndReason,
+    sessions::dedup::{CachedOutcome, RequestStatus},
 };
 
 mod convert;

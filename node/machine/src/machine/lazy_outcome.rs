@@ -1,9 +1,9 @@
 //! Outcomes before they are built. A follower never builds them, which saves most of their cost.
 
 use super::reserve::tokens;
-use crate::{
-    command::*, dedup::CachedOutcome, ids::*, machine::Machine, table::LockHandle, terms::Mode, waits::Circle,
-};
+use wardlock_protocol::*;
+
+use crate::{collections::table::LockHandle, machine::Machine, sessions::dedup::CachedOutcome};
 
 /// The result of a command. It is valid until the next command.
 pub(crate) enum LazyOutcome {

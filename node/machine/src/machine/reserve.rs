@@ -1,18 +1,17 @@
 //! The commands of sets of locks: reserving a part, claiming it, giving it back. See `sets`.
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::{Limit, Member, Outcome, Reserve},
-    dedup::{CachedOutcome, RequestStatus},
+    collections::table::{LockHandle, SessionHandle},
     effects::ApplyContext,
-    fields,
-    ids::*,
-    limits,
-    lock::Lock,
+    locks::{
+        lock::Lock,
+        queue::{QueueOrder, SetRole, UPGRADE_PRIORITY},
+        sets::{FollowUp, PartId, SetPart, part_id},
+    },
     machine::{LazyFailure, LazyOutcome, Machine},
-    queue::{QueueOrder, SetRole, UPGRADE_PRIORITY},
-    sets::{FollowUp, PartId, SetPart, part_id},
-    table::{LockHandle, SessionHandle},
-    terms::EndReason,
+    sessions::dedup::{CachedOutcome, RequestStatus},
 };
 
 impl Machine {

@@ -5,19 +5,20 @@ use std::{
     ops::Bound,
 };
 
+use wardlock_protocol::*;
+
 use crate::{
-    awaited::Awaited,
-    config::Configs,
-    deadlines::Deadlines,
+    config::{txns::Txns, values::Configs},
     hooks::Hooks,
-    ids::*,
+    locks::{
+        awaited::Awaited,
+        deadlines::Deadlines,
+        queue::{QueueOrder, SetRole},
+        tree::Trees,
+    },
     machine::Machine,
-    query::Counts,
-    queue::{QueueOrder, SetRole},
     services::Services,
-    session::HomeSessions,
-    tree::Trees,
-    txns::Txns,
+    sessions::home::HomeSessions,
 };
 
 /// The indexes, with keys instead of handles.

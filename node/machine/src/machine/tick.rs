@@ -1,9 +1,11 @@
 //! The passing of time. Leases and waits do not end by themselves: the leader proposes a tick, and the *applied* tick
 //! ends everything that is due by the logged clock (invariant 3).
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::Outcome, deadlines::Due, dedup::CachedOutcome, effects::ApplyContext, ids::*, limits, machine::Machine,
-    table::LockHandle, terms::EndReason,
+    collections::table::LockHandle, effects::ApplyContext, locks::deadlines::Due, machine::Machine,
+    sessions::dedup::CachedOutcome,
 };
 
 impl Machine {

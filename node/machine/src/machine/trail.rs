@@ -1,13 +1,8 @@
 //! The history of one lock, as a query shows it.
 
-use crate::{
-    ids::*,
-    machine::Machine,
-    query::{Answer, AnswerBudget, Trail},
-    terms::EndReason,
-    trail::EndedGrant,
-    viewer::Viewer,
-};
+use wardlock_protocol::*;
+
+use crate::{budget::AnswerBudget, locks::trail::EndedGrant, machine::Machine, viewer::Viewer};
 
 impl Machine {
     /// The present state of a lock, and its history.

@@ -1,17 +1,17 @@
 //! Grants in a hierarchy. The end of a grant may let waiters at any node of the tree continue, so they are checked
 //! after the command, whose own outcome is decided by then.
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::{Blocked, Outcome},
+    budget::AnswerBudget,
     effects::ApplyContext,
-    ids::*,
-    limits,
-    lock_manager::{LockEntry, LockManager},
+    locks::{
+        manager::{LockEntry, LockManager},
+        queue::QueueOrder,
+        tree::{Candidate, above},
+    },
     machine::Machine,
-    query::AnswerBudget,
-    queue::QueueOrder,
-    terms::{Mode, TreeMode},
-    tree::{Candidate, above},
 };
 
 impl Machine {

@@ -1,6 +1,11 @@
 //! The commands of transactions, and their state after a restore.
 
-use crate::{command::TxnId, config::SpaceNeeded, fields, ids::*, limits, machine::Machine, txns::timeout};
+use wardlock_protocol::*;
+
+use crate::{
+    config::{txns::timeout, values::SpaceNeeded},
+    machine::Machine,
+};
 
 mod commands;
 mod steps;

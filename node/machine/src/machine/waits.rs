@@ -1,19 +1,17 @@
 //! The waits of a shard, for the search for deadlocks, and the end of a wait in a deadlock.
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::Outcome,
-    dedup::CachedOutcome,
     effects::ApplyContext,
-    ids::*,
-    limits,
-    lock::Lock,
+    locks::{
+        lock::Lock,
+        queue::{QueueOrder, SetRole, Waiter},
+        tree::{BlockedBy, are_apart},
+    },
     machine::Machine,
-    query::Answer,
-    queue::{QueueOrder, SetRole, Waiter},
-    terms::{Mode, TreeMode},
-    tree::{BlockedBy, are_apart},
+    sessions::dedup::CachedOutcome,
     viewer::{Viewer, seen},
-    waits::{Blockers, BreakDeadlock, Wait},
 };
 
 impl Machine {

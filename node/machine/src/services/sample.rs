@@ -9,7 +9,7 @@
 use std::collections::BinaryHeap;
 
 use super::{Instance, Service};
-use crate::ids::*;
+use wardlock_protocol::*;
 
 /// The number of binary digits after the point of the logarithm.
 const FRACTION: u32 = 24;

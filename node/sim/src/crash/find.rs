@@ -10,7 +10,7 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use openraft::{RaftLogReader, storage::RaftLogStorage};
-use wardlock::{
+use wardlock_node::{
     disk::{
         OnFatal,
         log::{GroupLog, Options, SharedLog},
@@ -212,7 +212,8 @@ impl LogFound {
 }
 
 fn short(view: &View) -> String {
-    let ends = |at: Option<&wardlock::raft::types::Entry>| at.map(|entry| entry.log_id.to_string()).unwrap_or_default();
+    let ends =
+        |at: Option<&wardlock_node::raft::types::Entry>| at.map(|entry| entry.log_id.to_string()).unwrap_or_default();
     format!(
         "vote {}, purged {}, {} entries {}..{}",
         view.vote.map(|vote| vote.to_string()).unwrap_or_default(),

@@ -19,7 +19,7 @@ use std::{
     thread,
 };
 
-use wardlock::disk::{
+use wardlock_node::disk::{
     log::{Options, SharedLog},
     snapshots::Snapshots,
 };

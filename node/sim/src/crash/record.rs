@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use wardlock::disk::{
+use wardlock_node::disk::{
     OnFatal,
     log::{GroupLog, LogStats, LogWriter, Options, SharedLog},
     snapshots::Snapshots,

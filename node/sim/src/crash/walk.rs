@@ -13,7 +13,7 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage},
     type_config::TypeConfigExt,
 };
-use wardlock::{disk::log::SharedLog, raft::types::Types};
+use wardlock_node::{disk::log::SharedLog, raft::types::Types};
 use wardlock_placement::GroupId;
 
 use super::{

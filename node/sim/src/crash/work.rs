@@ -15,7 +15,7 @@ use std::{
 };
 
 use openraft::EntryPayload;
-use wardlock::{
+use wardlock_node::{
     disk::log::GroupLog,
     raft::types::{Entry, LogId, Proposal, Vote, pos_from_wire},
 };

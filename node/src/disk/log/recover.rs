@@ -39,7 +39,7 @@ pub enum OpenError {
     #[error("{file} cannot be used: {0}", file = super::FILE)]
     Journal(#[from] JournalError),
     /// The file has another version.
-    #[error("{file} has format version {found}, this program reads version {FORMAT_VERSION}", file = super::FILE)]
+    #[error("{file} has format version {found}, this binary reads version {FORMAT_VERSION}", file = super::FILE)]
     Format {
         /// Its version.
         found: u64,

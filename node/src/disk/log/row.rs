@@ -28,7 +28,7 @@ pub enum DecodeError {
     #[error("its checksum is wrong: the disk or something else has damaged it")]
     Checksum,
     /// Another version of this program wrote them.
-    #[error("it has format version {0}, this program reads version {VERSION}")]
+    #[error("it has format version {0}, this binary reads version {VERSION}")]
     Version(u8),
     /// The checksum is right, but the content is impossible.
     #[error("it is malformed: {0}")]

@@ -320,7 +320,7 @@ impl Drop for LogWriter {
         self.queue.close();
         let mut left = Vec::new();
         self.queue.drain_now(&mut left);
-        refuse(left, "the log's writer has ended");
+        refuse(left, "the log writer has stopped");
     }
 }
 

@@ -26,7 +26,7 @@ const STALLED: Duration = Duration::from_secs(1);
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The number of regular slots of a listener with this many connections.
-pub(super) fn regular(connections: usize) -> usize {
+pub(crate) fn regular(connections: usize) -> usize {
     (connections - connections.div_ceil(RESERVE_SHARE).min(RESERVE_MAX)).max(1)
 }
 

@@ -5,19 +5,17 @@
 //! ever, so the later one is refused.
 
 use super::GrantStatus;
+use wardlock_protocol::*;
+
 use crate::{
-    command::{Convert, Limit, Outcome},
-    dedup::{CachedOutcome, RequestStatus},
+    collections::table::{LockHandle, SessionHandle},
     effects::ApplyContext,
-    fields,
-    ids::*,
-    limits,
-    lock_manager::{LockEntry, LockManager},
+    locks::{
+        manager::{LockEntry, LockManager},
+        queue::UPGRADE_PRIORITY,
+    },
     machine::{LazyOutcome, Machine},
-    queue::UPGRADE_PRIORITY,
-    table::{LockHandle, SessionHandle},
-    terms::{Mode, TreeMode},
-    waits::{Circle, CircleStep},
+    sessions::dedup::{CachedOutcome, RequestStatus},
 };
 
 impl Machine {

@@ -2,22 +2,14 @@
 
 use std::ops::Bound;
 
+use wardlock_protocol::*;
+
 use crate::{
-    ids::*,
-    limits,
+    budget::AnswerBudget,
     machine::Machine,
-    query::{AnswerBudget, InstanceView, ServicePage, ServiceView},
     services::{Instance, Service},
     viewer::{Viewer, seen},
 };
-
-impl InstanceView {
-    fn size(&self) -> usize {
-        // Each text has its length before it.
-        let texts = 4 * (self.spec.tags.len() + 2 * self.spec.metadata.len());
-        limits::INSTANCE_FIXED_BYTES + self.instance.as_str().len() + self.spec.texts() + texts
-    }
-}
 
 impl Machine {
     fn service(&self, key: &Key) -> Option<&Service> {

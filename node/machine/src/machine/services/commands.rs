@@ -1,17 +1,12 @@
 //! The commands of instances, and their removal at the end of a session.
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::{Deregistered, Limit, Outcome, Register, Registered},
+    collections::table::SessionHandle,
     effects::ApplyContext,
-    event::{Event, What},
-    fields,
-    ids::*,
-    instance::Health,
-    limits,
     machine::Machine,
     services::{CachedOutcome, Instance},
-    table::SessionHandle,
-    terms::EndReason,
 };
 
 impl Machine {

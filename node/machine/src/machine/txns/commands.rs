@@ -2,15 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::*,
+    config::txns::{PreparedPart, Record, key_bytes, timeout},
     effects::ApplyContext,
-    fields,
-    ids::*,
-    limits,
     machine::Machine,
-    query::Query,
-    txns::{PreparedPart, Record, key_bytes, timeout},
 };
 
 impl Machine {

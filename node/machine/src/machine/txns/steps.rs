@@ -1,14 +1,12 @@
 //! The comparisons and operations of transactions.
 
+use wardlock_protocol::*;
+
 use crate::{
-    command::*,
-    config::{ApplyTime, SpaceNeeded},
+    config::values::{ApplyTime, SpaceNeeded},
     effects::ApplyContext,
-    grant::HeldGrant,
-    ids::*,
-    limits,
+    locks::grant::HeldGrant,
     machine::Machine,
-    terms::{EndReason, Mode},
 };
 
 impl Machine {

@@ -139,7 +139,7 @@ impl FlipReport {
 }
 
 pub(super) fn file_name(file: usize) -> &'static str {
-    if file == LOG { wardlock::disk::log::FILE } else { wardlock::disk::snapshots::FILE }
+    if file == LOG { wardlock_node::disk::log::FILE } else { wardlock_node::disk::snapshots::FILE }
 }
 
 impl fmt::Display for FlipReport {

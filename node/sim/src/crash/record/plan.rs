@@ -1,6 +1,6 @@
 //! The plan of a recording, and its numbers.
 
-use wardlock::disk::log::Options;
+use wardlock_node::disk::log::Options;
 
 use super::{super::work::Did, JOURNAL_PAGES};
 use crate::disk::Failure;

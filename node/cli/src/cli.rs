@@ -1,0 +1,130 @@
+//! The command line: one binary with all commands.
+//!
+//! Each command has its own module with its arguments, its help and its code. All commands share how they fail
+//! ([`failure`]), print ([`output`]) and connect ([`connect`]).
+//!
+//! # Promises
+//! 1. Each exit status has one meaning; [`failure::Code`] lists them.
+//! 2. A failure is one line on stderr. Stdout has only the answer.
+//! 3. Hidden characters in names that other people chose are escaped.
+
+mod access;
+pub mod args;
+mod audit;
+pub mod certs;
+mod cluster;
+mod completions;
+mod config;
+pub mod connect;
+mod doctor;
+mod elect;
+mod events;
+mod history;
+mod hold;
+mod lock;
+mod man;
+mod node;
+mod refusals;
+mod remote;
+mod router;
+mod service;
+mod session;
+mod stale;
+mod status_line;
+pub mod supervise;
+mod text_file;
+mod txn;
+mod view;
+mod watch;
+mod webhook;
+
+pub use crate::common::{cluster_view::Cluster as ClusterView, failure, gateway, output, shutdown, signals};
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory, Parser, Subcommand};
+
+use crate::common::{failure::Failure, reader, runtime::block_on};
+
+/// A sharded, strongly consistent lock service.
+#[derive(Parser, Debug)]
+#[command(
+    name = "wardlock",
+    version,
+    propagate_version = true,
+    subcommand_required = true,
+    arg_required_else_help = true,
+    after_help = "\
+Exit status: 0 success, 1 error, 2 invalid usage, 3 comparison failed, 75 lock not acquired, 76 lock lost, 141 stdout \
+closed by its reader.
+
+Durations take a unit (500ms, 5s, 10m, 1h30m, 30d). A bare number is seconds, unless the flag's name ends in -ms.
+
+Start here:
+  wardlock dev
+  wardlock lock run orders/42 -- sh -c 'echo fencing token $WARDLOCK_TOKEN'"
+)]
+pub struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand, Debug)]
+enum Command {
+    Dev(crate::dev::DevArgs),
+    Node(Box<node::NodeArgs>),
+    Router(router::RouterArgs),
+    Certs(certs::CertsArgs),
+    Lock(lock::LockArgs),
+    Elect(elect::ElectArgs),
+    Config(config::ConfigArgs),
+    Txn(Box<txn::TxnArgs>),
+    Service(service::ServiceArgs),
+    Watch(watch::WatchArgs),
+    Webhook(webhook::WebhookArgs),
+    Session(session::SessionArgs),
+    Cluster(cluster::ClusterArgs),
+    Access(access::AccessArgs),
+    Audit(audit::AuditArgs),
+    Doctor(doctor::DoctorArgs),
+    Completions(completions::CompletionsArgs),
+    Man(man::ManArgs),
+}
+
+/// Runs the command line and returns the exit status.
+pub fn main() -> ExitCode {
+    supervise::guardian::main().unwrap_or_else(run).unwrap_or_else(|failure| failure.report())
+}
+
+fn run() -> Result<ExitCode, Failure> {
+    match Cli::parse().command {
+        Command::Dev(args) => crate::dev::run(&args),
+        Command::Node(args) => node::run(*args),
+        Command::Router(args) => router::run(args),
+        Command::Certs(args) => certs::run(&args),
+        Command::Lock(args) => block_on(lock::run(args)),
+        Command::Elect(args) => block_on(elect::run(args)),
+        Command::Config(args) => block_on(config::run(args)),
+        Command::Txn(args) => block_on(txn::run(*args)),
+        Command::Service(args) => block_on(service::run(args)),
+        Command::Watch(args) => block_on(reader::while_read(watch::run(args))),
+        Command::Webhook(args) => block_on(webhook::run(args)),
+        Command::Session(args) => block_on(session::run(args)),
+        Command::Cluster(args) => block_on(cluster::run(args)),
+        Command::Access(args) => block_on(access::run(args)),
+        Command::Audit(args) => block_on(reader::while_read(audit::run(args))),
+        Command::Doctor(args) => block_on(doctor::run(args)),
+        Command::Completions(args) => completions::run(&args, Cli::command()),
+        Command::Man(args) => man::run(&args, Cli::command()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_sound() {
+        Cli::command().debug_assert();
+    }
+}

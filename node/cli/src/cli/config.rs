@@ -1,0 +1,269 @@
+//! `wardlock config`: reads and changes configuration values and their versions.
+
+mod diff;
+mod edit;
+mod entry;
+
+use std::{path::PathBuf, process::ExitCode};
+
+use clap::{Args, Subcommand};
+use serde_json::Value;
+use wardlock_machine::{Answer, ConfigView, Key, Name, Query, Version, limits};
+use wardlock_router::{Client, ConfigEntry, http::documents};
+
+use self::entry::{existing, guess, path, say, unchanged, version, versions};
+use super::{
+    args,
+    connect::Server,
+    stale::{self, Freshness},
+    view,
+};
+use crate::common::{
+    failure::Failure,
+    output::{self, Format, Table},
+};
+
+/// Read and change configuration values.
+#[derive(Args, Debug)]
+pub(super) struct ConfigArgs {
+    #[command(flatten)]
+    server: Server,
+
+    #[command(subcommand)]
+    command: ConfigCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum ConfigCommand {
+    Get(Get),
+    Set(Set),
+    Edit(edit::Edit),
+    Rm(Rm),
+    Ls(Ls),
+    Log(Log),
+    Diff(diff::Diff),
+    Rollback(Rollback),
+}
+
+/// Print a value.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Prints only the value. With -o json it prints a document with the value and its version.
+
+Exit status: 0, or 1 if the path has no value.
+
+Example:
+  wardlock config get payments/limits.yaml > limits.yaml
+  wardlock config get payments/limits.yaml --stale --max-age 5")]
+struct Get {
+    /// Configuration path, such as payments/limit.
+    #[arg(value_parser = args::name)]
+    path: Name,
+
+    /// Print the value of this version. `config log` lists the versions.
+    #[arg(long = "at", value_name = "VERSION", value_parser = version)]
+    at: Option<Version>,
+
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+/// Set the value of a path.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Prints the new version.
+
+Exit status: 0, or 3 if --expect does not match the current version.
+
+Example:
+  wardlock config set payments/limit 100 --expect 3
+  wardlock config set payments/limits.yaml --file limits.yaml --type application/yaml")]
+struct Set {
+    /// Configuration path, such as payments/limit.
+    #[arg(value_parser = args::name)]
+    path: Name,
+
+    /// New value.
+    #[arg(required_unless_present = "file", allow_hyphen_values = true)]
+    value: Option<String>,
+
+    /// Read the value from a file; `-` is stdin.
+    #[arg(short, long, value_name = "FILE", conflicts_with = "value")]
+    file: Option<PathBuf>,
+
+    /// Media type of the value. [default: that of the latest version, or else plain text or binary data]
+    #[arg(short, long = "type", value_name = "TYPE")]
+    content_type: Option<String>,
+
+    #[command(flatten)]
+    expect: Expect,
+}
+
+/// Delete the value of a path.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Past versions are kept for a while: `config rollback` restores one.
+
+Example:
+  wardlock config rm payments/limit")]
+struct Rm {
+    /// Configuration path, such as payments/limit.
+    #[arg(value_parser = args::name)]
+    path: Name,
+
+    #[command(flatten)]
+    expect: Expect,
+}
+
+/// List paths.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock config ls payments/")]
+struct Ls {
+    /// Only paths with this prefix.
+    #[arg(default_value = "")]
+    prefix: String,
+
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+/// List the stored versions of a path, newest first.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock config log payments/limits.yaml")]
+struct Log {
+    /// Configuration path, such as payments/limit.
+    #[arg(value_parser = args::name)]
+    path: Name,
+}
+
+/// Restore the value of a past version.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+The restored value is a new version, so the history stays complete. This also works after a deletion.
+
+Example:
+  wardlock config rollback payments/limits.yaml 3")]
+struct Rollback {
+    /// Configuration path, such as payments/limit.
+    #[arg(value_parser = args::name)]
+    path: Name,
+
+    /// The version to restore.
+    #[arg(value_name = "VERSION", value_parser = version)]
+    to: Version,
+
+    #[command(flatten)]
+    expect: Expect,
+}
+
+#[derive(Args, Debug)]
+struct Expect {
+    /// Write only if the path is at this version; 0 means that it must have no value.
+    #[arg(long, value_name = "VERSION", value_parser = version)]
+    expect: Option<Version>,
+}
+
+impl Expect {
+    fn on<'a>(&self, config: ConfigEntry<'a>) -> ConfigEntry<'a> {
+        match self.expect {
+            Some(version) => config.expecting(version),
+            None => config,
+        }
+    }
+}
+
+/// Runs the command.
+pub(super) async fn run(args: ConfigArgs) -> Result<ExitCode, Failure> {
+    let (server, format) = (&args.server, args.server.output);
+    match args.command {
+        ConfigCommand::Get(get) => self::get(get, &server.connect().await?, format).await,
+        ConfigCommand::Set(set) => self::set(set, server).await,
+        ConfigCommand::Edit(edit) => edit::run(&edit, &server.connect().await?, format).await,
+        ConfigCommand::Rm(rm) => {
+            let client = server.connect().await?;
+            let done = rm.expect.on(path(&client, &rm.path)).delete().await.map_err(unchanged)?;
+            say(&rm.path, &done, format, "deleted")
+        }
+        ConfigCommand::Ls(ls) => self::ls(&ls, &server.connect().await?, format).await,
+        ConfigCommand::Log(log) => self::log(&log, &server.connect().await?, format).await,
+        ConfigCommand::Diff(diff) => diff::run(&diff, &server.connect().await?, format).await,
+        ConfigCommand::Rollback(back) => {
+            let client = server.connect().await?;
+            let config = back.expect.on(path(&client, &back.path));
+            let done = config.rollback(back.to).await.map_err(unchanged)?;
+            say(&back.path, &done, format, &format!("rolled back to version {}", back.to))
+        }
+    }
+}
+
+async fn get(get: Get, client: &Client, format: Format) -> Result<ExitCode, Failure> {
+    let query = Query::Config { key: Key::config(get.path.clone()), version: get.at };
+    let Answer::Config(found) = get.freshness.read(client, query).await? else { return Err(stale::unexpected()) };
+    let found = existing(&get.path, get.at, found)?;
+    match format {
+        Format::Json => output::print_json(&documents::exact::config(&found))?,
+        Format::Table => output::print_bytes(found.value.as_deref().unwrap_or_default())?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn set(set: Set, server: &Server) -> Result<ExitCode, Failure> {
+    let value = match (set.value, &set.file) {
+        (Some(value), _) => value.into_bytes(),
+        (None, Some(file)) => edit::read(file)?,
+        (None, None) => return Err(Failure::usage("a value or --file is required")),
+    };
+    let client = server.connect().await?;
+    let content_type = match set.content_type {
+        Some(given) => given,
+        None => match path(&client, &set.path).get().await.map_err(Failure::error)? {
+            Some(found) => found.content_type,
+            None => guess(&value).to_owned(),
+        },
+    };
+    let config = set.expect.on(path(&client, &set.path));
+    let done = config.put(content_type, &value).await.map_err(unchanged)?;
+    say(&set.path, &done, server.output, &format!("{} bytes", value.len()))
+}
+
+async fn ls(ls: &Ls, client: &Client, format: Format) -> Result<ExitCode, Failure> {
+    let (mut all, mut after): (Vec<ConfigView>, _) = (Vec::new(), None::<Name>);
+    loop {
+        let after_this = after.as_ref().map(|after: &Name| after.as_str().to_owned());
+        let query = Query::Configs { prefix: ls.prefix.clone(), after: after_this, limit: limits::PAGE as u32 };
+        let Answer::Configs(found) = ls.freshness.read(client, query).await? else { return Err(stale::unexpected()) };
+        let is_last = found.len() < limits::PAGE;
+        after = found.last().map(|last| last.path.clone());
+        all.extend(found);
+        if is_last {
+            break;
+        }
+    }
+    let text = || {
+        let mut table = Table::new(["PATH", "VERSION", "UPDATED", "SIZE", "TYPE"]);
+        for found in &all {
+            let (path, size) = (found.path.to_string(), found.size.to_string());
+            table.row([path, found.version.to_string(), view::time(found.updated), size, found.content_type.clone()]);
+        }
+        table.lines()
+    };
+    output::show(format, || Value::Array(all.iter().map(documents::config_version).collect()), text)
+}
+
+async fn log(log: &Log, client: &Client, format: Format) -> Result<ExitCode, Failure> {
+    let versions = versions(client, &log.path).await?;
+    let text = || {
+        let mut table = Table::new(["VERSION", "UPDATED", "SIZE", "TYPE"]);
+        for found in &versions {
+            let size = if found.deleted { "deleted".to_owned() } else { found.size.to_string() };
+            let content_type = found.content_type.clone();
+            table.row([found.version.to_string(), view::time(found.updated), size, content_type]);
+        }
+        table.lines()
+    };
+    output::show(format, || Value::Array(versions.iter().map(documents::config_version).collect()), text)
+}

@@ -1,0 +1,151 @@
+//! Connects to the cluster that `--server` names.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use clap::Args;
+use wardlock_machine::{Metadata, limits};
+use wardlock_router::{Client, ConnectError, DiscoverError, link::unix::Console};
+use wardlock_wire::access::BEARER_BYTES;
+
+use super::{status_line::with_status_line, text_file};
+use crate::common::{
+    failure::{Failure, chain},
+    output::Format,
+};
+
+/// How long one call to the cluster may take.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The heading of the flags that all client commands share.
+const HEADING: &str = "Global options";
+
+/// The cluster, and the output format.
+#[derive(Args, Clone, Debug)]
+pub struct Server {
+    /// URL of a gateway (`http://HOST:PORT`), QUIC addresses of one or more nodes (`HOST:PORT,HOST:PORT`), or the admin
+    /// socket in a node's data directory (`unix:DIR`, once access control is set up).
+    #[arg(long, env = "WARDLOCK_SERVER", value_name = "ADDRESS", default_value = "http://127.0.0.1:7400",
+          global = true, help_heading = HEADING)]
+    server: String,
+
+    /// Directory with `ca.pem`, `client.pem` and `client.key`. [default: the one that a local gateway advertises]
+    #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR", global = true, help_heading = HEADING)]
+    certs: Option<PathBuf>,
+
+    /// File with a bearer token or JWT, whose identity replaces that of the certificate. The file is reloaded every
+    /// second, so you can rotate it while a command runs.
+    #[arg(long, env = "WARDLOCK_TOKEN_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    token_file: Option<PathBuf>,
+
+    /// Expected cluster name; nodes of another cluster are rejected. [default: the name that the server reports]
+    #[arg(long, env = "WARDLOCK_CLUSTER", value_name = "NAME", global = true, help_heading = HEADING)]
+    cluster: Option<String>,
+
+    /// Output format.
+    #[arg(short, long, env = "WARDLOCK_OUTPUT", value_name = "FORMAT", value_enum, default_value_t, global = true,
+          help_heading = HEADING)]
+    pub output: Format,
+}
+
+impl Server {
+    /// Connects.
+    ///
+    /// # Errors
+    /// One line that names the server.
+    pub async fn connect(&self) -> Result<Client, Failure> {
+        if let Some(dir) = self.server.strip_prefix("unix:") {
+            return admin_socket(dir).await;
+        }
+        let token = self.token_file.as_deref().map(token_source).transpose()?;
+        let client = self.connect_by_certificate().await?;
+        Ok(token.map_or_else(|| client.clone(), |source| client.with_token_source(source)))
+    }
+
+    async fn connect_by_certificate(&self) -> Result<Client, Failure> {
+        let mut builder = Client::builder();
+        if let Some(cluster) = &self.cluster {
+            builder = builder.cluster(cluster);
+        }
+        if let Some(certs) = &self.certs {
+            builder = builder.certs(certs);
+        }
+        let line = async || Some(format!("connecting to {}", self.server));
+        let connected = with_status_line(line, builder.connect_at(&self.server)).await;
+        connected.map_err(|error| match &error {
+            DiscoverError::Address { .. } => Failure::usage(format!("--server: {error}")),
+            DiscoverError::Nodes { source: ConnectError::NoCertificates, .. } => {
+                Failure::usage("--certs DIR (or WARDLOCK_CERTS) is required: nodes accept mutual TLS only")
+            }
+            DiscoverError::Nodes { source: ConnectError::Tls(error), .. } => {
+                Failure::usage(format!("--certs: {}", chain(error)))
+            }
+            _ => Failure::error(chain(&error)),
+        })
+    }
+}
+
+/// Reads a token file, and returns the function that reads it again.
+fn token_source(path: &Path) -> Result<impl Fn() -> io::Result<String> + use<>, Failure> {
+    let first = text_file::read(path, BEARER_BYTES)?;
+    if first.trim().is_empty() {
+        return Err(Failure::usage(format!("--token-file: {} is empty", path.display())));
+    }
+    // A pipe has its content once, and stdin belongs to the command that this one may start.
+    let renewed = Some(path.to_owned()).filter(|path| path.is_file());
+    let unused = Mutex::new(Some(first.clone()));
+    Ok(move || match (unused.lock().unwrap_or_else(PoisonError::into_inner).take(), &renewed) {
+        (None, Some(path)) => text_file::read(path, BEARER_BYTES).map_err(|failure| io::Error::other(failure.message)),
+        _ => Ok(first.clone()),
+    })
+}
+
+async fn admin_socket(dir: &str) -> Result<Client, Failure> {
+    let console = Console::open(dir.as_ref()).await.map_err(|error| {
+        Failure::error(format!(
+            "cannot open the admin socket in {dir}: {error}; the node must be running with an access policy, and you \
+             must be the user that it runs as"
+        ))
+    })?;
+    let client = Client::over(Arc::new(console), [dir]);
+    client.ready(TIMEOUT).await.map_err(Failure::error)?;
+    Ok(client)
+}
+
+/// The name of this process as a client: `host:pid`.
+pub fn client_id() -> String {
+    let mut id = format!("{}:{}", host(), std::process::id());
+    id.truncate(limits::LABEL_BYTES);
+    id
+}
+
+/// The metadata of this process, which clients see that wait for it.
+pub fn metadata(reason: Option<&str>) -> Result<Metadata, Failure> {
+    let mut metadata = Metadata::new();
+    metadata.insert("host".to_owned(), host());
+    metadata.insert("pid".to_owned(), std::process::id().to_string());
+    if let Ok(user) = std::env::var("USER") {
+        metadata.insert("user".to_owned(), user);
+    }
+    if let Some(reason) = reason {
+        if reason.len() > limits::LABEL_BYTES {
+            return Err(Failure::usage(format!("--reason must be at most {} bytes long", limits::LABEL_BYTES)));
+        }
+        metadata.insert("reason".to_owned(), reason.to_owned());
+    }
+    let size: usize = metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
+    // Users choose USER and the host's name, which may be long.
+    if size > limits::METADATA_BYTES {
+        metadata.remove("user");
+    }
+    Ok(metadata)
+}
+
+fn host() -> String {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    if name.is_empty() { "unknown".to_owned() } else { name }
+}

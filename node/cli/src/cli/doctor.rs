@@ -1,0 +1,130 @@
+//! `wardlock doctor`: reports problems of a cluster, and what to do about them.
+//!
+//! It reads only, with the same calls as other commands. If it finds something, it looks again a second later, so
+//! that it does not report what passes by itself, such as an election.
+
+mod diagnose;
+mod diagnosis;
+
+use std::{process::ExitCode, time::Duration};
+
+use clap::Args;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use wardlock_machine::{Key, Object, limits};
+use wardlock_router::{Client, Error};
+use wardlock_wire::{Finding, Heat};
+
+use self::{
+    diagnose::MANY,
+    diagnosis::{Diagnosis, Observations},
+};
+use super::{
+    cluster::survey::Survey,
+    connect::{Server, TIMEOUT},
+    view,
+};
+use crate::common::{
+    failure::{Code, Failure},
+    output,
+};
+
+/// How long a node may take to list its clients, or the moves.
+const STATUS: Duration = Duration::from_secs(2);
+/// The pause before the second look.
+const AGAIN: Duration = Duration::from_secs(1);
+/// How many sessions and locks are checked.
+const CHECKED: u32 = 100;
+
+/// Check the cluster for problems, and explain how to fix them.
+///
+/// Checks nodes and the links between them, shards, replica moves, leader balance, limits, disks, certificates and
+/// clocks. It also finds sessions that nearly expired because their client paused, and contended locks that such
+/// sessions hold.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Exit status: 0 healthy, 1 problems found, 2 the cluster could not be checked.
+
+Example:
+  wardlock doctor")]
+pub(super) struct DoctorArgs {
+    #[command(flatten)]
+    server: Server,
+}
+
+/// Runs the command.
+pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
+    let unknown = |failure: Failure| Failure::new(Code::Usage, failure.message);
+    let client = args.server.connect().await.map_err(unknown)?;
+    let mut diagnosis = diagnose::diagnose(&look(&client).await.map_err(unknown)?);
+    if !diagnosis.findings.is_empty() {
+        tokio::time::sleep(AGAIN).await;
+        diagnosis = diagnose::diagnose(&look(&client).await.map_err(unknown)?);
+    }
+    output::show(args.server.output, || document(&diagnosis), || text(&diagnosis)).map_err(unknown)?;
+    Ok(match diagnosis {
+        Diagnosis { findings, .. } if !findings.is_empty() => Code::Error.into(),
+        Diagnosis { unseen, .. } if !unseen.is_empty() => Code::Usage.into(),
+        _ => ExitCode::SUCCESS,
+    })
+}
+
+async fn look(client: &Client) -> Result<Observations, Failure> {
+    let (survey, progress) = tokio::join!(Survey::read(client), client.progress(STATUS));
+    let survey = survey.map_err(Failure::error)?;
+    let earlier = survey.looks().filter(|(_, look)| look.health().is_none());
+    let clients = join_all(earlier.map(|(node, _)| client.clients(node, STATUS))).await;
+    let clients = clients.into_iter().flatten().flatten().collect();
+    let (tight, crowded) = if survey.is_led() {
+        let (tight, crowded) = tokio::join!(client.sessions_near_expiry(CHECKED, TIMEOUT), crowded(client));
+        (tight.map_err(|error| error.to_string()), crowded.map_err(|error| error.to_string()))
+    } else {
+        // These calls would only wait for their timeout.
+        let why = "not every shard has a reachable leader";
+        (Err(why.to_owned()), Err(why.to_owned()))
+    };
+    let clients = survey.looks().next().map(|_| clients);
+    Ok(Observations { survey, clients, progress: progress.ok(), tight, crowded, now: view::wall_now() })
+}
+
+async fn crowded(client: &Client) -> Result<Vec<Object>, Error> {
+    let hottest = client.hottest(Heat::Waiters, CHECKED, TIMEOUT).await?;
+    let crowded = hottest.locks.into_iter().filter(|lock| lock.waiters >= MANY);
+    let held = crowded.map(|lock| client.object(Key::lock(lock.name), TIMEOUT));
+    join_all(held).await.into_iter().filter_map(Result::transpose).collect()
+}
+
+fn document(diagnosis: &Diagnosis) -> Value {
+    let finding =
+        |Finding { code, what, why, act }: &Finding| json!({ "code": code, "what": what, "why": why, "do": act });
+    json!({
+        "healthy": diagnosis.findings.is_empty() && diagnosis.unseen.is_empty(),
+        "findings": diagnosis.findings.iter().map(finding).collect::<Vec<_>>(),
+        "notes": diagnosis.notes.iter().map(finding).collect::<Vec<_>>(),
+        "fine": diagnosis.fine,
+        "unknown": diagnosis.unseen,
+    })
+}
+
+fn text(diagnosis: &Diagnosis) -> String {
+    let mut text = String::new();
+    for Finding { what, why, act, .. } in &diagnosis.findings {
+        let [what, why, act] = [what, why, act].map(|text| output::printable(text));
+        text += &format!("✗ {what}\n  why it matters: {why}\n  what to do: {act}\n\n");
+    }
+    for unseen in &diagnosis.unseen {
+        text += &format!("? {}\n", output::printable(unseen));
+    }
+    let fine = diagnosis.fine.join("; ");
+    text += &match (diagnosis.findings.is_empty() && diagnosis.unseen.is_empty(), fine.is_empty()) {
+        (true, _) => format!("healthy: {fine}\n"),
+        (false, false) => format!("no problem with: {fine}\n"),
+        (false, true) => String::new(),
+    };
+    for Finding { what, act, .. } in &diagnosis.notes {
+        text += &format!("note: {}; {}\n", output::printable(what), output::printable(act));
+    }
+    text
+}
+
+const _: () = assert!(CHECKED as usize <= limits::PAGE);

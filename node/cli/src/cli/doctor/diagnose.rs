@@ -1,0 +1,273 @@
+//! Finds problems in the observations of a cluster. Pure functions, without calls.
+
+mod members;
+mod replicas;
+mod reported;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use wardlock_machine::{Millis, SessionId, WallMs};
+use wardlock_placement::NodeId;
+use wardlock_wire::Tight;
+
+use super::diagnosis::{Diagnosis, NAMED, Observations, list};
+use crate::{
+    cli::{cluster::survey::Look, view},
+    common::output,
+};
+
+/// From this number of waiters on, a lock counts as crowded.
+pub(super) const MANY: u32 = 5;
+/// How long before its end an expiring certificate is reported, for nodes that do not judge that themselves.
+const CERTIFICATE: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// How far clocks may differ, in milliseconds, beyond the uncertainty of the measurement.
+const SKEW: u64 = 500;
+/// A session that had less of its TTL left than this, in thousandths, came close to its end.
+const MARGIN: u64 = 250;
+
+/// Runs all checks.
+pub(super) fn diagnose(observed: &Observations) -> Diagnosis {
+    let mut diagnosis = Diagnosis::default();
+    if observed.survey.looks().next().is_none() {
+        diagnosis.unseen.push("no node is reachable, so shards could not be checked".to_owned());
+    }
+    let found = [
+        replicas::leaders,
+        replicas::nodes,
+        replicas::links,
+        replicas::replicas,
+        members::check,
+        reported::findings,
+        replicas::readiness,
+        disks,
+        reported::limits,
+        certificates,
+        clients,
+        clocks,
+        leaderships,
+        sessions,
+        locks,
+    ];
+    found.iter().for_each(|look| look(observed, &mut diagnosis));
+    diagnosis
+}
+
+/// Restricts a statement about all nodes to those that were seen.
+fn of_answering(observed: &Observations, what: &str) -> String {
+    let are_all_seen = observed.survey.nodes.values().all(Result::is_ok);
+    if are_all_seen { what.to_owned() } else { format!("{what} on the reachable nodes") }
+}
+
+fn disks(observed: &Observations, diagnosis: &mut Diagnosis) {
+    let before = diagnosis.findings.len();
+    let (mut least, mut seen) = (u64::MAX, false);
+    for (node, look) in observed.survey.looks() {
+        let vitals = look.status.vitals;
+        let (Some(free), Some(low)) = (vitals.disk_free, vitals.disk_low) else { continue };
+        (least, seen) = (least.min(free), true);
+        let mb = |bytes: u64| bytes >> 20;
+        let act = format!("free up space on the data disk of node {node}, or use a larger disk");
+        if free < low {
+            let what = format!("the disk of node {node} is full: {} MB left", mb(free));
+            diagnosis.wrong("disk-full", what, "the node refuses new locks, sessions and configuration", act);
+        } else if free < 4 * low {
+            let what = format!("the disk of node {node} is nearly full: {} MB left", mb(free));
+            let why = format!("below {} MB the node refuses new locks, sessions and configuration", mb(low));
+            diagnosis.wrong("disk-nearly-full", what, &why, act);
+        }
+    }
+    if seen {
+        let left = format!("disks have at least {:.1} GB left", least as f64 / (1u64 << 30) as f64);
+        diagnosis.fine_since(before, of_answering(observed, &left));
+    }
+}
+
+fn certificates(observed: &Observations, diagnosis: &mut Diagnosis) {
+    let mut first = u64::MAX;
+    for (node, look) in observed.survey.looks() {
+        let Some(ends) = look.status.vitals.certificate_ends else { continue };
+        first = first.min(ends);
+        let left = ends.saturating_sub(observed.now.0 / 1_000);
+        if left < CERTIFICATE.as_secs() && look.health().is_none() {
+            let at = view::time(WallMs(ends.saturating_mul(1_000)));
+            diagnosis.wrong(
+                "certificate-ends",
+                format!("the certificate of node {node}, or of its CA, expires at {at}, in {} days", left / 86_400),
+                "after that, no node or client can connect to it",
+                "in the directory with `ca.key`, delete the node's two files and run `wardlock certs` again; copy the new \
+                 files over the old ones on the node, which loads them without a restart"
+                    .to_owned(),
+            );
+        }
+    }
+    if first < u64::MAX && !diagnosis.has(|code| code.starts_with("certificate")) {
+        let at = view::time(WallMs(first.saturating_mul(1_000)));
+        let valid = format!("certificates are valid until {} or longer", at.split('T').next().unwrap_or(&at));
+        diagnosis.fine.push(of_answering(observed, &valid));
+    }
+}
+
+fn clients(observed: &Observations, diagnosis: &mut Diagnosis) {
+    let Some(clients) = &observed.clients else { return };
+    let now = observed.now.0 / 1_000;
+    let soon = clients.iter().filter(|client| client.expires.saturating_sub(now) < CERTIFICATE.as_secs());
+    // Each client is connected to several nodes, mostly from one port.
+    let soon: BTreeSet<_> = soon.map(|client| (client.expires, client.from)).collect();
+    let Some((first, _)) = soon.first() else {
+        if !diagnosis.has(|code| code.contains("certificate")) {
+            diagnosis.fine.push("certificates of clients and routers do not expire soon".to_owned());
+        }
+        return;
+    };
+    let (at, left) = (view::time(WallMs(first.saturating_mul(1_000))), first.saturating_sub(now) / 86_400);
+    diagnosis.wrong(
+        "client-certificate-ends",
+        format!(
+            "the certificates of {} clients expire soon, the first at {at}, in {left} days: {}",
+            soon.len(),
+            list(soon.iter().map(|(_, from)| from))
+        ),
+        "after that a client that loses its connection cannot reconnect, and loses its locks",
+        "replace the certificate and key files of these clients and routers: they load new files within an hour; clients \
+         that pass the certificate as bytes must reconnect"
+            .to_owned(),
+    );
+}
+
+/// The local times before and after a call bound the clock of a node. Clocks are reported if these bounds exclude
+/// agreement.
+fn clocks(observed: &Observations, diagnosis: &mut Diagnosis) {
+    // How far each clock is ahead of the local one, at least and at most.
+    let ahead = |look: &Look| {
+        let clock = look.status.vitals.clock.0 as i64;
+        (clock - look.after.0 as i64, clock - look.before.0 as i64)
+    };
+    let all: Vec<(NodeId, (i64, i64))> = observed.survey.looks().map(|(node, look)| (node, ahead(look))).collect();
+    let first = all.iter().max_by_key(|(_, (least, _))| *least);
+    let last = all.iter().min_by_key(|(_, (_, most))| *most);
+    let Some(((first, (least, _)), (last, (_, most)))) = first.zip(last) else { return };
+    let apart = u64::try_from(least - most).unwrap_or(0);
+    if apart < SKEW {
+        return diagnosis.fine.push(of_answering(observed, "clocks are in sync"));
+    }
+    diagnosis.wrong(
+        "clocks-apart",
+        format!("the clock of node {first} is {:.1} s ahead of that of node {last}", apart as f64 / 1_000.0),
+        "leases do not depend on clocks, but displayed times and forecasts do",
+        "synchronize both with a time server (`chronyc tracking`, `timedatectl`)".to_owned(),
+    );
+}
+
+fn leaderships(observed: &Observations, diagnosis: &mut Diagnosis) {
+    if !observed.survey.is_led() {
+        return;
+    }
+    let has_replicas = |node: &NodeId| observed.survey.map().replicas_on(*node).next().is_some();
+    let answering: Vec<NodeId> = observed.survey.looks().map(|(node, _)| node).filter(has_replicas).collect();
+    let led = observed.survey.map().groups.len();
+    let fair = led.div_ceil(answering.len().max(1));
+    let bunched =
+        answering.iter().map(|node| (*node, observed.survey.cluster.leads(*node))).max_by_key(|(_, leads)| *leads);
+    let Some((node, leads)) = bunched else { return };
+    if answering.len() < 2 {
+        return;
+    }
+    if leads <= fair + fair / 2 + 1 {
+        return diagnosis.fine.push(of_answering(observed, "leaders are balanced"));
+    }
+    diagnosis.wrong(
+        "leaders-bunched",
+        format!("node {node} leads {leads} of {led} groups"),
+        "it carries more than its share of the load, and its failure would interrupt most of the cluster",
+        "the placement group rebalances leaders within a minute; if it does not, look for a node that accepts none (its \
+         disk may be slow), and move some with `wardlock cluster transfer SHARD --to NODE`"
+            .to_owned(),
+    );
+}
+
+/// The shortest TTL, in seconds, that survives such a silence with the usual reserve: three keep-alives for each TTL.
+fn enough(silence: Millis) -> u64 {
+    (3 * silence.0).div_ceil(1_000)
+}
+
+fn is_tight(tight: &Tight) -> bool {
+    let (ttl, silence) = (tight.session.ttl.0, tight.pulse.silence.unwrap_or_default().0);
+    ttl.saturating_sub(silence) * 1_000 < MARGIN * ttl
+}
+
+fn seconds(length: Millis) -> String {
+    format!("{:.1} s", length.0 as f64 / 1_000.0)
+}
+
+fn sessions(observed: &Observations, diagnosis: &mut Diagnosis) {
+    let tight = match &observed.tight {
+        Ok(tight) => tight,
+        Err(why) => return diagnosis.unseen.push(format!("sessions could not be checked: {why}")),
+    };
+    let tight: Vec<&Tight> = tight.iter().filter(|tight| is_tight(tight)).collect();
+    for Tight { session, pulse } in tight.iter().take(NAMED) {
+        let silence = pulse.silence.unwrap_or_default();
+        let (client, ttl) = (&session.client_id, seconds(session.ttl));
+        diagnosis.wrong(
+            "ttl-too-tight",
+            format!("the session of {client} has a TTL of {ttl} and recently sent no keep-alive for {}", seconds(silence)),
+            "after a slightly longer pause the session expires, and the client loses its locks while it is still working",
+            format!(
+                "use a TTL of {} s, or find the cause of such pauses: garbage collection, a busy host, a bad network \
+                 (session {})",
+                enough(silence),
+                session.session
+            ),
+        );
+    }
+    match tight.len() {
+        0 => diagnosis.fine.push("no open session came close to expiring".to_owned()),
+        all if all > NAMED => {
+            diagnosis.wrong(
+                "ttls-too-tight",
+                format!("{} more sessions sent no keep-alive for most of their TTL", all - NAMED),
+                "if there are many, the cause is often a network or a gateway that they share",
+                "list them with `wardlock session ls --near-expiry`".to_owned(),
+            );
+        }
+        _ => {}
+    }
+}
+
+fn locks(observed: &Observations, diagnosis: &mut Diagnosis) {
+    let crowded = match &observed.crowded {
+        Ok(crowded) => crowded,
+        Err(why) => return diagnosis.unseen.push(format!("queues could not be checked: {why}")),
+    };
+    let before = diagnosis.findings.len();
+    let sessions: BTreeMap<SessionId, &Tight> =
+        observed.tight.iter().flatten().map(|tight| (tight.session.session, tight)).collect();
+    for lock in crowded {
+        let troubled = |grant: &&wardlock_machine::Grant| {
+            let known = sessions.get(&grant.lock_id.session);
+            known.is_some_and(|tight| {
+                let silent = tight.pulse.silent.unwrap_or_default();
+                is_tight(tight) || 2 * silent.0 > tight.session.ttl.0
+            })
+        };
+        let Some(grant) = lock.holders.iter().find(troubled) else { continue };
+        let name = &lock.key.name;
+        diagnosis.wrong(
+            "holder-in-trouble",
+            format!("{} clients are waiting for lock \"{name}\", whose holder {} misses keep-alives", lock.queue_count, grant.holder),
+            "if the holder is dead, they wait for the rest of its TTL; if it is paused, it may write after it has lost the lock",
+            format!(
+                "check that client; `wardlock lock break {} --reason …` frees the lock, which is safe if the resource checks \
+                 fencing tokens",
+                output::word(name.as_str())
+            ),
+        );
+    }
+    diagnosis.fine_since(before, "no contended lock has an unresponsive holder".to_owned());
+}
+
+#[cfg(test)]
+mod tests;

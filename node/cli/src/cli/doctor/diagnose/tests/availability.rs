@@ -1,0 +1,85 @@
+//! Broken links and lost disks, as `doctor` and `can-stop` judge them.
+
+use wardlock_placement::Move;
+
+use super::*;
+use crate::cli::cluster::can_stop::objections;
+
+impl Scene {
+    /// Why each of the three nodes cannot stop.
+    fn objections(&self) -> [String; 3] {
+        let survey = self.survey();
+        [1, 2, 3].map(|node| objections(&survey, NodeId(node)).into_keys().collect::<Vec<_>>().join("; "))
+    }
+}
+
+#[test]
+fn a_broken_link_is_named_and_forbids_to_stop_the_third_node() {
+    for (both_ways, what) in
+        [(true, "nodes 1 and 2 cannot reach each other: x"), (false, "node 2 cannot reach node 1: x")]
+    {
+        let mut scene = healthy();
+        assert_eq!(scene.objections(), ["", "", ""]);
+        scene.health(2).unreachable.push((NodeId(1), "x".to_owned()));
+        scene.health(1).unreachable.extend(both_ways.then(|| (NodeId(2), "x".to_owned())));
+        assert_eq!(scene.objections(), ["", "", "the link between nodes 1 and 2 is broken"]);
+        let diagnosis = scene.diagnosis();
+        let [finding] = diagnosis.findings.as_slice() else { panic!("{diagnosis:?}") };
+        assert_eq!((finding.code.as_str(), finding.what.as_str()), ("link-broken", what));
+    }
+}
+
+#[test]
+fn the_status_of_an_earlier_release_shows_a_broken_link() {
+    let mut scene = healthy();
+    scene.health.clear();
+    // Node 1 leads shard 3.
+    scene.change(2, |status| status.groups[3].leader = None);
+    assert!(scene.objections()[2].contains("the link between nodes 1 and 2 is broken"));
+    assert_eq!(scene.codes(), ["link-broken"]);
+}
+
+#[test]
+fn a_replica_that_does_not_work_lets_only_its_own_node_stop() {
+    let check = |fault: fn(&mut Scene), why: &str| {
+        let mut scene = healthy();
+        fault(&mut scene);
+        assert_eq!(scene.objections(), [why, why, ""]);
+    };
+    check(|scene| scene.kill(3), "node 3 is unreachable");
+    check(|scene| scene.lags.extend([((GroupId(0), NodeId(3)), 1)]), "node 3 has not caught up");
+    check(|scene| scene.map.roster.lost.extend([(ReplicaId(6), Birth(1))]), "node 3 has lost its replica");
+    check(|scene| scene.change(3, |status| status.groups.clear()), "node 3 does not have its replica");
+}
+
+#[test]
+fn a_move_needs_a_majority_of_its_next_voters_too() {
+    let mut scene = healthy();
+    let add = vec![Replica { id: ReplicaId(99), node: NodeId(4) }];
+    scene.map.roster.moves.insert(GroupId(1), Move { add, remove: vec![ReplicaId(6)], cancelled: false });
+    assert_eq!(scene.objections(), ["node 4 is unreachable", "node 4 is unreachable", ""]);
+}
+
+#[test]
+fn the_only_replica_of_a_shard_cannot_stop() {
+    let mut scene = healthy();
+    scene.map.groups.get_mut(&GroupId(3)).unwrap().replicas.truncate(1);
+    assert_eq!(scene.objections(), ["a majority needs node 1, because there are fewer than 3 replicas", "", ""]);
+}
+
+#[test]
+fn two_lost_disks_call_for_a_recovery_and_two_silent_nodes_for_their_start() {
+    let leaderless = |fault: fn(&mut Scene, u32)| {
+        let mut scene = healthy();
+        scene.change(1, |status| status.groups.iter_mut().for_each(|group| group.leader = None));
+        [2, 3].into_iter().for_each(|node| fault(&mut scene, node));
+        scene.diagnosis()
+    };
+    let diagnosis = leaderless(|scene, node| scene.change(node, |status| status.groups.clear()));
+    let [finding] = diagnosis.findings.as_slice() else { panic!("{diagnosis:?}") };
+    assert_eq!(finding.code, "majority-lost");
+    assert!(finding.what.ends_with("nodes 2, 3") && finding.act.contains("cluster recover"), "{finding:?}");
+    assert!(!diagnosis.fine.concat().contains("leader"), "{:?}", diagnosis.fine);
+    let diagnosis = leaderless(Scene::kill);
+    assert!(diagnosis.findings[0].act.starts_with("restart nodes 2, 3"), "{diagnosis:?}");
+}

@@ -1,0 +1,196 @@
+//! The steps around a lock, a leadership or a registration that a command holds: connect, open a session, acquire, leave.
+//!
+//! A session of a command is one of two kinds. A [`Session`] is kept alive by this process and ends with it. A session
+//! from [`open_unattended`] lives on after the command, until its TTL runs out or another command keeps it alive.
+
+use std::time::Duration;
+
+use wardlock_machine::*;
+use wardlock_router::{Client, Error, Guard, Session, WatchError};
+use wardlock_wire::KeptAlive;
+
+use super::{
+    connect::{self, Server, TIMEOUT},
+    refusals::{held_by, refused_session},
+    remote::{self, millis},
+    status_line::with_status_line,
+};
+use crate::common::{
+    failure::{Code, Failure},
+    output,
+    signals::Signals,
+};
+
+/// How long a command may take to close its session.
+const LEAVING: Duration = Duration::from_secs(2);
+
+/// Connects and opens a session that this process keeps alive.
+///
+/// # Errors
+/// If the cluster does not answer or refuses the session, or a signal comes.
+pub(super) async fn connect(
+    server: &Server,
+    ttl: Duration,
+    reason: Option<&str>,
+    signals: &mut Signals,
+) -> Result<(Client, Session), Failure> {
+    let opening = async {
+        let client = server.connect().await?;
+        let session = open(&client, ttl, reason).await?;
+        Ok((client, session))
+    };
+    signals.interrupt(opening).await
+}
+
+/// Opens a session that this process keeps alive.
+///
+/// # Errors
+/// If the cluster does not answer or refuses the session.
+pub(super) async fn open(client: &Client, ttl: Duration, reason: Option<&str>) -> Result<Session, Failure> {
+    let mut opening = client.session(connect::client_id()).ttl(ttl);
+    for (key, value) in connect::metadata(reason)? {
+        opening = opening.metadata(key, value);
+    }
+    opening.open().await.map_err(Failure::error)
+}
+
+/// Runs `acquire`, which acquires something for this session. If it fails or a signal comes, the session is closed.
+///
+/// # Errors
+/// Those of `acquire`, or the signal.
+pub(super) async fn acquire<T>(
+    session: &Session,
+    signals: &mut Signals,
+    acquire: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let acquired = signals.interrupt(acquire).await;
+    let Err(failure) = acquired else { return acquired };
+    let failure = session.refusal().map_or(failure, Failure::error);
+    leave(session.clone(), signals).await;
+    Err(failure)
+}
+
+/// Closes a session that is not needed any more, until that takes too long or another signal comes. Its TTL ends it then.
+pub(super) async fn leave(session: Session, signals: &mut Signals) {
+    tokio::select! {
+        _ = tokio::time::timeout(LEAVING, session.close()) => {}
+        _ = signals.next() => {}
+    }
+}
+
+/// Waits for `work`, which queues for these keys, and shows on a terminal who holds the first of them that is held.
+pub(super) async fn queue<T>(client: &Client, keys: &[Key], work: impl Future<Output = T>) -> T {
+    let line = async || {
+        for key in keys {
+            let Some(object) = remote::object(client, key.clone()).await.ok()? else { continue };
+            if object.holder_count == 0 && keys.len() > 1 {
+                continue;
+            }
+            let by = held_by(&object.holders, object.holder_count, object.queue_count, object.lock_delay_until);
+            return Some(format!("waiting for {}, {by}", output::printable(key.name.as_str())));
+        }
+        None
+    };
+    with_status_line(line, work).await
+}
+
+/// Completes when a guard has lost its lock. A guard itself learns of a break or a revocation by its next keep-alive, but
+/// the next holder begins at once, so this also watches the lock.
+pub(super) async fn lost(guard: &Guard) {
+    tokio::select! {
+        () = guard.lost() => {}
+        () = ended(guard.session().client(), guard.key(), guard.lock_id()) => {}
+    }
+}
+
+/// Completes when the cluster reports that a grant has ended, or refuses its holder's credential.
+async fn ended(client: &Client, key: &Key, lock_id: LockId) {
+    // An outage is no end: the session's own deadline covers it.
+    let pause = || tokio::time::sleep(Duration::from_secs(1));
+    'open: loop {
+        let opening = client.watch().name(key.kind, key.name.as_str()).timeout(TIMEOUT);
+        let Ok(mut watch) = opening.open().await else {
+            pause().await;
+            continue;
+        };
+        loop {
+            // The grant may have ended before the watch began, or in a gap of the watch.
+            let Ok(object) = client.object(key.clone(), TIMEOUT).await else {
+                pause().await;
+                continue;
+            };
+            let holders = object.map_or_else(Vec::new, |object| object.holders);
+            // A full page may leave out our grant.
+            if holders.len() < limits::PAGE && !holders.iter().any(|grant| grant.lock_id == lock_id) {
+                return;
+            }
+            loop {
+                match watch.next().await {
+                    Ok(watched) => match watched.event.what {
+                        What::Ended { lock_id: ended, .. } if ended == lock_id => return,
+                        _ => {}
+                    },
+                    Err(WatchError::Compacted { .. }) => break,
+                    Err(WatchError::Cluster(Error::Unauthenticated(_))) => return,
+                    Err(_) => continue 'open,
+                }
+            }
+        }
+    }
+}
+
+/// Opens a session that this process does not keep alive.
+///
+/// # Errors
+/// If the cluster does not answer or refuses the session.
+pub(super) async fn open_unattended(
+    client: &Client,
+    client_id: String,
+    ttl: Duration,
+    metadata: Metadata,
+) -> Result<SessionId, Failure> {
+    let session = client.new_session_id();
+    let holder = ClientInfo { client_id, ttl: millis(ttl), metadata };
+    match client.write(Command::OpenSession { session, holder }, TIMEOUT).await.map_err(Failure::error)? {
+        Outcome::Opened { .. } => Ok(session),
+        outcome => Err(refused_session(session, outcome)),
+    }
+}
+
+/// Closes such a session when it is not needed after all.
+pub(super) async fn close_unattended(client: &Client, session: SessionId) {
+    // If this fails, its TTL ends it.
+    let _ = client.finish(Command::CloseSession { session }, TIMEOUT).await;
+}
+
+/// Keeps such a session alive until `work` is done.
+///
+/// # Errors
+/// Those of `work`, or [`Code::Lost`] if the session ends.
+pub(super) async fn keep_alive_during<T>(
+    client: &Client,
+    session: SessionId,
+    ttl: Duration,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Failure> {
+    tokio::pin!(work);
+    loop {
+        tokio::select! {
+            done = &mut work => return done.map_err(Failure::error),
+            () = tokio::time::sleep(ttl / 3) => {
+                let kept = tokio::select! {
+                    done = &mut work => return done.map_err(Failure::error),
+                    kept = client.keep_alive(session, ttl) => kept,
+                };
+                // Without an answer `work` fails soon, too.
+                match kept {
+                    Ok(KeptAlive::Ended | KeptAlive::Unknown) => {
+                        return Err(Failure::new(Code::Lost, format!("session {session} ended while waiting")));
+                    }
+                    Err(refusal) if refusal.is_about_access() => return Err(Failure::error(refusal)),
+                    _ => {}
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! `wardlock node`: runs one node of a cluster.
+
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
+
+use clap::{Args, Command};
+use wardlock_node::{
+    config::{self, Fields, Settings},
+    node::{Node, StartError},
+    notify,
+};
+use wardlock_placement::Rejected;
+use wardlock_router::open_files;
+
+use crate::common::{
+    failure::{Code, Failure, chain},
+    output, runtime, shutdown,
+    signals::Signals,
+};
+
+/// Run one node of a cluster.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Precedence: flag, environment variable, configuration file, default.
+
+Examples:
+  wardlock node --config /etc/wardlock/wardlock.toml --node 2
+  wardlock node --bootstrap --certs certs --data-dir data
+  wardlock node --join wl1:7401 --certs certs --data-dir data --listen-quic 10.0.0.4:7401")]
+pub(super) struct NodeArgs {
+    /// Configuration file (TOML). Its keys are the settings below, with `_` instead of `-`.
+    #[arg(long, env = "WARDLOCK_CONFIG", value_name = "FILE")]
+    pub config: Option<PathBuf>,
+
+    /// Bootstrap a new single-node cluster, if the data directory is empty and no node in `join` already has a cluster.
+    /// Use it for the first start only: after a disk loss it could bootstrap a second cluster.
+    #[arg(long, alias = "found")]
+    pub bootstrap: bool,
+
+    /// Print the effective configuration and exit.
+    #[arg(long)]
+    pub print_config: bool,
+
+    /// Stop when stdin ends. In this way the nodes of `wardlock dev --processes` end with it, even if it is killed.
+    #[arg(long, hide = true)]
+    pub exit_with_stdin: bool,
+
+    #[command(flatten, next_help_heading = "Settings")]
+    pub fields: Fields,
+}
+
+impl NodeArgs {
+    fn layered(&self) -> Result<Fields, config::Error> {
+        let names: Vec<String> = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();
+        config::check_environment(names.iter().map(String::as_str), &variables())?;
+        config::layer(self.config.as_deref(), &self.fields)
+    }
+}
+
+/// All environment variables that `wardlock node` reads.
+fn variables() -> BTreeSet<String> {
+    let node = NodeArgs::augment_args(Command::new("node"));
+    node.get_arguments().filter_map(|arg| arg.get_env()).map(|name| name.to_string_lossy().into_owned()).collect()
+}
+
+/// Runs the command.
+pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
+    let usage = |e: config::Error| Failure::new(Code::Usage, chain(&e));
+    let fields = args.layered().map_err(usage)?;
+    if args.print_config {
+        let text = fields.clone().effective().to_toml();
+        output::print(&text)?;
+        fields.check_start(args.bootstrap).map_err(usage)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut settings = fields.check_start(args.bootstrap).map_err(usage)?;
+    if args.exit_with_stdin {
+        // No member of such a cluster outlives the process that has started its founders.
+        settings.bootstrap_delay = Duration::ZERO;
+    }
+    runtime::log_to_stderr();
+    open_files::raise();
+    runtime::block_on(serve(settings, args.exit_with_stdin))
+}
+
+async fn serve(settings: Settings, exit_with_stdin: bool) -> Result<ExitCode, Failure> {
+    let mut signals = Signals::to_stop()?;
+    let parent_ended = shutdown::stdin_ended(exit_with_stdin);
+    let id = settings.node;
+    // The status of wrong usage keeps a supervisor from starting the node again and again.
+    let code = |error: &StartError| if matches!(error, StartError::Join(_)) { Code::Usage } else { Code::Error };
+    tokio::pin!(parent_ended);
+    let node = tokio::select! {
+        started = Node::start(settings) => started.map_err(|e| Failure::new(code(&e), chain(&e)))?,
+        // The start may wait for other nodes.
+        _ = signals.next() => return Ok(ExitCode::SUCCESS),
+        () = &mut parent_ended => return Ok(ExitCode::SUCCESS),
+    };
+    tokio::spawn(notify::alive());
+    let mut is_ready = false;
+    let failure = loop {
+        tokio::select! {
+            () = node.ready(), if !is_ready => {
+                tracing::info!(node = %id, "ready");
+                notify::ready();
+                is_ready = true;
+            }
+            () = node.removed() => {
+                tracing::info!("this node is removed from its cluster, and stops");
+                break (!is_ready).then(|| Rejected::Removed(id).to_string());
+            }
+            why = node.refused_as_duplicate() => break Some(why),
+            _ = signals.next() => break None,
+            () = &mut parent_ended => break None,
+        }
+    };
+    let code = drain(node, &mut signals).await?;
+    failure.map_or(Ok(code), |why| Err(Failure::usage(why)))
+}
+
+async fn drain(node: Node, signals: &mut Signals) -> Result<ExitCode, Failure> {
+    notify::stopping();
+    tracing::info!("draining; a second signal stops at once");
+    shutdown::drain(signals, node.shutdown(), || ()).await;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,159 @@
+//! `wardlock router`: the HTTP gateway without a node.
+
+use std::{net::SocketAddr, path::PathBuf, process::ExitCode};
+
+use clap::Args;
+use tokio_util::sync::CancellationToken;
+use wardlock_node::{
+    config::duration,
+    connections::{self, ConnectionLimit},
+    dns::{self, DnsThread, ZONE},
+    notify,
+};
+use wardlock_router::{
+    Client,
+    findings::Findings,
+    http::{MutualTls, server::CONNECTIONS},
+    open_files::{self, Beside},
+    split_host_port,
+    tls::Identity,
+    webhook::{Origin, Targets},
+};
+
+use crate::common::{
+    failure::{Failure, chain},
+    gateway::{self, Listeners},
+    runtime, shutdown,
+    signals::Signals,
+};
+
+/// Run a standalone HTTP gateway.
+///
+/// A router multiplexes many clients over a few connections to the nodes. It is stateless: run as many as you like,
+/// next to the clients or behind a load balancer.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+On a non-loopback address it serves HTTPS and requires client certificates.
+
+Example:
+  wardlock router --seed wl1:7401 --seed wl2:7401 --http 127.0.0.1:7400 --certs /etc/wardlock/certs
+  wardlock router --seed wl1:7401 --certs certs --dns-listen 127.0.0.1:7453
+  dig @127.0.0.1 -p 7453 SRV payments.service.wardlock")]
+pub(super) struct RouterArgs {
+    /// QUIC address of a node, from which the router discovers the others. May be repeated.
+    #[arg(long, value_name = "HOST:PORT", required = true, value_parser = seed)]
+    seed: Vec<String>,
+
+    /// Listen address of the HTTP gateway.
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7400")]
+    http: SocketAddr,
+
+    /// Maximum number of connections to the gateway, over all clients. A low hard limit on open files (`ulimit -Hn`)
+    /// reduces it.
+    #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
+    http_connections: usize,
+
+    /// Listen address for `/livez`, `/readyz` and `/metrics` over plain HTTP, for kubelets, load balancers and
+    /// Prometheus servers without a certificate. It need not be loopback. [default: none]
+    #[arg(long, env = "WARDLOCK_LISTEN_PROBES", value_name = "IP:PORT")]
+    listen_probes: Option<SocketAddr>,
+
+    /// Web origin allowed to call the gateway from a browser (CORS). The gateway's own origin is allowed if its host is
+    /// `localhost` or an IP address; add it if browsers use another name, such as that of a proxy. May be repeated.
+    /// [default: none]
+    #[arg(long, env = "WARDLOCK_HTTP_ORIGINS", value_name = "URL", value_delimiter = ',')]
+    http_origin: Vec<Origin>,
+
+    /// Cluster name.
+    #[arg(long, env = "WARDLOCK_CLUSTER", value_name = "NAME", default_value = "wardlock")]
+    cluster: String,
+
+    /// Directory with `ca.pem`, `client.pem` and `client.key`. To listen on a non-loopback address, the certificate
+    /// must name this host: `wardlock certs --client=HOST`.
+    #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR")]
+    certs: PathBuf,
+
+    /// Origin that webhooks may deliver to. The nodes must allow it too. May be repeated. [default: none, so this
+    /// gateway rejects webhooks]
+    #[arg(long, env = "WARDLOCK_WEBHOOK_TARGETS", value_name = "URL", value_delimiter = ',')]
+    webhook_target: Vec<Origin>,
+
+    /// Listen address for DNS service discovery, UDP and TCP. [default: none]
+    #[arg(long, env = "WARDLOCK_DNS_LISTEN", value_name = "IP:PORT")]
+    dns_listen: Option<SocketAddr>,
+
+    /// DNS zone to serve.
+    #[arg(long, env = "WARDLOCK_DNS_ZONE", value_name = "NAME", default_value = ZONE)]
+    dns_zone: String,
+
+    /// TTL of DNS answers: 0 or 1s.
+    #[arg(long, env = "WARDLOCK_DNS_TTL", value_name = "DURATION", default_value_t = 0,
+          value_parser = duration::seconds::<u32>)]
+    dns_ttl: u32,
+
+    /// Allow DNS on a non-loopback address. DNS is unauthenticated: anyone who can reach it can look up services.
+    #[arg(long)]
+    dns_beyond_loopback: bool,
+}
+
+fn seed(text: &str) -> Result<String, String> {
+    split_host_port(text).map(|_| text.to_owned())
+}
+
+/// Runs the command.
+pub(super) fn run(args: RouterArgs) -> Result<ExitCode, Failure> {
+    runtime::log_to_stderr();
+    open_files::raise();
+    runtime::block_on(serve(args))
+}
+
+async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
+    let mut signals = Signals::to_stop()?;
+    tokio::spawn(notify::alive());
+    let unusable = |e| Failure::usage(format!("--certs: {}", chain(&e)));
+    let identity = Identity::from_dir(&args.certs, "client").map_err(unusable)?;
+    let own = identity.clone();
+    let _gauges = wardlock_node::metrics::install().add_source(move |sample| sample.certificate(&own));
+    let own = identity.clone();
+    let _findings = Findings::process().add_source(move || own.findings());
+    let tls = match args.http.ip().is_loopback() {
+        true => None,
+        false => Some(MutualTls::new(&identity).map_err(unusable)?),
+    };
+    let dns = args.dns_listen.map(|listen| {
+        let settings = dns::Settings::new(listen, &args.dns_zone, args.dns_ttl, args.dns_beyond_loopback);
+        settings.map_err(|e| Failure::usage(format!("--{}: {e}", e.field().replace('_', "-"))))
+    });
+    let dns = dns.transpose()?;
+    let http = gateway::listen(args.http).await?;
+    let probes = match args.listen_probes {
+        Some(address) => Some(gateway::listen(address).await?),
+        None => None,
+    };
+    let connecting = Client::builder().cluster(&args.cluster).identity(identity);
+    let seeds = args.seed.join(",");
+    let client = tokio::select! {
+        connected = connecting.connect_at(&seeds) => connected.map_err(|e| Failure::error(chain(&e)))?,
+        _ = signals.next() => return Ok(ExitCode::SUCCESS),
+    };
+    let failed = |e: std::io::Error| Failure::error(format!("--dns-listen: {e}"));
+    let _dns = dns.map(|dns| DnsThread::start(dns, client.clone()).map_err(failed)).transpose()?;
+    let stopping = CancellationToken::new();
+    let targets = Targets::new(args.webhook_target, []);
+    let limit = ConnectionLimit::new(args.http_connections, Beside::default());
+    let listeners = Listeners { http, limit, tls, origins: args.http_origin, probes };
+    let serving = gateway::run(listeners, client, args.cluster, None, targets, stopping.clone());
+    tokio::pin!(serving);
+    tracing::info!(http = %args.http, "ready");
+    notify::ready();
+    tokio::select! {
+        served = &mut serving => served?,
+        _ = signals.next() => {
+            notify::stopping();
+            tracing::info!("draining; a second signal stops at once");
+            stopping.cancel();
+            shutdown::drain(&mut signals, serving, || ()).await?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}

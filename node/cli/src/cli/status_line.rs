@@ -1,0 +1,56 @@
+//! Shows one line on the terminal during a long wait, and removes it afterwards.
+
+use std::{
+    io::{IsTerminal, Write},
+    time::Duration,
+};
+
+use tokio::time::sleep;
+
+use crate::common::output;
+
+/// A shorter wait needs no line.
+const QUIET: Duration = Duration::from_secs(1);
+/// How often the line is updated.
+const AGAIN: Duration = Duration::from_secs(2);
+
+/// Waits for `work`. If stderr is a terminal, `line` says what the command waits for.
+pub(super) async fn with_status_line<T>(line: impl AsyncFn() -> Option<String>, work: impl Future<Output = T>) -> T {
+    if !std::io::stderr().is_terminal() {
+        return work.await;
+    }
+    let mut shown = Shown(false);
+    let update = async {
+        sleep(QUIET).await;
+        loop {
+            if let Some(line) = line().await {
+                shown.write(&format!("\rwardlock: {line}"));
+                shown.0 = true;
+            }
+            sleep(AGAIN).await;
+        }
+    };
+    tokio::select! {
+        done = work => done,
+        never = update => never,
+    }
+}
+
+/// Whether a line has to be removed.
+struct Shown(bool);
+
+impl Shown {
+    fn write(&self, text: &str) {
+        output::complain(&format!("{text}\x1b[K"));
+        // If the terminal cannot be written, the line does not matter.
+        let _ = std::io::stderr().flush();
+    }
+}
+
+impl Drop for Shown {
+    fn drop(&mut self) {
+        if self.0 {
+            self.write("\r");
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The child of `lock run`, as this process sees it: through its [guardian](super::guardian).
+//!
+//! The child has a process group of its own, which gets the forwarded signals. If stdin is a terminal and this process
+//! is in its foreground, the child's group is put there, so that it can read and gets Ctrl-C itself. A child that the
+//! terminal suspends (Ctrl-Z) is continued at once, because a suspended holder would keep others waiting.
+
+use std::io;
+
+use nix::unistd::{Pid as TerminalPid, tcgetpgrp, tcsetpgrp};
+use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, waitpid};
+
+use super::{
+    guardian::{GUARDIAN, KILL_INTERVAL, own_binary},
+    notice::{last_words, say},
+    process_tree::{Process, adopt_orphans, descendants},
+    protocol::{Channel, Report, Request, Start},
+    supervisor::Order,
+};
+use crate::common::{
+    failure::{Code, Failure},
+    signals::{with_ttou, without_ttou},
+};
+
+/// The running child. If it is dropped before its end, the guardian ends it.
+#[derive(Debug)]
+pub struct Running {
+    channel: Channel,
+    guardian: Pid,
+    terminal: Option<Terminal>,
+    /// The descendants that this process had before, as after `server & exec wardlock …`.
+    inherited: Vec<Process>,
+    /// The word for the held thing in messages.
+    called: &'static str,
+}
+
+/// The end of a child and of all that it started.
+#[derive(Clone, Copy, Debug)]
+pub struct Exit {
+    /// The exit status for this process.
+    pub code: u8,
+    /// Whether the child had to end because of the lock.
+    pub lost: bool,
+}
+
+impl Running {
+    /// Starts the command without a shell, with these variables added to its environment. One that cannot be run ends
+    /// with [`Code::NotFound`] or [`Code::CannotRun`].
+    ///
+    /// # Errors
+    /// If the guardian cannot be started.
+    pub async fn start(
+        start: &Start,
+        environment: &[(&str, String)],
+        called: &'static str,
+    ) -> Result<Running, Failure> {
+        let (terminal, inherited) = (Terminal::ours(), descendants(&[]));
+        let spawn = || {
+            adopt_orphans()?;
+            let (channel, stdin) = Channel::pair()?;
+            let mut guardian = own_binary(GUARDIAN);
+            guardian.envs(environment.iter().map(|(name, value)| (name, value))).stdin(stdin);
+            with_ttou(|| guardian.spawn()).flatten().map(|guardian| (channel, Pid::from_child(&guardian)))
+        };
+        let (mut channel, guardian) = spawn().map_err(|e| {
+            Failure::new(Code::CannotRun, format!("cannot start the command's guardian from /proc/self/exe: {e}"))
+        })?;
+        channel.send(start).await;
+        Ok(Running { channel, guardian, terminal, inherited, called })
+    }
+
+    /// Sends a request to the guardian.
+    pub async fn request(&mut self, request: Request) {
+        // A stopped guardian would let the command outlive the lock.
+        let _ = kill_process(self.guardian, Signal::CONT);
+        self.channel.send(&request).await;
+    }
+
+    /// Waits for the guardian's next report, for [`Running::handle`]. `None` if it has ended. Cancel-safe.
+    pub async fn report(&mut self) -> Option<Report> {
+        self.channel.receive().await
+    }
+
+    /// Acts on a report. Returns the exit once nothing that the command started is left.
+    pub async fn handle(&mut self, report: Option<Report>) -> Option<Exit> {
+        let called = self.called;
+        let line = match report {
+            Some(Report::WantsTerminal(group)) => {
+                if let Some((terminal, group)) = self.terminal.as_ref().zip(Pid::from_raw(group)) {
+                    terminal.give_to(group);
+                    // The child may have read from the terminal before it was in the foreground, and been stopped.
+                    self.request(Request::Signal(Signal::CONT.as_raw())).await;
+                }
+                return None;
+            }
+            Some(Report::Done { code, lost }) => {
+                let _ = kill_process(self.guardian, Signal::KILL);
+                let _ = waitpid(Some(self.guardian), WaitOptions::empty());
+                return Some(Exit { code, lost });
+            }
+            None => return Some(self.kill_orphans().await),
+            Some(Report::LeftBehind) => "the command has exited and left processes running".to_owned(),
+            Some(Report::Unkillable(pid)) => format!("cannot kill process {pid}; waiting for it to exit"),
+            Some(Report::Ordered { order, lost }) => match (order, lost) {
+                (Order::Terminate, true) => format!("the {called} is about to be lost; sending SIGTERM to the command"),
+                (Order::Kill, true) => format!("the {called} is lost; killing the command"),
+                (Order::Terminate, false) => "sending SIGTERM to the command".to_owned(),
+                (Order::Kill, false) => "the command did not exit in time; killing it".to_owned(),
+            },
+        };
+        drop(say(line));
+        None
+    }
+
+    /// Kills the processes that a dead guardian has left to this one.
+    async fn kill_orphans(&self) -> Exit {
+        loop {
+            let orphans = descendants(&self.inherited);
+            if orphans.is_empty() {
+                last_words("the command's guardian has exited, so the command was killed").await;
+                return Exit { code: Code::Signal(Signal::KILL).status(), lost: false };
+            }
+            for orphan in orphans {
+                orphan.signal(Signal::KILL);
+                let _ = waitpid(Some(orphan.pid), WaitOptions::NOHANG);
+            }
+            tokio::time::sleep(KILL_INTERVAL).await;
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(terminal) = &self.terminal {
+            terminal.give_to(terminal.group);
+        }
+    }
+}
+
+/// The terminal on stdin, if this process's group is in its foreground.
+#[derive(Debug)]
+struct Terminal {
+    /// This process's group, which gets the terminal back at the end.
+    group: Pid,
+}
+
+impl Terminal {
+    fn ours() -> Option<Terminal> {
+        let group = getpgrp();
+        let foreground = tcgetpgrp(io::stdin()).ok()?;
+        (foreground.as_raw() == group.as_raw_nonzero().get()).then_some(Terminal { group })
+    }
+
+    /// Puts a group into the foreground. From the background this raises TTOU, which would stop this process unless
+    /// it is blocked. Errors are ignored: a terminal that was closed has no foreground.
+    fn give_to(&self, group: Pid) {
+        let _ = without_ttou(|| tcsetpgrp(io::stdin(), TerminalPid::from_raw(group.as_raw_nonzero().get())));
+    }
+}

@@ -1,0 +1,13 @@
+//! The parts that [`cli`](crate::cli) and [`dev`](crate::dev) share. Nothing here imports either of them.
+
+pub(crate) mod certs;
+pub(crate) mod cluster_view;
+pub mod failure;
+pub mod gateway;
+pub mod output;
+pub(crate) mod reader;
+pub(crate) mod record;
+pub(crate) mod runtime;
+pub mod shutdown;
+pub mod signals;
+mod terminal;

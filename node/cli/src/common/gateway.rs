@@ -1,0 +1,74 @@
+//! Runs the HTTP gateway over a client, for `wardlock router` and `wardlock dev`.
+
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use tokio::net::TcpListener;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use wardlock_node::{connections::ConnectionLimit, metrics};
+use wardlock_router::{
+    Client,
+    findings::Findings,
+    http::{Gateway, GatewayInfo, MutualTls, ServerConfig, probes::serve_probes, serve},
+    webhook::{Origin, Targets},
+};
+
+use super::failure::{Failure, chain};
+
+/// Listens for HTTP.
+///
+/// # Errors
+/// If the address cannot be used. The message names the port.
+pub async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
+    TcpListener::bind(address)
+        .await
+        .map_err(|e| Failure::error(format!("TCP port {} on {} cannot be used: {e}", address.port(), address.ip())))
+}
+
+/// The sockets of a gateway.
+#[derive(Debug)]
+pub struct Listeners {
+    /// For API calls.
+    pub http: TcpListener,
+    /// The maximum number of connections for API calls.
+    pub limit: ConnectionLimit,
+    /// The certificates for HTTPS; required beyond loopback.
+    pub tls: Option<MutualTls>,
+    /// Further origins whose pages may call from a browser.
+    pub origins: Vec<Origin>,
+    /// For health checks and metrics, without certificates.
+    pub probes: Option<TcpListener>,
+}
+
+/// Serves until `stop`.
+///
+/// # Errors
+/// If the socket fails.
+pub async fn run(
+    listeners: Listeners,
+    client: Client,
+    cluster: String,
+    certs_hint: Option<PathBuf>,
+    targets: Targets,
+    stop: CancellationToken,
+) -> Result<(), Failure> {
+    let known = client.clone();
+    let ready = move || match known.map().shards().next() {
+        None => Err("the shard map has not arrived yet".to_owned()),
+        Some(_) => known.reached().map_err(|error| error.to_string()),
+    };
+    let exporter = metrics::install();
+    let metrics = Arc::new(|| exporter.render());
+    let info = GatewayInfo { cluster, certs_hint, ready: Arc::new(ready), metrics };
+    let _reports = AbortOnDropHandle::new(tokio::spawn(Findings::process().report(client.clone())));
+    let gateway = Gateway::with_webhooks(client, info, targets);
+    let Listeners { http, limit, tls, origins, probes } = listeners;
+    let watched = gateway.clone();
+    let _findings = Findings::process().add_source(move || watched.is_full().then(|| limit.reached()));
+    if let Some(probes) = probes {
+        // Probes are served until the process ends, so that they show the draining.
+        tokio::spawn(serve_probes(probes, gateway.clone(), std::future::pending()));
+    }
+    let config =
+        ServerConfig { tls, origins, connections: limit.max, drain: Duration::from_secs(5), ..ServerConfig::default() };
+    serve(http, gateway, stop.cancelled_owned(), config).await.map_err(|e| Failure::error(chain(&e)))
+}

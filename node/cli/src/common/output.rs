@@ -1,0 +1,191 @@
+//! The output of commands: a table for people, JSON for programs.
+
+use std::{
+    fmt::Display,
+    io::{self, IsTerminal, Write},
+    process::ExitCode,
+};
+
+use serde::Serialize;
+
+use super::failure::Failure;
+pub use super::terminal::{complain, printable, word};
+
+/// The form of the output.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// Human-readable columns. Their number and order may change.
+    #[default]
+    Table,
+    /// JSON with the same fields as the HTTP API.
+    Json,
+}
+
+/// Rows under a heading.
+#[derive(Debug)]
+pub struct Table {
+    heading: Vec<&'static str>,
+    rows: Vec<Vec<String>>,
+}
+
+impl Table {
+    /// A table without rows.
+    pub fn new<const N: usize>(heading: [&'static str; N]) -> Table {
+        Table { heading: heading.to_vec(), rows: Vec::new() }
+    }
+
+    /// Adds a row. Hidden characters in it are escaped ([`printable`]), because names come from other people.
+    pub fn row<const N: usize>(&mut self, cells: [String; N]) {
+        self.rows.push(cells.iter().map(|cell| printable(cell)).collect());
+    }
+
+    /// The text, with aligned columns that are two spaces apart.
+    pub fn lines(&self) -> String {
+        let heading = self.heading.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
+        let all = || std::iter::once(&heading).chain(&self.rows);
+        let width =
+            |column: usize| all().filter_map(|row| row.get(column)).map(|c| c.chars().count()).max().unwrap_or(0);
+        let widths: Vec<usize> = (0..heading.len()).map(width).collect();
+        let mut text = String::new();
+        for row in all() {
+            let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+            let line = cells.collect::<Vec<_>>().join("  ");
+            text.push_str(line.trim_end());
+            text.push('\n');
+        }
+        text
+    }
+}
+
+/// Prints the answer of a command: a document for programs, text for people.
+///
+/// # Errors
+/// As [`print()`].
+pub fn show<J: Serialize>(
+    format: Format,
+    json: impl FnOnce() -> J,
+    text: impl FnOnce() -> String,
+) -> Result<ExitCode, Failure> {
+    match format {
+        Format::Json => print_json(&json())?,
+        Format::Table => {
+            let mut text = text();
+            if !text.is_empty() && !text.ends_with('\n') {
+                text.push('\n');
+            }
+            print(&text)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints one line of a stream: a document for programs, text for people.
+///
+/// # Errors
+/// As [`print()`].
+pub fn show_line<J: Display>(
+    format: Format,
+    json: impl FnOnce() -> J,
+    text: impl FnOnce() -> String,
+) -> Result<(), Failure> {
+    match format {
+        Format::Json => print(&format!("{}\n", json())),
+        Format::Table => print(&format!("{}\n", text())),
+    }
+}
+
+/// Writes to stdout.
+///
+/// # Errors
+/// [`Failure::unread`] if the reader has closed stdout, as `head` does; an error if stdout cannot be written.
+pub fn print(text: &str) -> Result<(), Failure> {
+    print_bytes(text.as_bytes())
+}
+
+/// Writes bytes that need not be text to stdout.
+///
+/// # Errors
+/// As [`print()`].
+pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(|e| match e.kind() {
+        io::ErrorKind::BrokenPipe => Failure::unread(),
+        _ => Failure::error(format!("cannot write to stdout: {e}")),
+    })
+}
+
+/// Prints one document: indented on a terminal, on one line otherwise. Its content stays exact: nothing is escaped or
+/// rounded.
+///
+/// # Errors
+/// As [`print()`].
+pub fn print_json(document: &impl Serialize) -> Result<(), Failure> {
+    let json = serde_json::to_string(document).map_err(Failure::error)?;
+    print(&format!("{}\n", if io::stdout().is_terminal() { indented(&json) } else { json }))
+}
+
+/// The same JSON on several lines. This changes the text only, so the digits of numbers and the order of keys stay.
+fn indented(json: &str) -> String {
+    let (mut text, mut depth) = (String::with_capacity(2 * json.len()), 0);
+    let (mut in_string, mut escaped) = (false, false);
+    let break_line = |text: &mut String, depth: usize| *text += &format!("\n{:1$}", "", 2 * depth);
+    let mut rest = json.chars().peekable();
+    while let Some(c) = rest.next() {
+        if in_string {
+            text.push(c);
+            (in_string, escaped) = (escaped || c != '"', !escaped && c == '\\');
+            continue;
+        }
+        match c {
+            '{' | '[' => {
+                text.push(c);
+                match rest.next_if(|next| matches!(next, '}' | ']')) {
+                    Some(end) => text.push(end),
+                    None => {
+                        depth += 1;
+                        break_line(&mut text, depth);
+                    }
+                }
+            }
+            '}' | ']' => {
+                depth = depth.saturating_sub(1);
+                break_line(&mut text, depth);
+                text.push(c);
+            }
+            ',' => {
+                text.push(c);
+                break_line(&mut text, depth);
+            }
+            ':' => text.push_str(": "),
+            _ => {
+                in_string = c == '"';
+                text.push(c);
+            }
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn indented_json_is_the_same_json() {
+        let json = r#"{"a":[1,{},[],{"b":"{\\\"[,:\\\\"}],"c":{"d":null}}"#;
+        let value: serde_json::Value = serde_json::from_str(json).expect("JSON");
+        assert_eq!(indented(json), format!("{value:#}"));
+        assert_eq!(
+            indented(r#"{"z":18446744073709551616,"a":1.10,"a":0}"#),
+            "{\n  \"z\": 18446744073709551616,\n  \"a\": 1.10,\n  \"a\": 0\n}"
+        );
+    }
+
+    #[test]
+    fn columns_align_and_control_characters_are_shown() {
+        let mut table = Table::new(["NAME", "HOLDER"]);
+        table.row(["orders/42".to_owned(), "me".to_owned()]);
+        table.row(["a\x1b[2J".to_owned(), String::new()]);
+        assert_eq!(table.lines(), "NAME        HOLDER\norders/42   me\na\\u{1b}[2J\n");
+    }
+}

@@ -1,0 +1,153 @@
+//! The signals that a command catches, from before it holds anything: a signal during a wait ends the wait, not the
+//! process.
+//!
+//! A command that supervises another one ([`Signals::to_forward`]) keeps two promises:
+//! 1. A signal that was ignored at the start stays ignored, by this process and by its command: `nohup` works for both.
+//! 2. The terminal cannot stop this process: a stopped supervisor would let its command outlive the lock. The command
+//!    starts with the dispositions and the signal mask that this process was started with, except that TTOU is never
+//!    blocked: a program starts without signal handlers, but inherits the mask.
+
+use std::{
+    future::poll_fn,
+    io,
+    task::{Context, Poll},
+};
+
+use nix::sys::signal::{SigSet, SigmaskHow, Signal as Blockable};
+use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::failure::Failure;
+
+/// The signals that stop a server or a candidate.
+const STOP: [Signal; 2] = [Signal::INT, Signal::TERM];
+/// The signals that are forwarded to the process group of a supervised command.
+const FORWARDED: [Signal; 6] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+/// The signals with which a terminal suspends a process. A supervisor catches and drops them.
+pub(crate) const SUSPENDING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+
+/// The caught signals. Signals of one kind merge while they wait, as the system's own do.
+#[derive(Debug)]
+pub struct Signals {
+    caught: Vec<(Signal, tokio::signal::unix::Signal)>,
+}
+
+impl Signals {
+    /// Catches INT and TERM. Must be called within a runtime.
+    ///
+    /// # Errors
+    /// If the system refuses a handler.
+    pub fn to_stop() -> Result<Signals, Failure> {
+        Signals::catch(STOP)
+    }
+
+    /// Catches the signals that a supervised command gets too, and makes this process immune to being suspended. Must be
+    /// called within a runtime, on the thread that writes to stderr.
+    ///
+    /// # Errors
+    /// If the system refuses a handler.
+    pub fn to_forward() -> Result<Signals, Failure> {
+        let ignored = ignored();
+        let wanted = |kind: &Signal| !contains(ignored, *kind);
+        let signals = Signals::catch(FORWARDED.into_iter().filter(wanted))?;
+        // The handlers stay when the streams are dropped.
+        drop(Signals::catch(SUSPENDING.into_iter().filter(wanted))?);
+        // A write from the background to a terminal that forbids it restarts for ever if TTOU is caught. If TTOU is
+        // blocked, the write succeeds.
+        block_ttou().map_err(|e| Failure::error(format!("cannot block TTOU: {e}")))?;
+        Ok(signals)
+    }
+
+    fn catch(kinds: impl IntoIterator<Item = Signal>) -> Result<Signals, Failure> {
+        let catch = |kind: Signal| match signal(SignalKind::from_raw(kind.as_raw())) {
+            Ok(stream) => Ok((kind, stream)),
+            Err(e) => Err(Failure::error(format!("cannot catch {kind:?}: {e}"))),
+        };
+        Ok(Signals { caught: kinds.into_iter().map(catch).collect::<Result<_, _>>()? })
+    }
+
+    /// Waits for the next signal. Cancel-safe.
+    pub async fn next(&mut self) -> Signal {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Signal> {
+        for (kind, stream) in &mut self.caught {
+            if let Poll::Ready(Some(())) = stream.poll_recv(cx) {
+                return Poll::Ready(*kind);
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Runs `work` until a signal comes.
+    ///
+    /// # Errors
+    /// Those of `work`, or [`Code::Signal`](super::failure::Code::Signal).
+    pub async fn interrupt<T>(&mut self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        tokio::select! {
+            done = work => done,
+            signal = self.next() => Err(Failure::signal(signal)),
+        }
+    }
+}
+
+/// Whether people end commands with this signal.
+pub fn ends(signal: Signal) -> bool {
+    [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT].contains(&signal)
+}
+
+/// Runs `work` with TTOU blocked.
+pub(crate) fn without_ttou<T>(work: impl FnOnce() -> T) -> io::Result<T> {
+    let before = block_ttou()?;
+    let done = work();
+    before.thread_set_mask()?;
+    Ok(done)
+}
+
+/// Runs `work` with TTOU unblocked, because a child inherits the mask.
+pub(crate) fn with_ttou<T>(work: impl FnOnce() -> T) -> io::Result<T> {
+    let before = ttou().thread_swap_mask(SigmaskHow::SIG_UNBLOCK)?;
+    let done = work();
+    before.thread_set_mask()?;
+    Ok(done)
+}
+
+fn block_ttou() -> io::Result<SigSet> {
+    Ok(ttou().thread_swap_mask(SigmaskHow::SIG_BLOCK)?)
+}
+
+fn ttou() -> SigSet {
+    let mut set = SigSet::empty();
+    set.add(Blockable::SIGTTOU);
+    set
+}
+
+/// The signals that this process ignores, one bit each. None if `/proc` cannot be read.
+fn ignored() -> u64 {
+    parse_ignored(&std::fs::read_to_string("/proc/self/status").unwrap_or_default())
+}
+
+fn parse_ignored(status: &str) -> u64 {
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+}
+
+fn contains(mask: u64, signal: Signal) -> bool {
+    u32::try_from(signal.as_raw() - 1).is_ok_and(|bit| mask.checked_shr(bit).unwrap_or(0) & 1 == 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ignored_signals_are_read_from_proc() {
+        let mask = parse_ignored("Name:\tx\nSigBlk:\t0000000000000002\nSigIgn:\t0000000000001001\n");
+        assert!(contains(mask, Signal::HUP) && contains(mask, Signal::PIPE));
+        assert!(!contains(mask, Signal::INT) && !contains(mask, Signal::TERM));
+        assert_eq!(parse_ignored(""), 0);
+        // The standard library ignores PIPE in every program.
+        assert!(contains(ignored(), Signal::PIPE));
+    }
+}

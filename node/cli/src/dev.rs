@@ -1,0 +1,407 @@
+//! `wardlock dev`: a whole cluster on loopback, without any setup.
+//!
+//! It runs real nodes with real files, which talk QUIC with mutual TLS. They only share a machine, and without
+//! `--processes` a process. The gateway is a router like any other, over the same client. Nothing here takes a
+//! shortcut that a production cluster does not have.
+//!
+//! # Promises
+//! 1. The commands that it prints work when you paste them.
+//! 2. The processes that it starts end with it, however it ends. A temporary directory is removed unless it was
+//!    killed.
+//! 3. Nothing listens beyond loopback.
+
+pub mod greeting;
+pub mod observe;
+pub mod plan;
+pub mod processes;
+pub mod threads;
+
+use std::{
+    io::{IsTerminal, Write},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    process::ExitCode,
+    time::Duration,
+};
+
+use clap::Args;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use wardlock_node::{
+    certs::Holder,
+    config::duration,
+    connections::{self, ConnectionLimit},
+    dns::{self, DnsThread},
+};
+use wardlock_router::{
+    Client,
+    http::server::CONNECTIONS,
+    open_files::{self, Beside},
+    tls::Identity,
+    webhook::{Origin, Targets},
+};
+
+use self::{
+    greeting::greeting,
+    observe::Observers,
+    plan::{CLUSTER, Plan, PlannedNode, Size},
+    processes::Processes,
+    threads::Threads,
+};
+use crate::common::{
+    certs::{self, Existing},
+    cluster_view::Cluster,
+    failure::{Failure, chain},
+    gateway::{self, Listeners},
+    output, reader, runtime, shutdown,
+    signals::Signals,
+};
+
+/// The default addresses of the gateway and of DNS. The nodes take the ports after the gateway's.
+const HTTP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
+const DNS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7453);
+
+/// How long the cluster may take to become ready.
+const READY: Duration = Duration::from_secs(60);
+/// How often readiness is checked.
+const CHECK: Duration = Duration::from_millis(100);
+
+/// Run a local cluster, to try Wardlock.
+///
+/// Starts real nodes, which use QUIC with mutual TLS over loopback, and an HTTP gateway.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  wardlock dev
+  wardlock dev --nodes 5 --data-dir ./cluster
+  wardlock dev --webhook-target http://127.0.0.1:9000
+  wardlock dev --observe        # with dashboards and alerts
+  wardlock dev --processes      # then kill -9 a node, and paste its line to restart it")]
+pub struct DevArgs {
+    /// Number of nodes. [default: 3, or that of the cluster in --data-dir]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=9))]
+    nodes: Option<u32>,
+
+    /// Number of shards. Each has its own log, which costs CPU time, and a node serves all its shards on one core.
+    /// [default: one per node, or that of the cluster in --data-dir]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=256))]
+    shards: Option<u32>,
+
+    /// Listen address of the gateway. The nodes use the UDP ports that follow it; port 0 picks free ports for all.
+    #[arg(long, value_name = "IP:PORT", default_value_t = HTTP, value_parser = loopback)]
+    http: SocketAddr,
+
+    /// Maximum number of connections to the gateway. A low hard limit on open files (`ulimit -Hn`) reduces it.
+    #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
+    http_connections: usize,
+
+    /// Additional web origin allowed to call the gateway from a browser (CORS), such as `http://localhost:3000`. May be
+    /// repeated. [default: none]
+    #[arg(long, value_name = "URL")]
+    http_origin: Vec<Origin>,
+
+    /// Listen address for DNS service discovery, UDP and TCP. [default: 127.0.0.1:7453, unless --http is given]
+    #[arg(long, value_name = "IP:PORT", value_parser = loopback)]
+    dns_listen: Option<SocketAddr>,
+
+    /// Directory for data and certificates. [default: a temporary directory, removed on exit]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+
+    /// Run each node as a separate process, which you can kill and restart. Each serves its own /metrics.
+    #[arg(long, default_value_if("observe", "true", "true"))]
+    processes: bool,
+
+    /// Also start Prometheus with the alerts and Grafana with the dashboards, if they are installed. Implies
+    /// --processes.
+    #[arg(long)]
+    observe: bool,
+
+    /// Origin that webhooks may deliver to. May be repeated. [default: none, so webhooks are off]
+    #[arg(long, value_name = "URL")]
+    webhook_target: Vec<Origin>,
+
+    /// How long to retry a failed webhook delivery. [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds::<u64>)]
+    webhook_retry_s: Option<u64>,
+
+    /// Stop when stdin ends. In this way a cluster ends with the program that started it, even if that is killed.
+    #[arg(long, hide = true)]
+    exit_with_stdin: bool,
+}
+
+fn loopback(text: &str) -> Result<SocketAddr, String> {
+    let address: SocketAddr = text.parse().map_err(|_| format!("{text:?} is not IP:PORT"))?;
+    match address.ip().is_loopback() {
+        true => Ok(address),
+        false => Err(format!("{} is not a loopback address; use `wardlock router` for other addresses", address.ip())),
+    }
+}
+
+/// The directory of the cluster.
+struct Directory {
+    path: PathBuf,
+    /// Removes the directory when dropped.
+    temporary: Option<tempfile::TempDir>,
+}
+
+impl Directory {
+    fn new(wanted: Option<&PathBuf>) -> Result<Directory, Failure> {
+        let wrong =
+            |path: &std::path::Path, e: std::io::Error| Failure::error(format!("cannot use {}: {e}", path.display()));
+        let (given, temporary) = match wanted {
+            Some(path) => {
+                std::fs::create_dir_all(path).map_err(|e| wrong(path, e))?;
+                (path.clone(), None)
+            }
+            None => {
+                let made = tempfile::Builder::new().prefix("wardlock-dev-").tempdir();
+                let made = made.map_err(|e| wrong(&std::env::temp_dir(), e))?;
+                (made.path().to_owned(), Some(made))
+            }
+        };
+        // The printed commands must work from any directory.
+        let path = given.canonicalize().map_err(|e| wrong(&given, e))?;
+        Ok(Directory { path, temporary })
+    }
+
+    /// Keeps a temporary directory.
+    fn keep(&mut self) {
+        if let Some(mut temporary) = self.temporary.take() {
+            temporary.disable_cleanup(true);
+            output::complain(&format!("data kept in {}\n", self.path.display()));
+        }
+    }
+
+    /// Removes a temporary directory, for an exit that runs no destructors.
+    fn remove(&self) {
+        if let Some(temporary) = &self.temporary {
+            // The nodes may still write. The rest stays in the system's temporary directory.
+            let _ = std::fs::remove_dir_all(temporary.path());
+        }
+    }
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// A message about the cause.
+pub fn run(args: &DevArgs) -> Result<ExitCode, Failure> {
+    if !args.processes || std::env::var_os("WARDLOCK_LOG").is_some() {
+        log_quietly();
+    }
+    open_files::raise();
+    // First, because the parts of the gateway get their handles of metrics when they start.
+    wardlock_node::metrics::install();
+    let mut directory = Directory::new(args.data_dir.as_ref())?;
+    runtime::block_on(cluster(args, &mut directory))
+}
+
+/// Logs only errors of our own code, because the lines on stdout matter here, and the consensus library reports a
+/// normal shutdown as an error. `WARDLOCK_LOG` overrides this.
+fn log_quietly() {
+    runtime::log_with("error,openraft=off");
+}
+
+async fn cluster(args: &DevArgs, directory: &mut Directory) -> Result<ExitCode, Failure> {
+    let mut signals = Signals::to_stop()?;
+    let parent_ended = shutdown::stdin_ended(args.exit_with_stdin);
+    tokio::pin!(parent_ended);
+    let program = std::env::current_exe().map_err(Failure::error)?;
+    // Bind the gateway first, because its port is the one that people type.
+    let listener = gateway::listen(args.http).await?;
+    let http = listener.local_addr().map_err(Failure::error)?;
+    let size = Size::of(args.nodes, args.shards, plan::founded(&directory.path)?);
+    let quic = plan::addresses(args.http, size.nodes)?;
+    let mut plan = Plan::new(&directory.path, &quic, size.shards);
+    for node in &mut plan.nodes {
+        let targets = args.webhook_target.iter().map(ToString::to_string).collect::<Vec<_>>();
+        node.fields.webhook_targets = Some(targets).filter(|targets| !targets.is_empty());
+        node.fields.webhook_retry_s = args.webhook_retry_s;
+    }
+    if args.processes {
+        let probes = plan::tcp_addresses(args.http, (1..).take(plan.nodes.len()))?;
+        plan.nodes.iter_mut().zip(probes).for_each(|(node, at)| node.fields.listen_probes = Some(at));
+    }
+    if directory.temporary.is_some() {
+        output::complain(&format!("data in {}, removed at the end\n", plan.dir.display()));
+    }
+    plan.write()?;
+    make_certificates(&plan)?;
+
+    let mut nodes = match args.processes {
+        true => Nodes::Processes(Processes::start(&plan, &program)?),
+        false => Nodes::Threads(Threads::start(&plan)?),
+    };
+    let stopping = CancellationToken::new();
+    let started = async {
+        let client = connect_client(&plan).await?;
+        wait_until_ready(&client, &plan).await?;
+        Ok::<_, Failure>(client)
+    };
+    let client = tokio::select! {
+        started = timeout(READY, started) => match started {
+            Ok(started) => started,
+            Err(_) => Err(Failure::error(format!("the cluster was not ready within {} s", READY.as_secs()))),
+        },
+        failure = nodes.failed_at_start() => Err(failure),
+        () = async { tokio::select! { _ = signals.next() => {}, () = &mut parent_ended => {} } } => {
+            shutdown::drain(&mut signals, nodes.shutdown(), || directory.remove()).await;
+            return Ok(ExitCode::SUCCESS);
+        }
+    };
+    let client = match client {
+        Ok(client) => client,
+        Err(failure) => {
+            if args.processes {
+                // The logs of the nodes show the cause.
+                directory.keep();
+            }
+            shutdown::drain(&mut signals, nodes.shutdown(), || directory.remove()).await;
+            return Err(failure);
+        }
+    };
+
+    let dns = match start_dns(args, client.clone()) {
+        Ok(dns) => dns,
+        Err(failure) => {
+            shutdown::drain(&mut signals, nodes.shutdown(), || directory.remove()).await;
+            return Err(failure);
+        }
+    };
+    let targets = Targets::new(args.webhook_target.iter().cloned(), []);
+    let beside = Beside { nodes: if args.processes { 0 } else { plan.nodes.len() }, webhooks: !targets.is_empty() };
+    let limit = ConnectionLimit::new(args.http_connections, beside);
+    let listeners = Listeners { http: listener, limit, tls: None, origins: args.http_origin.clone(), probes: None };
+    let serving = gateway::run(listeners, client, CLUSTER.to_owned(), Some(plan.certs()), targets, stopping.clone());
+    tokio::pin!(serving);
+    let at = dns.as_ref().map(DnsThread::address);
+    let mut observers = Observers::default();
+    let running = async {
+        let lines = if args.observe { observers.start(&plan, args.http, http).await? } else { String::new() };
+        let greeting = greeting(&plan, &size, &http.to_string(), at, &program, directory.temporary.is_some(), &lines);
+        reader::read_or_not(output::print(&greeting))?;
+        nodes.print_processes()?;
+        Err(nodes.failed().await)
+    };
+    let ended = tokio::select! {
+        served = &mut serving => served.and(Err(Failure::error("the gateway stopped unexpectedly"))),
+        failed = running => failed,
+        _ = signals.next() => Ok(()),
+        () = &mut parent_ended => Ok(()),
+    };
+    stopping.cancel();
+    let drained = async {
+        if ended.is_ok() {
+            // The gateway finishes its calls while the nodes still serve them.
+            let _ = timeout(Duration::from_secs(6), serving).await;
+        }
+        tokio::join!(nodes.shutdown(), observers.shutdown());
+    };
+    shutdown::drain(&mut signals, drained, || directory.remove()).await;
+    ended.map(|()| ExitCode::SUCCESS)
+}
+
+/// Starts DNS. If its default port is taken, the cluster runs without DNS.
+fn start_dns(args: &DevArgs, client: Client) -> Result<Option<DnsThread>, Failure> {
+    let default = (args.http == HTTP).then_some(DNS);
+    let Some(listen) = args.dns_listen.or(default) else { return Ok(None) };
+    let settings = dns::Settings::new(listen, dns::ZONE, 0, false).map_err(|e| Failure::usage(e.to_string()))?;
+    match DnsThread::start(settings, client) {
+        Ok(dns) => Ok(Some(dns)),
+        Err(_) if args.dns_listen.is_none() => {
+            output::complain(&format!(
+                "DNS is off, because port {} is in use; choose another with --dns-listen IP:PORT\n",
+                listen.port()
+            ));
+            Ok(None)
+        }
+        Err(why) => Err(Failure::error(format!("--dns-listen: {listen} cannot be used: {why}"))),
+    }
+}
+
+/// The nodes, as threads or processes.
+enum Nodes {
+    Threads(Threads),
+    Processes(Processes),
+}
+
+impl Nodes {
+    /// Completes when a node cannot start.
+    async fn failed_at_start(&mut self) -> Failure {
+        match self {
+            Nodes::Threads(threads) => threads.failed().await,
+            Nodes::Processes(processes) => Failure::error(processes.ended().await.1),
+        }
+    }
+
+    /// Completes when the cluster cannot go on. A process that ends is only reported, because users may kill
+    /// processes.
+    async fn failed(&mut self) -> Failure {
+        match self {
+            Nodes::Threads(threads) => threads.failed().await,
+            Nodes::Processes(processes) => loop {
+                let (node, how) = processes.ended().await;
+                output::complain(&format!("{how}\n{}\n", processes.line(node)));
+            },
+        }
+    }
+
+    fn print_processes(&self) -> Result<(), Failure> {
+        let Nodes::Processes(processes) = self else { return Ok(()) };
+        let lines: String = processes.lines().map(|line| format!("{line}\n")).collect();
+        reader::read_or_not(output::print(&format!("\n{lines}")))
+    }
+
+    async fn shutdown(self) {
+        match self {
+            Nodes::Threads(threads) => threads.shutdown().await,
+            Nodes::Processes(processes) => processes.shutdown().await,
+        }
+    }
+}
+
+/// Creates the missing certificates.
+fn make_certificates(plan: &Plan) -> Result<(), Failure> {
+    let hosts = |node: &PlannedNode| vec!["localhost".to_owned(), node.quic.ip().to_string()];
+    let mut wanted: Vec<_> = plan.nodes.iter().map(|node| (Holder::Node(node.id), hosts(node))).collect();
+    wanted.push((Holder::Client, Vec::new()));
+    certs::make(&plan.certs(), &wanted, Existing::Keep).map_err(|e| Failure::error(chain(&e)))
+}
+
+async fn connect_client(plan: &Plan) -> Result<Client, Failure> {
+    let identity = Identity::from_dir(&plan.certs(), "client").map_err(|e| Failure::error(chain(&e)))?;
+    let seeds: Vec<String> = plan.nodes.iter().map(|node| node.quic.to_string()).collect();
+    loop {
+        // The nodes may not listen yet. The caller limits the time.
+        match Client::builder().cluster(CLUSTER).identity(identity.clone()).connect(&seeds).await {
+            Ok(client) => return Ok(client),
+            Err(_) => sleep(CHECK).await,
+        }
+    }
+}
+
+/// Waits until every shard has a leader and the map has the current addresses, and shows the progress on a terminal.
+/// The map of a cluster whose ports have changed has the old addresses at first, and the gateway passes them on to
+/// clients.
+async fn wait_until_ready(client: &Client, plan: &Plan) -> Result<(), Failure> {
+    let is_terminal = std::io::stderr().is_terminal();
+    let began = Instant::now();
+    loop {
+        let shards = plan.shards as usize;
+        // The rules of a kept cluster may hide its leaders from this client.
+        let (known, led) = Cluster::read(client).await.map_or((shards, shards), |cluster| cluster.led());
+        if is_terminal {
+            let seconds = began.elapsed().as_secs();
+            output::complain(&format!("\rbootstrapping: {led} of {shards} shards have a leader ({seconds} s)\x1b[K"));
+            let _ = std::io::stderr().flush();
+        }
+        if led == known && known == shards && plan.is_known_to(&client.map()) {
+            if is_terminal {
+                output::complain("\r\x1b[K");
+            }
+            return Ok(());
+        }
+        sleep(CHECK).await;
+    }
+}

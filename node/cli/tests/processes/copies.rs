@@ -1,0 +1,179 @@
+//! Copied disks, wiped disks and wrong addresses.
+
+use std::{fs, net::UdpSocket, process::Stdio, time::Duration};
+
+use serde_json::{Value, json};
+
+use crate::support::{
+    exchange,
+    fleet::{Fleet, TIMEOUT},
+    wait_until,
+};
+
+impl Fleet {
+    fn copy(&self, from: &str, to: &str) {
+        let mut copy = std::process::Command::new("cp");
+        assert!(copy.args(["-a", from, to]).current_dir(self.dir.path()).status().unwrap().success());
+    }
+
+    /// The body of a node's `/readyz`, if it is not ready.
+    fn not_ready(&self, node: u16) -> Option<String> {
+        match exchange(self.base + node, "GET", "/readyz", b"", &[]) {
+            Ok(answer) if answer.status == 200 => None,
+            Ok(answer) => Some(answer.body),
+            Err(error) => Some(error.to_string()),
+        }
+    }
+
+    fn wait_until_ready(&self, node: u16) {
+        wait_until(&format!("node {node} is ready"), TIMEOUT, || self.not_ready(node).is_none());
+    }
+
+    fn addresses(&self, via: u16) -> Vec<String> {
+        let nodes = self.http(via, "GET", "/cluster", &Value::Null).json()["nodes"].clone();
+        nodes.as_array().unwrap().iter().map(|node| node["quic"].as_str().unwrap().to_owned()).collect()
+    }
+
+    fn leaders(&self, via: u16) -> Vec<Value> {
+        let shards = self.http(via, "GET", "/cluster/shards", &Value::Null).json()["shards"].clone();
+        shards.as_array().unwrap().iter().map(|shard| shard["leader"].clone()).collect()
+    }
+
+    fn peers(&self, nodes: u16) -> String {
+        let peers: Vec<String> = (1..=nodes).map(|node| format!("{node}={}", self.address(node))).collect();
+        format!("--peers {}", peers.join(","))
+    }
+}
+
+#[test]
+fn a_copy_of_a_node_is_refused_and_ends_with_the_reason() {
+    let mut fleet = Fleet::of(3);
+    let (join, other, original) = (format!("--join {}", fleet.address(1)), fleet.address(9), fleet.address(3));
+    fleet.kill(3);
+    fleet.copy("d3", "cold");
+    fleet.start(3, &format!("{join} --data-dir d3"));
+    fleet.wait_until_ready(3);
+    fleet.copy("d3", "hot");
+    let token = fleet.token(3, "held");
+    let start = |fleet: &Fleet, flags: &str| {
+        fleet.fails(&format!("node --node 3 --certs certs --listen-quic {other} {join} {flags}"))
+    };
+    // With the original's address in its configuration, the copy does not look there, and the members refuse it.
+    let cloned = format!("--advertise-quic {original}");
+    for flags in ["--data-dir cold", &format!("--data-dir cold {cloned}"), &format!("--data-dir hot {cloned}")] {
+        let said = start(&fleet, flags);
+        assert!(said.contains(&format!("node 3 runs already, at {original}")), "{flags}: {said}");
+    }
+    assert_eq!(fleet.addresses(1)[2], original);
+    assert_eq!(fleet.http(3, "GET", "/locks/held", &Value::Null).number("fencingToken"), token);
+
+    // To the members a dead original looks like one behind a partition.
+    fleet.kill(3);
+    let said = start(&fleet, &format!("--data-dir cold {cloned}"));
+    assert!(said.contains("outdated copy") && said.contains("empty data directory"), "{said}");
+    fleet.start(3, &format!("{join} --data-dir d3"));
+    fleet.wait_until_ready(3);
+}
+
+#[test]
+fn a_copy_of_a_single_node_finds_the_original() {
+    let mut fleet = Fleet::of(1);
+    fleet.kill(1);
+    fleet.copy("d1", "copy");
+    fleet.start(1, "--data-dir d1");
+    fleet.wait_until_ready(1);
+    let copy = format!("node --node 1 --certs certs --data-dir copy --listen-quic {}", fleet.address(9));
+    for flags in [String::new(), format!(" --advertise-quic {}", fleet.address(1))] {
+        let said = fleet.fails(&(copy.clone() + &flags));
+        assert!(said.contains("node 1 runs already"), "{flags}: {said}");
+    }
+}
+
+#[test]
+fn a_wiped_founder_takes_no_silence_for_an_empty_disk_and_joins_the_members_that_dial_it() {
+    let mut fleet = Fleet::of(3);
+    let token = fleet.token(1, "held");
+    fleet.kill(1);
+    let silent = fleet.address(9);
+    fleet.start(1, &format!("--bootstrap --join {silent} --data-dir empty"));
+    fleet.logs(1, &format!("waiting for {silent}, which may have the data"));
+    fleet.kill(1);
+    fleet.start(1, "--bootstrap --data-dir empty");
+    fleet.logs(1, "the cluster exists");
+    assert_eq!(fleet.http(1, "GET", "/locks/held", &Value::Null).number("fencingToken"), token);
+}
+
+#[test]
+fn a_node_that_others_cannot_dial_gets_no_work_and_says_why() {
+    let mut fleet = Fleet::of(3);
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let (join, dead) = (format!("--join {}", fleet.address(1)), silent.local_addr().unwrap());
+    let before = fleet.addresses(1);
+    fleet.kill(3);
+    for node in [3, 4] {
+        fleet.start(node, &format!("{join} --data-dir d{node} --advertise-quic {dead}"));
+    }
+    let why = format!("other nodes cannot dial this node at {dead}");
+    for node in [3, 4] {
+        fleet.logs(node, &why);
+        wait_until("`/readyz` says why", TIMEOUT, || fleet.not_ready(node).is_some_and(|said| said.contains(&why)));
+    }
+    assert_eq!(fleet.addresses(1), before);
+    wait_until("`doctor` names node 4", TIMEOUT, || {
+        let said = fleet.command(&format!("doctor {}", fleet.at(1))).output().unwrap().stdout;
+        String::from_utf8_lossy(&said).contains("node 4 cannot be dialed")
+    });
+    wait_until("nodes 1 and 2 lead", TIMEOUT, || fleet.leaders(1).iter().all(|leader| *leader == 1 || *leader == 2));
+}
+
+#[test]
+fn a_founder_that_has_moved_is_not_ready_until_it_advertises_its_new_address() {
+    let mut fleet = Fleet::unstarted();
+    let peers = fleet.peers(3);
+    for node in 1..=3 {
+        fleet.start(node, &format!("{peers} --data-dir d{node}"));
+    }
+    fleet.settle(1, 3);
+    fleet.kill(3);
+    // The fourth port, with the number 3.
+    let moved = fleet.address(4);
+    let start = |fleet: &mut Fleet, flags: &str| {
+        let words = format!("node --node 3 --certs certs --data-dir d3 --listen-quic {moved} --listen-http {moved}");
+        fleet.spawn(4, &format!("{words} {peers}{flags}"));
+    };
+    start(&mut fleet, "");
+    fleet.logs(4, "correct advertise_quic");
+    assert!(fleet.not_ready(4).is_some() && !fs::read_to_string(fleet.log(4)).unwrap().contains(": ready"));
+    fleet.kill(4);
+    start(&mut fleet, &format!(" --advertise-quic {moved}"));
+    fleet.wait_until_ready(4);
+    wait_until("the map has the new address", TIMEOUT, || fleet.addresses(1)[2] == moved);
+}
+
+#[test]
+fn a_router_follows_a_cluster_that_is_bootstrapped_again_at_the_same_addresses() {
+    let mut fleet = Fleet::of(1);
+    let (seed, http) = (fleet.address(1), fleet.address(8));
+    let mut router = fleet.command(&format!("router --certs certs --seed {seed} --http {http}"));
+    fleet.nodes.insert(8, router.stderr(Stdio::null()).spawn().unwrap());
+    let session = fleet.http(8, "POST", "/sessions", &json!({"clientId": "old", "ttl": 600})).text("sessionId");
+    let old = fleet.http(8, "GET", "/watch?config=a&wait=0", &Value::Null).text("next");
+    let (port, path) = (fleet.base + 8, format!("/api/v1/watch?config=a&wait=100&since={old}"));
+    let waiting = std::thread::spawn(move || exchange(port, "GET", &path, b"", &[]).unwrap());
+    std::thread::sleep(Duration::from_millis(300));
+
+    fleet.kill(1);
+    fleet.start(1, "--bootstrap --data-dir new");
+    assert_eq!(waiting.join().unwrap().text("code"), "restored");
+    for n in 0..16 {
+        assert!(fleet.token(8, &format!("lock-{n}")) > 0);
+        assert!(fleet.http(8, "PUT", "/config/a", &json!({"value": n.to_string()})).status < 300);
+    }
+    assert!(
+        fleet.http(8, "POST", &format!("/sessions/{session}/keepalive"), &json!({})).text("code").contains("session")
+    );
+    for gateway in [1, 8] {
+        let answer = fleet.http(gateway, "GET", &format!("/watch?config=a&wait=0&since={old}"), &Value::Null);
+        assert_eq!((answer.status, answer.text("code")), (410, "restored".to_owned()));
+    }
+}

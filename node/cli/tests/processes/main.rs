@@ -1,0 +1,53 @@
+//! The real program as its users meet it: clusters of processes, over HTTP, from a shell, from one start to the next.
+//!
+//! Each test starts its own cluster, and first takes a place for it ([`support::place`]).
+
+mod access;
+mod api_contract;
+mod api_extensions;
+mod certificates;
+mod cli_config;
+mod cli_durations;
+mod cli_help;
+mod cli_usage;
+mod config;
+mod connections;
+mod copies;
+mod credentials;
+mod deploy;
+mod elect_run;
+mod faults;
+mod health;
+mod hostile;
+mod input;
+mod kills;
+mod lock_run;
+mod manual;
+mod members;
+mod metrics;
+mod pipes;
+mod released;
+mod renewal;
+mod restart;
+mod services;
+mod support;
+mod trail;
+mod trees;
+mod txn;
+mod watch;
+mod webhooks;
+mod wiped;
+
+use std::time::{Duration, SystemTime};
+
+/// Reads a time as the API writes it.
+fn time(text: &serde_json::Value) -> SystemTime {
+    let text = text.as_str().unwrap_or_else(|| panic!("{text} is no time"));
+    assert!(text.ends_with('Z'), "{text} is not in UTC");
+    humantime::parse_rfc3339(text).unwrap_or_else(|e| panic!("{text}: {e}"))
+}
+
+/// Whether a time is within a few seconds of what it should be.
+fn is_about(time: SystemTime, wanted: SystemTime) -> bool {
+    time.max(wanted).duration_since(time.min(wanted)).unwrap() < Duration::from_secs(20)
+}

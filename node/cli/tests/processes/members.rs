@@ -1,0 +1,117 @@
+//! Nodes that an operator starts one by one: the mistakes at a join, a replacement over HTTP, and the recovery from a
+//! lost majority. The walk-through in the manual has the growth to five nodes and back.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::support::{
+    fleet::{Fleet, TIMEOUT},
+    wait_until,
+};
+
+#[test]
+fn a_mistake_at_a_join_gets_a_message_and_changes_nothing() {
+    let mut fleet = Fleet::of(2);
+    let (seed, free) = (fleet.address(1), fleet.address(9));
+    let join = |flags: &str| fleet.fails(&format!("node --join {seed} --listen-quic {free} {flags}"));
+    for (flags, message) in [
+        ("--node 3 --certs other-certs --data-dir e1", "do not accept each other's certificates"),
+        ("--node 1 --certs certs --data-dir e2", "node 1 runs already"),
+        ("--node 2 --certs certs --data-dir e3", "node 2 runs already"),
+        ("--node 3 --certs certs --data-dir e4 --cluster other", "other"),
+        ("--node 3 --certs certs --data-dir d2", "d2"),
+    ] {
+        let said = join(flags);
+        assert!(said.contains(message), "{flags}: {said}");
+    }
+    let said = fleet.fails("node --node 3 --certs certs --data-dir e5");
+    assert!(said.contains("--join") && said.contains("--bootstrap"), "{said}");
+
+    // The disk of another cluster with the same name and the same authority.
+    fleet.start(3, "--bootstrap --data-dir foreign");
+    fleet.settle(3, 1);
+    fleet.kill(3);
+    fleet.start(3, &format!("--join {seed} --data-dir foreign --peers 1={seed},3={}", fleet.address(3)));
+    fleet.logs(3, "two different clusters");
+    fleet.settle(1, 2);
+}
+
+#[test]
+fn a_dead_node_is_replaced_over_http_and_stays_out_until_its_number_is_freed() {
+    let mut fleet = Fleet::of(3);
+    let token = fleet.token(1, "kept");
+    let declined = fleet.http(1, "POST", "/cluster/nodes/2/drain", &json!({}));
+    assert_eq!((declined.status, declined.text("code")), (409, "declined".to_owned()), "{declined:?}");
+    assert_eq!(fleet.http(1, "POST", "/cluster/nodes/77/remove", &json!({})).status, 404);
+    assert_eq!(fleet.http(1, "POST", "/cluster/shards/1/move", &json!({"from": 1})).status, 422);
+
+    fleet.kill(3);
+    let join = format!("--join {}", fleet.address(1));
+    fleet.start(4, &format!("{join} --data-dir d4"));
+    wait_until("the order is accepted", TIMEOUT, || {
+        fleet.http(1, "POST", "/cluster/nodes/3/remove", &json!({"with": 4})).status == 200
+    });
+    fleet.settle(1, 3);
+    assert_eq!(fleet.http(4, "GET", "/cluster/moves", &Value::Null).json()["moves"], json!([]));
+    fleet.kill(2);
+    assert_eq!(fleet.http(4, "GET", "/locks/kept", &Value::Null).number("fencingToken"), token);
+
+    fleet.start(3, &format!("{join} --data-dir d3"));
+    fleet.logs(3, "removed");
+    wait_until("the removed node ends", TIMEOUT, || fleet.nodes.get_mut(&3).unwrap().try_wait().unwrap().is_some());
+    fleet.nodes.remove(&3);
+    let said =
+        fleet.fails(&format!("node --node 3 --certs certs --data-dir e3 --listen-quic {} {join}", fleet.address(3)));
+    assert!(said.contains("cluster activate 3"), "{said}");
+    fleet.ok(&format!("cluster activate 3 {}", fleet.at(1)));
+    fleet.start(2, &format!("{join} --data-dir d2"));
+    fleet.start(3, &format!("{join} --data-dir e3"));
+    fleet.settle(1, 4);
+}
+
+#[test]
+fn a_lost_majority_is_recovered_with_higher_tokens_and_the_gaps_are_named() {
+    let mut fleet = Fleet::of(3);
+    let put = |fleet: &Fleet, node, path: &str| {
+        let answer = fleet.http(node, "PUT", &format!("/config/{path}"), &json!({"value": path}));
+        assert!(matches!(answer.status, 200 | 201), "{answer:?}");
+    };
+    let has = |fleet: &Fleet, path: &str| fleet.http(1, "GET", &format!("/config/{path}"), &Value::Null).status == 200;
+    put(&fleet, 1, "early");
+    // A majority has the write. This lets it reach the third replica, too.
+    std::thread::sleep(Duration::from_secs(1));
+    assert!(fleet.fails("cluster recover --data-dir d1").contains("d1"), "the node runs");
+    fleet.kill(1);
+    put(&fleet, 2, "late");
+    let tokens: Vec<u64> = (0..8).map(|n| fleet.token(2, &format!("lost-{n}"))).collect();
+    fleet.kill(2);
+    fleet.kill(3);
+
+    let wholes = |fleet: &Fleet, dirs: &str| -> Vec<Value> {
+        let report: Value = serde_json::from_str(&fleet.ok(&format!("cluster recover -o json {dirs}"))).unwrap();
+        report["shards"].as_array().unwrap().iter().map(|shard| shard["whole"].clone()).collect()
+    };
+    assert_eq!(wholes(&fleet, "--data-dir d1 --force-new alone"), [false; 4]);
+    assert_eq!(wholes(&fleet, "--data-dir d1 --data-dir d2 --force-new both --incarnation 3"), [true; 4]);
+    assert!(fleet.fails("cluster recover --data-dir d1 --force-new both").contains("not empty"));
+
+    fleet.start(1, "--data-dir alone");
+    assert!(has(&fleet, "early") && !has(&fleet, "late"));
+    for (n, lost) in tokens.iter().enumerate() {
+        assert!(fleet.token(1, &format!("lost-{n}")) > *lost, "a token of the lost entries is given again");
+    }
+    fleet.kill(1);
+
+    fleet.start(1, "--data-dir both");
+    assert!(has(&fleet, "early") && has(&fleet, "late"));
+    let join = format!("--join {}", fleet.address(1));
+    fleet.start(3, &format!("{join} --data-dir d3"));
+    fleet.logs(3, "the cluster was recovered");
+    fleet.kill(3);
+    fleet.start(2, &format!("{join} --data-dir e2"));
+    fleet.start(3, &format!("{join} --data-dir e3"));
+    fleet.settle(1, 3);
+    fleet.kill(1);
+    assert!(fleet.token(2, "lost-0") > tokens[0], "the old session has ended");
+}

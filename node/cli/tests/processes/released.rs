@@ -1,0 +1,94 @@
+//! Every later version reads all the data of a released version, and offers its whole interface.
+
+mod surface;
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+use serde_json::{Value, json};
+
+use crate::support::{Dev, place};
+
+const SOON: Duration = Duration::from_secs(60);
+
+fn sample(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(file)
+}
+
+/// The contents of the directory, and its path.
+fn unpack(version: &str, to: &Path) -> (Value, PathBuf) {
+    let archive = sample(&format!("{version}.tar.gz"));
+    let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(to).status().unwrap();
+    assert!(unpacked.success(), "tar cannot unpack {}", archive.display());
+    let holds = std::fs::read(sample(&format!("{version}.json"))).unwrap();
+    (serde_json::from_slice(&holds).unwrap(), to.join("data"))
+}
+
+fn each<'a>(holds: &'a Value, kind: &str) -> impl Iterator<Item = (&'a str, &'a Value)> {
+    let all = holds[kind].as_object().unwrap_or_else(|| panic!("{kind} is missing: {holds}"));
+    assert!(!all.is_empty(), "{kind} is empty");
+    all.iter().map(|(name, value)| (name.as_str(), value))
+}
+
+/// Checks locks and their last tokens, values and their versions, a leader, an instance, a session and a watch token.
+fn opens_whole(version: &str) {
+    let _place = place();
+    let dir = tempfile::tempdir().unwrap();
+    let (holds, data) = unpack(version, dir.path());
+    let dev = Dev::start(&data, &["--shards", "4"]);
+    let get = |path: &str| dev.until(path, SOON, |_| true);
+    let encoded = |name: &str| name.replace('/', "%2F").replace('{', "%7B").replace('}', "%7D");
+
+    let session = holds["session"].as_str().unwrap();
+    assert_eq!(get(&format!("/sessions/{session}")).status, 200);
+    for (name, lock_id) in each(&holds, "locks") {
+        let lock = get(&format!("/locks/{}", encoded(name))).json();
+        assert_eq!((&lock["lockId"], &lock["sessionId"]), (lock_id, &holds["session"]), "{name}: {lock}");
+    }
+    for (name, token) in each(&holds, "tokens") {
+        let known = get(&format!("/locks/{}?history", encoded(name))).json();
+        let last = known["holders"].get(0).or(known["history"].get(0)).unwrap_or_else(|| panic!("{name}: {known}"));
+        assert_eq!(&last["fencingToken"], token, "{name}: {known}");
+    }
+    for (path, expected) in each(&holds, "config") {
+        let found = get(&format!("/config/{path}")).json();
+        assert_eq!(json!([found["version"], found["value"]]), *expected, "{path}: {found}");
+    }
+    for (election, leader) in each(&holds, "leaders") {
+        assert_eq!(get(&format!("/leader/{election}")).json()["leaderId"], *leader);
+    }
+    for (service, instance) in each(&holds, "services") {
+        let found = get(&format!("/services/{service}")).json();
+        assert_eq!(found["instances"][0]["instanceId"], *instance, "{found}");
+    }
+    if let Some(path) = holds["denied"].as_str() {
+        assert_eq!(get(path).problem(), "access-denied");
+    }
+
+    // New tokens and events come after the stored ones.
+    let taken = dev.acquire("kept%2F1", session);
+    assert!(taken.number("fencingToken") > holds["tokens"]["kept/1"].as_u64().unwrap(), "{taken:?}");
+    let since = holds["watch"].as_str().unwrap();
+    let told = get(&format!("/watch?prefix=kept/&kind=lock&wait=10&since={since}")).json();
+    let events: Vec<_> = told["events"].as_array().unwrap().iter().map(|event| &event["lockId"]).collect();
+    assert_eq!(events, [&taken.json()["lockId"]], "{told}");
+    assert!(dev.stop().success());
+}
+
+#[test]
+fn data_of_0_0_1_is_whole() {
+    opens_whole("0.0.1");
+}
+
+#[test]
+fn data_of_0_1_0_is_whole() {
+    opens_whole("0.1.0");
+}
+
+#[test]
+fn data_of_0_1_0_keeps_its_access_rules() {
+    opens_whole("0.1.0-access");
+}

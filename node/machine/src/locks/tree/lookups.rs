@@ -1,0 +1,146 @@
+//! The read-only methods of hierarchies.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound::{self, Included, Unbounded},
+};
+
+use super::{
+    above, is_below,
+    node::{FIRST, Node, Tally},
+    nodes::Trees,
+    root,
+};
+use wardlock_protocol::*;
+
+use crate::locks::queue::{QueueOrder, UPGRADE_PRIORITY};
+
+impl Trees {
+    /// The number of grants below a node.
+    pub(crate) fn intents(&self, name: &Name) -> IntentCounts {
+        let grants = self.nodes.get(name).map_or(Tally::default(), |node| node.grants);
+        IntentCounts { shared: grants.shared, exclusive: grants.exclusive }
+    }
+
+    /// The intent by which a node is in use through the nodes below it.
+    pub(crate) fn used_from_below(&self, name: &Name) -> Option<TreeMode> {
+        let node = self.nodes.get(name)?;
+        let writes =
+            node.grants.exclusive > 0 || node.waits_below.range((TreeMode::IntentExclusive, FIRST)..).next().is_some();
+        let reads = node.grants.shared > 0 || !node.waits_below.is_empty();
+        match (writes, reads) {
+            (true, _) => Some(TreeMode::IntentExclusive),
+            (false, true) => Some(TreeMode::IntentShared),
+            (false, false) => None,
+        }
+    }
+
+    /// Whether the tree of a name is in use.
+    pub(crate) fn knows_tree(&self, key: &Key) -> bool {
+        !self.nodes.is_empty() && key.kind == Kind::Lock && self.nodes.contains_key(root(key.name.as_str()))
+    }
+
+    /// The nodes from a bound on, in the order of their names.
+    pub(crate) fn names(&self, from: Bound<Name>) -> impl Iterator<Item = &Name> {
+        self.nodes.range((from, Unbounded)).map(|(name, _)| name)
+    }
+
+    /// The nodes on the path and below it where other sessions hold incompatible grants.
+    pub(crate) fn holders_against<'a>(
+        &'a self,
+        name: &'a Name,
+        session: SessionId,
+        mode: TreeMode,
+    ) -> impl Iterator<Item = &'a Name> {
+        let upper = above(name.as_str()).filter_map(|upper| self.nodes.get_key_value(upper));
+        let upper = upper.filter(move |(_, node)| node.held_against(mode.intent(), session) > 0);
+        let own = self.nodes.get_key_value(name).filter(|(_, node)| node.held_against(mode, session) > 0);
+        let lower = self.held_below(name.as_str()).take_while(move |_| mode.is_whole());
+        upper.chain(own).map(|(name, _)| name).chain(lower)
+    }
+
+    /// The held nodes below one.
+    pub(crate) fn held_below(&self, name: &str) -> impl Iterator<Item = &Name> {
+        let start = Name::bound(&format!("{name}/"));
+        self.held.range(start.clone()..).take_while(move |name| name.as_str().starts_with(start.as_str()))
+    }
+
+    /// Whether a node itself is held.
+    pub(crate) fn is_held(&self, name: &str) -> bool {
+        self.nodes.get(name).is_some_and(|node| !node.held.is_empty())
+    }
+
+    /// The number of holders of the nodes above one.
+    pub(crate) fn held_above(&self, name: &str) -> u32 {
+        above(name).filter_map(|upper| self.nodes.get(upper)).map(|node| node.held.len() as u32).sum()
+    }
+
+    /// Whether all decoded grants are compatible.
+    pub(crate) fn is_sound(&self) -> bool {
+        self.nodes.values().all(|node| {
+            let goes = |(session, mode): (&SessionId, &TreeMode)| {
+                node.held_against(*mode, *session) == 0 && node.below_against(*mode, *session) == 0
+            };
+            node.held.iter().all(goes)
+        })
+    }
+
+    /// Finds a session with which an upgrade would deadlock: its own upgrade waits for this grant, and would block the
+    /// new mode. Returns that session and the node for which it waits.
+    pub(crate) fn rival(
+        &self,
+        name: &Name,
+        session: SessionId,
+        now: TreeMode,
+        then: TreeMode,
+    ) -> Option<(SessionId, Name)> {
+        let mut waiting = BTreeSet::new();
+        for upper in above(name.as_str()).chain([name.as_str()]) {
+            let Some(node) = self.nodes.get(upper) else { continue };
+            for class in TreeMode::ALL.map(|mode| (true, mode)) {
+                let all =
+                    node.waits.range((class, FIRST)..).take_while(|((of, place), _)| *of == class && rises(place));
+                waiting.extend(all.take(limits::BLOCKERS).map(|(_, session)| *session));
+            }
+        }
+        for intent in [TreeMode::IntentShared, TreeMode::IntentExclusive] {
+            let Some(node) = self.nodes.get(name) else { break };
+            let all = node.waits_below.range((intent, FIRST)..);
+            let all = all.take_while(|((of, place), _)| *of == intent && rises(place));
+            waiting.extend(all.take(limits::BLOCKERS).map(|(_, session)| *session));
+        }
+        waiting.remove(&session);
+        waiting.into_iter().find_map(|rival| {
+            let is_rival = |(on, wants, _): &(Name, TreeMode, QueueOrder)| {
+                let holds = self.nodes.get(on).and_then(|node| node.held.get(&rival));
+                holds.is_some_and(|holds| {
+                    let (on, name) = (on.as_str(), name.as_str());
+                    are_apart((name, then), (on, *holds)) && are_apart((on, *wants), (name, now))
+                })
+            };
+            self.waits_of(rival, name).into_iter().find(is_rival).map(|(on, ..)| (rival, on))
+        })
+    }
+}
+
+/// Whether a place belongs to an upgrade.
+fn rises(place: &QueueOrder) -> bool {
+    place.priority == UPGRADE_PRIORITY
+}
+
+/// Whether two sessions cannot hold two nodes in these modes.
+pub(crate) fn are_apart((a, mode_a): (&str, TreeMode), (b, mode_b): (&str, TreeMode)) -> bool {
+    match () {
+        () if a == b => !mode_a.goes_with(mode_b),
+        () if is_below(b, a) => !mode_a.goes_with(mode_b.intent()),
+        () if is_below(a, b) => !mode_a.intent().goes_with(mode_b),
+        () => false,
+    }
+}
+
+/// The nodes below one, in the order of their names.
+pub(super) fn below<'a>(nodes: &'a BTreeMap<Name, Node>, name: &str) -> impl Iterator<Item = (&'a Name, &'a Node)> {
+    let start = Name::bound(&format!("{name}/"));
+    let inside = start.clone();
+    nodes.range((Included(start), Unbounded)).take_while(move |(name, _)| name.as_str().starts_with(inside.as_str()))
+}

@@ -1,0 +1,90 @@
+//! One node of a hierarchy: its holders, the intents on it, and its waiters.
+
+use std::{
+    collections::BTreeMap,
+    ops::Bound::{Excluded, Unbounded},
+};
+
+use wardlock_protocol::*;
+
+use crate::locks::queue::QueueOrder;
+
+/// Before every place.
+pub(super) const FIRST: QueueOrder = QueueOrder { priority: i32::MAX, arrival: 0 };
+
+/// After every place.
+pub(super) const LAST: QueueOrder = QueueOrder { priority: i32::MIN, arrival: u64::MAX };
+
+/// A class of waiters that are blocked alike: whether their sessions have grants in the tree, and the requested mode.
+pub(super) type Class = (bool, TreeMode);
+
+/// The number of a session's grants below a node, by intent.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Tally {
+    pub(super) shared: u32,
+    pub(super) exclusive: u32,
+}
+
+impl Tally {
+    pub(super) fn of(&mut self, intent: TreeMode) -> &mut u32 {
+        if intent == TreeMode::IntentShared { &mut self.shared } else { &mut self.exclusive }
+    }
+
+    pub(super) fn is_empty(self) -> bool {
+        self.shared == 0 && self.exclusive == 0
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Node {
+    /// The holders of the node itself.
+    pub(super) held: BTreeMap<SessionId, TreeMode>,
+    /// The number of holders in each mode.
+    pub(super) modes: [u32; 5],
+    /// The sessions with grants below the node.
+    pub(super) below: BTreeMap<SessionId, Tally>,
+    /// The number of sessions that read or write below the node.
+    pub(super) sessions: Tally,
+    /// The number of grants below the node.
+    pub(super) grants: Tally,
+    /// Whether its lock-delay runs.
+    pub(super) closed: bool,
+    /// The number of lock-delays below the node.
+    pub(super) closed_below: u32,
+    /// The waiters for the node itself, each class in order.
+    pub(super) waits: BTreeMap<(Class, QueueOrder), SessionId>,
+    /// The waiters below the node, by intent.
+    pub(super) waits_below: BTreeMap<(TreeMode, QueueOrder), SessionId>,
+}
+
+impl Node {
+    pub(super) fn is_empty(&self) -> bool {
+        let held = self.held.is_empty() && self.below.is_empty();
+        held && self.waits.is_empty() && self.waits_below.is_empty() && !self.closed && self.closed_below == 0
+    }
+
+    /// Whether a session has a grant at the node or below it.
+    pub(super) fn has(&self, session: SessionId) -> bool {
+        self.held.contains_key(&session) || self.below.contains_key(&session)
+    }
+
+    /// The number of holders in modes that cover everything below.
+    pub(super) fn whole(&self) -> u32 {
+        TreeMode::ALL.into_iter().filter(|mode| mode.is_whole()).map(|mode| self.modes[mode as usize]).sum()
+    }
+
+    /// The first waiter of each class.
+    pub(super) fn firsts(&self) -> impl Iterator<Item = (Class, QueueOrder, SessionId)> {
+        let next = |from| self.waits.range((from, Unbounded)).next().map(|((class, place), of)| (*class, *place, *of));
+        let mut last: Option<Class> = None;
+        std::iter::from_fn(move || {
+            let found = match last {
+                None => next(Unbounded),
+                // This place is after all others.
+                Some(class) => next(Excluded((class, QueueOrder { priority: i32::MIN, arrival: u64::MAX }))),
+            };
+            last = found.map(|found| found.0);
+            found
+        })
+    }
+}

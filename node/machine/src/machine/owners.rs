@@ -1,0 +1,122 @@
+//! The owners of sessions and webhooks. The node decides by them; `apply` never does.
+
+use serde::{Deserialize, Serialize};
+use wardlock_protocol::*;
+
+use crate::{locks::sets::part_id, machine::Machine, viewer::Viewer};
+
+/// All owners, as a snapshot stores them.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Owners {
+    home: Vec<(SessionId, Name)>,
+    attached: Vec<(SessionId, Name)>,
+    hooks: Vec<(Name, Name)>,
+}
+
+impl Machine {
+    /// The identity that opened a session, if the session has one and is attached here or at home here.
+    pub fn session_owner(&self, session: SessionId) -> Option<&Name> {
+        match self.manager.attached.get(&session) {
+            Some(attached) => attached.owner.as_deref(),
+            None => self.home.get(session)?.owner.as_ref(),
+        }
+    }
+
+    /// The identity that opened the session of an instance.
+    pub fn instance_owner(&self, service: &Name, instance: &Name) -> Option<&Name> {
+        self.session_owner(self.services.get(service, instance)?.session)
+    }
+
+    /// The identity that opened the session of a present grant.
+    pub fn grant_owner(&self, token: Token) -> Option<&Name> {
+        let held = self.locks.entry(*self.manager.grants.get(&token)?).1.holder(token)?;
+        self.manager.attached[held.ask.attachment].owner.as_deref()
+    }
+
+    /// The identity that created a webhook. The outer `None`: there is no such webhook.
+    pub fn hook_owner(&self, hook: &Name) -> Option<Option<&Name>> {
+        self.hooks.get(hook).map(|hook| hook.owner.as_ref())
+    }
+
+    /// The open sessions at home that have an owner.
+    pub fn owned_sessions(&self) -> impl Iterator<Item = (SessionId, &Name)> {
+        let open = self.home.iter().filter(|(_, session)| session.closing.is_none());
+        open.filter_map(|(id, session)| Some((id, session.owner.as_ref()?)))
+    }
+
+    /// The sessions at home whose owners the viewer sees, owner by owner.
+    pub fn sessions_seen_by<'a>(&'a self, viewer: &'a dyn Viewer) -> impl Iterator<Item = SessionId> {
+        self.home.by_owner().filter(|(owner, _)| viewer.sees_session(Some(owner))).flat_map(|(_, ids)| ids).copied()
+    }
+
+    /// Whether a lock or an election has a holder or a waiter.
+    pub fn is_in_use(&self, key: &Key) -> bool {
+        self.locks.get(key).is_some_and(|lock| !lock.is_idle())
+    }
+
+    /// Whether the session holds the lock or waits for it.
+    pub fn holds_or_waits(&self, session: SessionId, key: &Key) -> bool {
+        let both = self.manager.attached.get(&session).zip(self.locks.find(key));
+        both.is_some_and(|(attached, at)| attached.held.get(at).is_some() || attached.waits.get(at).is_some())
+    }
+
+    /// The locks that a waiting request asks for; `key` is its first. Empty if the request does not wait.
+    pub fn awaited(&self, session: SessionId, request: RequestId, key: &Key) -> Vec<(Key, Mode)> {
+        if let Some(part) = self.manager.sets.get(&part_id(session, request)) {
+            return part.ask.members.iter().map(|member| (member.key.clone(), member.mode)).collect();
+        }
+        let waiter = self.manager.attached.get(&session).and_then(|attached| self.waits_for(attached, key));
+        let waiter = waiter.filter(|waiter| waiter.ask.request.is_same(&request));
+        waiter.map(|waiter| (key.clone(), waiter.ask.mode)).into_iter().collect()
+    }
+
+    /// Whether a command is a request for locks that the shard has seen before, so that it starts nothing new.
+    pub fn is_known_retry(&self, command: &Command) -> bool {
+        let (Command::Acquire(Acquire { request, .. })
+        | Command::Convert(Convert { request, .. })
+        | Command::Reserve(Reserve { request, .. })) = *command
+        else {
+            return false;
+        };
+        let Some((session, key)) = command.session().zip(command.key()) else { return false };
+        let Some(attached) = self.manager.attached.get(&session) else { return false };
+        let held = self.locks.find(key).and_then(|at| self.locks.entry(at).1.holder(attached.held.get(at)?));
+        attached.answers.peek(request).is_some()
+            || held.is_some_and(|held| held.ask.request.is_same(&request))
+            || !self.awaited(session, request, key).is_empty()
+    }
+
+    pub(crate) fn owners(&self) -> Owners {
+        let attached = self.manager.attached.unordered();
+        let mut attached: Vec<_> = attached.filter_map(|(id, session)| Some((*id, *session.owner.clone()?))).collect();
+        attached.sort_unstable();
+        Owners {
+            home: self.home.iter().filter_map(|(id, session)| Some((id, session.owner.clone()?))).collect(),
+            attached,
+            hooks: self
+                .hooks
+                .after(None)
+                .filter_map(|(name, hook)| Some((name.clone(), hook.owner.clone()?)))
+                .collect(),
+        }
+    }
+
+    /// `None` if an owner is too long, or belongs to nothing, or to something that has one.
+    pub(crate) fn restore_owners(&mut self, owners: Owners) -> Option<()> {
+        fn set<T: From<Name>>(slot: &mut Option<T>, owner: Name) -> Option<()> {
+            (fields::owner(&owner) && slot.replace(owner.into()).is_none()).then_some(())
+        }
+        for (session, owner) in owners.home {
+            set(&mut self.home.get_mut(session)?.owner, owner)?;
+        }
+        self.home.index_owners();
+        for (session, owner) in owners.attached {
+            let at = self.manager.attached.find(&session)?;
+            set(&mut self.manager.attached[at].owner, owner)?;
+        }
+        for (hook, owner) in owners.hooks {
+            set(&mut self.hooks.get_mut(&hook)?.owner, owner)?;
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,332 @@
+//! The state of the machine as bytes.
+//!
+//! A snapshot is a version and the state without its indexes, encoded by postcard. Equal states have equal bytes.
+//! Restoring builds the indexes and checks that the state is possible. Nothing here panics on damaged bytes, because
+//! they come from disks and peers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use wardlock_protocol::*;
+
+use crate::{
+    collections::table::LockHandle,
+    config::{txns::Txns, values::Configs},
+    counters::Counters,
+    events::Events,
+    hooks::Hooks,
+    locks::{
+        attached_session::AttachedSession,
+        grant::{LockRequest, Short},
+        index::Locks,
+        lock::Lock,
+        manager::LockManager,
+        queue::UPGRADE_PRIORITY,
+        sets::Sets,
+        trail::{Length, Trails, Written},
+    },
+    machine::{Machine, owners::Owners},
+    services::Services,
+    sessions::home::HomeSessions,
+};
+
+/// The version of a state with [`Owners`], which follow the [`Times`].
+const VERSION: u16 = 7;
+/// The version of a state without owners. Only a cluster whose nodes all read owners makes any.
+const OWNERLESS: u16 = 6;
+/// The oldest version that is read. It has no [`Times`].
+const OLDEST: u16 = 5;
+
+/// The reason why bytes are not a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestoreError {
+    /// The snapshot has an unknown version.
+    #[error("a snapshot of version {0}, but this binary reads {OLDEST} to {VERSION}")]
+    Version(u16),
+    /// The bytes cannot be decoded.
+    #[error("the snapshot cannot be decoded: {0}")]
+    Decode(#[from] postcard::Error),
+    /// There are bytes after the end.
+    #[error("the snapshot has {0} bytes after its end")]
+    Trailing(usize),
+    /// The decoded state is impossible.
+    #[error("the snapshot breaks a rule: {0}")]
+    Broken(&'static str),
+}
+
+/// The state as it is written, before its [`Times`]. Locks and sessions are in the order of their keys, because the
+/// order of their tables differs between replicas.
+#[derive(Serialize)]
+struct Image<'a> {
+    counters: &'a Counters,
+    locks: Vec<(&'a Key, &'a Lock)>,
+    pending: &'a BTreeMap<SessionId, Nonce>,
+    attachments: Vec<(&'a SessionId, &'a AttachedSession)>,
+    home: &'a HomeSessions,
+    configs: &'a Configs,
+    events: &'a Events,
+    services: &'a Services,
+    hooks: &'a Hooks,
+    sets: &'a Sets,
+    txns: &'a Txns,
+    trails: &'a Trails,
+}
+
+/// Times by the shard's clock that version 5 lacks: the lengths of grants, and the ends of silent sessions.
+#[derive(Serialize, Deserialize)]
+struct Times<Text> {
+    /// The times of those grants that were renewed since, in the order of the locks.
+    renewed: Vec<(Token, Stamp)>,
+    ended: Vec<Length<Text>>,
+    silent: Vec<(SessionId, Stamp)>,
+}
+
+/// An [`Image`], field for field.
+#[derive(Deserialize)]
+struct Restored {
+    counters: Counters,
+    locks: Vec<(Key, Lock)>,
+    pending: BTreeMap<SessionId, Nonce>,
+    attachments: Vec<(SessionId, AttachedSession)>,
+    home: HomeSessions,
+    configs: Configs,
+    events: Events,
+    services: Services,
+    hooks: Hooks,
+    sets: Sets,
+    txns: Txns,
+    trails: Written,
+}
+
+impl Machine {
+    /// Encodes the state.
+    pub fn snapshot(&self) -> Vec<u8> {
+        self.snapshot_into(Vec::new())
+    }
+
+    /// Appends a [snapshot](Machine::snapshot) to a buffer, which may have room for it already.
+    pub fn snapshot_into(&self, buffer: Vec<u8>) -> Vec<u8> {
+        let image = self.image();
+        let held = image.locks.iter().flat_map(|(_, lock)| lock.holders());
+        let renewed = held.filter(|held| held.granted != held.from).map(|held| (held.token, held.granted)).collect();
+        let times = Times { renewed, ended: self.manager.trails.lengths(), silent: self.home.ends() };
+        let encoded = match self.owners() {
+            owners if owners == Owners::default() => postcard::to_extend(&(OWNERLESS, image, times), buffer),
+            owners => postcard::to_extend(&(VERSION, image, times, owners), buffer),
+        };
+        encoded.expect("plain data in memory always encodes")
+    }
+
+    /// Appends a snapshot in the form that the first release reads. A machine that is restored from it has the lengths
+    /// of grants by wall clocks, no reasons of breaks, and later ends of silent sessions. Owners prove that no
+    /// such release is in the cluster, so a state with owners gets the newest form.
+    pub fn oldest_snapshot_into(&self, buffer: Vec<u8>) -> Vec<u8> {
+        if self.owners() != Owners::default() {
+            return self.snapshot_into(buffer);
+        }
+        postcard::to_extend(&(OLDEST, self.image()), buffer).expect("plain data in memory always encodes")
+    }
+
+    fn image(&self) -> Image<'_> {
+        let manager = &self.manager;
+        Image {
+            counters: &manager.counters,
+            locks: self.locks.sorted(),
+            pending: &manager.pending,
+            attachments: manager.attached.sorted(),
+            home: &self.home,
+            configs: &self.configs,
+            events: &manager.events,
+            services: &self.services,
+            hooks: &self.hooks,
+            sets: &manager.sets,
+            txns: &self.txns,
+            trails: &manager.trails,
+        }
+    }
+
+    /// Decodes a state that [`Machine::snapshot`] wrote.
+    pub fn restore(bytes: &[u8]) -> Result<Machine, RestoreError> {
+        let (version, rest) = postcard::take_from_bytes::<u16>(bytes)?;
+        if !(OLDEST..=VERSION).contains(&version) {
+            return Err(RestoreError::Version(version));
+        }
+        let (restored, rest) = postcard::take_from_bytes::<Restored>(rest)?;
+        let (times, rest) = if version == OLDEST {
+            (None, rest)
+        } else {
+            let (times, rest) = postcard::take_from_bytes::<Times<String>>(rest)?;
+            (Some(times), rest)
+        };
+        let (owners, rest) =
+            if version == VERSION { postcard::take_from_bytes(rest)? } else { (Owners::default(), rest) };
+        if !rest.is_empty() {
+            return Err(RestoreError::Trailing(rest.len()));
+        }
+        let (renewed, ended, silent) = match times {
+            Some(Times { renewed, ended, silent }) => (Some(renewed), Some(ended), Some(silent)),
+            None => (None, None, None),
+        };
+        let Restored { counters, locks, pending, attachments, mut home, mut configs, events, .. } = restored;
+        let Restored { mut services, mut hooks, mut sets, txns, trails, .. } = restored;
+        let total = counters.grants_total;
+        ensure(events.is_sound(counters.revision), "the events")?;
+        let mut manager = LockManager { counters, pending, events, ..LockManager::default() };
+        check_counters(&manager.counters)?;
+        restore_attachments(attachments, &mut manager)?;
+        let mut locks = check_locks(locks, &mut manager)?;
+        check_renewed(renewed, &mut locks, &manager)?;
+        ensure(
+            sets.restore(&mut locks, &manager.attached, manager.counters.now),
+            "invariant 16: a part of a set without its waiters",
+        )?;
+        manager.sets = sets;
+        ensure(home.restore(silent, manager.counters.now), "the sessions at home")?;
+        ensure(configs.restore(manager.counters.revision, manager.counters.now), "the configurations")?;
+        services.restore(&mut manager).map_err(RestoreError::Broken)?;
+        ensure(hooks.restore(manager.counters.now), "the webhooks")?;
+        manager.trails = trails.restore(ended, &manager.counters).map_err(RestoreError::Broken)?;
+        ensure(total >= manager.grants.len() as u64, "fewer grants were given than are held")?;
+        let mut machine = Machine { locks, manager, home, configs, services, hooks, txns };
+        ensure(machine.restore_txns(), "the transactions")?;
+        ensure(machine.restore_owners(owners).is_some(), "invariant 18: the owners")?;
+        Ok(machine)
+    }
+
+    /// A digest of the state: equal states have equal digests.
+    pub fn hash(&self) -> u64 {
+        // FNV-1a never changes, unlike the standard library's hashers, and a secret is not needed.
+        self.snapshot()
+            .iter()
+            .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    }
+}
+
+fn ensure(holds: bool, what: &'static str) -> Result<(), RestoreError> {
+    if holds { Ok(()) } else { Err(RestoreError::Broken(what)) }
+}
+
+fn check_counters(counters: &Counters) -> Result<(), RestoreError> {
+    ensure(counters.token.0 < limits::TOKEN_END, "invariant 2: the last token is not below 2⁵³")?;
+    // No counter reaches this by counting. With a higher one, the next step might overflow.
+    let counted = [counters.revision.0, counters.nonce.0, counters.arrival, counters.grants_total];
+    ensure(counted.into_iter().all(|count| count < 1 << 62), "a counter is too high")?;
+    ensure(counters.range.is_none_or(|range| range.0 <= range.1), "the range ends before it starts")?;
+    ensure(counters.vanished <= counters.revision, "an object vanished in the future")
+}
+
+fn rising<K: Ord, V>(pairs: &[(K, V)]) -> bool {
+    pairs.windows(2).all(|pair| pair[0].0 < pair[1].0)
+}
+
+fn restore_attachments(
+    attachments: Vec<(SessionId, AttachedSession)>,
+    manager: &mut LockManager,
+) -> Result<(), RestoreError> {
+    let Counters { nonce, token, now, .. } = manager.counters;
+    ensure(rising(&attachments), "the attached sessions are out of order")?;
+    ensure(attachments.len() + manager.pending.len() <= limits::ATTACHMENTS, "too many sessions are attached")?;
+    for (session, attachment) in attachments {
+        ensure(attachment.is_sound(nonce, token), "an attached session is impossible")?;
+        let mut keys = BTreeSet::new();
+        for answer in attachment.answers.keyed() {
+            ensure(keys.insert(answer.key), "a keyed outcome is stored twice")?;
+            ensure(answer.until <= now.after(limits::KEY_LIFE), "a keyed outcome lives too long")?;
+            manager.deadlines.add_answer(answer.until, session, answer.key);
+        }
+        manager.attached.insert(session, attachment);
+    }
+    for (session, pending) in &manager.pending {
+        ensure(*pending <= nonce, "a pending nonce was never drawn")?;
+        ensure(manager.attached.find(session).is_none(), "a session is pending and attached")?;
+    }
+    ensure(manager.deadlines.answer_count() <= limits::KEYS_PER_SHARD, "too many keyed outcomes are stored")
+}
+
+/// Checks each lock before it enters the indexes, because those assert.
+fn check_locks(stored: Vec<(Key, Lock)>, manager: &mut LockManager) -> Result<Locks, RestoreError> {
+    let Counters { token, now, revision, arrival, .. } = manager.counters;
+    ensure(rising(&stored), "the locks are out of order")?;
+    let mut arrivals = BTreeSet::new();
+    let mut locks = Locks::default();
+    for (key, lock) in stored {
+        ensure(!lock.is_idle(), "invariant 8: an idle lock is stored")?;
+        ensure(lock.is_sound(), "invariants 1, 2, 4: incompatible holders or waiters")?;
+        ensure(lock.revision <= revision, "a lock changed in the future")?;
+        if let Some(closed) = &lock.closed {
+            ensure(closed.until <= now.after(limits::LEASE_MAX), "a lock-delay is too long")?;
+            manager.deadlines.add_delay(closed.until, &key);
+            manager.trees.close(&key);
+        }
+        let at = locks.enter(key, lock);
+        let (key, lock) = locks.entry_mut(at);
+        for held in lock.holders.iter_mut() {
+            check_ask(at, key, &mut held.ask, false, manager)?;
+            let granted = held.token > Token(0) && held.token <= token;
+            ensure(granted, "invariant 2: a token was never granted")?;
+            ensure(manager.grants.find(&held.token).is_none(), "invariant 2: a token was granted twice")?;
+            ensure(held.tag == KeyTag::of(key), "invariant 2: a grant is of another key")?;
+            ensure(held.from <= now && held.revision <= revision, "a grant is from the future")?;
+            manager.index_grant(at, key, held);
+        }
+        for waiter in lock.queue.iter_mut() {
+            // Only an upgrade waits for a lock that its session holds.
+            let upgrade = waiter.place.priority == UPGRADE_PRIORITY && key.kind == Kind::Lock;
+            check_ask(at, key, &mut waiter.ask, upgrade, manager)?;
+            let known = waiter.place.arrival <= arrival && arrivals.insert(waiter.place.arrival);
+            ensure(known, "invariant 4: two waiters have the same place")?;
+            ensure(waiter.since <= now && waiter.until <= now.after(limits::LEASE_MAX), "a wait is too long")?;
+            manager.index_wait(at, key, waiter);
+        }
+    }
+    ensure(manager.trees.is_sound(), "invariant 17: incompatible grants in a hierarchy")?;
+    manager.trees.settle();
+    for (_, attachment) in manager.attached.sorted() {
+        ensure(!attachment.is_over_limit(), "a session has too many grants, waits and instances")?;
+    }
+    Ok(locks)
+}
+
+/// Sets the time of each grant. Version 5 has wall times only.
+fn check_renewed(
+    renewed: Option<Vec<(Token, Stamp)>>,
+    locks: &mut Locks,
+    manager: &LockManager,
+) -> Result<(), RestoreError> {
+    let by_wall = renewed.is_none();
+    for (token, at) in manager.grants.sorted() {
+        let held = locks.entry_mut(*at).1.holders.find_mut(*token).expect("invariant 6: an indexed grant is held");
+        let before = if by_wall { held.from_wall.0.saturating_sub(held.acquired.0) } else { 0 };
+        held.granted = Stamp(held.from.0.saturating_sub(before));
+    }
+    for (token, granted) in renewed.unwrap_or_default() {
+        let at = manager.grants.get(&token).ok_or(RestoreError::Broken("a renewed grant does not exist"))?;
+        let held = locks.entry_mut(*at).1.holders.find_mut(token).expect("invariant 6: an indexed grant is held");
+        ensure(granted < held.from, "a grant was renewed before it was given")?;
+        held.granted = granted;
+    }
+    Ok(())
+}
+
+/// Checks a request that holds or waits, and sets the handle of its session.
+fn check_ask(
+    at: LockHandle,
+    key: &Key,
+    ask: &mut LockRequest,
+    upgrade: bool,
+    manager: &LockManager,
+) -> Result<(), RestoreError> {
+    let attachment = manager.attached.find(&ask.session);
+    ask.attachment =
+        attachment.ok_or(RestoreError::Broken("invariant 5: a session that holds or waits is not attached"))?;
+    let attachment = &manager.attached[ask.attachment];
+    let once = attachment.held.get(at).is_none() && attachment.waits.get(at).is_none()
+        || upgrade && attachment.waits.get(at).is_none();
+    ensure(once, "a session holds or waits for one lock twice")?;
+    let value = ask.value().map_or(key.kind == Kind::Lock, |value| fields::label(value));
+    let metadata = ask.extra.as_ref().is_none_or(|extra| fields::metadata(&extra.metadata));
+    let mode: Mode = ask.mode;
+    let lengths = fields::lease(ask.lease.map(Short::millis)) && ask.lock_delay.millis() <= limits::LEASE_MAX;
+    let mode = fields::mode(key.kind, mode) && fields::place(key, mode);
+    ensure(value && metadata && lengths && mode, "a grant's fields are out of bounds")
+}

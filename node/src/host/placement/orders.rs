@@ -1,0 +1,76 @@
+//! Takes operators' orders and answers with the progress, if this node leads the placement group.
+//!
+//! An order only changes the map. The planner does the work, so it goes on if the operator or this leader goes away.
+
+use std::sync::{Arc, PoisonError};
+
+use wardlock_placement::{GroupId, Observed, Order, PLACEMENT, Progress, ShardMap, obey};
+use wardlock_router::link::Replier;
+use wardlock_wire::{Refusal, Response};
+
+use super::PlacementLeader;
+use crate::{group::Group, host::context::leads};
+
+impl PlacementLeader {
+    pub(in crate::host) fn take_order(self: &Arc<Self>, order: Option<Order>, reply: Replier) {
+        let group = match self.led_placement() {
+            Ok(group) => group,
+            Err(refusal) => return reply.send(Err(refusal)),
+        };
+        let leader = Arc::clone(self);
+        self.cx.answer_later(reply, async move |reply| {
+            let answer = match order {
+                Some(order) => leader.execute(&group, order).await,
+                None => Ok(Ok(())),
+            };
+            let progress = |()| {
+                let map = leader.cx.map();
+                Box::new(leader.progress(&map, &leader.observe(&map).0))
+            };
+            reply.send(answer.map(|verdict| Response::Members(verdict.map(progress))));
+        });
+    }
+
+    /// The placement group, if this node leads it.
+    pub(in crate::host) fn led_placement(&self) -> Result<Group, Refusal> {
+        let group = self.cx.group(PLACEMENT).ok_or_else(|| self.cx.no_replica())?;
+        let leader = self.cx.leader(&group);
+        if !leads(&group) || leader != Some(group.replica_id) {
+            return Err(Refusal::NotLeader { hint: leader.and_then(|leader| group.raft.node_of(leader)) });
+        }
+        Ok(group)
+    }
+
+    /// The inner error is the reason why the order is declined.
+    async fn execute(&self, group: &Group, order: Order) -> Result<Result<(), String>, Refusal> {
+        let map = self.cx.map();
+        let changes = match obey(&map, &self.observe(&map).0, order) {
+            Ok(changes) => changes,
+            Err(declined) => return Ok(Err(declined.to_string())),
+        };
+        for change in changes {
+            if let Err(why) = self.propose(group, &change).await.ok_or(Refusal::OutcomeUnknown)? {
+                return Ok(Err(why));
+            }
+        }
+        if let Order::Move { group, .. } = order {
+            self.driving().ordered.insert(group, self.cx.parts.clock.now());
+        }
+        Ok(Ok(()))
+    }
+
+    /// The state of all changes, as this placement leader sees it.
+    pub(in crate::host) fn progress(&self, map: &ShardMap, observed: &Observed) -> Progress {
+        let now = self.cx.parts.clock.now();
+        let detail = |id: GroupId| {
+            let age = self.driving().moves.get(&id).map(|(_, began)| now.saturating_sub(*began));
+            let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+            let waits_for = observed.leaders.get(&id).and_then(|leader| reports.get(leader)).map(|heard| {
+                let stage = heard.presence.moves.iter().find(|(group, _)| *group == id);
+                stage.map_or_else(|| "the shard's leader to begin".to_owned(), |(_, stage)| stage.to_string())
+            });
+            (age.unwrap_or_default(), waits_for.unwrap_or_else(|| "a leader of the shard".to_owned()))
+        };
+        Progress::of(map, &self.cx.parts.goal, observed, detail)
+    }
+}

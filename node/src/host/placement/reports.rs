@@ -1,0 +1,92 @@
+//! The nodes' reports, from which the placement leader learns the state of the cluster.
+
+use std::{sync::PoisonError, time::Duration};
+
+use wardlock_placement::{Disk, Level, Observed, ShardMap};
+use wardlock_wire::{Presence, Refusal, Report, Response, Stage};
+
+use super::PlacementLeader;
+use crate::host::founding;
+
+/// How long a report is valid. After that the planner takes the node for silent.
+const FRESH: Duration = Duration::from_millis(2_500);
+
+/// The last report of a node.
+pub(super) struct Heard {
+    pub(super) presence: Presence,
+    pub(super) at: Duration,
+}
+
+impl Heard {
+    pub(super) fn is_fresh(&self, now: Duration) -> bool {
+        now.saturating_sub(self.at) < FRESH
+    }
+}
+
+impl PlacementLeader {
+    /// Stores a node's report. While a node reports, a second process with its number does not count.
+    pub(in crate::host) fn take_presence(&self, presence: Presence) -> Result<Response, Refusal> {
+        let (node, at) = (presence.report.node, self.cx.parts.clock.now());
+        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = reports.get(&node).filter(|known| known.is_fresh(at) && known.presence.level > Level::FIRST);
+        if known.is_some_and(|known| known.presence.disk.birth != presence.disk.birth) {
+            return Err(Refusal::NotAllowed(format!("another process runs as node {node}")));
+        }
+        if known.is_none() || presence.moves.iter().any(|(_, stage)| matches!(stage, Stage::Ended(_))) {
+            self.plan_now.notify_one();
+        }
+        reports.insert(node, Heard { presence, at });
+        Ok(Response::Done)
+    }
+
+    /// Stores the report of a node of the first level.
+    pub(in crate::host) fn take_report(&self, report: Report) {
+        let disk = Disk { birth: wardlock_placement::Birth::NONE, is_original: true };
+        let presence = Presence { report, level: Level::FIRST, disk, moves: Vec::new(), forgetful: Vec::new() };
+        let heard = Heard { presence, at: self.cx.parts.clock.now() };
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner).insert(heard.presence.report.node, heard);
+    }
+
+    /// The content of all valid reports, and when the oldest of them arrived.
+    pub(in crate::host) fn observe(&self, map: &ShardMap) -> (Observed, Option<Duration>) {
+        let now = self.cx.parts.clock.now();
+        let (since, resting) = {
+            let driving = self.driving();
+            (driving.since, driving.ordered.keys().copied().collect())
+        };
+        let timeout_over = now.saturating_sub(since) > founding::TIMEOUT;
+        let doubts_address = self.address.address_problem().is_some();
+        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.retain(|node, heard| heard.is_fresh(now) || map.nodes.contains_key(node));
+        if doubts_address {
+            // This report is from the time before a peer could check the address.
+            reports.remove(&self.cx.parts.node);
+        }
+        let mut observed = Observed { timeout_over, resting, ..Observed::default() };
+        let mut oldest = None;
+        for (&node, heard) in
+            reports.iter().filter(|(node, heard)| heard.is_fresh(now) && !map.roster.removed.contains(node))
+        {
+            let presence = &heard.presence;
+            oldest = oldest.into_iter().chain([heard.at]).min();
+            observed.alive.insert(node);
+            observed.infos.insert(node, presence.report.addresses.clone());
+            observed.leaders.extend(presence.report.leads.iter().map(|group| (*group, node)));
+            observed.disks.extend((presence.level > Level::FIRST).then_some((node, (presence.level, presence.disk))));
+            observed.forgetful.extend(&presence.forgetful);
+            for (group, stage) in &presence.moves {
+                if let Stage::Ended(settled) = stage
+                    && settled.at > map.position(*group)
+                {
+                    observed.settled.insert(*group, settled.clone());
+                }
+            }
+        }
+        // A follower may have been cut off itself, so a silence counts from the begin of the leadership at most.
+        for node in map.nodes.keys().filter(|node| !observed.alive.contains(node)) {
+            let heard = reports.get(node).map_or(since, |heard| heard.at.max(since));
+            observed.silent.insert(*node, now.saturating_sub(heard));
+        }
+        (observed, oldest)
+    }
+}

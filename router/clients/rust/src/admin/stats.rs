@@ -1,0 +1,83 @@
+//! Lists of sessions and webhooks, and the statistics that the shards' leaders keep in memory.
+
+use std::{cmp::Reverse, time::Duration};
+
+use wardlock_protocol::{Answer, Key, Name, Query, SessionId, SessionView, limits};
+use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Response};
+
+use super::{Admin, Contention, HotLocks, SessionNearExpiry, WebhookBacklog, WebhookView};
+use crate::{
+    Error,
+    routing::{
+        route_table::Target,
+        unpack::{unexpected, unpack},
+    },
+};
+
+impl Admin<'_> {
+    /// Returns a page of the cluster's sessions in the order of their ids.
+    pub async fn sessions(
+        self,
+        after: Option<SessionId>,
+        limit: u32,
+        timeout: Duration,
+    ) -> Result<Vec<SessionView>, Error> {
+        unpack!(Answer::Sessions, self.client.raw().page(Query::Sessions { after, limit }, timeout).await?)
+    }
+
+    /// Returns a page of the cluster's webhooks in the order of their ids. At most [`limits::HOOK_PAGE`] webhooks.
+    pub async fn webhooks(self, after: Option<&str>, limit: u32, timeout: Duration) -> Result<Vec<WebhookView>, Error> {
+        let query = Query::Hooks { after: after.map(str::to_owned), limit };
+        unpack!(Answer::Hooks, self.client.raw().page(query, timeout).await?)
+    }
+
+    /// Returns the most contended locks of the cluster in the last minute or two, the most contended first.
+    pub async fn hot_locks(self, by: Contention, limit: u32, timeout: Duration) -> Result<HotLocks, Error> {
+        let limit = limit.min(limits::PAGE as u32);
+        let mut all = HotLocks::default();
+        for recalled in self.recall(LeaderQuery::Hottest { by, limit }, timeout).await? {
+            let LeaderAnswer::Hottest(mut some) = recalled else {
+                return Err(unexpected(&Response::Recalled(recalled)));
+            };
+            all.locks.append(&mut some.locks);
+            all.over = all.over.max(some.over);
+        }
+        all.locks.sort_by(|a, b| Reverse(a.heat(by)).cmp(&Reverse(b.heat(by))).then_with(|| a.name.cmp(&b.name)));
+        all.locks.truncate(limit as usize);
+        Ok(all)
+    }
+
+    /// Returns the sessions of the cluster that came closest to expiring in the last minutes, the closest first.
+    pub async fn sessions_near_expiry(self, limit: u32, timeout: Duration) -> Result<Vec<SessionNearExpiry>, Error> {
+        let mut all = Vec::new();
+        for recalled in self.recall(LeaderQuery::Tightest { limit }, timeout).await? {
+            let LeaderAnswer::Tightest(mut some) = recalled else {
+                return Err(unexpected(&Response::Recalled(recalled)));
+            };
+            all.append(&mut some);
+        }
+        all.sort_by_key(|tight: &SessionNearExpiry| (tight.margin(), tight.session.session));
+        all.truncate(limit as usize);
+        Ok(all)
+    }
+
+    /// Returns the events that a webhook's target has not accepted yet, as far as the shard's leader knows.
+    pub async fn webhook_backlog(self, name: &Name, timeout: Duration) -> Result<Option<WebhookBacklog>, Error> {
+        self.client.ready(timeout).await?;
+        let key = Key::hook(name.clone());
+        let Some(group) = self.client.router().routes().resolve(Target::Key(&key)).map(|(group, _)| group.id) else {
+            return Ok(None);
+        };
+        let recall = Op::Recall(LeaderQuery::Outstanding { hook: key.name });
+        match self.client.raw().call(group, recall, timeout).await? {
+            Response::Recalled(LeaderAnswer::Outstanding(outstanding)) => Ok(outstanding),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn recall(self, recall: LeaderQuery, timeout: Duration) -> Result<Vec<LeaderAnswer>, Error> {
+        let answers = self.client.raw().every_shard(&Op::Recall(recall), timeout).await?;
+        let recalled = |(_, response)| unpack!(Response::Recalled, response);
+        answers.into_iter().map(recalled).collect()
+    }
+}

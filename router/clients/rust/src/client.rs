@@ -1,0 +1,179 @@
+//! The client's handle, and the state and tasks that its clones share.
+
+use std::{
+    fmt, io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use tokio::sync::Semaphore;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use wardlock_placement::{MapVersion, ShardMap};
+use wardlock_protocol::Secret;
+use wardlock_wire::access::Credential;
+
+use crate::{
+    BootClock, Clock, Error,
+    lock_set::SingleFlight,
+    routing::{
+        Dialer, ShardRouter,
+        credentials::{Credentials, TokenSource},
+    },
+    session::{cleanup::CleanupQueue, keep_alive::KeepAliveLoop},
+    txn::CONCURRENT_KIB,
+    watch::Feeds,
+};
+
+/// A handle to a cluster. Clones share their connections and tasks.
+///
+/// A client keeps the shard map, sends each call to the leader of the right shard, and retries it if that is safe. Calls
+/// run concurrently, pipelined over one connection per node. A call starts no task and no timer; it allocates only for
+/// its request and its answer.
+///
+/// Each client runs three tasks, however many sessions it has: one keeps the map fresh, one keeps the sessions alive,
+/// and one cleans up after dropped guards. They end with the last handle. Each connection with calls in flight has one
+/// more task, which watches their deadlines.
+#[derive(Clone)]
+pub struct Client {
+    pub(crate) inner: Arc<Inner>,
+}
+
+pub(crate) struct Inner {
+    router: Arc<ShardRouter>,
+    keep_alives: OnceLock<Arc<KeepAliveLoop>>,
+    pub(crate) cleanup: CleanupQueue,
+    pub(crate) feeds: Feeds,
+    pub(crate) keyed_sets: SingleFlight,
+    pub(crate) txn_budget: Arc<Semaphore>,
+    /// Stops the tasks when the last handle is dropped.
+    _stop: DropGuard,
+    stop: CancellationToken,
+    /// The client that keeps the map fresh, if this one acts for another caller.
+    root: Option<Client>,
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Client(map {})", self.raw().shard_map().version)
+    }
+}
+
+impl Client {
+    /// Creates a client that connects through `dialer`. It reads the shard map from `seeds`, each a `host:port`.
+    /// Returns at once; [`Client::ready`] waits for the map. Must be called within a tokio runtime.
+    pub fn with_dialer(dialer: Arc<dyn Dialer>, seeds: impl IntoIterator<Item = impl Into<String>>) -> Client {
+        Client::with_clock(dialer, seeds, Arc::new(BootClock))
+    }
+
+    /// Like [`Client::with_dialer`], with another clock for the deadlines of sessions and locks.
+    pub fn with_clock(
+        dialer: Arc<dyn Dialer>,
+        seeds: impl IntoIterator<Item = impl Into<String>>,
+        clock: Arc<dyn Clock>,
+    ) -> Client {
+        let router = Arc::new(ShardRouter::new(dialer, clock, seeds.into_iter().map(Into::into).collect()));
+        let stop = CancellationToken::new();
+        let (stop_token, mapped) = (stop.clone(), router.clone());
+        tokio::spawn(async move { stop_token.run_until_cancelled(mapped.keep_map()).await });
+        let keep_alives = start_keep_alives(&router, &stop).into();
+        let cleanup = CleanupQueue::start(router.clone());
+        Client {
+            inner: Arc::new(Inner {
+                router,
+                keep_alives,
+                cleanup,
+                feeds: Feeds::default(),
+                keyed_sets: SingleFlight::default(),
+                txn_budget: Arc::new(Semaphore::new(CONCURRENT_KIB)),
+                _stop: stop.clone().drop_guard(),
+                stop,
+                root: None,
+            }),
+        }
+    }
+
+    /// Returns a client whose calls have the identity of a token or a JWT, not that of the certificate. Its sessions
+    /// expire with the token, because their keep-alives carry it: for a token that is renewed, use
+    /// [`Client::with_token_source`].
+    pub fn with_token(&self, token: impl Into<String>) -> Client {
+        self.raw().on_behalf_of(Credential { bearer: Some(Secret::new(token)), ..Credential::default() })
+    }
+
+    /// Like [`Client::with_token`], for a token that is renewed. `source` returns the current token; whitespace around it
+    /// is ignored. The client asks it at most once a second, and again when the nodes refuse a token. It then retries the
+    /// call with the new one. While `source` fails or returns nothing, the last token stays in use.
+    ///
+    /// `source` runs in the client's tasks, so it must return quickly: read a local file, or a value that another task
+    /// keeps fresh. All tokens must have the same identity, because a session obeys only the identity that opened it.
+    ///
+    /// ```no_run
+    /// # fn example(client: wardlock_client::Client) {
+    /// let client = client.with_token_source(|| std::fs::read_to_string("/var/run/secrets/wardlock/token"));
+    /// # }
+    /// ```
+    pub fn with_token_source(&self, source: impl Fn() -> io::Result<String> + Send + Sync + 'static) -> Client {
+        self.with_credentials(Credentials::Source(TokenSource::new(source)))
+    }
+
+    pub(crate) fn with_credentials(&self, credentials: Credentials) -> Client {
+        let (router, stop) = (Arc::new(self.router().acting_for(credentials)), CancellationToken::new());
+        Client {
+            inner: Arc::new(Inner {
+                keep_alives: OnceLock::new(),
+                cleanup: self.inner.cleanup.through(Arc::clone(&router)),
+                router,
+                feeds: Feeds::default(),
+                keyed_sets: SingleFlight::default(),
+                txn_budget: Arc::clone(&self.inner.txn_budget),
+                _stop: stop.clone().drop_guard(),
+                stop,
+                root: Some(self.inner.root.as_ref().unwrap_or(self).clone()),
+            }),
+        }
+    }
+
+    /// Waits until the map has shards. A new cluster has none until all of its initial nodes have joined.
+    pub async fn ready(&self, timeout: Duration) -> Result<(), Error> {
+        self.wait_for_map(|map| map.shards().next().is_some(), timeout).await
+    }
+
+    /// Waits until any map is known, even one without shards.
+    pub(crate) async fn connected(&self, timeout: Duration) -> Result<(), Error> {
+        self.wait_for_map(|map| map.version > MapVersion(0), timeout).await
+    }
+
+    async fn wait_for_map(&self, is_enough: impl Fn(&ShardMap) -> bool, timeout: Duration) -> Result<(), Error> {
+        let mut last = Error::no_answer("no seed answers");
+        let known = async {
+            while !is_enough(&self.raw().shard_map()) {
+                last = match self.router().refresh().await {
+                    Ok(()) => Error::unavailable("the cluster has no shards yet"),
+                    Err(error) => error,
+                };
+                // A cluster that is still bootstrapping answers without a map.
+                if !is_enough(&self.raw().shard_map()) {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            }
+        };
+        match tokio::time::timeout(timeout, known).await {
+            Ok(()) => Ok(()),
+            Err(_) => Err(last),
+        }
+    }
+
+    pub(crate) fn router(&self) -> &Arc<ShardRouter> {
+        &self.inner.router
+    }
+
+    pub(crate) fn keep_alives(&self) -> &KeepAliveLoop {
+        self.inner.keep_alives.get_or_init(|| start_keep_alives(self.router(), &self.inner.stop))
+    }
+}
+
+fn start_keep_alives(router: &Arc<ShardRouter>, stop: &CancellationToken) -> Arc<KeepAliveLoop> {
+    let keep_alives = Arc::new(KeepAliveLoop::default());
+    let (stop, router, running) = (stop.clone(), Arc::clone(router), Arc::clone(&keep_alives));
+    tokio::spawn(async move { stop.run_until_cancelled(running.run(&router)).await });
+    keep_alives
+}

@@ -1,0 +1,166 @@
+//! Connecting a client over QUIC.
+
+pub(crate) mod address;
+pub(crate) mod discover;
+
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture, stream::FuturesUnordered};
+use tokio::time::{Instant, interval_at};
+use wardlock_link::{
+    CallError, Rejection,
+    quic::{BindError, DialError, Endpoint, LinkConfig},
+    tls::{Identity, TlsError},
+};
+use wardlock_placement::NodeId;
+use wardlock_wire::ANY_CLUSTER;
+
+use crate::{Client, Error, routing::Dialer};
+
+/// The time between two requests to a gateway while none of the nodes that it names answers.
+const ASK_AGAIN: Duration = Duration::from_millis(500);
+
+/// The reason why a client could not connect.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectError {
+    /// There is no certificate for this client.
+    #[error("no certificates: give their directory, or set WARDLOCK_CERTS")]
+    NoCertificates,
+    /// The certificates cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// No local socket could be opened.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// No node sent a shard map.
+    #[error(transparent)]
+    Call(#[from] Error),
+}
+
+/// The options of a connection. [`connect`](ClientBuilder::connect) connects.
+#[derive(Clone, Debug)]
+#[must_use = "a client is connected by `connect`"]
+pub struct ClientBuilder {
+    cluster: String,
+    certs: Option<PathBuf>,
+    identity: Option<Identity>,
+    timeout: Duration,
+}
+
+impl Client {
+    /// Connects to a cluster through the addresses of some of its nodes, each a `host:port`. The certificates are read
+    /// from the directory `WARDLOCK_CERTS`.
+    pub async fn connect(seeds: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ConnectError> {
+        Client::builder().connect(seeds).await
+    }
+
+    /// Returns a builder with more options than [`Client::connect`].
+    pub fn builder() -> ClientBuilder {
+        let cluster = std::env::var("WARDLOCK_CLUSTER").unwrap_or_else(|_| ANY_CLUSTER.to_owned());
+        let certs = std::env::var_os("WARDLOCK_CERTS").map(PathBuf::from);
+        ClientBuilder { cluster, certs, identity: None, timeout: Duration::from_secs(10) }
+    }
+}
+
+impl ClientBuilder {
+    /// Sets the cluster's name; nodes of other clusters refuse the client. The default is `WARDLOCK_CLUSTER`, or else
+    /// the cluster for which the certificate was made.
+    pub fn cluster(mut self, name: impl Into<String>) -> ClientBuilder {
+        self.cluster = name.into();
+        self
+    }
+
+    /// Sets the directory with `ca.pem`, `client.pem` and `client.key`.
+    pub fn certs(mut self, directory: impl Into<PathBuf>) -> ClientBuilder {
+        self.certs = Some(directory.into());
+        self
+    }
+
+    /// Sets the certificates themselves instead of a directory.
+    pub fn identity(mut self, identity: Identity) -> ClientBuilder {
+        self.identity = Some(identity);
+        self
+    }
+
+    /// Sets how long to look for a node that sends a shard map. The default is 10 s.
+    pub fn timeout(mut self, timeout: Duration) -> ClientBuilder {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Fills in the cluster's name and the directory of certificates if they are not set.
+    pub(crate) fn or_else(mut self, cluster: Option<String>, certs: Option<PathBuf>) -> ClientBuilder {
+        if self.cluster == ANY_CLUSTER {
+            self.cluster = cluster.unwrap_or(self.cluster);
+        }
+        if self.identity.is_none() {
+            self.certs = self.certs.or(certs);
+        }
+        self
+    }
+
+    /// Connects to the cluster. Must be called within a tokio runtime, which runs the client's tasks.
+    pub async fn connect(self, seeds: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ConnectError> {
+        let identity = match (self.identity, self.certs) {
+            (Some(identity), _) => identity,
+            (None, Some(certs)) => Identity::from_dir(&certs, "client")?,
+            (None, None) => return Err(ConnectError::NoCertificates),
+        };
+        let endpoint = Endpoint::client(&identity, &self.cluster, LinkConfig::default())?;
+        let client = Client::with_dialer(Arc::new(endpoint), seeds);
+        client.connected(self.timeout).await?;
+        Ok(client)
+    }
+}
+
+impl Dialer for Endpoint {
+    fn set_peer(&self, node: NodeId, address: String) {
+        Endpoint::set_peer(self, node, address);
+    }
+
+    fn suggest_peer(&self, node: NodeId, address: String) {
+        if !self.keeps(node) {
+            Endpoint::set_peer(self, node, address);
+        }
+    }
+
+    fn remove_peer(&self, node: NodeId) {
+        Endpoint::remove_peer(self, node);
+    }
+
+    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
+        self.dial_seed(address).map_err(|error| CallError::NotSent(error.to_string())).boxed()
+    }
+
+    /// The address can also be that of a gateway, `http://host:port`, which names the nodes.
+    fn dial_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, DialError>> {
+        match address.starts_with("http://") {
+            true => connect_through(self, address).boxed(),
+            false => Endpoint::connect_seed(self, address).boxed(),
+        }
+    }
+
+    fn rejection(&self, node: NodeId) -> Option<Rejection> {
+        Endpoint::rejection(self, node)
+    }
+}
+
+/// Connects to a node that a gateway names. Just after a restart the gateway may name old addresses, so it is asked
+/// again until a node answers. The first request waits a little, because a client that has a gateway has just asked it
+/// and already dials those nodes.
+async fn connect_through(endpoint: &Endpoint, gateway: &str) -> Result<NodeId, DialError> {
+    let mut again = interval_at(Instant::now() + ASK_AGAIN, ASK_AGAIN);
+    let mut named = BTreeSet::new();
+    let mut dialed = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            Some(connected) = dialed.next() => if let Ok(node) = connected { return Ok(node) },
+            _ = again.tick() => {
+                let found = discover::find(gateway).await.map_err(|error| DialError::Unreachable(error.to_string()))?;
+                let new = found.seeds.into_iter().filter(|seed| named.insert(seed.clone()));
+                dialed.extend(new.map(|seed| async move { endpoint.connect_seed(&seed).await }));
+            }
+        }
+    }
+}

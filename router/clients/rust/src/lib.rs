@@ -1,0 +1,118 @@
+//! The Rust client of Wardlock: distributed locks, leader election, configuration and service discovery.
+//!
+//! ```no_run
+//! use std::time::Duration;
+//!
+//! use wardlock_client::Client;
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::at("http://127.0.0.1:7400", None).await?; // the address of `wardlock dev`
+//! let session = client.session("worker-7").open().await?;
+//! let guard = session.lock("orders/42").wait(Duration::from_secs(5)).acquire().await?;
+//! println!("fencing token {}", guard.fencing_token());
+//! guard.release().await?;
+//! session.close().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! | to | start at |
+//! |---|---|
+//! | connect | [`Client::at`], [`Client::builder`] |
+//! | take a lock, or several at once | [`Client::session`], then [`Session::lock`] or [`Session::locks`] |
+//! | elect or follow a leader | [`Session::election`], [`Client::observe_leader`] |
+//! | read and write configuration | [`Client::config`], [`Client::txn`] |
+//! | register or find a service | [`Session::register`], [`Client::service`] |
+//! | follow changes | [`Client::watch`] |
+//! | operate a cluster | [`Client::admin`] |
+//! | send single commands, as a gateway does | [`Client::raw`] |
+//!
+//! The client needs a tokio runtime. The feature `metrics` records the margin of keep-alives through the `metrics` crate.
+//!
+//! # Guarantees
+//!
+//! 1. Only [`Error::OutcomeUnknown`] means that a failed write may have been applied. After every other error nothing
+//!    was changed.
+//! 2. A holder learns that it has lost its lock before a server can grant the lock to another session. This holds while
+//!    the clocks of two machines differ in speed by at most 1 % and the process is not paused. A process that was
+//!    paused learns of the loss when it asks, and otherwise within half a second. An operator's break or revocation
+//!    frees the lock at once, and the holder learns of it by its next keep-alive.
+//! 3. If a caller stops waiting for a lock, the client cancels the request in the background, so the lock does not stay
+//!    held.
+
+#![forbid(unsafe_code)]
+
+pub mod admin;
+mod client;
+mod clock;
+mod compat;
+mod config;
+mod connect;
+#[doc(hidden)]
+pub mod deadlock;
+mod election;
+mod error;
+mod guard;
+mod lock;
+mod lock_set;
+pub mod raw;
+mod routing;
+mod services;
+mod session;
+#[cfg(test)]
+mod tests;
+mod txn;
+mod watch;
+
+pub use wardlock_link::tls::{Identity, TlsError};
+pub use wardlock_placement::{GroupId, NodeId};
+pub use wardlock_protocol::{
+    Blob, Blocked, Circle as DeadlockCycle, CircleStep as DeadlockStep, ConfigView, Configured, Content, EndReason,
+    Event, Grant, Health, InstanceSpec, InstanceView, Key, Kind, Limit, LockId, Metadata, Millis, Mode, Name,
+    NameError, NoPath as PathError, Object, PastGrant, Pattern, Registered, Revision, ServicePage, ServiceView,
+    SessionId, Token, Trail as History, TreeMode as HierarchyMode, Version, Waiting, WallMs, What as EventKind, limits,
+};
+
+#[doc(hidden)]
+pub use self::compat::*;
+pub use self::{
+    admin::{Admin, AdminError},
+    client::Client,
+    clock::{BootClock, BootTime, Clock},
+    config::{ConfigEntry, ConfigError},
+    connect::{ClientBuilder, ConnectError, discover::DiscoverError},
+    election::{Candidate, Election, Leader, LeaderWatch, Leadership},
+    error::Error,
+    guard::Guard,
+    lock::{Lock, LockError},
+    lock_set::{Guards, LockSet, SetError},
+    raw::Raw,
+    services::{
+        RegisterError, Registration, RegistrationBuilder, Service,
+        watch::{Endpoint, ServiceWatch},
+    },
+    session::{OpenError, Session, SessionBuilder, liveness::SessionState},
+    txn::{Committed, Transaction, TxnError, TxnStepResult},
+    watch::{ParseTokenError, Watch, WatchBuilder, WatchError, WatchEvent, WatchToken},
+};
+
+/// The parts that the gateway and the nodes share with the client. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        clock::less_drift,
+        connect::address::split_host_port,
+        election::{
+            LeaderChange, LeaderTracker,
+            source::{ElectionSource, EventSource},
+        },
+        error::text::{blocked_text, limit_text},
+        routing::credentials::{finishing, split_bearer},
+        watch::pattern_index::PatternIndex,
+    };
+}
+
+/// Compiles the code in the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

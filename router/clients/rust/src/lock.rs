@@ -1,0 +1,266 @@
+//! Acquiring a lock.
+
+mod error;
+mod inspect;
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wardlock_protocol::{Acquire, Command, Grant, Key, Kind, Metadata, Millis, Mode, Name, Outcome, check_path};
+
+pub use self::error::LockError;
+use crate::{
+    Error, HierarchyMode, Session, SessionState,
+    clock::less_drift,
+    guard::Guard,
+    routing::{request::FOREVER, retry::GIVE_UP},
+    session::{cleanup::CleanupJob, request_ids::OpenRequest},
+};
+
+/// The pause before the client asks again about a request that still queues.
+pub(crate) const ASK_AGAIN: Duration = Duration::from_millis(50);
+
+/// A request for a lock. Its methods set the options, and [`acquire`](Lock::acquire) sends it.
+#[derive(Clone, Debug)]
+#[must_use = "a lock is requested by `acquire`"]
+pub struct Lock<'a> {
+    pub(crate) session: &'a Session,
+    pub(crate) kind: Kind,
+    pub(crate) name: &'a str,
+    pub(crate) mode: Mode,
+    pub(crate) lease: Option<Duration>,
+    pub(crate) wait: Duration,
+    pub(crate) priority: i32,
+    pub(crate) lock_delay: Duration,
+    pub(crate) metadata: Metadata,
+    pub(crate) value: Option<String>,
+}
+
+impl Session {
+    /// Prepares a request for the lock `name`. By default it is exclusive, does not wait, and the grant lives as long
+    /// as the session.
+    pub fn lock<'a>(&'a self, name: &'a str) -> Lock<'a> {
+        Lock {
+            session: self,
+            kind: Kind::Lock,
+            name,
+            mode: Mode::Exclusive,
+            lease: None,
+            wait: Duration::ZERO,
+            priority: 0,
+            lock_delay: Duration::ZERO,
+            metadata: Metadata::new(),
+            value: None,
+        }
+    }
+}
+
+impl Lock<'_> {
+    /// Requests the lock in shared mode: other sessions can hold it in shared mode at the same time.
+    pub fn shared(mut self) -> Self {
+        self.mode = if let Mode::Tree(_) = self.mode { Mode::Tree(HierarchyMode::Shared) } else { Mode::Shared };
+        self
+    }
+
+    /// Requests the lock as part of a hierarchy, where locks above and below it can conflict with it. Its name is
+    /// `{tag}` or `{tag}/part/part…`.
+    pub fn hierarchy(self) -> Self {
+        match self.mode {
+            Mode::Tree(_) => self,
+            Mode::Shared => self.hierarchy_mode(HierarchyMode::Shared),
+            Mode::Exclusive | Mode::Semaphore { .. } => self.hierarchy_mode(HierarchyMode::Exclusive),
+        }
+    }
+
+    /// Requests the lock as part of a hierarchy, in the given mode.
+    pub fn hierarchy_mode(mut self, mode: HierarchyMode) -> Self {
+        self.mode = Mode::Tree(mode);
+        self
+    }
+
+    /// Requests one of the `permits` permits of a semaphore. All holders must name the same number.
+    pub fn permits(mut self, permits: u32) -> Self {
+        self.mode = Mode::Semaphore { permits };
+        self
+    }
+
+    /// Gives the grant a lease of its own, at least 100 ms. The grant expires with the lease even if the session lives.
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.lease = Some(lease);
+        self
+    }
+
+    /// Waits up to `wait` in the queue.
+    pub fn wait(mut self, wait: Duration) -> Self {
+        self.wait = wait;
+        self
+    }
+
+    /// Sets the priority: waiters with a higher one are served first. The default is 0.
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.priority = priority;
+        self
+    }
+
+    /// Keeps the lock unavailable for `delay` if it is lost rather than released, so that work of the old holder can end.
+    pub fn lock_delay(mut self, delay: Duration) -> Self {
+        self.lock_delay = delay;
+        self
+    }
+
+    /// Adds an entry to the grant's metadata. Waiters can see it.
+    pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.metadata.insert(key.into(), value.into());
+        self
+    }
+
+    /// Requests the lock without waiting.
+    pub async fn try_acquire(self) -> Result<Guard, LockError> {
+        self.wait(Duration::ZERO).acquire().await
+    }
+
+    /// Requests the lock, and waits as long as [`Lock::wait`] allows. If the future is dropped, the client leaves the
+    /// queue or releases the grant in the background.
+    pub async fn acquire(mut self) -> Result<Guard, LockError> {
+        let credentials = &self.session.client().router().credentials;
+        if self.wait.is_zero() || !credentials.is_renewable() {
+            return self.request().await;
+        }
+        let until = Instant::now() + self.wait.min(FOREVER);
+        loop {
+            let credential = credentials.current();
+            // Boxed, so that the future of every other acquire stays small.
+            match Box::pin(self.clone().request()).await {
+                // A shard cancels the waits of a revoked token. This one has been replaced, so the wait goes on.
+                Err(LockError::Cancelled) if credential != credentials.current() => {
+                    self.wait = until.saturating_duration_since(Instant::now());
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn request(self) -> Result<Guard, LockError> {
+        let session = self.session;
+        let key = Key { kind: self.kind, name: Name::new(self.name)? };
+        if let Mode::Tree(_) = self.mode {
+            check_path(self.name)?;
+        }
+        if session.state() == SessionState::Lost {
+            return Err(LockError::SessionLost);
+        }
+        let open = session.requests().begin();
+        let acquire = Acquire {
+            session: session.id(),
+            request: open.id(),
+            key: key.clone(),
+            mode: self.mode,
+            lease: self.lease.map(to_millis),
+            wait: to_millis(self.wait),
+            priority: self.priority,
+            lock_delay: to_millis(self.lock_delay),
+            metadata: self.metadata,
+            value: self.value,
+        };
+        let clock = &session.client().router().clock;
+        let sent = clock.now();
+        let command = Command::Acquire(acquire.clone());
+        let pending = PendingAcquire { session, unanswered: Some((acquire, open)) };
+        let result = tokio::select! {
+            biased;
+            () = session.liveness().lost().cancelled() => Err(LockError::SessionLost),
+            result = wait_for_grant(session, command, self.wait.saturating_add(GIVE_UP)) => result,
+        };
+        match result {
+            Ok(grant) => {
+                pending.answered();
+                let lease_end = grant
+                    .lease
+                    .map(|lease| sent + less_drift(to_duration(grant.waited).saturating_add(to_duration(lease))));
+                let guard = Guard::new(session.clone(), key, grant, lease_end);
+                // If the answer took longer than the lease, dropping the guard releases the rest.
+                if guard.is_held() { Ok(guard) } else { Err(guard.why_lost()) }
+            }
+            // The request may still be granted, so dropping `pending` cancels it.
+            Err(error @ (LockError::SessionLost | LockError::Call(Error::OutcomeUnknown))) => Err(error),
+            Err(error) => {
+                pending.answered();
+                Err(error)
+            }
+        }
+    }
+}
+
+/// Repeats a request until it is granted or refused.
+pub(crate) async fn wait_for_grant(session: &Session, command: Command, timeout: Duration) -> Result<Grant, LockError> {
+    let deadline = Instant::now() + timeout.min(FOREVER);
+    loop {
+        let left = deadline.saturating_duration_since(Instant::now());
+        return match session.client().raw().write(command.clone(), left).await? {
+            Outcome::Queued { .. } if Instant::now() < deadline => {
+                tokio::time::sleep(ASK_AGAIN).await;
+                continue;
+            }
+            Outcome::Granted(grant) => Ok(grant),
+            Outcome::AlreadyHeld(grant) => Err(LockError::AlreadyHeld(Box::new(grant))),
+            other => Err(session.refused(other)),
+        };
+    }
+}
+
+impl Session {
+    /// Converts an outcome that grants nothing into an error.
+    pub(crate) fn refused(&self, outcome: Outcome) -> LockError {
+        match outcome {
+            Outcome::Held(blocked) => LockError::Held(blocked),
+            Outcome::WaitTimeout(blocked) => LockError::WaitTimeout(blocked),
+            Outcome::Mismatch { mode } => LockError::Mismatch(mode),
+            Outcome::Limit(limit) => LockError::Limit(limit),
+            Outcome::Cancelled => LockError::Cancelled,
+            Outcome::Deadlock(cycle) => LockError::Deadlock(cycle),
+            Outcome::Expired => LockError::Expired,
+            // The shard learned this from the session's home.
+            Outcome::Closing | Outcome::Ended | Outcome::UnknownSession => {
+                self.liveness().lose();
+                LockError::SessionLost
+            }
+            Outcome::NotAttached | Outcome::Pending { .. } => {
+                LockError::Call(Error::unavailable("the session's home does not answer"))
+            }
+            // The stored answer has been dropped, or there is none yet.
+            Outcome::TooOld | Outcome::Queued { .. } => LockError::Call(Error::OutcomeUnknown),
+            other => LockError::Call(Error::Malformed(format!("unexpected outcome of the request: {other:?}"))),
+        }
+    }
+}
+
+/// An acquire without an answer. Dropping it cancels the request in the background; until then the request id stays
+/// open.
+struct PendingAcquire<'a> {
+    session: &'a Session,
+    unanswered: Option<(Acquire, OpenRequest)>,
+}
+
+impl PendingAcquire<'_> {
+    /// Marks the request as answered, so that dropping this cancels nothing.
+    fn answered(mut self) {
+        self.unanswered = None;
+    }
+}
+
+impl Drop for PendingAcquire<'_> {
+    fn drop(&mut self) {
+        if let Some((acquire, open)) = self.unanswered.take() {
+            self.session.clean_up(CleanupJob::CancelAcquire { acquire: Box::new(acquire), open: Some(open) });
+        }
+    }
+}
+
+/// Converts a duration to whole milliseconds.
+pub(crate) fn to_millis(duration: Duration) -> Millis {
+    Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+}
+
+pub(crate) fn to_duration(millis: Millis) -> Duration {
+    Duration::from_millis(millis.0)
+}

@@ -1,0 +1,434 @@
+//! The coordinator of a lock set: it acquires all locks over all shards, or none.
+//!
+//! A set within one shard is one command. Otherwise each shard first *reserves* its part, so that no other session can
+//! have it, and then all parts are claimed. The first attempt asks all shards at once without waiting: if every lock is
+//! free, a set takes two rounds, however many shards it has. If a lock is held, the set keeps its reservations in the
+//! shards before that lock, releases those behind it, and goes on shard by shard, waiting for each.
+//!
+//! # Promises
+//! 1. A set is reported as held only if all of its locks are held.
+//! 2. While a set waits for a lock, it has no reservation behind that lock, in the order of shards and then of names.
+//!    So sets never wait for each other in a cycle.
+//! 3. A set that fails releases what it had: before the call returns if that is quick, otherwise in the background. If
+//!    this process dies, the shards end reservations after [`HOLD`], waiting requests with the connection, and grants
+//!    with their lease or session.
+//! 4. A retry with the same idempotency key gets the set that the first call acquired, or completes it if that call
+//!    died halfway. It never acquires a second set. An incomplete set is released once a shard has refused its part for
+//!    good, or if no retry comes. A complete set is kept, because its caller may already use it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+use wardlock_placement::GroupId;
+use wardlock_protocol::{
+    FailedMember, Grant, Key, Member, MemberFailure, Metadata, Millis, Outcome, Reserve, SessionId,
+};
+
+use super::{
+    cancel::ROUNDS,
+    part::{Part, PartState, REPEAT, SetId, SetRequestIds, keep_reserved, left},
+};
+use crate::{
+    Client, Error, Raw,
+    clock::{BootTime, less_drift},
+    error::text::{blocked_text, limit_text, mode_text, printable},
+    guard::TIMEOUT,
+    lock::{ASK_AGAIN, LockError, to_duration, to_millis},
+    routing::{request::FOREVER, retry::GIVE_UP, route_table::Target},
+    session::cleanup::CleanupJob,
+};
+
+/// How long a shard keeps a part reserved after the last request for it.
+const HOLD: Duration = Duration::from_secs(10);
+/// The time that a failed call waits for its releases before it returns.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A request for a set of locks.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LockSetRequest {
+    /// The session that will hold the locks.
+    pub session: SessionId,
+    /// The locks, each once, in any order; at most [`limits::SET`](wardlock_protocol::limits::SET).
+    pub members: Vec<Member>,
+    /// The lease of each grant, if it has its own.
+    pub lease: Option<Millis>,
+    /// How long to wait for all locks together.
+    pub wait: Duration,
+    /// The priority: waiters with a higher one are served first.
+    pub priority: i32,
+    /// How long each lock stays closed if its grant is lost.
+    pub lock_delay: Millis,
+    /// The metadata of the grants, which waiters can see.
+    pub metadata: Metadata,
+}
+
+/// A set of held locks.
+#[derive(Clone, Debug)]
+pub struct AcquiredSet {
+    /// The locks, in the order of their names.
+    pub locks: Vec<AcquiredLock>,
+    /// The time that the set waited, if not all locks were free.
+    pub waited: Duration,
+}
+
+/// A held lock of a set.
+#[derive(Clone, Debug)]
+pub struct AcquiredLock {
+    /// The lock.
+    pub key: Key,
+    /// The grant.
+    pub grant: Grant,
+    /// The end of the grant's own lease, if it has one, by the client's [`Clock`](crate::Clock).
+    pub until: Option<BootTime>,
+}
+
+/// The reason why a set was not acquired.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AcquireSetError {
+    /// A shard refused a part of the set.
+    #[error("no lock of the set was acquired: {}", refusal_text(.0))]
+    Refused(Outcome),
+    /// The call failed.
+    #[error(transparent)]
+    Call(#[from] Error),
+    /// A reservation has ended before the set was complete.
+    #[error("no lock of the set was acquired: a reservation ended before all locks were free; retry")]
+    Gone,
+}
+
+/// A set in progress. Dropping it releases what it has. A complete set stays if a retry can still get it.
+struct SetCoordinator<'a> {
+    client: &'a Client,
+    ids: &'a SetRequestIds,
+    parts: Vec<Part>,
+    /// Whether a retry with the same key may report this set as held, or has done so.
+    retriable: bool,
+    /// Whether the parts are requested by the ids with which they would be claimed.
+    has_final_ids: bool,
+    /// The time from the start until the granted requests were sent, if not all locks were free. No lease begins
+    /// earlier.
+    waited: Duration,
+}
+
+impl Raw<'_> {
+    /// Acquires a set for a caller that keeps its session alive itself. With a `key`, the call goes on for a while if
+    /// the caller disconnects, and a retry with the same key gets its result. Without one, everything is released then.
+    pub async fn acquire_set(self, request: LockSetRequest, key: Option<u128>) -> Result<AcquiredSet, AcquireSetError> {
+        match key {
+            None => self.client.acquire_all(&request, &SetRequestIds::Random).await,
+            Some(key) => self.acquire_set_once(request, SetId::Keyed(key)).await,
+        }
+    }
+}
+
+impl Client {
+    /// Acquires all locks of a set, or none.
+    pub(crate) async fn acquire_all(
+        &self,
+        request: &LockSetRequest,
+        ids: &SetRequestIds,
+    ) -> Result<AcquiredSet, AcquireSetError> {
+        self.ready(TIMEOUT).await?;
+        let began = Instant::now();
+        let until = began + request.wait.min(FOREVER);
+        let mut round = 0;
+        loop {
+            let mut set = SetCoordinator::new(self, request, ids, round)?;
+            let credential = self.router().credentials.current();
+            let acquired = set.acquire(request, began, round).await;
+            round += 2;
+            match acquired {
+                Ok(mut locks) => {
+                    locks.sort_by(|a, b| a.key.cmp(&b.key));
+                    return Ok(AcquiredSet { locks, waited: set.waited });
+                }
+                Err(why) => {
+                    let why = set.release(why).await;
+                    // The reservation ended for another reason than a held lock, or the wait ended with a token that
+                    // has been replaced, so begin again.
+                    let is_replaced = why == AcquireSetError::Refused(Outcome::Cancelled)
+                        && credential != self.router().credentials.current();
+                    if why != AcquireSetError::Gone && !is_replaced || ids.given().is_some() && round >= ROUNDS {
+                        return Err(why);
+                    }
+                    if !self.may_begin(request, ids, round).await? {
+                        return Err(AcquireSetError::Refused(Outcome::Cancelled));
+                    }
+                    if Instant::now() >= until.max(began + GIVE_UP) {
+                        return Err(why);
+                    }
+                    sleep(ASK_AGAIN).await;
+                }
+            }
+        }
+    }
+}
+
+impl SetCoordinator<'_> {
+    fn new<'a>(
+        client: &'a Client,
+        request: &LockSetRequest,
+        ids: &'a SetRequestIds,
+        round: u32,
+    ) -> Result<SetCoordinator<'a>, Error> {
+        let parts = divide(client, request, ids, round)?;
+        let has_final_ids = parts.len() == 1;
+        Ok(SetCoordinator {
+            client,
+            ids,
+            parts,
+            retriable: ids.given().is_some(),
+            has_final_ids,
+            waited: Duration::ZERO,
+        })
+    }
+
+    async fn acquire(
+        &mut self,
+        request: &LockSetRequest,
+        began: Instant,
+        round: u32,
+    ) -> Result<Vec<AcquiredLock>, AcquireSetError> {
+        let (client, until) = (self.client, began + request.wait.min(FOREVER));
+        let mut has_waited = round > 0;
+        if let [part] = self.parts.as_mut_slice() {
+            let sent = client.router().clock.now();
+            let before = if has_waited { began.elapsed() } else { Duration::ZERO };
+            part.reserve(client, left(until)).await?;
+            let PartState::Claimed(grants) = &part.state else { return Err(Error::OutcomeUnknown.into()) };
+            self.waited = before + to_duration(grants.iter().map(|grant| grant.waited).max().unwrap_or_default());
+            return Ok(
+                self.hand_over(|grant| sent + less_drift(to_duration(grant.waited).saturating_add(lease(grant))))
+            );
+        }
+        // For quotas, only the first request of the first part counts as the call.
+        self.parts.iter_mut().skip(usize::from(round == 0)).for_each(|part| part.command.continue_call());
+        let asked = join_all(self.parts.iter_mut().map(|part| part.reserve(client, Duration::ZERO))).await;
+        self.parts.iter_mut().for_each(|part| part.command.continue_call());
+        if let Some(first) = asked.iter().position(Result::is_err) {
+            // Return at once if waiting cannot help.
+            let may_help =
+                |why: &AcquireSetError| *why == AcquireSetError::Gone || !request.wait.is_zero() && is_held(why);
+            if let Some(why) = asked.iter().filter_map(|asked| asked.as_ref().err()).find(|why| !may_help(why)) {
+                return Err(why.clone());
+            }
+            let held = asked.iter().position(|asked| asked.as_ref().is_err_and(is_held));
+            self.restart_from(held.unwrap_or(asked.len()), round + 1);
+            // Another call with the same key has released what it had here.
+            if asked[first] == Err(AcquireSetError::Gone) {
+                return Err(AcquireSetError::Gone);
+            }
+            has_waited = true;
+            self.wait(first, until).await?;
+        }
+        if has_waited {
+            self.waited = began.elapsed();
+        }
+        self.claim().await
+    }
+
+    /// Releases the parts from `first` on, and gives them new request ids: they are requested again, one after another.
+    fn restart_from(&mut self, first: usize, round: u32) {
+        let client = self.client;
+        for part in self.parts[first..].iter_mut().filter(|part| !matches!(part.state, PartState::Claimed(_))) {
+            part.release_later(client);
+            (part.command.request, part.open) = self.ids.next(part.shard, round);
+        }
+        self.has_final_ids = true;
+    }
+
+    /// Reserves the parts from `first` on, one after another, and keeps the earlier ones reserved meanwhile.
+    async fn wait(&mut self, first: usize, until: Instant) -> Result<(), AcquireSetError> {
+        let client = self.client;
+        let mut due = Instant::now() + REPEAT;
+        for next in first..self.parts.len() {
+            let (before, behind) = self.parts.split_at_mut(next);
+            tokio::select! {
+                biased;
+                reserved = behind[0].reserve(client, left(until).max(Duration::from_millis(1))) => match reserved {
+                    // A request that waits gets `Held` only if a retry with the same key has asked without waiting: the
+                    // shard repeats that answer.
+                    Err(why) if is_held(&why) => return Err(AcquireSetError::Gone),
+                    reserved => reserved?,
+                },
+                gone = keep_reserved(client, before, &mut due) => return Err(gone),
+            }
+        }
+        Ok(())
+    }
+
+    /// Claims all reserved parts at once.
+    async fn claim(&mut self) -> Result<Vec<AcquiredLock>, AcquireSetError> {
+        let client = self.client;
+        self.has_final_ids = true;
+        let sent = client.router().clock.now();
+        let claimed = join_all(self.parts.iter_mut().map(|part| part.claim(client))).await;
+        // Promise 1.
+        claimed.into_iter().collect::<Result<(), AcquireSetError>>()?;
+        Ok(self.hand_over(|grant| sent + less_drift(lease(grant))))
+    }
+
+    /// Hands the locks over to the caller.
+    fn hand_over(&mut self, lease_end: impl Fn(&Grant) -> BootTime) -> Vec<AcquiredLock> {
+        let mut all = Vec::new();
+        for part in self.parts.drain(..) {
+            let PartState::Claimed(grants) = part.state else { continue };
+            let acquired = part.command.members.into_iter().zip(grants);
+            all.extend(acquired.map(|(member, grant)| {
+                let until = grant.lease.map(|_| lease_end(&grant));
+                AcquiredLock { key: member.key, grant, until }
+            }));
+        }
+        all
+    }
+
+    /// Finds out why a part of a keyed set is no longer reserved. If another call with the same key released it after a
+    /// refusal, this call returns that refusal and does not begin again.
+    async fn find_refusal(&mut self) -> AcquireSetError {
+        let client = self.client;
+        let asked = join_all(self.parts.iter_mut().map(|part| async {
+            let answer = client.raw().finish(part.repeat(), TIMEOUT).await;
+            part.state = match &answer {
+                Ok(Outcome::Reserved) => PartState::Reserved,
+                Ok(Outcome::Claimed(grants)) => PartState::Claimed(grants.clone()),
+                Ok(Outcome::Queued { .. }) | Err(_) => PartState::Unknown,
+                Ok(_) => PartState::Nothing,
+            };
+            answer
+        }));
+        for answer in asked.await {
+            match answer {
+                // This request does not wait, so only an earlier call can have got this answer.
+                Ok(Outcome::Hindered(failure)) if matches!(failure.why, MemberFailure::WaitTimeout(_)) => {
+                    return AcquireSetError::Refused(Outcome::Hindered(failure));
+                }
+                Ok(Outcome::Deadlock(circle)) => return AcquireSetError::Refused(Outcome::Deadlock(circle)),
+                Ok(_) => {}
+                Err(error) => return error.into(),
+            }
+        }
+        AcquireSetError::Gone
+    }
+
+    /// Releases what can be released quickly, and leaves the rest to the cleanup task. Returns the error for the
+    /// caller.
+    async fn release(&mut self, mut why: AcquireSetError) -> AcquireSetError {
+        let client = self.client;
+        if self.retriable {
+            if why == AcquireSetError::Gone {
+                why = self.find_refusal().await;
+            }
+            // Promise 4.
+            match &why {
+                AcquireSetError::Gone => {}
+                AcquireSetError::Refused(refusal) if is_final(refusal) => {
+                    // Claimed parts were claimed when no other part was refused; the shard no longer has that refusal.
+                    self.parts.retain(|part| !matches!(part.state, PartState::Claimed(_)));
+                }
+                // Some of the locks may be held.
+                AcquireSetError::Call(_) if self.parts.iter().any(|part| part.state != PartState::Nothing) => {
+                    return Error::OutcomeUnknown.into();
+                }
+                _ => return why,
+            }
+            self.retriable = false;
+        }
+        let known = self.parts.iter_mut().filter(|part| !matches!(part.state, PartState::Nothing | PartState::Unknown));
+        join_all(known.map(|part| async {
+            if client.raw().finish(part.cancel(), RELEASE_TIMEOUT).await.is_ok() {
+                part.state = PartState::Nothing;
+            }
+        }))
+        .await;
+        // The session cannot acquire again what it still holds.
+        let is_claimed = self.parts.iter().any(|part| matches!(part.state, PartState::Claimed(_)));
+        if why == AcquireSetError::Gone && is_claimed { Error::OutcomeUnknown.into() } else { why }
+    }
+}
+
+impl Drop for SetCoordinator<'_> {
+    fn drop(&mut self) {
+        if !self.retriable {
+            self.parts.iter_mut().for_each(|part| part.release_later(self.client));
+        } else if self.parts.iter().any(|part| part.state != PartState::Nothing) {
+            let parts = self.parts.drain(..).map(|part| part.command).collect();
+            self.client.inner.cleanup.push(CleanupJob::WithdrawSet { parts, has_final_ids: self.has_final_ids });
+        }
+    }
+}
+
+/// Divides the locks by their current shards.
+pub(super) fn divide(
+    client: &Client,
+    request: &LockSetRequest,
+    ids: &SetRequestIds,
+    round: u32,
+) -> Result<Vec<Part>, Error> {
+    let routes = client.router().routes();
+    let mut shards: BTreeMap<GroupId, Vec<Member>> = BTreeMap::new();
+    for member in &request.members {
+        let (group, _) =
+            routes.resolve(Target::Key(&member.key)).ok_or(Error::unavailable("no shard owns this name"))?;
+        shards.entry(group.id).or_default().push(member.clone());
+    }
+    let (is_single, keyed) = (shards.len() == 1, ids.given().is_some());
+    let parts = shards.into_iter().map(|(shard, mut members)| {
+        members.sort_by(|a, b| a.key.cmp(&b.key));
+        let (id, open) = ids.next(shard, round);
+        let command = Reserve {
+            session: request.session,
+            request: id,
+            members,
+            lease: request.lease,
+            wait: Millis(0),
+            priority: request.priority,
+            lock_delay: request.lock_delay,
+            metadata: request.metadata.clone(),
+            hold: if is_single { Millis(0) } else { to_millis(HOLD) },
+        };
+        Part { shard, command, open, keyed, state: PartState::Nothing }
+    });
+    Ok(parts.collect())
+}
+
+/// Whether a retry of the request would be refused as well.
+fn is_final(refusal: &Outcome) -> bool {
+    match refusal {
+        Outcome::Hindered(failure) => !matches!(failure.why, MemberFailure::Limit(_)),
+        refusal => matches!(refusal, Outcome::Deadlock(_)),
+    }
+}
+
+/// Whether the lock is held, so that waiting may help.
+fn is_held(why: &AcquireSetError) -> bool {
+    match why {
+        AcquireSetError::Refused(Outcome::Hindered(failure)) => matches!(failure.why, MemberFailure::Held(_)),
+        _ => false,
+    }
+}
+
+fn lease(grant: &Grant) -> Duration {
+    grant.lease.map_or(Duration::ZERO, to_duration)
+}
+
+/// Names the lock that a set failed at, and the reason.
+fn refusal_text(refusal: &Outcome) -> String {
+    let Outcome::Hindered(FailedMember { key, why }) = refusal else {
+        return match refusal {
+            Outcome::Deadlock(cycle) => format!("deadlock: {cycle}; release the locks that you hold, then retry"),
+            Outcome::Cancelled => "the request was cancelled while it waited".to_owned(),
+            Outcome::Limit(limit) => format!("limit reached: {}", limit_text(*limit)),
+            Outcome::Closing | Outcome::Ended | Outcome::UnknownSession => LockError::SessionLost.to_string(),
+            other => format!("unexpected outcome: {other:?}"),
+        };
+    };
+    let name = printable(key.name.as_str());
+    match why {
+        MemberFailure::Held(by) => format!("{name} {}", blocked_text(by)),
+        MemberFailure::WaitTimeout(by) => format!("{name} was not free in time: it {}", blocked_text(by)),
+        MemberFailure::AlreadyHeld(grant) => format!("this session already holds {name}, as {}", grant.lock_id),
+        MemberFailure::Mismatch { mode } => format!("{name} is in use as {}", mode_text(*mode)),
+        MemberFailure::Limit(limit) => format!("{name}: limit reached: {}", limit_text(*limit)),
+    }
+}

@@ -1,0 +1,166 @@
+//! The credential that a client sends with its calls, and what it does when the nodes refuse it.
+//!
+//! A token from a source is read again each second, and after each refusal. An expired token that cannot be replaced
+//! still lets its holder finish what it began: the client then [marks](finishing) it, and the nodes accept it for
+//! cancels, releases and the like.
+
+use std::{
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+use wardlock_protocol::Secret;
+use wardlock_wire::{Body, Refusal, access::Credential};
+
+/// The prefix of a bearer token that is sent only to finish earlier work. No HTTP header can contain a line feed, so the
+/// caller of a gateway cannot set it. A node that does not know the prefix refuses the token.
+const FINISHING: &str = "finish\n";
+/// How long a token is used before its source is asked again.
+const REREAD_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum number of other tokens that one call tries in a row.
+const RENEWALS: u32 = 3;
+
+/// Returns the credential marked as one that only finishes earlier work, which it may do after it has expired.
+#[doc(hidden)]
+pub fn finishing(credential: &Credential) -> Credential {
+    let bearer = split_bearer(credential).map(|(token, _)| Secret::new(format!("{FINISHING}{token}")));
+    Credential { bearer, ..credential.clone() }
+}
+
+/// Returns the bearer token of a credential, and whether it is marked by [`finishing`].
+#[doc(hidden)]
+pub fn split_bearer(credential: &Credential) -> Option<(&str, bool)> {
+    let bearer = credential.bearer.as_ref()?.expose();
+    Some(bearer.strip_prefix(FINISHING).map_or((bearer, false), |token| (token, true)))
+}
+
+fn token(credential: &Credential) -> Option<&str> {
+    split_bearer(credential).map(|(token, _)| token)
+}
+
+/// The credential of a client's calls.
+pub(crate) enum Credentials {
+    /// None but the client's certificate.
+    Own,
+    Fixed(Arc<Credential>),
+    Source(TokenSource),
+}
+
+impl Credentials {
+    /// Returns the credential for a call that is sent now.
+    pub(crate) fn current(&self) -> Option<Arc<Credential>> {
+        match self {
+            Credentials::Own => None,
+            Credentials::Fixed(credential) => Some(Arc::clone(credential)),
+            Credentials::Source(source) => Some(source.current()),
+        }
+    }
+
+    /// Whether an expired token may yet be replaced.
+    pub(crate) fn is_renewable(&self) -> bool {
+        matches!(self, Credentials::Source(_))
+    }
+
+    /// Gives a call the current token before it is retried.
+    pub(crate) fn refresh(&self, body: &mut Body) {
+        if let (Credentials::Source(source), Body::For(sent, _)) = (self, body) {
+            let current = source.current();
+            if token(sent) != token(&current) {
+                *sent = current;
+            }
+        }
+    }
+
+    /// Returns whether a refused call is worth a retry: with another token, with the same one marked if the call
+    /// `finishes` earlier work, or because the source is failing. `renewals` counts the call's other tokens.
+    pub(crate) fn may_retry(&self, body: &mut Body, refusal: &Refusal, finishes: bool, renewals: &mut u32) -> bool {
+        let is_expired = *refusal == Refusal::CredentialExpired;
+        let Body::For(sent, _) = body else { return false };
+        if !is_expired && !matches!(refusal, Refusal::Unauthenticated(_)) {
+            return false;
+        }
+        let source = if let Credentials::Source(source) = self { Some(source) } else { None };
+        if *renewals < RENEWALS && source.is_some_and(|source| source.replace(sent, is_expired)) {
+            *renewals += 1;
+            return true;
+        }
+        if is_expired && finishes && matches!(split_bearer(sent), Some((_, false))) {
+            *sent = Arc::new(finishing(sent));
+            return true;
+        }
+        source.is_some_and(|source| source.lock().is_failing)
+    }
+}
+
+/// A function that returns the current token, and its latest results.
+pub(crate) struct TokenSource {
+    read: Box<dyn Fn() -> io::Result<String> + Send + Sync>,
+    state: Mutex<Tokens>,
+}
+
+#[derive(Default)]
+struct Tokens {
+    current: Arc<Credential>,
+    /// The token before `current`. It stands in if that is invalid, as that of a half-written file is.
+    previous: Option<Arc<Credential>>,
+    read_at: Option<Instant>,
+    is_failing: bool,
+}
+
+impl TokenSource {
+    pub(crate) fn new(read: impl Fn() -> io::Result<String> + Send + Sync + 'static) -> TokenSource {
+        // No node accepts an empty token. Without any, the calls would have the identity of the certificate.
+        let state = Mutex::new(Tokens { current: bearer(""), ..Tokens::default() });
+        TokenSource { read: Box::new(read), state }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Tokens> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn current(&self) -> Arc<Credential> {
+        let mut tokens = self.lock();
+        if tokens.read_at.is_none_or(|at| at.elapsed() >= REREAD_INTERVAL)
+            && let Some(old) = self.reread(&mut tokens)
+        {
+            tokens.previous = Some(old).filter(|old| token(old) != Some(""));
+        }
+        Arc::clone(&tokens.current)
+    }
+
+    /// Looks for another token than the refused one, and returns whether there is one.
+    fn replace(&self, refused: &Credential, is_expired: bool) -> bool {
+        let mut tokens = self.lock();
+        if token(&tokens.current) != token(refused) || self.reread(&mut tokens).is_some() {
+            return true;
+        }
+        let Some(previous) = tokens.previous.take().filter(|_| !is_expired) else { return false };
+        tokens.current = previous;
+        true
+    }
+
+    /// Asks the source. Returns the old token if it has a new one.
+    fn reread(&self, tokens: &mut Tokens) -> Option<Arc<Credential>> {
+        tokens.read_at = Some(Instant::now());
+        let read = (self.read)().and_then(|text| match text.trim_start_matches('\u{feff}').trim() {
+            "" => Err(io::Error::other("it is empty")),
+            token => Ok(bearer(token)),
+        });
+        let was_failing = std::mem::replace(&mut tokens.is_failing, read.is_err());
+        match read {
+            Ok(new) => (new != tokens.current).then(|| std::mem::replace(&mut tokens.current, new)),
+            Err(error) => {
+                if !was_failing {
+                    tracing::warn!(%error, "cannot read the bearer token; the last one stays in use");
+                }
+                None
+            }
+        }
+    }
+}
+
+fn bearer(token: &str) -> Arc<Credential> {
+    Arc::new(Credential { bearer: Some(Secret::new(token)), ..Credential::default() })
+}

@@ -1,0 +1,191 @@
+//! A request to a shard: what is sent, to which shard, and how long its answer may take.
+
+use std::time::Duration;
+
+use wardlock_placement::{GroupId, NodeId, Order, PLACEMENT};
+use wardlock_protocol::{BeginTxn, Change, Command, Configure, Outcome, Query, QueryTarget, RangeEpoch};
+use wardlock_wire::{
+    Body, Op, Response,
+    access::{AccessCall, ClientCall},
+};
+
+use super::{ShardRouter, route_table::Target};
+use crate::clock::BootTime;
+
+/// How long a node may take to answer a call that it has no reason to hold. Calls with a short timeout allow less.
+pub(crate) const SILENCE: Duration = Duration::from_millis(1_500);
+/// The longest timeout, so that deadlines do not overflow.
+pub(crate) const FOREVER: Duration = Duration::from_secs(366 * 24 * 3_600);
+/// The size above which a value counts as large.
+const LARGE: usize = 64 << 10;
+
+/// A request to a group's leader.
+#[derive(Debug)]
+pub(crate) struct ShardRequest {
+    /// The group, epoch and timeout in it are those of the last attempt.
+    body: Body,
+    /// The group, if the caller named it.
+    group: Option<GroupId>,
+    /// Whether it finishes earlier work, which an expired token may still do.
+    pub(crate) finishes: bool,
+}
+
+impl ShardRequest {
+    /// A request to the shard of its key, or to its session's home if it has no key.
+    pub(crate) fn op(op: Op) -> ShardRequest {
+        let (group, epoch) = (GroupId::default(), RangeEpoch::default());
+        ShardRequest { body: Body::Shard { group, epoch, timeout_ms: 0, op }, group: None, finishes: false }
+    }
+
+    /// A command that finishes earlier work.
+    pub(crate) fn finishing(command: Command) -> ShardRequest {
+        ShardRequest { finishes: true, ..ShardRequest::op(Op::Write(command)) }
+    }
+
+    /// A request to this group.
+    pub(crate) fn op_for(group: GroupId, op: Op) -> ShardRequest {
+        ShardRequest { group: Some(group), ..ShardRequest::op(op) }
+    }
+
+    /// A request to move a group's leadership to the replica on node `to`.
+    pub(crate) fn transfer(group: GroupId, to: NodeId) -> ShardRequest {
+        ShardRequest { body: Body::Transfer { group, to }, group: Some(group), finishes: false }
+    }
+
+    /// A request for the progress of the members, with an order.
+    pub(crate) fn members(order: Option<Order>) -> ShardRequest {
+        ShardRequest { body: Body::Members(order), group: Some(PLACEMENT), finishes: false }
+    }
+
+    /// A request about access control, to the placement group.
+    pub(crate) fn access(call: AccessCall) -> ShardRequest {
+        ShardRequest { body: Body::Access(Box::new(call)), group: Some(PLACEMENT), finishes: false }
+    }
+
+    /// This request with the router's credential, if that has one.
+    pub(crate) fn for_caller_of(self, router: &ShardRouter) -> ShardRequest {
+        ShardRequest { body: router.for_caller(self.body), ..self }
+    }
+
+    /// The message, for a change of its credential.
+    pub(crate) fn body_mut(&mut self) -> &mut Body {
+        &mut self.body
+    }
+
+    /// Returns where the request goes, or `None` if the caller must name the group.
+    pub(crate) fn target(&self) -> Option<Target<'_>> {
+        if let Some(group) = self.group {
+            return Some(Target::Group(group));
+        }
+        match self.operation()? {
+            Op::Write(command) => match command.key() {
+                Some(key) => Some(Target::Key(key)),
+                None => command.session().map(Target::Home),
+            },
+            Op::Read(query) => read_from(query),
+            Op::KeepAlive { session } => Some(Target::Home(*session)),
+            // These go to a named group, or to any replica.
+            Op::Watch { .. } | Op::Marked(_) | Op::ReadIndex | Op::Stale { .. } | Op::Recall(_) => None,
+        }
+    }
+
+    fn operation(&self) -> Option<&Op> {
+        match &self.body {
+            Body::Shard { op, .. } => Some(op),
+            Body::For(_, call) => match &**call {
+                ClientCall::Shard(.., op) => Some(op),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// Writes the group, epoch and timeout of the next attempt into the request.
+    pub(crate) fn address(&mut self, to: GroupId, by: RangeEpoch, timeout: Duration) -> &Body {
+        if let Body::Shard { group, epoch, timeout_ms, .. } = &mut self.body {
+            (*group, *epoch, *timeout_ms) = (to, by, millis(timeout));
+        } else if let Body::For(_, call) = &mut self.body
+            && let ClientCall::Shard(group, epoch, timeout_ms, _) = &mut **call
+        {
+            (*group, *epoch, *timeout_ms) = (to, by, millis(timeout));
+        }
+        &self.body
+    }
+
+    /// Whether the request may have changed something once it was proposed.
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self.operation(), Some(Op::Write(_)))
+    }
+
+    /// Whether running the request twice has the same effect as once. This holds for every command with a request id,
+    /// or that names what it ends or begins, and so for all but an operator's break.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        !matches!(self.operation(), Some(Op::Write(Command::Break { .. } | Command::BreakGrant { .. })))
+    }
+
+    pub(crate) fn is_keep_alive(&self) -> bool {
+        matches!(self.operation(), Some(Op::KeepAlive { .. }))
+    }
+
+    /// Whether the request is large. Sending a large one again makes a slow cluster slower.
+    fn is_large(&self) -> bool {
+        match self.operation() {
+            Some(Op::Write(Command::Configure(Configure { change: Change::Put(content), .. }))) => {
+                content.value.len() > LARGE
+            }
+            Some(Op::Write(Command::Transact(ask))) => ask.txn.bytes() > LARGE,
+            Some(Op::Write(Command::BeginTxn(BeginTxn { prepare: ask, .. }) | Command::PrepareTxn(ask))) => {
+                ask.txn.bytes() > LARGE
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns how long a node may take to answer if it has no reason to hold the request.
+    pub(crate) fn answer_timeout(&self, timeout: Duration) -> Duration {
+        match self.is_large() {
+            true => (3 * SILENCE).min((timeout * 4 / 5).max(Duration::from_millis(100))),
+            false => SILENCE.min((timeout / 3).max(Duration::from_millis(100))),
+        }
+    }
+
+    /// Returns whether a response ends the call.
+    pub(crate) fn is_answered_by(&self, response: &Response) -> bool {
+        // A caller that names a group handles a stale epoch itself.
+        self.group.is_some() || !matches!(response, Response::Outcome(Outcome::StaleEpoch { .. }))
+    }
+
+    /// Returns how long the leader may hold the request before it answers.
+    pub(crate) fn server_wait(&self) -> Duration {
+        let held = match self.operation() {
+            Some(Op::Write(Command::Acquire(acquire))) => Duration::from_millis(acquire.wait.0),
+            Some(Op::Write(Command::Reserve(ask))) => Duration::from_millis(ask.wait.0),
+            Some(Op::Write(Command::Convert(ask))) => Duration::from_millis(ask.wait.0),
+            Some(Op::Watch { wait_ms, .. }) => Duration::from_millis(u64::from(*wait_ms)),
+            _ => Duration::ZERO,
+        };
+        held.min(FOREVER)
+    }
+}
+
+/// Returns the shard that a query reads, or `None` if it reads all shards or a named one.
+pub(crate) fn read_from(query: &Query) -> Option<Target<'_>> {
+    match query.target() {
+        QueryTarget::Key(key) => Some(Target::Key(key)),
+        QueryTarget::Fence(checks) => checks.first().map(|(key, _)| Target::Key(key)),
+        QueryTarget::Home(session) => Some(Target::Home(session)),
+        QueryTarget::Each => None,
+    }
+}
+
+/// Converts a duration to milliseconds.
+pub(crate) fn millis(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}
+
+/// The response to a request. `sent` is the time at which an answered keep-alive was sent.
+#[derive(Debug)]
+pub(crate) struct ShardReply {
+    pub(crate) response: Response,
+    pub(crate) sent: Option<BootTime>,
+}

@@ -1,0 +1,222 @@
+//! Sessions: the identity of a client, which it keeps alive in the background.
+
+pub(crate) mod cleanup;
+pub(crate) mod held_grants;
+pub(crate) mod keep_alive;
+pub(crate) mod liveness;
+pub(crate) mod request_ids;
+
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use wardlock_protocol::{ClientInfo, Command, Limit, Metadata, Millis, Outcome, SERIAL, SessionId};
+
+use self::{
+    cleanup::CleanupJob,
+    liveness::{Liveness, SessionState},
+    request_ids::RequestIds,
+};
+use crate::{Client, Error, clock::BootTime, error::text::limit_text};
+
+/// The default TTL: short enough to free a dead client's locks soon, long enough to outlive a change of leaders.
+const TTL: Duration = Duration::from_secs(10);
+/// The timeout of opening and of closing a session.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The reason why a session could not be opened.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum OpenError {
+    /// A limit is reached, or a field is outside its limits.
+    #[error("limit reached: {}", limit_text(*.0))]
+    Limit(Limit),
+    /// Opening took longer than the TTL, so the session may have expired already.
+    #[error("opening the session took longer than its TTL; retry, or choose a longer one")]
+    TooSlow,
+    /// The call failed.
+    #[error(transparent)]
+    Call(#[from] Error),
+}
+
+/// A session to open. Its methods set the options, and [`open`](SessionBuilder::open) opens it.
+#[derive(Debug)]
+#[must_use = "a session is opened by `open`"]
+pub struct SessionBuilder {
+    client: Client,
+    client_id: String,
+    ttl: Duration,
+    metadata: Metadata,
+}
+
+impl Client {
+    /// Prepares a session for the client called `client_id`, which other clients see as `holder`.
+    pub fn session(&self, client_id: impl Into<String>) -> SessionBuilder {
+        let client_id = client_id.into();
+        SessionBuilder { client: self.clone(), client_id, ttl: TTL, metadata: Metadata::new() }
+    }
+}
+
+impl SessionBuilder {
+    /// Sets the time after its last keep-alive at which the session expires: 1 s to 24 h, in whole milliseconds. A short TTL
+    /// frees the locks of a dead client soon; a long one survives longer outages. The default is 10 s.
+    pub fn ttl(mut self, ttl: Duration) -> SessionBuilder {
+        self.ttl = ttl;
+        self
+    }
+
+    /// Adds an entry to the session's metadata. Clients that wait for its locks can see it.
+    pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> SessionBuilder {
+        self.metadata.insert(key.into(), value.into());
+        self
+    }
+
+    /// Declares that this session releases nothing while it waits for a lock. If such sessions wait for each other, one
+    /// wait ends with [`LockError::Deadlock`](crate::LockError::Deadlock). Do not use it if several tasks share the
+    /// session.
+    pub fn serial(mut self) -> SessionBuilder {
+        self.metadata.insert(SERIAL.to_owned(), "true".to_owned());
+        self
+    }
+
+    /// Opens the session. The client keeps it alive from then on.
+    pub async fn open(self) -> Result<Session, OpenError> {
+        let client = self.client;
+        client.ready(TIMEOUT).await?;
+        let ttl = Duration::from_millis(u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX));
+        let holder =
+            ClientInfo { client_id: self.client_id, ttl: Millis(ttl.as_millis() as u64), metadata: self.metadata };
+        let id = client.raw().new_session_id();
+        let sent = client.router().clock.now();
+        match client.raw().write(Command::OpenSession { session: id, holder: holder.clone() }, TIMEOUT).await? {
+            Outcome::Opened { .. } => {}
+            Outcome::Limit(limit) => return Err(OpenError::Limit(limit)),
+            Outcome::Closing | Outcome::Ended => return Err(OpenError::TooSlow),
+            other => return Err(Error::Malformed(format!("unexpected outcome of opening a session: {other:?}")).into()),
+        }
+        let liveness = Arc::new(Liveness::new(id, ttl, sent, client.router().clock.clone()));
+        if liveness.state() == SessionState::Lost {
+            return Err(OpenError::TooSlow);
+        }
+        client.keep_alives().keep(liveness.clone());
+        let (requests, closed) = (Arc::default(), AtomicBool::new(false));
+        let inner = SessionInner { client, liveness, client_id: holder.client_id, requests, closed };
+        Ok(Session { inner: Arc::new(inner) })
+    }
+}
+
+/// An open session. It is a handle: clones and guards share it. When the last of them is dropped, the client closes the
+/// session in the background.
+#[derive(Clone)]
+pub struct Session {
+    inner: Arc<SessionInner>,
+}
+
+struct SessionInner {
+    client: Client,
+    liveness: Arc<Liveness>,
+    client_id: String,
+    requests: Arc<RequestIds>,
+    closed: AtomicBool,
+}
+
+impl Session {
+    /// Returns the session's id.
+    pub fn id(&self) -> SessionId {
+        self.inner.liveness.id
+    }
+
+    /// Returns the name that the client gave itself.
+    pub fn client_id(&self) -> &str {
+        &self.inner.client_id
+    }
+
+    /// Returns the session's TTL.
+    pub fn ttl(&self) -> Duration {
+        self.inner.liveness.ttl
+    }
+
+    /// Returns the session's current state.
+    pub fn state(&self) -> SessionState {
+        self.inner.liveness.state()
+    }
+
+    /// Returns the error with which the cluster refused a keep-alive, if that is why the session is lost: the credential
+    /// was revoked or has expired, or no rule allows the session.
+    pub fn refusal(&self) -> Option<Error> {
+        self.inner.liveness.refusal.get().cloned()
+    }
+
+    /// Returns a receiver of every change of the state.
+    pub fn changed(&self) -> watch::Receiver<SessionState> {
+        self.inner.liveness.watch()
+    }
+
+    /// Returns a token that is cancelled when the session is lost or closed. It is a child token: cancelling it does
+    /// not end the session.
+    pub fn cancelled(&self) -> CancellationToken {
+        self.inner.liveness.lost().child_token()
+    }
+
+    /// Returns the time until which the session is certain to live, by the client's [`Clock`](crate::Clock). Once the
+    /// session is lost, that time is in the past.
+    pub fn valid_until(&self) -> BootTime {
+        self.inner.liveness.deadline()
+    }
+
+    /// Returns how long the session is certain to live from now.
+    pub fn remaining(&self) -> Duration {
+        self.valid_until().since(self.client().router().clock.now())
+    }
+
+    /// Returns the client that opened the session.
+    pub fn client(&self) -> &Client {
+        &self.inner.client
+    }
+
+    /// Closes the session and releases all its locks. Every handle of the session is lost at once.
+    pub async fn close(self) -> Result<(), Error> {
+        self.inner.liveness.lose();
+        let closing = Command::CloseSession { session: self.id() };
+        let outcome = self.client().raw().finish(closing, TIMEOUT).await?;
+        self.inner.closed.store(true, Ordering::Relaxed);
+        match outcome {
+            Outcome::Closing | Outcome::Done | Outcome::Ended | Outcome::UnknownSession => Ok(()),
+            other => Err(Error::Malformed(format!("unexpected outcome of closing a session: {other:?}"))),
+        }
+    }
+
+    pub(crate) fn liveness(&self) -> &Arc<Liveness> {
+        &self.inner.liveness
+    }
+
+    pub(crate) fn requests(&self) -> &Arc<RequestIds> {
+        &self.inner.requests
+    }
+
+    pub(crate) fn clean_up(&self, job: CleanupJob) {
+        self.inner.client.inner.cleanup.push_for_session(job);
+    }
+}
+
+impl Drop for SessionInner {
+    fn drop(&mut self) {
+        self.liveness.lose();
+        if !self.closed.load(Ordering::Relaxed) {
+            self.client.inner.cleanup.push(CleanupJob::Close { session: self.liveness.id });
+        }
+    }
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Session({} of {:?})", self.id(), self.client_id())
+    }
+}

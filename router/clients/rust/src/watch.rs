@@ -1,0 +1,399 @@
+//! Watches: the events of locks, elections, configuration and services, over any number of shards.
+//!
+//! A [`Watch`] delivers every event since its opening once. Events of one shard, and so of one object, are in order. A
+//! watch survives changes of leaders and lost connections. If it is slower than the shards keep events, it reports the
+//! gap ([`WatchError::Compacted`]) and goes on behind it. Another watch can continue from its [token](Watch::token).
+//!
+//! All watches of a client share one stream of long polls for each shard (`feed`). Each watch has its own bounded queue
+//! (`queue`), so a slow one delays no other.
+
+mod feed;
+pub(crate) mod pattern_index;
+mod queue;
+mod token;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, try_join_all},
+    stream::FuturesUnordered,
+};
+use wardlock_link::random;
+use wardlock_placement::{GroupId, hash_tag};
+use wardlock_protocol::*;
+use wardlock_wire::{Op, Response};
+
+pub(crate) use self::feed::Feeds;
+pub use self::token::{ParseTokenError, WatchToken};
+use self::{
+    feed::Feed,
+    queue::{FeedMode, PartStatus, Queue},
+};
+use crate::{
+    Client, Error,
+    routing::{ShardRouter, request::ShardRequest, route_table::Target, unpack::unexpected},
+};
+
+/// The default timeout of opening a watch.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of one read of missed events.
+const READING: Duration = Duration::from_secs(5);
+/// The pause after a failed read.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The maximum number of events in one read.
+const PAGE: u32 = 256;
+
+/// An event, and the shard in which it happened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchEvent {
+    /// The shard. Revisions of different shards cannot be compared.
+    pub shard: GroupId,
+    /// The event.
+    pub event: Arc<Event>,
+}
+
+/// The reason why a watch cannot be opened or has a gap.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum WatchError {
+    /// Some events are no longer stored. Read the watched objects again, then resume from `resume`, which is older than
+    /// that read.
+    #[error("some events are no longer kept: read the watched objects again, then resume from the new watch token")]
+    Compacted {
+        /// The position from which a watch can resume.
+        resume: WatchToken,
+    },
+    /// The token is ahead of the cluster, or does not cover a watched shard.
+    #[error("the watch token does not belong to this watch: {0}")]
+    Token(&'static str),
+    /// The cluster was restored or bootstrapped again, so delivered events may not have happened. Read again and open a
+    /// new watch.
+    #[error("the cluster was restored or bootstrapped again: read the watched objects again and open a new watch")]
+    Restored,
+    /// The request is invalid, or larger than the limits of one watch.
+    #[error("{0}")]
+    Malformed(String),
+    /// The cluster does not answer, or refuses the caller.
+    #[error(transparent)]
+    Cluster(#[from] Error),
+}
+
+/// A watch to open. Its methods select the objects, and [`open`](WatchBuilder::open) opens it.
+#[derive(Clone, Debug)]
+#[must_use = "a watch is opened by `open`"]
+pub struct WatchBuilder {
+    client: Client,
+    patterns: Vec<Pattern>,
+    since: Option<WatchToken>,
+    timeout: Duration,
+}
+
+impl Client {
+    /// Prepares a watch of events from now on, or since a token.
+    pub fn watch(&self) -> WatchBuilder {
+        WatchBuilder { client: self.clone(), patterns: Vec::new(), since: None, timeout: TIMEOUT }
+    }
+}
+
+impl WatchBuilder {
+    /// Adds the objects that match a pattern.
+    pub fn pattern(mut self, pattern: Pattern) -> Self {
+        self.patterns.push(pattern);
+        self
+    }
+
+    /// Adds the object of this kind and name.
+    pub fn name(self, kind: Kind, name: impl Into<String>) -> Self {
+        self.pattern(Pattern { kind, name: name.into(), prefix: false })
+    }
+
+    /// Adds the objects of this kind whose names start with `prefix`. An empty prefix matches all.
+    pub fn prefix(self, kind: Kind, prefix: impl Into<String>) -> Self {
+        self.pattern(Pattern { kind, name: prefix.into(), prefix: true })
+    }
+
+    /// Continues from the position of an earlier watch. Without a token the watch begins now.
+    pub fn since(mut self, token: WatchToken) -> Self {
+        self.since = Some(token);
+        self
+    }
+
+    /// Sets the timeout of the opening. The default is 5 seconds.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Opens the watch. It delivers every event after the start of this call, or after the token.
+    pub async fn open(self) -> Result<Watch, WatchError> {
+        let WatchBuilder { client, patterns, since, timeout } = self;
+        check(&patterns)?;
+        client.ready(timeout).await?;
+        let routes = client.router().routes();
+        let origin = WatchToken::of(routes.map());
+        if since.as_ref().is_some_and(|token| token.cluster.is_some() && token.cluster != origin.cluster) {
+            return Err(WatchError::Restored);
+        }
+        let mut groups = BTreeSet::new();
+        for pattern in &patterns {
+            match owner(&routes, pattern) {
+                Some(group) => drop(groups.insert(group)),
+                None => groups.extend(routes.shards()),
+            }
+        }
+        let known = since.as_ref().filter(|token| token.incarnation == origin.incarnation);
+        if let Some(token) = known
+            && !groups.iter().all(|group| token.positions.contains_key(group))
+        {
+            return Err(WatchError::Token("it does not cover a shard that is watched now"));
+        }
+        let patterns: Arc<[Pattern]> = patterns.into();
+        let asked = groups.iter().map(|group| {
+            // No revision comes after this one, so the answer has only the current revision.
+            let after = known.map_or(Revision(u64::MAX), |token| token.positions[group]);
+            ask(client.router(), *group, after, &patterns, timeout)
+        });
+        let mut parts = Vec::with_capacity(groups.len());
+        let mut gap = since.is_some() && known.is_none();
+        for (group, answer) in groups.iter().zip(try_join_all(asked).await?) {
+            let (position, page, upto) = match answer {
+                Ok(page) => (known.map_or(page.upto, |token| token.positions[group]), page.events, page.upto),
+                Err(NoEvents::Ahead { .. }) if known.is_some() => {
+                    return Err(WatchError::Token("it is ahead of the cluster"));
+                }
+                Err(NoEvents::Ahead { now }) => (now, Vec::new(), now),
+                Err(NoEvents::Compacted { now, .. }) => {
+                    gap = true;
+                    (now, Vec::new(), now)
+                }
+            };
+            let has_more = page.len() >= PAGE as usize;
+            let page = page.into();
+            parts.push(ShardPosition { group: *group, position, page, upto, reading: false, has_more, feed: None });
+        }
+        if gap {
+            // With a gap, the events behind it are not delivered either.
+            let positions = parts.iter().map(|part| (part.group, part.upto)).collect();
+            return Err(WatchError::Compacted { resume: WatchToken { positions, ..origin } });
+        }
+        let (queue, reading) = (Arc::new(Queue::new(parts.len())), FuturesUnordered::new());
+        Ok(Watch { client, origin, patterns, queue, parts, reading, next_part: 0 })
+    }
+}
+
+fn check(patterns: &[Pattern]) -> Result<(), WatchError> {
+    if patterns.is_empty() {
+        return Err(WatchError::Malformed("a watch needs a name or a prefix".into()));
+    }
+    if patterns.len() > limits::PATTERNS {
+        let most = limits::PATTERNS;
+        return Err(WatchError::Malformed(format!("a watch has at most {most} names and prefixes")));
+    }
+    for pattern in patterns {
+        if pattern.name.len() > limits::NAME_BYTES || !pattern.prefix && pattern.name.is_empty() {
+            let most = limits::NAME_BYTES;
+            return Err(WatchError::Malformed(format!("a name has 1 to {most} bytes, a prefix at most {most}")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the shard that owns every object of a pattern, if it is a single one.
+fn owner(routes: &crate::routing::route_table::RouteTable, pattern: &Pattern) -> Option<GroupId> {
+    // Names that start with a complete hash tag all have that tag.
+    if pattern.prefix && hash_tag(&pattern.name).len() == pattern.name.len() {
+        return None;
+    }
+    let key = Key { kind: pattern.kind, name: Name::new(&pattern.name).ok()? };
+    routes.resolve(Target::Key(&key)).map(|(group, _)| group.id)
+}
+
+async fn ask(
+    router: &Arc<ShardRouter>,
+    group: GroupId,
+    after: Revision,
+    patterns: &Arc<[Pattern]>,
+    timeout: Duration,
+) -> Result<Result<EventPage, NoEvents>, Error> {
+    let query = Query::Events { after, patterns: patterns.to_vec(), limit: PAGE };
+    match router.run(ShardRequest::op_for(group, Op::Read(query)), timeout).await?.response {
+        Response::Answer(Answer::Events(answer)) => Ok(answer),
+        other => Err(unexpected(&other)),
+    }
+}
+
+type Reading = BoxFuture<'static, (usize, Result<Result<EventPage, NoEvents>, Error>)>;
+
+/// An open watch. Dropping it ends it.
+pub struct Watch {
+    client: Client,
+    /// The watch's token without its positions.
+    origin: WatchToken,
+    patterns: Arc<[Pattern]>,
+    queue: Arc<Queue>,
+    parts: Vec<ShardPosition>,
+    /// Reads of missed events.
+    reading: FuturesUnordered<Reading>,
+    /// The part from which the next event is taken first, so that every shard gets its turn.
+    next_part: usize,
+}
+
+/// The position of a watch in one shard.
+struct ShardPosition {
+    group: GroupId,
+    /// Every event up to here has been delivered.
+    position: Revision,
+    /// Events that were read and are not delivered yet.
+    page: VecDeque<Event>,
+    /// The revision up to which the page is complete.
+    upto: Revision,
+    reading: bool,
+    /// Whether there may be more to read before the feed can take over.
+    has_more: bool,
+    feed: Option<(Arc<Feed>, u64)>,
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Watch({:?}, {} shards)", self.patterns, self.parts.len())
+    }
+}
+
+impl Watch {
+    /// Returns the next event. An error reports a gap, and the watch goes on behind it; or the caller has lost the
+    /// right to read one of its patterns. Dropping the future is harmless: no event is lost.
+    pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
+        let mut origins = self.client.router().origin.subscribe();
+        loop {
+            if *origins.borrow_and_update() != self.origin {
+                return Err(WatchError::Restored);
+            }
+            let count = self.parts.len();
+            for part in (self.next_part..count).chain(0..self.next_part) {
+                if let Some(event) = self.take_event(part) {
+                    self.next_part = (part + 1) % count;
+                    return Ok(event);
+                }
+            }
+            tokio::select! {
+                biased;
+                Some((part, read)) = self.reading.next() => self.read(part, read)?,
+                () = self.queue.wake.notified() => {}
+                _ = origins.changed() => {}
+            }
+        }
+    }
+
+    /// Returns the position up to which every event has been delivered. A watch opened since this token delivers the
+    /// next one.
+    pub fn token(&mut self) -> WatchToken {
+        for part in self.parts.iter_mut().filter(|part| part.page.is_empty()) {
+            part.position = part.position.max(part.upto);
+            if let (false, Some((feed, id))) = (part.reading, &part.feed)
+                && let Some(position) = feed.position(*id, part.position)
+            {
+                part.position = part.position.max(position);
+            }
+        }
+        let positions: BTreeMap<_, _> = self.parts.iter().map(|part| (part.group, part.position)).collect();
+        WatchToken { positions, ..self.origin }
+    }
+
+    /// Returns the next event of a part, if it is here. Otherwise makes sure that it will come.
+    fn take_event(&mut self, number: usize) -> Option<WatchEvent> {
+        let part = &mut self.parts[number];
+        if let Some(event) = part.page.pop_front() {
+            part.position = if part.page.is_empty() { part.upto } else { event.revision };
+            return Some(WatchEvent { shard: part.group, event: Arc::new(event) });
+        }
+        part.position = part.position.max(part.upto);
+        if part.reading {
+            return None;
+        }
+        let mut queue = self.queue.lock();
+        let PartStatus { mode, is_empty, from, upto } = queue.state(number);
+        let missed = part.position < from;
+        if missed && (!is_empty || mode == FeedMode::Live) {
+            drop(queue);
+            self.begin_reading(number);
+            return None;
+        }
+        while let Some(event) = queue.pop(number) {
+            // Events between the feed's position and this part's own have been read already.
+            if event.revision > part.position {
+                part.position = event.revision;
+                return Some(WatchEvent { shard: part.group, event });
+            }
+        }
+        drop(queue);
+        if mode == FeedMode::Detached {
+            // The feed has covered everything up to here, so the shard need not keep it for this watch.
+            part.position = if missed { part.position } else { part.position.max(upto) };
+            self.reconnect(number);
+        }
+        None
+    }
+
+    /// Connects a part to the feed again: it first reads the events that it missed.
+    fn reconnect(&mut self, number: usize) {
+        let part = &mut self.parts[number];
+        if let Some((feed, id)) = part.feed.take() {
+            feed.detach(id);
+            part.has_more = true;
+        }
+        if part.has_more {
+            return self.begin_reading(number);
+        }
+        let feed = self.client.inner.feeds.of(&self.origin, part.group);
+        let id = feed.attach(self.client.router(), &self.queue, number, &self.patterns, part.position);
+        part.feed = Some((feed, id));
+    }
+
+    fn begin_reading(&mut self, number: usize) {
+        let part = &mut self.parts[number];
+        part.reading = true;
+        let (router, patterns) = (Arc::clone(self.client.router()), Arc::clone(&self.patterns));
+        let (group, after) = (part.group, part.position);
+        let reading = async move {
+            loop {
+                match ask(&router, group, after, &patterns, READING).await {
+                    Err(error) if !error.is_access_error() => {
+                        tokio::time::sleep(random::within(PAUSE / 2..=PAUSE)).await;
+                    }
+                    answer => return (number, answer),
+                }
+            }
+        };
+        self.reading.push(reading.boxed());
+    }
+
+    fn read(&mut self, number: usize, read: Result<Result<EventPage, NoEvents>, Error>) -> Result<(), WatchError> {
+        let part = &mut self.parts[number];
+        part.reading = false;
+        let now = match read? {
+            Ok(page) => {
+                part.has_more = page.events.len() >= PAGE as usize;
+                (part.page, part.upto) = (page.events.into(), page.upto);
+                return Ok(());
+            }
+            Err(NoEvents::Compacted { now, .. } | NoEvents::Ahead { now }) => now,
+        };
+        // Events that the feed has delivered meanwhile are before `now`, or come behind the gap.
+        (part.position, part.upto, part.has_more) = (now, now, false);
+        Err(WatchError::Compacted { resume: self.token() })
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        for (feed, id) in self.parts.iter_mut().filter_map(|part| part.feed.take()) {
+            feed.detach(id);
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Connections between Wardlock's processes: calls and replies over long-lived streams of frames.
+//!
+//! All code above this crate uses [`Transport`] to call a node and [`CallHandler`] to answer calls. [`quic`] implements
+//! them over the network, with the certificates of [`tls`].
+//!
+//! The client builds on this crate, so it must compile for macOS and Windows, and keep few dependencies. The parts that
+//! only servers need are features:
+//!
+//! | feature | adds |
+//! |---|---|
+//! | `memory` | a network in memory, with faults, for tests and the simulator |
+//! | `metrics` | the gauge for the expiry of this process's certificate |
+
+#![forbid(unsafe_code)]
+
+#[doc(hidden)]
+pub mod address_shares;
+mod local;
+mod log_throttle;
+#[cfg(feature = "memory")]
+pub mod memory;
+#[doc(hidden)]
+pub mod pending;
+pub mod quic;
+pub mod random;
+pub mod tls;
+mod transport;
+
+pub use log_throttle::LogThrottle;
+pub use transport::*;

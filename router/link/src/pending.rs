@@ -1,0 +1,303 @@
+//! The waiting calls of one connection, with their deadlines.
+//!
+//! Each call has a slot in a table. Its id on the wire is the number of the slot and a count of its uses, so a reply
+//! finds the slot without a search. The slot holds the waker and the deadline of the call. No call has a timer: one
+//! task checks all deadlines of the table when the earliest may have come, at most once in [`GRAIN`]. Deadlines are
+//! much later than answers, so the task runs about once per timeout, however many calls are answered meanwhile. It ends
+//! when there are no deadlines. A call takes the table's lock three times, briefly, and costs one allocation, that of
+//! the answer.
+//!
+//! # Promises
+//! 1. Every entered call is completed: by its reply, or with [`CallError::Lost`] when the connection ends.
+//! 2. After the end no call can be entered, so none waits forever.
+//! 3. A call whose future is dropped frees its slot at once. The table is bounded.
+//! 4. A late reply to a call that no longer waits is dropped, even if another call has its slot.
+//! 5. A wait ends at its deadline, or later by at most [`GRAIN`] and the granularity of timers.
+
+use std::{
+    mem,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+
+use crate::{CallError, CallResult};
+
+/// The most waiting calls of one connection.
+const CALLS: usize = 1 << SLOT_BITS;
+/// The low bits of a call's id are the number of its slot, the others count the uses of the slot.
+const SLOT_BITS: u32 = 18;
+/// The longest delay between a deadline and the end of the wait.
+const GRAIN: Duration = Duration::from_millis(10);
+
+/// The table of waiting calls.
+pub struct Pending {
+    /// Changes only while the table is locked.
+    open: AtomicBool,
+    table: Mutex<Table>,
+    /// Wakes the deadline task for an earlier deadline.
+    earlier: Notify,
+}
+
+#[derive(Default)]
+struct Table {
+    slots: Vec<Slot>,
+    free: Vec<u32>,
+    /// The earliest deadline, or an earlier time.
+    next: Option<Instant>,
+    /// Whether the deadline task runs.
+    watched: bool,
+}
+
+#[derive(Default)]
+struct Slot {
+    turn: u64,
+    state: SlotState,
+}
+
+#[derive(Default)]
+enum SlotState {
+    #[default]
+    Free,
+    Waiting {
+        waker: Option<Waker>,
+        until: Option<Instant>,
+    },
+    /// The deadline has passed, and the caller has not polled since.
+    Overdue,
+    Answered(Box<CallResult>),
+}
+
+impl Table {
+    /// Returns the slot of a call, unless the call is over.
+    fn slot(&mut self, id: u64) -> Option<&mut Slot> {
+        let slot = self.slots.get_mut(id as usize % CALLS)?;
+        (slot.turn == id >> SLOT_BITS).then_some(slot)
+    }
+
+    /// Ends a call. The caller drops the returned state after unlocking the table, because dropping a waker can run any
+    /// code.
+    fn leave(&mut self, id: u64) -> SlotState {
+        let Some(slot) = self.slot(id) else { return SlotState::Free };
+        slot.turn += 1;
+        let left = mem::take(&mut slot.state);
+        self.free.push((id as usize % CALLS) as u32);
+        left
+    }
+}
+
+impl Pending {
+    /// Creates an empty table.
+    pub fn new() -> Arc<Pending> {
+        Arc::new(Pending { open: AtomicBool::new(true), table: Mutex::default(), earlier: Notify::new() })
+    }
+
+    /// Enters a call.
+    pub fn enter(self: &Arc<Self>) -> Result<PendingCall, CallError> {
+        let mut table = self.lock();
+        if !self.is_open() {
+            return Err(CallError::NotSent("the connection is closing".into()));
+        }
+        let slot = match table.free.pop() {
+            Some(slot) => slot,
+            None if table.slots.len() < CALLS => {
+                table.slots.push(Slot::default());
+                (table.slots.len() - 1) as u32
+            }
+            None => return Err(CallError::NotSent("too many calls wait for this node".into())),
+        };
+        let entry = &mut table.slots[slot as usize];
+        entry.state = SlotState::Waiting { waker: None, until: None };
+        let id = entry.turn << SLOT_BITS | u64::from(slot);
+        drop(table);
+        Ok(PendingCall { pending: self.clone(), id, over: false })
+    }
+
+    /// Completes a call with its reply (promise 4).
+    pub fn complete(&self, id: u64, answered: CallResult) {
+        let answered = Box::new(answered);
+        let mut table = self.lock();
+        let Some(slot) = table.slot(id) else { return };
+        if !matches!(slot.state, SlotState::Waiting { .. } | SlotState::Overdue) {
+            return;
+        }
+        let before = mem::replace(&mut slot.state, SlotState::Answered(answered));
+        drop(table);
+        if let SlotState::Waiting { waker: Some(waker), .. } = before {
+            waker.wake();
+        }
+    }
+
+    /// Refuses new calls. Those that wait go on.
+    pub(crate) fn retire(&self) {
+        let _table = self.lock();
+        self.open.store(false, Ordering::Release);
+    }
+
+    /// Ends the connection: every waiting call is lost.
+    pub(crate) fn end(&self) {
+        let mut table = self.lock();
+        self.open.store(false, Ordering::Release);
+        let mut wakers = Vec::new();
+        for slot in &mut table.slots {
+            if let SlotState::Waiting { waker, .. } = &mut slot.state {
+                wakers.extend(waker.take());
+                slot.state = SlotState::Answered(Box::new(Err(CallError::Lost)));
+            }
+        }
+        // There are no deadlines left, so the deadline task ends.
+        table.next = None;
+        drop(table);
+        self.earlier.notify_one();
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.load(Ordering::Acquire)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Polls a call. The result is `None` if its deadline has passed.
+    fn poll(self: &Arc<Self>, id: u64, context: &Context<'_>, deadline: Option<Instant>) -> Poll<Option<CallResult>> {
+        let mut table = self.lock();
+        let Some(slot) = table.slot(id) else { return Poll::Ready(Some(Err(CallError::Lost))) };
+        let SlotState::Waiting { waker, until } = &mut slot.state else {
+            let left = table.leave(id);
+            drop(table);
+            return Poll::Ready(match left {
+                SlotState::Answered(answered) => Some(*answered),
+                _ => None,
+            });
+        };
+        let replaced = match waker {
+            Some(waker) if waker.will_wake(context.waker()) => None,
+            waker => waker.replace(context.waker().clone()),
+        };
+        *until = deadline;
+        let earlier = deadline.is_some_and(|deadline| table.next.is_none_or(|next| deadline < next));
+        let mut watched = true;
+        if earlier {
+            table.next = deadline;
+            watched = mem::replace(&mut table.watched, true);
+        }
+        drop(table);
+        drop(replaced);
+        if !watched {
+            // Spawn with the table unlocked: a runtime that is shutting down drops the task at once, and its drop locks
+            // the table.
+            tokio::spawn(DeadlineTask(Some(self.clone())).run());
+        } else if earlier {
+            self.earlier.notify_one();
+        }
+        Poll::Pending
+    }
+
+    /// Ends the waits whose deadline is not after `now`. Returns the earliest other deadline; if there is none, the
+    /// deadline task ends.
+    fn sweep(&self, now: Instant) -> Option<Instant> {
+        let mut wakers = Vec::new();
+        let mut table = self.lock();
+        let mut next: Option<Instant> = None;
+        for slot in &mut table.slots {
+            let SlotState::Waiting { waker, until: Some(until) } = &mut slot.state else { continue };
+            if *until <= now {
+                wakers.extend(waker.take());
+                slot.state = SlotState::Overdue;
+            } else {
+                next = Some(next.map_or(*until, |next| next.min(*until)));
+            }
+        }
+        table.next = next;
+        table.watched = next.is_some();
+        drop(table);
+        wakers.into_iter().for_each(Waker::wake);
+        next
+    }
+}
+
+/// The task that checks the deadlines. If its runtime shuts down first, it wakes the waiting callers, and one of them
+/// starts another task.
+struct DeadlineTask(Option<Arc<Pending>>);
+
+impl DeadlineTask {
+    async fn run(mut self) {
+        let Some(pending) = self.0.clone() else { return };
+        let mut swept = None;
+        loop {
+            let next = pending.lock().next;
+            let now = Instant::now();
+            // Limit how often the table is scanned, because calls need its lock.
+            let wake = next.unwrap_or(now).max(swept.map_or(now, |swept| swept + GRAIN));
+            if wake > now {
+                let _ = timeout_at(wake, pending.earlier.notified()).await;
+                if Instant::now() < wake {
+                    continue;
+                }
+            }
+            swept = Some(Instant::now());
+            if pending.sweep(Instant::now()).is_none() {
+                self.0 = None;
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for DeadlineTask {
+    fn drop(&mut self) {
+        let Some(pending) = self.0.take() else { return };
+        let mut table = pending.lock();
+        (table.watched, table.next) = (false, None);
+        let waiting = table.slots.iter_mut().filter_map(|slot| match &mut slot.state {
+            SlotState::Waiting { waker, until: Some(_) } => waker.take(),
+            _ => None,
+        });
+        let wakers: Vec<Waker> = waiting.collect();
+        drop(table);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+}
+
+/// A waiting call. Dropping it frees its slot.
+pub struct PendingCall {
+    pending: Arc<Pending>,
+    id: u64,
+    over: bool,
+}
+
+impl PendingCall {
+    /// Returns the id that the reply must have.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns the answer, or `None` if the deadline has passed.
+    pub(crate) fn poll(&mut self, context: &Context<'_>, deadline: Option<Instant>) -> Poll<Option<CallResult>> {
+        let polled = self.pending.poll(self.id, context, deadline);
+        self.over |= polled.is_ready();
+        polled
+    }
+}
+
+impl Drop for PendingCall {
+    fn drop(&mut self) {
+        if !self.over {
+            let left = self.pending.lock().leave(self.id);
+            drop(left);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,301 @@
+//! One connection: its lanes, its waiting calls, and the task that runs it.
+//!
+//! # Promises
+//! 1. A connection ends as a whole: if one stream breaks the protocol, all of its streams are closed. Other connections
+//!    are not affected.
+//! 2. When a connection ends, every waiting call is completed first. Then the handler is informed, once.
+//! 3. Only nodes have the lanes for logs and snapshots. A client that opens one is disconnected.
+
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::BytesMut;
+use quinn::{ConnectionError, RecvStream, SendStream};
+use tokio::{io::AsyncReadExt, task::JoinSet};
+use wardlock_placement::{Level, Lineage};
+use wardlock_wire::{Body, ClientCertificate, Lane, Message, Refusal, access::Proof, frame::Decoder};
+
+use super::{
+    DialError, Shared,
+    code::{self, CloseCode},
+    hello::Handshake,
+    lane::{self, Outgoing},
+    peer_timeout::PeerTimeout,
+    renewal::Certificates,
+    settings,
+};
+use crate::{CallError, CallHandler, Peer, PendingReply, Replier, address_shares::Place, pending::Pending};
+
+/// The least free space in the buffer for each read.
+const READ_BYTES: usize = 32 << 10;
+/// An empty receive buffer larger than this is freed.
+const KEEP_BYTES: usize = 1 << 20;
+/// The time for readers to deliver what had arrived when the connection ended.
+const LAST_WORDS: Duration = Duration::from_millis(200);
+
+pub(super) struct Connection {
+    pub(super) peer: Peer,
+    /// The number of the peer's process.
+    pub(super) boot: u64,
+    /// The highest level that both sides read.
+    pub(super) level: Level,
+    /// The lineage that the peer named in its hello.
+    pub(super) lineage: Option<Lineage>,
+    /// Whether this side dialed.
+    pub(super) dialed: bool,
+    pub(super) since: Instant,
+    pub(super) certificates: Certificates,
+    quic: quinn::Connection,
+    /// Only for a peer that is a node.
+    timeout: Option<Arc<PeerTimeout>>,
+    pending: Arc<Pending>,
+    lanes: [Option<Arc<Outgoing>>; Lane::ALL.len()],
+    /// The place of an accepted client, which is free again when the connection is dropped.
+    slot: Option<Place>,
+}
+
+/// Returns whether two peers have a lane.
+fn has_lane(between_nodes: bool, lane: Lane) -> bool {
+    between_nodes || matches!(lane, Lane::Urgent | Lane::Client)
+}
+
+impl Connection {
+    /// Opens the other lanes, registers the connection and starts its tasks.
+    pub(super) async fn start(
+        shared: &Arc<Shared>,
+        quic: quinn::Connection,
+        peer: Peer,
+        dialed: bool,
+        handshake: Handshake,
+        certificates: Certificates,
+        slot: Option<Place>,
+    ) -> Result<Arc<Connection>, DialError> {
+        if let Some(node) = peer.node {
+            settings::raise_receive_window(&quic);
+            shared.resolver.connected(node, quic.remote_address());
+        }
+        let between_nodes = peer.node.is_some() && shared.hello.node.is_some();
+        let mut lanes = [const { None }; Lane::ALL.len()];
+        let mut writers = Vec::with_capacity(Lane::ALL.len());
+        let mut urgent = Some(handshake.sending);
+        for lane in Lane::ALL.into_iter().filter(|lane| has_lane(between_nodes, *lane)) {
+            // The urgent stream is the first, and already carries the hello.
+            let (stream, announced) = match urgent.take() {
+                Some(stream) => (stream, true),
+                None => (open(&quic, lane).await?, false),
+            };
+            let call_bytes = if shared.hello.node.is_some() { lane.frame_bytes() } else { lane.call_bytes() };
+            let outgoing = Arc::new(Outgoing::new(lane, handshake.level, call_bytes, quic.clone(), announced));
+            writers.push((outgoing.clone(), stream));
+            lanes[lane as usize] = Some(outgoing);
+        }
+        let connection = Arc::new(Connection {
+            timeout: peer.node.map(|_| Arc::new(PeerTimeout::new(quic.clone()))),
+            peer,
+            boot: handshake.hello.boot,
+            level: handshake.level,
+            lineage: handshake.lineage,
+            dialed,
+            since: Instant::now(),
+            certificates,
+            quic,
+            pending: Pending::new(),
+            lanes,
+            slot,
+        });
+        shared.table.insert(shared, &connection);
+        for (outgoing, stream) in writers {
+            shared.writers.spawn_on(lane::write(outgoing, stream, connection.timeout.clone()), &shared.runtime);
+        }
+        let running = run(shared.clone(), connection.clone(), handshake.receiving, handshake.buffer);
+        shared.runtime.spawn(running);
+        Ok(connection)
+    }
+
+    /// Sends a call to the peer.
+    pub(super) fn call(&self, lane: Lane, body: &Body) -> PendingReply {
+        let Some(outgoing) = &self.lanes[lane as usize] else {
+            return PendingReply::failed(CallError::NotSent("clients have no such lane".into()));
+        };
+        if self.level < Level::LATEST && body.level() > self.level {
+            // A cluster with such a node has no policy, so all clients with a certificate are equal.
+            if let Body::For(credential, call) = body
+                && credential.proof != Proof::Nothing
+            {
+                return self.call(lane, &Body::from((**call).clone()));
+            }
+            let why = "the node runs an older version, which cannot do this: upgrade all nodes";
+            return PendingReply::failed(Refusal::NotAllowed(why.into()).into());
+        }
+        let waiting = match self.pending.enter() {
+            Ok(waiting) => waiting,
+            Err(error) => return PendingReply::failed(error),
+        };
+        match outgoing.call(waiting.id(), body) {
+            Ok(()) => PendingReply::sent(waiting),
+            Err(error) => PendingReply::failed(CallError::NotSent(error.to_string())),
+        }
+    }
+
+    /// Returns the certificate of the peer if it is a client.
+    pub(super) fn client(&self) -> Option<ClientCertificate> {
+        let expires = self.slot.as_ref().and(u64::try_from(self.certificates.peer.expires()).ok())?;
+        Some(ClientCertificate { from: self.remote_address(), expires })
+    }
+
+    pub(super) fn remote_address(&self) -> SocketAddr {
+        let from = self.quic.remote_address();
+        SocketAddr::new(from.ip().to_canonical(), from.port())
+    }
+
+    /// Returns whether calls can be sent.
+    pub(super) fn is_open(&self) -> bool {
+        self.pending.is_open()
+    }
+
+    /// Closes the connection now.
+    pub(super) fn close(&self, code: CloseCode, reason: &str) {
+        self.pending.retire();
+        code::close(&self.quic, code, reason);
+    }
+
+    /// Refuses new calls, and sends what is queued.
+    pub(super) fn finish(&self) {
+        self.pending.retire();
+        self.lanes.iter().flatten().for_each(|outgoing| outgoing.finish());
+    }
+
+    /// Handles a message.
+    fn dispatch(&self, service: &dyn CallHandler, sink: &Arc<Outgoing>, message: Message) -> Result<(), &'static str> {
+        match message {
+            Message::Call { id, body } => {
+                service.call(&self.peer, body, Replier::new(sink.clone(), id, self.peer.connection));
+                Ok(())
+            }
+            Message::Reply { id, result } => {
+                self.pending.complete(id, result.map_err(Into::into));
+                Ok(())
+            }
+            Message::Hello(_) | Message::Greeting(..) | Message::NodeHello(..) => Err("a second hello"),
+        }
+    }
+}
+
+async fn open(quic: &quinn::Connection, lane: Lane) -> Result<SendStream, ConnectionError> {
+    let stream = quic.open_uni().await?;
+    let _ = stream.set_priority(lane::priority(lane));
+    Ok(stream)
+}
+
+/// Runs the connection until it ends.
+async fn run(shared: Arc<Shared>, connection: Arc<Connection>, urgent: RecvStream, buffer: BytesMut) {
+    let mut readers = JoinSet::new();
+    let mut opened = [false; Lane::ALL.len()];
+    opened[Lane::Urgent as usize] = true;
+    readers.spawn(read(shared.clone(), connection.clone(), Lane::Urgent, urgent, buffer));
+    let expiry = shared.runtime.spawn(close_with_certificate(connection.clone()));
+    // The lane numbers are read here, one stream after another, because a peer sends them at once.
+    let timed_out = async {
+        match &connection.timeout {
+            Some(timeout) => timeout.elapsed().await,
+            None => std::future::pending().await,
+        }
+        connection.close(CloseCode::Silent, "the peer does not acknowledge anything");
+        std::future::pending::<()>().await;
+    };
+    tokio::pin!(timed_out);
+    let ended = loop {
+        let accepted = tokio::select! {
+            accepted = connection.quic.accept_uni() => accepted,
+            () = &mut timed_out => continue,
+        };
+        let mut stream = match accepted {
+            Ok(stream) => stream,
+            Err(ended) => break ended,
+        };
+        let number = match stream.read_u8().await {
+            Ok(number) => number,
+            Err(_) => {
+                connection.close(CloseCode::Protocol, "a stream without a lane");
+                continue;
+            }
+        };
+        match Lane::from_number(number) {
+            Some(lane) if connection.lanes[lane as usize].is_some() && !opened[lane as usize] => {
+                opened[lane as usize] = true;
+                readers.spawn(read(shared.clone(), connection.clone(), lane, stream, BytesMut::new()));
+            }
+            _ => connection.close(CloseCode::Protocol, "a lane that is not open to this peer"),
+        }
+    };
+    expiry.abort();
+    tracing::debug!(peer = ?connection.peer, %ended, "a connection has ended");
+    if let Some(node) = connection.peer.node {
+        shared.duplicates.note_close(node, &connection.quic);
+    }
+    // Readers end by themselves once they have delivered what had arrived.
+    let delivered = async { while readers.join_next().await.is_some() {} };
+    let _ = tokio::time::timeout(LAST_WORDS, delivered).await;
+    readers.shutdown().await;
+    shared.table.remove(&connection);
+    connection.lanes.iter().flatten().for_each(|outgoing| outgoing.close());
+    connection.pending.end();
+    shared.service.closed(&connection.peer);
+}
+
+async fn close_with_certificate(connection: Arc<Connection>) {
+    let why = connection.certificates.peer.ended().await;
+    // No warning: after a renewal this is normal, and otherwise the next handshake fails with one.
+    tracing::info!(peer = %connection.quic.remote_address(), why, "closing a connection");
+    connection.close(CloseCode::Identity, &why);
+}
+
+/// Reads one lane until it ends.
+async fn read(shared: Arc<Shared>, connection: Arc<Connection>, lane: Lane, stream: RecvStream, buffer: BytesMut) {
+    match frames(&shared, &connection, lane, stream, buffer).await {
+        // The peer is closing and reads no more calls.
+        Ok(()) => connection.pending.retire(),
+        Err(why) => {
+            if let Some(suppressed) = shared.refusals.allow(&why) {
+                let peer = &connection.peer;
+                tracing::warn!(?peer, ?lane, why, suppressed, "closing a connection that breaks the protocol");
+            }
+            connection.close(CloseCode::Protocol, &why);
+        }
+    }
+}
+
+/// Reads frames. Returns an error only if the peer broke the protocol.
+async fn frames(
+    shared: &Shared,
+    connection: &Connection,
+    lane: Lane,
+    mut stream: RecvStream,
+    mut buffer: BytesMut,
+) -> Result<(), String> {
+    let Some(sink) = &connection.lanes[lane as usize] else { return Ok(()) };
+    // A client is never called, so it sends only calls.
+    let limit = if connection.peer.node.is_some() { lane.frame_bytes() } else { lane.call_bytes() };
+    let decoder = Decoder::new(limit);
+    loop {
+        while let Some(message) = decoder.next(&mut buffer).map_err(|error| error.to_string())? {
+            connection.dispatch(&*shared.service, sink, message)?;
+        }
+        if buffer.is_empty() && buffer.capacity() > KEEP_BYTES {
+            buffer = BytesMut::new();
+        }
+        // The buffer grows with the received bytes, not with the length that a frame claims.
+        buffer.reserve(READ_BYTES);
+        match stream.read_buf(&mut buffer).await {
+            Ok(0) if buffer.is_empty() => return Ok(()),
+            Ok(0) => return Err("the stream ended within a frame".into()),
+            // A stream that always has more to read must not block the thread.
+            Ok(_) => tokio::task::consume_budget().await,
+            // The peer has reset the stream, or the connection has ended: there is nothing more to read.
+            Err(_) => return Ok(()),
+        }
+    }
+}

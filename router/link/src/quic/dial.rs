@@ -1,0 +1,161 @@
+//! Dials nodes: once, to learn which node answers at an address, or repeatedly, to stay connected.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use tokio::{sync::Notify, time::Instant};
+use wardlock_placement::NodeId;
+
+use super::{
+    DialError, Shared,
+    code::{self, CloseCode},
+    connection::Connection,
+    hello,
+    renewal::{Certificates, Renewal},
+};
+use crate::{
+    Peer,
+    log_throttle::LogThrottle,
+    tls::{SEED_NAME, node_name},
+};
+
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// How long the higher of two nodes waits for the lower one to dial.
+const DIAL_DELAY: Duration = Duration::from_millis(50);
+/// The timeout of most attempts. QUIC repeats an unanswered first packet at growing intervals, so a new attempt reaches
+/// a restarted peer sooner.
+const ATTEMPT: Duration = Duration::from_secs(1);
+/// Every fourth attempt has the whole handshake timeout, for slow networks and peers.
+const LONG_ATTEMPT_EVERY: u32 = 4;
+/// A connection that lasts less than this counts as a failed attempt.
+const STABLE: Duration = Duration::from_secs(1);
+/// How long a node may be unreachable before that is logged, because nodes start and restart at different times.
+const QUIET: Duration = Duration::from_secs(5);
+
+/// Keeps a connection to a node until the task is aborted.
+pub(super) async fn keep(shared: Arc<Shared>, node: NodeId, address: String, changed: Arc<Notify>) {
+    let mut backoff = BACKOFF_MIN;
+    let mut failures = LogThrottle::new();
+    // The time of the first logged failure.
+    let mut failed_since = None::<Instant>;
+    let mut unreachable_since = None::<Instant>;
+    let mut renewal = Renewal::new();
+    for attempt in 1u32.. {
+        if shared.hello.node > Some(node) {
+            tokio::time::sleep(DIAL_DELAY).await;
+        }
+        let connected = Instant::now();
+        while shared.table.is_connected(node) {
+            if let Some(since) = failed_since.take() {
+                tracing::info!(%node, address, "connected again after {:.1} s", since.elapsed().as_secs_f64());
+            }
+            shared.report_expiry();
+            unreachable_since = None;
+            shared.dial_errors().remove(&node);
+            tokio::select! {
+                () = changed.notified() => {}
+                () = renewal.due(&shared, node) => renewal.replace(&shared, node, &address).await,
+            }
+        }
+        if connected.elapsed() > STABLE {
+            backoff = BACKOFF_MIN;
+            failures = LogThrottle::new();
+        }
+        let timeout = if attempt % LONG_ATTEMPT_EVERY == 0 { shared.config.handshake_timeout } else { ATTEMPT };
+        let dialed = dial(&shared, &address, Some(node), timeout, Dial::Once).await;
+        match &dialed {
+            Ok(_) | Err(DialError::Stopping) => {}
+            Err(DialError::Unreachable(_) | DialError::Resolve { .. } | DialError::Refused(_))
+                if unreachable_since.get_or_insert_with(Instant::now).elapsed() < QUIET => {}
+            Err(error) => {
+                if let Some(suppressed) = failures.allow(&error.to_string()) {
+                    failed_since.get_or_insert(unreachable_since.unwrap_or_else(Instant::now));
+                    tracing::warn!(%node, address, %error, suppressed, "cannot connect");
+                }
+            }
+        }
+        shared.dial_errors().extend(dialed.err().map(|error| (node, error)));
+        if !shared.table.is_connected(node) {
+            tokio::time::sleep(backoff.mul_f64(rand::random_range(0.5..1.0))).await;
+            backoff = (2 * backoff).min(BACKOFF_MAX);
+        }
+    }
+}
+
+/// The treatment of an existing connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dial {
+    /// Keep it, and make no other.
+    Once,
+    /// Replace it by a new one.
+    Again,
+    /// Keep it, and close the new one as soon as the node has shown its certificate.
+    Probe,
+}
+
+/// Connects to the node at `address`, which must be `node` if that is given. Afterwards there is a connection to it.
+pub(super) async fn dial(
+    shared: &Arc<Shared>,
+    address: &str,
+    node: Option<NodeId>,
+    timeout: Duration,
+    mode: Dial,
+) -> Result<NodeId, DialError> {
+    // A probe is about this name, so the address of the node's last connection must not stand in for it.
+    let resolved = shared.resolver.resolve(address, node.filter(|_| mode != Dial::Probe)).await;
+    let resolved = resolved.map_err(|source| DialError::Resolve { address: address.to_owned(), source })?;
+    let mut last = DialError::Unreachable(format!("{address} resolves to no usable address"));
+    for address in resolved {
+        match tokio::time::timeout(timeout, connect(shared, address, node, mode)).await {
+            Ok(Ok(node)) => return Ok(node),
+            Ok(Err(error)) => last = error,
+            Err(_) => last = DialError::Unreachable(format!("{address} does not answer")),
+        }
+    }
+    Err(last)
+}
+
+async fn connect(
+    shared: &Arc<Shared>,
+    address: SocketAddr,
+    node: Option<NodeId>,
+    mode: Dial,
+) -> Result<NodeId, DialError> {
+    let name = node.map_or(SEED_NAME.to_owned(), node_name);
+    let (config, shown) = shared.dialing.get_with_identity().await;
+    let connecting =
+        shared.quic.connect_with(config, address, &name).map_err(|error| DialError::Unreachable(error.to_string()))?;
+    let quic = connecting.await?;
+    // Until the hello has arrived, any end of this attempt also closes the connection.
+    let guard = CloseOnDrop(Some(quic.clone()));
+    let certified = hello::certified(&quic)?.ok_or_else(|| DialError::Certificate("not a node's".into()))?;
+    if shared.hello.node == Some(certified) {
+        return Err(DialError::Myself);
+    }
+    if mode == Dial::Probe || mode == Dial::Once && shared.table.is_connected(certified) {
+        return Ok(certified);
+    }
+    let certificates = Certificates::new(shared, &quic, shown)?;
+    let handshake = hello::dialed(&quic, shared, certified).await?;
+    let peer = Peer { node: Some(certified), connection: shared.number(), client: None };
+    Connection::start(shared, quic, peer, true, handshake, certificates, None).await?;
+    guard.defuse();
+    Ok(certified)
+}
+
+/// Closes a connection that is not used.
+pub(super) struct CloseOnDrop(pub(super) Option<quinn::Connection>);
+
+impl CloseOnDrop {
+    pub(super) fn defuse(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        if let Some(connection) = self.0.take() {
+            code::close(&connection, CloseCode::Late, "not needed, or there was no hello in time");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Refuses a second process with a node's number, such as one that runs on a copy of the node's disk.
+//!
+//! Two such processes would vote twice, and each would lack entries that the other has acknowledged. A node refuses a
+//! peer's process in two cases:
+//! - Its data directory lacks a start that this node has seen ([`Starts`]). That needs no contact with the original.
+//! - Another process with its number still answers. This finds a copy that was made while the original ran.
+//!
+//! The refused process learns the reason and is to stop. The starts that a node has seen are only in its memory.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, OnceLock, PoisonError},
+};
+
+use quinn::{ConnectionError, VarInt};
+use tokio::sync::watch;
+use wardlock_placement::{MapVersion, NodeId};
+use wardlock_wire::{Body, Lane, Starts};
+
+use super::{Shared, code::CloseCode, hello::Unacceptable};
+use crate::CallError;
+
+/// An endpoint's knowledge of duplicates.
+#[derive(Default)]
+pub(super) struct Duplicates {
+    /// The starts of this node's own data directory.
+    pub(super) own: OnceLock<Starts>,
+    /// The reason why a peer has refused this process.
+    pub(super) refusal: watch::Sender<Option<String>>,
+    /// The starts that each node has named last.
+    seen: Mutex<BTreeMap<NodeId, Starts>>,
+}
+
+impl Duplicates {
+    /// Notes it if `node` has closed a connection because this process is a duplicate.
+    pub(super) fn note_close(&self, node: NodeId, connection: &quinn::Connection) {
+        if let Some(ConnectionError::ApplicationClosed(close)) = connection.close_reason()
+            && close.error_code == VarInt::from_u32(CloseCode::Duplicate as u32)
+        {
+            let why = format!("node {node} refuses this process: {}", String::from_utf8_lossy(&close.reason));
+            self.refusal.send_replace(Some(why));
+        }
+    }
+}
+
+/// Checks the process `boot` of a node, before its connection is used.
+pub(super) async fn admit(
+    shared: &Shared,
+    node: NodeId,
+    boot: u64,
+    starts: Option<Starts>,
+) -> Result<(), Unacceptable> {
+    if let Some(other) = shared.table.current(node).filter(|other| other.boot != boot) {
+        // A restarted process resets this connection at once, and that to a dead one times out.
+        match other.call(Lane::Urgent, &Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 }).await {
+            Ok(_) | Err(CallError::Refused(_)) => {
+                let why = format!(
+                    "node {node} runs already, at {}; another node needs its own number and an empty data directory",
+                    other.remote_address()
+                );
+                return Err(Unacceptable(CloseCode::Duplicate, why));
+            }
+            Err(_) if other.is_open() => {
+                let why = format!("the connection to another process of node {node} is still open");
+                return Err(Unacceptable(CloseCode::Crowded, why));
+            }
+            Err(_) => {}
+        }
+    }
+    let Some(starts) = starts else { return Ok(()) };
+    let mut seen = shared.duplicates.seen.lock().unwrap_or_else(PoisonError::into_inner);
+    if seen.get(&node).is_some_and(|seen| starts.lacks(seen)) {
+        let why = format!(
+            "its data directory is an outdated copy: node {node} has run on another copy since. Use that one, or if it \
+             is gone for good, start node {node} with an empty data directory"
+        );
+        return Err(Unacceptable(CloseCode::Duplicate, why));
+    }
+    seen.insert(node, starts);
+    Ok(())
+}

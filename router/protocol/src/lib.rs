@@ -1,0 +1,40 @@
+//! The vocabulary of Wardlock: names and ids, limits, commands with their outcomes, queries with their answers, and
+//! events. Clients and the state machine share it.
+//!
+//! The crate is pure: it opens no socket, reads no clock and starts no thread. `.clippy.toml` forbids them.
+//!
+//! Logs and messages encode these types by position. So a field or variant never changes its place, and a new variant
+//! goes to the end.
+
+#![forbid(unsafe_code)]
+
+mod blob;
+pub mod command;
+mod event;
+mod facts;
+pub mod fields;
+pub mod ids;
+mod instance;
+pub mod keyed;
+pub mod limits;
+mod past;
+mod path;
+pub mod query;
+mod secret;
+mod terms;
+mod time;
+mod waits;
+
+pub use blob::Blob;
+pub use command::*;
+pub use event::*;
+pub use facts::{CommandFacts, QueryTarget};
+pub use ids::*;
+pub use instance::*;
+pub use keyed::{KEY_RECORD, keyed_request};
+pub use past::PastGrant;
+pub use path::{NoPath, check_path};
+pub use query::*;
+pub use secret::Secret;
+pub use terms::*;
+pub use waits::*;

@@ -1,0 +1,241 @@
+//! The API: all calls, whichever front they arrive by.
+//!
+//! An [`Api`] turns a call into one or two requests to a [`Backend`], and the result into JSON. It keeps no state
+//! between calls, so any gateway can answer any call. It owns no socket: a front such as [`http`](crate::http) reads a
+//! call from its connection and writes the [`Reply`] back. A front needs only [`Api::call`].
+//!
+//! # Guarantees
+//! 1. A refused or malformed call changes nothing: the whole request is checked before the cluster is asked.
+//! 2. If the answer to a write is lost, the reply is [`Code::OutcomeUnknown`], never a guess.
+//! 3. A call that is dropped leaves no waiter and no grant behind, unless it has a `seq` or an idempotency key, with
+//!    which its client may retry.
+//!
+//! # Where things are
+//! | module | holds |
+//! |---|---|
+//! | `table` | one row for each call. [`Route`], the [`path`] matcher, dispatch and the OpenAPI paths come from it |
+//! | `handlers` | for each call its request type, its handler, and in `spec` its summary, examples and errors |
+//! | `types` | the types of fields. Each has one rule, which gives both its check and its schema |
+//! | `input` | reads a body or a query into a request type, and names the field that is wrong |
+//! | `code` | all error codes |
+//! | [`documents`] | the JSON of responses |
+
+pub mod backend;
+pub(crate) mod call;
+mod callers;
+pub(crate) mod capacity;
+mod code;
+mod consistency;
+pub mod documents;
+mod durations;
+pub(crate) mod handlers;
+pub(crate) mod input;
+pub(crate) mod media_type;
+pub mod openapi;
+pub(crate) mod outcome;
+pub mod path;
+mod precondition;
+mod problem;
+pub(crate) mod reply;
+mod table;
+pub(crate) mod types;
+mod write_window;
+
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+
+use http::StatusCode;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+use wardlock_wire::access::{Credential, Proof};
+
+pub use self::{
+    backend::{Backend, EventSource},
+    call::Call,
+    code::{Code, Retry},
+    input::BODY_BYTES,
+    problem::Problem,
+    reply::Reply,
+    table::Route,
+};
+use self::{
+    callers::{Acting, Callers},
+    capacity::Capacity,
+    durations::Durations,
+    handlers::watch,
+    write_window::{WriteSlot, WriteWindow},
+};
+use crate::webhook::Targets;
+
+/// The result of a handler.
+pub(crate) type CallResult = Result<Reply, Problem>;
+
+/// The `op` label of a request that is refused before its call is known.
+pub(crate) const NO_OP: &str = "none";
+
+/// Maximum number of calls with configuration values in memory. A value takes up to 1 MiB, and a few times that while
+/// it is converted from or to JSON.
+const VALUES: usize = 64;
+
+/// The state of a gateway at its limit, for clients and probes.
+const FULL: &str = "the gateway has reached its limit of connections, and refuses waits and watches";
+
+/// The facts that a process gives to its gateway.
+#[derive(Clone)]
+pub struct GatewayInfo {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The directory in which clients on this machine find certificates, if `/cluster` shows it.
+    pub certs_hint: Option<PathBuf>,
+    /// Whether requests can be served; `Err` has the reason.
+    pub ready: Arc<dyn Fn() -> Result<(), String> + Send + Sync>,
+    /// The metrics as text.
+    pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
+}
+
+impl fmt::Debug for GatewayInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "GatewayInfo({:?})", self.cluster)
+    }
+}
+
+/// Answers calls. Clones are cheap, and share their limits.
+#[derive(Debug)]
+pub struct Api<B> {
+    shared: Arc<Shared<B>>,
+    /// The backend of the caller for whom this value acts.
+    acting: Arc<Acting<B>>,
+}
+
+impl<B> Clone for Api<B> {
+    fn clone(&self) -> Api<B> {
+        Api { shared: Arc::clone(&self.shared), acting: Arc::clone(&self.acting) }
+    }
+}
+
+#[derive(Debug)]
+struct Shared<B> {
+    callers: Callers<B>,
+    info: GatewayInfo,
+    stopping: CancellationToken,
+    durations: Durations,
+    /// Permits for calls with configuration values in memory.
+    values: Semaphore,
+    /// Limits the large values that are written at once.
+    writes: WriteWindow,
+    /// Permits for watches.
+    watches: Arc<Capacity>,
+    /// The regular slots of the listener.
+    connections: Arc<Capacity>,
+    /// The allowed targets of webhooks.
+    targets: Targets,
+}
+
+impl<B: Backend> Api<B> {
+    /// The API of `backend`. It allows webhooks to `targets`.
+    pub fn new(backend: B, info: GatewayInfo, targets: Targets) -> Api<B> {
+        watch::start_metrics();
+        let shared = Shared {
+            callers: Callers::default(),
+            info,
+            stopping: CancellationToken::new(),
+            durations: Durations::default(),
+            values: Semaphore::new(VALUES),
+            writes: WriteWindow::default(),
+            watches: Capacity::new(watch::WATCHES),
+            connections: Capacity::new(usize::MAX),
+            targets,
+        };
+        Api { shared: Arc::new(shared), acting: Acting::new(backend) }
+    }
+
+    /// Makes a call for the caller with this credential, and counts it in the metrics. Any number of calls can be in
+    /// flight. To abandon one, drop its future.
+    ///
+    /// [`path::route`] finds the route for a method and a path.
+    pub async fn call(&self, credential: Credential, route: Route, mut call: Call<'_>) -> Reply {
+        let op = route.op();
+        call.is_remote = credential.proof != Proof::Local;
+        let caller = match self.authenticate(credential, &route).await {
+            Ok(caller) => caller,
+            Err(problem) => return self.refuse(problem),
+        };
+        let reply = async {
+            if let Some(limit) = route.body_limit().filter(|limit| call.body.len() > *limit) {
+                return Err(Problem::too_large("body", limit));
+            }
+            let _permit = caller.admit(&route, &mut call).await?;
+            caller.dispatch(route, &call)?.await
+        };
+        let reply = reply.await.unwrap_or_else(Reply::from);
+        self.record(op, reply.status, call.began);
+        reply
+    }
+
+    /// Refuses a request whose call is not known.
+    pub(crate) fn refuse(&self, problem: Problem) -> Reply {
+        self.record(NO_OP, problem.status(), Instant::now());
+        problem.into()
+    }
+
+    /// Prepares a call before its body is read: finds the scope of its idempotency key, and waits until there is memory
+    /// for its values. The permit must live until the call has its reply.
+    pub(crate) async fn admit(
+        &self,
+        route: &Route,
+        call: &mut Call<'_>,
+    ) -> Result<Option<SemaphorePermit<'_>>, Problem> {
+        if call.has_key() && !route.method().is_safe() && self.may_have_policy() {
+            call.key_space = Box::pin(self.introduction(call.left())).await?.key_space;
+        }
+        let permits @ 1.. = route.value_permits() else { return Ok(None) };
+        match tokio::time::timeout(call.left_to_begin(), self.shared.values.acquire_many(permits)).await {
+            Ok(Ok(permit)) => Ok(Some(permit)),
+            _ => Err(overloaded()),
+        }
+    }
+
+    /// Waits until a value of this length may be written. If that takes longer than `timeout`, the value is refused,
+    /// and nothing is proposed.
+    async fn reserve_write(&self, bytes: usize, timeout: Duration) -> Result<Option<WriteSlot<'_>>, Problem> {
+        if bytes <= write_window::SMALL_BYTES {
+            return Ok(None);
+        }
+        self.shared.writes.begin(bytes, timeout).await.map(Some).ok_or_else(overloaded)
+    }
+
+    /// Whether the gateway has reached its connection limit.
+    pub(crate) fn is_full(&self) -> bool {
+        self.shared.connections.used() >= self.shared.connections.max()
+    }
+
+    /// Lets each of this many connections have a watch. Returns the counter for the listener's regular slots.
+    pub(crate) fn size_for(&self, connections: usize) -> Arc<Capacity> {
+        self.shared.watches.set_max(connections.max(watch::WATCHES));
+        Arc::clone(&self.shared.connections)
+    }
+
+    pub(crate) fn record(&self, op: &'static str, status: StatusCode, started: Instant) {
+        debug_assert!(openapi::allows(op, status.as_u16()), "{op} answers {status}, which its spec does not list");
+        self.shared.durations.record(op, status, started.elapsed());
+    }
+
+    pub(crate) fn backend(&self) -> &B {
+        &self.acting.backend
+    }
+
+    pub(crate) fn info(&self) -> &GatewayInfo {
+        &self.shared.info
+    }
+
+    /// The token that ends all event streams at shutdown.
+    pub(crate) fn stopping(&self) -> &CancellationToken {
+        &self.shared.stopping
+    }
+}
+
+fn overloaded() -> Problem {
+    Code::Overloaded.because("too many configuration values are in flight; retry later")
+}

@@ -1,0 +1,269 @@
+//! A call without its route: its input, its timeout, and the request ids that make its retries safe.
+
+use std::{hash::Hasher, io, sync::LazyLock, time::Duration};
+
+use http::HeaderMap;
+use serde::Serialize;
+use siphasher::sip128::{Hasher128, SipHasher13};
+use tokio::time::Instant;
+use wardlock_protocol::{Command, KEY_RECORD, Key, Millis, Name, Outcome, RequestId, SessionId, keyed_request};
+
+use super::{
+    Api, Backend, Code, FULL, Problem, input, outcome,
+    types::{self, Optional},
+};
+use crate::{Error, client::SetId};
+
+/// The default time that a call may take beyond its `wait`.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum length of an idempotency key in bytes.
+pub(crate) const KEY_BYTES: usize = 255;
+
+/// The highest `seq`.
+pub(crate) const SEQ_MAX: u64 = (1 << (u64::BITS - SEQ_SHIFT)) - 1;
+/// The bits of a request's number below its `seq`: a fingerprint of the call, and room for the steps of a set.
+const SEQ_SHIFT: u32 = 16;
+
+/// The input of a call. It borrows from the front's buffers.
+#[derive(Clone, Copy)]
+pub struct Call<'a> {
+    pub(super) query: &'a str,
+    pub(super) body: &'a [u8],
+    /// The headers of an HTTP request, also in its batch: conditions, the media type and `Last-Event-ID`.
+    pub(super) headers: &'a HeaderMap,
+    /// Whether the body is JSON, whatever the headers say. Only HTTP can carry a raw value.
+    pub(super) is_json: bool,
+    /// The time that the call may take beyond its `wait`.
+    pub(super) timeout: Duration,
+    /// The time of arrival.
+    pub(super) began: Instant,
+    key: Option<&'a [u8]>,
+    /// The fields `seq` and `low`.
+    seq: Option<(u64, u64)>,
+    /// The caller's own part of the key, so that one identity's keys never meet another's.
+    pub(super) key_space: Option<u128>,
+    /// Whether the client may be on another machine.
+    pub(crate) is_remote: bool,
+    /// Whether the connection is in the listener's reserve, where no call may wait.
+    pub(crate) in_reserve: bool,
+    /// The index in a batch, so that its calls get different request ids from one key.
+    index: u32,
+}
+
+impl<'a> Call<'a> {
+    /// A call with this undecoded query and this JSON body. Either may be empty. Its timeout of 5 seconds starts now.
+    pub fn new(query: &'a str, body: &'a [u8]) -> Call<'a> {
+        static NO_HEADERS: LazyLock<HeaderMap> = LazyLock::new(HeaderMap::new);
+        Call {
+            query,
+            body,
+            headers: &NO_HEADERS,
+            is_json: true,
+            timeout: TIMEOUT,
+            began: Instant::now(),
+            key: None,
+            seq: None,
+            key_space: None,
+            is_remote: false,
+            in_reserve: false,
+            index: 0,
+        }
+    }
+
+    /// Sets the time that the call may take beyond its `wait`.
+    pub fn with_timeout(self, timeout: Duration) -> Call<'a> {
+        Call { timeout, ..self }
+    }
+
+    /// Sets the idempotency key.
+    ///
+    /// # Errors
+    /// The key is empty, or longer than 255 bytes.
+    pub fn with_key(self, key: &'a [u8]) -> Result<Call<'a>, Problem> {
+        if !(1..=KEY_BYTES).contains(&key.len()) {
+            return Err(Problem::field(
+                "Idempotency-Key",
+                format!("Idempotency-Key: must have 1 to {KEY_BYTES} bytes"),
+            ));
+        }
+        Ok(Call { key: Some(key), ..self })
+    }
+
+    /// Adds the headers of an HTTP request, without reading them.
+    pub(crate) fn with_headers(self, headers: &'a HeaderMap) -> Call<'a> {
+        Call { headers, is_json: false, ..self }
+    }
+
+    /// Reads the timeout and the idempotency key from the headers.
+    pub(crate) fn read_headers(mut self) -> Result<Call<'a>, Problem> {
+        if let Some(value) = self.headers.get("x-wardlock-timeout") {
+            let types::Timeout(timeout) = input::header("X-Wardlock-Timeout", value.to_str().unwrap_or_default())?;
+            self.timeout = Duration::from_millis(timeout.0);
+        }
+        self.headers.get("idempotency-key").map_or(Ok(self), |key| self.with_key(key.as_bytes()))
+    }
+
+    pub(crate) fn with_body(self, body: &'a [u8]) -> Call<'a> {
+        Call { body, ..self }
+    }
+
+    /// The call at `index` of this batch.
+    pub(super) fn item(self, index: u32, query: &'a str, body: &'a [u8]) -> Call<'a> {
+        Call { index, query, body, is_json: true, ..self }
+    }
+
+    /// Adds the fields `seq` and `low`, by which a client numbers the calls of a session. They replace a key.
+    pub(super) fn numbered(self, seq: Option<types::Seq>, low: Option<types::LowestSeq>) -> Result<Call<'a>, Problem> {
+        match (seq.value(), low.value()) {
+            (None, None) => Ok(self),
+            (None, Some(_)) => Err(Code::MissingField.because("low needs seq").with("field", "seq")),
+            (Some(seq), Some(low)) if low > seq => {
+                Err(Problem::field("low", "low must not exceed seq: it is the lowest seq that has no response yet"))
+            }
+            (Some(seq), low) => Ok(Call { seq: Some((seq, low.unwrap_or(0))), key: None, ..self }),
+        }
+    }
+
+    /// Checks that a call may wait this long, or may be cancelled. Returns whether it is to be cancelled.
+    pub(super) fn check_wait(&self, wait: Millis, cancel: Option<types::Cancel>) -> Result<bool, Problem> {
+        let cancels = cancel.value() == Some(true);
+        if cancels && !self.may_be_retried() {
+            let detail = "cancel needs the seq or the Idempotency-Key of the request; a request without them is \
+                cancelled when its connection closes";
+            return Err(Problem::field("cancel", detail));
+        }
+        self.check_room(!cancels && wait > Millis(0))?;
+        Ok(cancels)
+    }
+
+    /// The numbers of [`RequestId::Native`] for a call with a `seq`: its own, and the
+    /// lowest that is still needed. The call may use [`SetId::NUMBERS`] numbers from its own on.
+    ///
+    /// A shard answers a known number without a look at the request. The fingerprint of the call and its names keeps a
+    /// `seq` that is used twice by mistake from getting the grant of another lock.
+    pub(super) fn numbers<'n>(&self, op: &str, names: impl IntoIterator<Item = &'n Name>) -> Option<(u64, u64)> {
+        let (seq, low) = self.seq?;
+        let mut hasher = hasher();
+        hasher.write(op.as_bytes());
+        for name in names {
+            hasher.write(&(name.as_str().len() as u64).to_be_bytes());
+            hasher.write(name.as_str().as_bytes());
+        }
+        let fingerprint = hasher.finish() % ((1 << SEQ_SHIFT) - SetId::NUMBERS);
+        Some((seq << SEQ_SHIFT | fingerprint, low << SEQ_SHIFT))
+    }
+
+    /// The request id for the idempotency key; `None` without a key. `scope` is what the key belongs to, such as a
+    /// session or a path. `content` is the rest of the request after parsing, so that a retry may have other white
+    /// space or another order of fields.
+    pub(super) fn request(&self, op: &str, scope: &[&[u8]], content: &impl Serialize) -> Option<u128> {
+        let scoped_key = self.keyed(op, scope)?;
+        let mut fingerprint = Fingerprint(hasher());
+        // The content can always be encoded, and a hash takes all bytes.
+        let _ = postcard::to_io(content, &mut fingerprint);
+        Some(keyed_request(scoped_key, fingerprint.0.finish128().as_u128() as u32))
+    }
+
+    /// A hash of the idempotency key and its scope; `None` without a key.
+    pub(super) fn keyed(&self, op: &str, scope: &[&[u8]]) -> Option<u128> {
+        let key = self.key?;
+        let index = self.index.to_be_bytes();
+        let mut hasher = hasher();
+        if let Some(key_space) = self.key_space {
+            hasher.write(&key_space.to_be_bytes());
+        }
+        for part in [key, &index, op.as_bytes()].into_iter().chain(scope.iter().copied()) {
+            hasher.write(&(part.len() as u64).to_be_bytes());
+            hasher.write(part);
+        }
+        Some(hasher.finish128().as_u128())
+    }
+
+    /// Refuses a call that `waits` or streams, if the gateway has no room for it.
+    pub(super) fn check_room(&self, waits: bool) -> Result<(), Problem> {
+        if !(waits && self.in_reserve) {
+            return Ok(());
+        }
+        let detail = format!("{FULL}; retry later, or use another gateway");
+        Err(Code::TooManyConnections.because(detail))
+    }
+
+    /// The rest of the timeout.
+    pub(super) fn left(&self) -> Duration {
+        self.timeout.saturating_sub(self.began.elapsed())
+    }
+
+    /// The time within which the work must begin, so that half of the timeout is left to finish it.
+    pub(super) fn left_to_begin(&self) -> Duration {
+        (self.timeout / 2).saturating_sub(self.began.elapsed())
+    }
+
+    /// Whether the client may retry to get the response.
+    pub(super) fn may_be_retried(&self) -> bool {
+        self.has_key() || self.seq.is_some()
+    }
+
+    /// Whether the call has an idempotency key.
+    pub(super) fn has_key(&self) -> bool {
+        self.key.is_some()
+    }
+}
+
+impl<B: Backend> Api<B> {
+    /// The id of a session's request. It is made from the `seq`, or from the idempotency key, the session and the
+    /// content of the request; otherwise it is random.
+    pub(super) fn request_id(
+        &self,
+        call: &Call<'_>,
+        op: &str,
+        session: SessionId,
+        name: &Name,
+        content: &impl Serialize,
+    ) -> RequestId {
+        if let Some((seq, low)) = call.numbers(op, [name]) {
+            return RequestId::Native { seq, low };
+        }
+        let key = call.request(op, &[&session.0.to_be_bytes(), name.as_str().as_bytes()], content);
+        RequestId::Keyed { key: key.unwrap_or_else(|| self.backend().random_key()) }
+    }
+
+    /// Records a key that belongs to names in several shards. Each shard would miss that the key was used for other
+    /// names before, so the key gets an entry in a shard of its own. The deletion of a webhook that cannot exist serves
+    /// as this entry: it changes nothing, and its request is remembered.
+    pub(super) async fn record_key(
+        &self,
+        call: &Call<'_>,
+        op: &str,
+        scope: &[&[u8]],
+        content: &impl Serialize,
+    ) -> Result<(), Problem> {
+        let Some(request) = call.request(op, scope, content) else { return Ok(()) };
+        let name =
+            Name::new(&format!("{KEY_RECORD}{:020x}", request >> 48)).map_err(|e| Problem::internal(e.to_string()))?;
+        match self.backend().write(Command::DropHook { request, key: Key::hook(name) }, call.left()).await {
+            // A caller that has lost all its rules may still release its locks.
+            Ok(Outcome::NoHook) | Err(Error::Denied(_)) => Ok(()),
+            Ok(other) => Err(outcome::refusal(other)),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// All gateways use the same keys, so that a retry can go to any of them.
+fn hasher() -> SipHasher13 {
+    SipHasher13::new_with_keys(0x7761_7264_6c6f_636b, 0x6964_656d_706f_7465)
+}
+
+/// Writes into a hash.
+struct Fingerprint(SipHasher13);
+
+impl io::Write for Fingerprint {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,126 @@
+//! The callers of a gateway. The gateway only passes their credentials on: the nodes check them and decide.
+//!
+//! Each credential gets a backend of its own, so callers share neither the polls of their watches nor their cleanup.
+
+use std::{
+    borrow::Cow,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+use wardlock_wire::{
+    access::{Credential, Introduction, Proof},
+    policy::AccessMode,
+};
+
+use super::{Api, Backend, Problem, Route, call::TIMEOUT};
+use crate::{Error, random};
+
+/// Maximum number of credentials whose backends are kept.
+const KEPT: usize = 4_096;
+/// How long the answer to an introduction is used.
+const FRESH: Duration = Duration::from_secs(1);
+/// The timeout of an introduction that the gateway can do without.
+const BRIEF: Duration = Duration::from_secs(1);
+
+/// The backend of one caller.
+#[derive(Debug)]
+pub(super) struct Acting<B> {
+    pub(super) backend: B,
+    introduced: Mutex<Option<(Instant, Result<Introduction, Error>)>>,
+}
+
+impl<B> Acting<B> {
+    pub(super) fn new(backend: B) -> Arc<Acting<B>> {
+        Arc::new(Acting { backend, introduced: Mutex::default() })
+    }
+}
+
+/// The backends of recent callers.
+pub(super) type Callers<B> = Mutex<random::Map<Credential, Arc<Acting<B>>>>;
+
+impl<B: Backend> Api<B> {
+    /// Like [`Api::caller`], for one call.
+    pub(crate) async fn authenticate(
+        &self,
+        mut credential: Credential,
+        route: &Route,
+    ) -> Result<Cow<'_, Api<B>>, Problem> {
+        // In other calls the address would keep the clients of one identity from sharing a backend.
+        credential.address = credential.address.filter(|_| route.is_audited());
+        self.caller(credential).await
+    }
+
+    /// This API for the caller with this credential. A remote caller without a certificate is refused, unless the nodes
+    /// accept its bearer token.
+    pub(crate) async fn caller(&self, credential: Credential) -> Result<Cow<'_, Api<B>>, Problem> {
+        let needs_token = credential.proof == Proof::Nothing;
+        let caller = self.acting_for(credential).map_or(Cow::Borrowed(self), Cow::Owned);
+        if needs_token && Box::pin(caller.introduction(TIMEOUT)).await?.identity.is_none() {
+            return Err(Error::Unauthenticated("this gateway needs a client certificate".to_owned()).into());
+        }
+        Ok(caller)
+    }
+
+    /// `None` if the credential is the gateway's own.
+    fn acting_for(&self, credential: Credential) -> Option<Api<B>> {
+        if credential == Credential::default() {
+            return None;
+        }
+        let mut callers = self.shared.callers.lock().unwrap_or_else(PoisonError::into_inner);
+        let acting = match callers.get(&credential) {
+            Some(acting) => Arc::clone(acting),
+            None => {
+                // Requests and streams keep their backends. The others cost little to make again.
+                if callers.len() >= KEPT {
+                    callers.clear();
+                }
+                let acting = Acting::new(self.backend().acting_for(credential.clone())?);
+                callers.insert(credential, Arc::clone(&acting));
+                acting
+            }
+        };
+        Some(Api { shared: Arc::clone(&self.shared), acting })
+    }
+
+    /// The caller as the nodes see it, at most a second ago. While no node answers, the last answer stands.
+    pub(crate) async fn introduction(&self, timeout: Duration) -> Result<Introduction, Error> {
+        let lock = || self.acting.introduced.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = match lock().clone() {
+            Some((at, answer)) if at.elapsed() < FRESH => return answer,
+            last => last.map(|(_, answer)| answer),
+        };
+        let asked = self.backend().introduce(if last.is_some() { timeout.min(BRIEF) } else { timeout }).await;
+        let answer = match asked {
+            Err(error) if !error.is_access_error() => last.ok_or(error)?,
+            answer => answer,
+        };
+        *lock() = Some((Instant::now(), answer.clone()));
+        answer
+    }
+
+    /// Whether the cluster has a policy, or the gateway has no map yet that would tell.
+    pub(crate) fn may_have_policy(&self) -> bool {
+        self.backend().has_policy() || !self.backend().map().is_founded()
+    }
+
+    /// Whether clients may come without a certificate, to bring a token.
+    pub(crate) async fn takes_tokens(&self) -> bool {
+        self.backend().has_policy() && self.introduction(BRIEF).await.is_ok_and(|own| own.mode != AccessMode::Off)
+    }
+
+    /// Refuses a caller that may not read the state of the cluster.
+    pub(super) async fn check_reads_cluster(&self) -> Result<(), Problem> {
+        if !self.backend().has_policy() {
+            return Ok(());
+        }
+        match self.introduction(BRIEF).await? {
+            Introduction { hides_cluster: false, .. } => Ok(()),
+            Introduction { identity, .. } => {
+                let identity = identity.map_or("this caller".to_owned(), |identity| identity.to_string());
+                Err(Error::Denied(format!("no rule gives {identity} \"read\" on the cluster")).into())
+            }
+        }
+    }
+}

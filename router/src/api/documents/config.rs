@@ -1,0 +1,166 @@
+//! Documents of the configuration, and its values in JSON.
+//!
+//! JSON values stay as they were written: the digits of numbers, the order of keys, duplicate keys, and escapes. Only
+//! white space between tokens is removed, because an event is one line.
+
+use std::borrow::Cow;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+use wardlock_protocol::{ConfigView, Configured, Name, Revision, Version};
+
+use super::common::Rfc3339;
+use crate::api::{media_type, types};
+
+/// The new version of the path.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ConfigUpdate)]
+pub(crate) struct ConfiguredDoc<'a> {
+    success: bool,
+    #[schema(value_type = types::Name)]
+    path: &'a Name,
+    #[schema(value_type = types::Version)]
+    version: Version,
+    updated_at: Rfc3339,
+    #[schema(value_type = types::Revision)]
+    revision: Revision,
+}
+
+impl<'a> ConfiguredDoc<'a> {
+    pub(crate) fn new(path: &'a Name, done: &Configured) -> ConfiguredDoc<'a> {
+        let Configured { version, revision, updated } = *done;
+        ConfiguredDoc { success: true, path, version, updated_at: Rfc3339(updated), revision }
+    }
+}
+
+/// A path and its value.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Config)]
+pub(crate) struct ConfigDoc<'a> {
+    #[schema(value_type = types::Name)]
+    path: &'a Name,
+    #[schema(value_type = serde_json::Value)]
+    value: JsonValue<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<types::Encoding>,
+    #[serde(flatten)]
+    version: VersionDoc<'a>,
+}
+
+impl<'a> ConfigDoc<'a> {
+    pub(crate) fn new(view: &'a ConfigView) -> ConfigDoc<'a> {
+        let (value, encoding) = to_json(&view.content_type, view.value.as_deref().unwrap_or_default());
+        ConfigDoc { path: &view.path, value, encoding, version: VersionDoc::from(view) }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ConfigVersion)]
+pub(crate) struct VersionDoc<'a> {
+    #[schema(value_type = types::Version)]
+    version: Version,
+    updated_at: Rfc3339,
+    #[schema(value_type = types::Revision)]
+    revision: Revision,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    content_type: &'a str,
+    size: u32,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    deleted: bool,
+}
+
+impl<'a> From<&'a ConfigView> for VersionDoc<'a> {
+    fn from(view: &'a ConfigView) -> VersionDoc<'a> {
+        VersionDoc {
+            version: view.version,
+            updated_at: Rfc3339(view.updated),
+            revision: view.revision,
+            content_type: &view.content_type,
+            size: view.size,
+            deleted: view.deleted,
+        }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListedConfig)]
+pub(crate) struct ListedConfigDoc<'a> {
+    #[schema(value_type = types::Name)]
+    path: &'a Name,
+    #[serde(flatten)]
+    version: VersionDoc<'a>,
+}
+
+impl<'a> From<&'a ConfigView> for ListedConfigDoc<'a> {
+    fn from(view: &'a ConfigView) -> ListedConfigDoc<'a> {
+        ListedConfigDoc { path: &view.path, version: view.into() }
+    }
+}
+
+/// A value in a JSON document.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum JsonValue<'a> {
+    Json(Cow<'a, RawValue>),
+    Text(&'a str),
+    Base64(String),
+}
+
+/// Converts a value to JSON. Also returns its encoding.
+pub(crate) fn to_json<'a>(content_type: &str, bytes: &'a [u8]) -> (JsonValue<'a>, Option<types::Encoding>) {
+    let json = media_type::is_json(content_type).then(|| serde_json::from_slice::<&RawValue>(bytes).ok()).flatten();
+    match (json, std::str::from_utf8(bytes)) {
+        (Some(json), _) => (JsonValue::Json(compact(json)), None),
+        (None, Ok(text)) => (JsonValue::Text(text), None),
+        (None, Err(_)) => (JsonValue::Base64(BASE64_STANDARD.encode(bytes)), Some(types::Encoding::Base64)),
+    }
+}
+
+/// Removes the white space between tokens.
+pub(crate) fn compact(json: &RawValue) -> Cow<'_, RawValue> {
+    let text = json.get();
+    let (mut compacted, mut kept) = (String::new(), 0);
+    let (mut in_string, mut escaped) = (false, false);
+    for (at, byte) in text.bytes().enumerate() {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'"' => in_string = !in_string,
+            b' ' | b'\t' | b'\n' | b'\r' if !in_string => {
+                compacted.push_str(&text[kept..at]);
+                kept = at + 1;
+            }
+            _ => {}
+        }
+    }
+    if kept == 0 {
+        return Cow::Borrowed(json);
+    }
+    compacted.push_str(&text[kept..]);
+    RawValue::from_string(compacted).map_or(Cow::Borrowed(json), Cow::Owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_white_space_between_tokens_goes() {
+        for (json, left) in [
+            (
+                "{\r\n\t\"b\": [1.10, 18446744073709551616, -0, 1E400],\n  \"a\" : \" x \\\" , \\\\\" , \"a\":null }",
+                r#"{"b":[1.10,18446744073709551616,-0,1E400],"a":" x \" , \\","a":null}"#,
+            ),
+            (r#""  ü\u00fc ""#, r#""  ü\u00fc ""#),
+            ("{ }", "{}"),
+        ] {
+            let raw: &RawValue = serde_json::from_str(json).expect("JSON");
+            assert_eq!(compact(raw).get(), left);
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Documents of locks, with their holders and waiters.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+use wardlock_protocol::{
+    Blocked, Grant, LockId, Metadata, Millis, Name, Object, Revision, SessionId, Token, Trail, Waiting, WallMs,
+};
+
+use crate::{
+    api::{
+        documents::{
+            common::{Rfc3339, Seconds, Text, hierarchy, mode_name},
+            trees::IntentsDoc,
+        },
+        types,
+    },
+    forecast::{Forecast, forecast},
+};
+
+/// The response to an acquire or a renewal.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Grant)]
+pub(crate) struct Granted {
+    success: bool,
+    #[schema(value_type = types::LockId)]
+    lock_id: Text<LockId>,
+    #[schema(required)]
+    expires_at: Option<Rfc3339>,
+    #[schema(value_type = types::FencingToken)]
+    fencing_token: Token,
+    queue_position: u32,
+    #[schema(value_type = types::Count)]
+    waited_ms: Millis,
+    session_ttl: Seconds,
+    #[schema(value_type = types::Revision)]
+    revision: Revision,
+}
+
+impl From<&Grant> for Granted {
+    fn from(grant: &Grant) -> Granted {
+        Granted {
+            success: true,
+            lock_id: Text(grant.lock_id),
+            expires_at: grant.expires.map(Rfc3339),
+            fencing_token: grant.lock_id.token,
+            queue_position: 0,
+            waited_ms: grant.waited,
+            session_ttl: Seconds(grant.session_ttl),
+            revision: grant.revision,
+        }
+    }
+}
+
+/// A holder of a lock.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Holder)]
+pub(crate) struct HolderDoc<'a> {
+    holder: &'a str,
+    #[schema(value_type = types::SessionId)]
+    session_id: Text<SessionId>,
+    #[schema(value_type = types::LockId)]
+    lock_id: Text<LockId>,
+    #[schema(value_type = types::FencingToken)]
+    fencing_token: Token,
+    #[schema(value_type = types::Mode)]
+    mode: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    permits: Option<u32>,
+    /// The lock is held in a hierarchy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hierarchy: Option<bool>,
+    acquired_at: Rfc3339,
+    #[schema(required)]
+    expires_at: Option<Rfc3339>,
+    session_ttl: Seconds,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    candidate_id: Option<&'a str>,
+    #[schema(value_type = types::Metadata)]
+    metadata: &'a Metadata,
+}
+
+impl<'a> From<&'a Grant> for HolderDoc<'a> {
+    fn from(grant: &'a Grant) -> HolderDoc<'a> {
+        let (mode, permits) = mode_name(grant.mode);
+        HolderDoc {
+            holder: &grant.holder,
+            session_id: Text(grant.lock_id.session),
+            lock_id: Text(grant.lock_id),
+            fencing_token: grant.lock_id.token,
+            mode,
+            permits,
+            hierarchy: hierarchy(grant.mode),
+            acquired_at: Rfc3339(grant.acquired),
+            expires_at: grant.expires.map(Rfc3339),
+            session_ttl: Seconds(grant.session_ttl),
+            candidate_id: grant.value.as_deref(),
+            metadata: &grant.metadata,
+        }
+    }
+}
+
+/// A waiter for a lock.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Waiter)]
+pub(crate) struct WaiterDoc<'a> {
+    holder: &'a str,
+    #[schema(value_type = types::SessionId)]
+    session_id: Text<SessionId>,
+    #[schema(value_type = types::Mode)]
+    mode: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    permits: Option<u32>,
+    /// The lock will be held in a hierarchy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hierarchy: Option<bool>,
+    priority: i32,
+    waiting_since: Rfc3339,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    candidate_id: Option<&'a str>,
+    #[schema(value_type = types::Metadata)]
+    metadata: &'a Metadata,
+    /// The lock is reserved for this waiter until the other locks of its set are free.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    reserved: bool,
+    /// The expected time of its turn, from the length of earlier holds. Absent if it is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) expected_at: Option<Rfc3339>,
+}
+
+impl<'a> From<&'a Waiting> for WaiterDoc<'a> {
+    fn from(waiter: &'a Waiting) -> WaiterDoc<'a> {
+        let (mode, permits) = mode_name(waiter.mode);
+        WaiterDoc {
+            holder: &waiter.holder,
+            session_id: Text(waiter.session),
+            mode,
+            permits,
+            hierarchy: hierarchy(waiter.mode),
+            priority: waiter.priority,
+            waiting_since: Rfc3339(waiter.since),
+            candidate_id: waiter.value.as_deref(),
+            metadata: &waiter.metadata,
+            reserved: waiter.reserved,
+            expected_at: None,
+        }
+    }
+}
+
+/// A lock. The fields from `lockId` to `mode` are those of its first holder.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Lock)]
+pub(crate) struct LockDoc<'a> {
+    #[schema(value_type = types::Name)]
+    lock_name: &'a Name,
+    #[schema(required, value_type = Option<types::LockId>)]
+    lock_id: Option<Text<LockId>>,
+    #[schema(required)]
+    holder: Option<&'a str>,
+    #[schema(required)]
+    acquired_at: Option<Rfc3339>,
+    #[schema(required)]
+    expires_at: Option<Rfc3339>,
+    #[schema(required, value_type = Option<types::SessionId>)]
+    session_id: Option<Text<SessionId>>,
+    #[schema(required, value_type = Option<types::FencingToken>)]
+    fencing_token: Option<Token>,
+    #[schema(required, value_type = Option<types::Mode>)]
+    mode: Option<&'static str>,
+    holders: Vec<HolderDoc<'a>>,
+    holder_count: u32,
+    pub(crate) queue: Vec<WaiterDoc<'a>>,
+    queue_length: u32,
+    #[schema(required)]
+    lock_delay_until: Option<Rfc3339>,
+    #[schema(value_type = types::Revision)]
+    revision: Revision,
+    /// The locks that are held below it, if it is a node of a hierarchy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    intents: Option<IntentsDoc<'a>>,
+}
+
+impl<'a> From<&'a Object> for LockDoc<'a> {
+    fn from(object: &'a Object) -> LockDoc<'a> {
+        let first = object.holders.first();
+        LockDoc {
+            lock_name: &object.key.name,
+            lock_id: first.map(|g| Text(g.lock_id)),
+            holder: first.map(|g| g.holder.as_str()),
+            acquired_at: first.map(|g| Rfc3339(g.acquired)),
+            expires_at: first.and_then(|g| g.expires).map(Rfc3339),
+            session_id: first.map(|g| Text(g.lock_id.session)),
+            fencing_token: first.map(|g| g.lock_id.token),
+            mode: first.map(|g| mode_name(g.mode).0),
+            holders: object.holders.iter().map(HolderDoc::from).collect(),
+            holder_count: object.holder_count,
+            queue: object.queue.iter().map(WaiterDoc::from).collect(),
+            queue_length: object.queue_count,
+            lock_delay_until: object.lock_delay_until.map(Rfc3339),
+            revision: object.revision,
+            intents: object.intents.as_deref().map(IntentsDoc::from),
+        }
+    }
+}
+
+/// A lock with the forecast of its release.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = LockDetails)]
+pub(crate) struct LockNow<'a> {
+    #[serde(flatten)]
+    lock: LockDoc<'a>,
+    /// The expected time of the release, from the median of earlier holds. Null if there are too few of them.
+    #[schema(required)]
+    expected_free_at: Option<Rfc3339>,
+    /// The lock is free before this time in nine of ten cases.
+    #[schema(required)]
+    expected_free_by: Option<Rfc3339>,
+    /// The number of earlier holds behind the forecast.
+    based_on: usize,
+}
+
+impl<'a> LockNow<'a> {
+    pub(crate) fn new(object: &'a Object, trail: &Trail, now: WallMs) -> LockNow<'a> {
+        let forecast = forecast(trail, now);
+        let mut lock = LockDoc::from(object);
+        lock.queue.iter_mut().zip(&forecast.turns).for_each(|(waiter, turn)| waiter.expected_at = Some(Rfc3339(*turn)));
+        let free = |at: fn(Forecast) -> WallMs| forecast.free.map(at).map(Rfc3339);
+        LockNow {
+            lock,
+            expected_free_at: free(|free| free.median),
+            expected_free_by: free(|free| free.p90),
+            based_on: forecast.free.map_or(0, |free| free.samples),
+        }
+    }
+}
+
+/// The holders and waiters that block a request, as members of a problem.
+pub(crate) fn blocked_members(blocked: &Blocked) -> [(&'static str, Value); 5] {
+    let holders: Vec<HolderDoc<'_>> = blocked.holders.iter().map(HolderDoc::from).collect();
+    [
+        ("holder", json!(blocked.holders.first().map(|g| &g.holder))),
+        ("holders", json!(holders)),
+        ("holderCount", json!(blocked.holder_count)),
+        ("waiters", json!(blocked.waiters)),
+        ("lockDelayUntil", json!(blocked.lock_delay_until.map(Rfc3339))),
+    ]
+}

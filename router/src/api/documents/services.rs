@@ -1,0 +1,158 @@
+//! Documents of services and their instances.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+use wardlock_protocol::{InstanceSpec, InstanceView, Metadata, Millis, Name, Revision, SessionId};
+
+use crate::api::{
+    documents::common::{Rfc3339, Seconds, Text},
+    types,
+};
+use crate::client::WatchToken;
+
+/// A service with the number of its instances.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Service)]
+pub(crate) struct ServiceDoc<'a> {
+    #[schema(value_type = types::Name)]
+    pub(crate) service: &'a Name,
+    pub(crate) total: u32,
+    /// The number of instances that are not critical.
+    pub(crate) healthy: u32,
+}
+
+/// An instance.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Instance)]
+pub(crate) struct InstanceDoc<'a> {
+    #[schema(value_type = types::Name)]
+    service: &'a Name,
+    #[schema(value_type = types::InstanceId)]
+    instance_id: &'a Name,
+    #[schema(value_type = types::Address)]
+    address: &'a str,
+    #[schema(value_type = types::Port)]
+    port: u16,
+    #[schema(value_type = types::Tags)]
+    tags: &'a [String],
+    #[schema(value_type = types::Weight)]
+    weight: u16,
+    #[schema(value_type = types::Metadata)]
+    metadata: &'a Metadata,
+    #[schema(value_type = types::InstanceHealth)]
+    health: &'static str,
+    #[schema(value_type = types::SessionId)]
+    session_id: Text<SessionId>,
+    bound_to: BoundTo,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl: Option<Seconds>,
+    registered_at: Rfc3339,
+    #[schema(value_type = types::Revision)]
+    revision: Revision,
+}
+
+/// An instance lives as long as a session of its client, or by its own time to live.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum BoundTo {
+    Session,
+    Ttl,
+}
+
+impl<'a> InstanceDoc<'a> {
+    pub(crate) fn new(service: &'a Name, view: &'a InstanceView) -> InstanceDoc<'a> {
+        let InstanceSpec { address, port, tags, weight, metadata } = &view.spec;
+        InstanceDoc {
+            service,
+            instance_id: &view.instance,
+            address,
+            port: *port,
+            tags,
+            weight: *weight,
+            metadata,
+            health: view.health.name(),
+            session_id: Text(view.session),
+            bound_to: if view.private { BoundTo::Ttl } else { BoundTo::Session },
+            ttl: Some(Seconds(view.ttl)),
+            registered_at: Rfc3339(view.registered),
+            revision: view.revision,
+        }
+    }
+
+    /// Replaces the TTL. `None` hides it.
+    pub(crate) fn with_ttl(self, ttl: Option<Millis>) -> InstanceDoc<'a> {
+        InstanceDoc { ttl: ttl.map(Seconds), ..self }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ServiceList<'a> {
+    pub(crate) services: Vec<ServiceDoc<'a>>,
+    /// Pass this as `after` to get the next page. Null on the last page.
+    #[schema(required, value_type = Option<types::Name>)]
+    pub(crate) next: Option<&'a Name>,
+    /// Watch from this token to get all later changes. Absent in stale pages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = types::WatchToken)]
+    pub(crate) token: Option<Text<WatchToken>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = InstanceList)]
+pub(crate) struct Page<'a> {
+    #[serde(flatten)]
+    pub(crate) service: ServiceDoc<'a>,
+    pub(crate) instances: Vec<InstanceDoc<'a>>,
+    /// Pass this as `after` to get the next page. Null on the last page.
+    #[schema(required, value_type = Option<types::InstanceId>)]
+    pub(crate) next: Option<&'a Name>,
+    #[schema(value_type = types::Revision)]
+    pub(crate) revision: Revision,
+    /// Watch from this token to get all later changes. Absent in stale pages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = types::WatchToken)]
+    pub(crate) token: Option<Text<WatchToken>>,
+}
+
+/// The response to a registration.
+#[derive(Serialize, ToSchema)]
+#[schema(as = RegisterResponse)]
+pub(crate) struct RegisteredDoc<'a> {
+    pub(crate) success: bool,
+    #[serde(flatten)]
+    pub(crate) instance: InstanceDoc<'a>,
+}
+
+/// The response to a heartbeat.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = HeartbeatResponse)]
+pub(crate) struct HeartbeatDoc<'a> {
+    pub(crate) success: bool,
+    #[schema(value_type = types::Name)]
+    pub(crate) service: &'a Name,
+    #[schema(value_type = types::InstanceId)]
+    pub(crate) instance_id: &'a Name,
+    #[schema(value_type = types::SessionId)]
+    pub(crate) session_id: Text<SessionId>,
+    pub(crate) ttl: Seconds,
+    #[schema(value_type = types::InstanceHealth)]
+    pub(crate) health: &'static str,
+    #[schema(value_type = types::Revision)]
+    pub(crate) revision: Revision,
+}
+
+/// The response to a removal.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = DeregisterResponse)]
+pub(crate) struct DeregisteredDoc<'a> {
+    pub(crate) success: bool,
+    #[schema(value_type = types::Name)]
+    pub(crate) service: &'a Name,
+    #[schema(value_type = types::InstanceId)]
+    pub(crate) instance_id: &'a Name,
+    #[schema(value_type = types::Revision)]
+    pub(crate) revision: Revision,
+}

@@ -1,0 +1,58 @@
+//! Documents of sessions.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+use wardlock_protocol::{Metadata, SessionId, SessionView};
+use wardlock_wire::Pulse;
+
+use crate::api::{
+    documents::common::{Rfc3339, Seconds, Text},
+    types,
+};
+
+/// A session.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Session)]
+pub(crate) struct SessionDoc<'a> {
+    #[schema(value_type = types::SessionId)]
+    session_id: Text<SessionId>,
+    client_id: &'a str,
+    created_at: Rfc3339,
+    #[schema(required)]
+    last_heartbeat: Option<Rfc3339>,
+    /// The longest time without a keep-alive in the last ten to twenty minutes, as far as the leader of its home shard
+    /// knows. The session expires if this reaches the TTL.
+    #[schema(required)]
+    longest_silence: Option<Seconds>,
+    ttl: Seconds,
+    state: SessionState,
+    #[schema(value_type = types::Metadata)]
+    metadata: &'a Metadata,
+    shards: Vec<u32>,
+}
+
+/// A session is `closing` when it has ended, and some shards still have to release its locks.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum SessionState {
+    Open,
+    Closing,
+}
+
+impl<'a> SessionDoc<'a> {
+    /// A session with the times of its keep-alives.
+    pub(crate) fn new(view: &'a SessionView, pulse: Pulse) -> SessionDoc<'a> {
+        SessionDoc {
+            session_id: Text(view.session),
+            client_id: &view.client_id,
+            created_at: Rfc3339(view.created),
+            last_heartbeat: pulse.last.map(Rfc3339),
+            longest_silence: pulse.longest().map(Seconds),
+            ttl: Seconds(view.ttl),
+            state: if view.closing { SessionState::Closing } else { SessionState::Open },
+            metadata: &view.metadata,
+            shards: view.shards.iter().map(|shard| shard.0).collect(),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The document of a transaction's result.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use wardlock_protocol::{Act, Name, Step, Txn, Version};
+
+use super::config::{JsonValue, to_json};
+use crate::{
+    api::types,
+    client::{Committed, TxnStepResult},
+};
+
+/// The result of a transaction.
+#[derive(Serialize, ToSchema)]
+#[schema(as = TransactionResponse)]
+pub(crate) struct TxnDoc<'a> {
+    branch: Branch,
+    /// One for each operation of the branch, in their order.
+    results: Vec<StepDoc<'a>>,
+}
+
+impl<'a> TxnDoc<'a> {
+    pub(crate) fn new(txn: &'a Txn, committed: &'a Committed) -> TxnDoc<'a> {
+        let (branch, steps) =
+            if committed.success { (Branch::Success, &txn.success) } else { (Branch::Failure, &txn.failure) };
+        TxnDoc {
+            branch,
+            results: steps.iter().zip(&committed.steps).map(|(step, done)| StepDoc::new(step, done)).collect(),
+        }
+    }
+}
+
+/// The operations that ran.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum Branch {
+    Success,
+    Failure,
+}
+
+/// The type of an operation.
+#[derive(Clone, Copy, PartialEq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum OperationType {
+    Get,
+    Put,
+    Delete,
+}
+
+/// The result of an operation.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = OperationResult)]
+struct StepDoc<'a> {
+    op: OperationType,
+    #[schema(value_type = types::Name)]
+    path: &'a Name,
+    /// The version that was read or written; 0 if there was no value to read or to delete.
+    #[schema(value_type = types::Version)]
+    version: Version,
+    /// The value that was read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = types::Json)]
+    value: Option<JsonValue<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<types::Encoding>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_type: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size: Option<u32>,
+    /// The response is to a retry, and the value that was read is no longer stored.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    forgotten: bool,
+}
+
+impl<'a> StepDoc<'a> {
+    fn new(step: &'a Step, done: &'a TxnStepResult) -> StepDoc<'a> {
+        let (version, content) = (done.version, done.content.as_ref());
+        let (value, encoding) = content.map(|content| to_json(&content.content_type, &content.value)).unzip();
+        StepDoc {
+            op: match step.act {
+                Act::Get => OperationType::Get,
+                Act::Put(_) => OperationType::Put,
+                Act::Delete => OperationType::Delete,
+            },
+            path: &step.key.name,
+            version,
+            value,
+            encoding: encoding.flatten(),
+            content_type: content.map(|content| content.content_type.as_str()),
+            size: content.map(|content| content.value.len() as u32),
+            forgotten: step.act == Act::Get && content.is_none() && version > Version(0),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! `POST /batch`: many independent calls in one request.
+//!
+//! The calls run concurrently, in no order: a batch is not a transaction. Each response has the status and the body
+//! that the call alone would get, and `ageMs` if its data may be stale. Responses are in the order of the calls.
+//! Streams and batches cannot be in a batch.
+
+use futures_util::future::join_all;
+use http::Method;
+use serde::Deserialize;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use crate::api::{
+    Api, Backend, Call, CallResult, Problem, Reply, input,
+    path::{self, PREFIX},
+    types::{self, rules::list},
+};
+
+pub(crate) mod spec;
+
+/// The calls to run.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct BatchRequest {
+    /// At most 100.
+    requests: BatchItems,
+}
+
+/// A call.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct BatchItem {
+    method: BatchMethod,
+    /// The path with its query. `/api/v1` is optional.
+    path: String,
+    /// The body that the call alone takes.
+    #[schema(value_type = Option<serde_json::Map<String, serde_json::Value>>)]
+    body: Option<types::Json>,
+}
+
+/// The method of a call in a batch.
+#[derive(Clone, Copy, Deserialize, ToSchema)]
+#[serde(rename_all = "UPPERCASE")]
+enum BatchMethod {
+    Get,
+    Post,
+    Put,
+    Delete,
+}
+
+types::lists! {
+    /// The calls of one batch.
+    BatchItems(BatchItem) = list(0, 100);
+}
+
+impl<B: Backend> Api<B> {
+    pub(crate) async fn run_batch(&self, request: BatchRequest, call: &Call<'_>) -> CallResult {
+        let items = input::each("requests", request.requests.0, |item| match &item.body {
+            Some(body) if !body.0.get().starts_with('{') => Err(Problem::field("body", "body: must be an object")),
+            _ => Ok(item),
+        })?;
+        let answers = join_all((0..).zip(&items).map(|(index, item)| self.answer_item(call, index, item))).await;
+        let mut body = Vec::with_capacity(64 + answers.iter().map(|a| a.body.len() + 32).sum::<usize>());
+        body.extend_from_slice(br#"{"responses":["#);
+        for (index, answer) in answers.iter().enumerate() {
+            if index > 0 {
+                body.push(b',');
+            }
+            body.extend_from_slice(br#"{"status":"#);
+            body.extend_from_slice(answer.status.as_str().as_bytes());
+            if let Some(age) = answer.age.json() {
+                body.extend_from_slice(br#","ageMs":"#);
+                body.extend_from_slice(age.as_bytes());
+            }
+            body.extend_from_slice(br#","body":"#);
+            body.extend_from_slice(&answer.body);
+            body.push(b'}');
+        }
+        body.extend_from_slice(b"]}");
+        Ok(Reply::raw_json(body))
+    }
+
+    async fn answer_item(&self, batch: &Call<'_>, index: u32, item: &BatchItem) -> Reply {
+        let started = Instant::now();
+        let (path, query) = item.path.split_once('?').unwrap_or((&item.path, ""));
+        let method = match item.method {
+            BatchMethod::Get => Method::GET,
+            BatchMethod::Post => Method::POST,
+            BatchMethod::Put => Method::PUT,
+            BatchMethod::Delete => Method::DELETE,
+        };
+        let route = match path::below_prefix(&method, path.strip_prefix(PREFIX).unwrap_or(path)) {
+            Ok(route) => route,
+            Err(why) => return self.refuse(why.into()),
+        };
+        if let Some(why) = route.not_in_batch() {
+            return self.refuse(Problem::field("path", why));
+        }
+        let op = route.op();
+        let call = batch.item(index, query, item.body.as_ref().map_or(&[], |body| body.0.get().as_bytes()));
+        let reply = async { self.dispatch(route, &call)?.await }.await.unwrap_or_else(Reply::from);
+        self.record(op, reply.status, started);
+        reply
+    }
+}

@@ -1,0 +1,313 @@
+//! Configuration: values by path, with their versions.
+//!
+//! A value is bytes with a media type. It is written in one of two ways:
+//!
+//! - Raw: a `PUT` with a `Content-Type` other than JSON, or with `?raw` and any type. The type is stored with the
+//!   value.
+//! - In a JSON document, `{"value": …}`: a string, or any JSON if the `contentType` is JSON. Other bytes are sent in
+//!   base64, with `"encoding": "base64"`.
+//!
+//! A read returns it in the same two ways: in a JSON document, or raw with `?raw`. Every response that has a version
+//! also has it as `ETag`.
+//!
+//! A change can require the version that it replaces: by `If-Match` or `If-None-Match`, which fail with 412, or by
+//! `expectedVersion`, which fails with 409. `expectedVersion` 0 means that the path must have no value.
+
+use http::{HeaderValue, header};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use wardlock_protocol::{
+    Answer, Change, Command, ConfigView, Configure, Configured, Key, Name, Outcome, Query, Version, limits,
+};
+
+use self::value::{BYTES, document, file, plain};
+use super::{page_end, page_size};
+use crate::{
+    api::{
+        Api, Backend, Call, CallResult, Code, Problem, Reply,
+        consistency::Consistency,
+        documents::{
+            common::Text,
+            config::{ConfigDoc, ConfiguredDoc, ListedConfigDoc, VersionDoc},
+        },
+        input::{self, Object},
+        media_type, outcome,
+        path::PREFIX,
+        precondition::{Condition, HeaderConditions, mismatch, no_value},
+        reply::segment,
+        types::{self, Optional},
+    },
+    client::WatchToken,
+};
+
+pub(crate) mod spec;
+pub(crate) mod value;
+
+/// Maximum size of a body with a value.
+pub(crate) const BODY_BYTES: usize = limits::CONFIG_VALUE_BYTES + (64 << 10);
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct GetConfigRequest {
+    /// Returns the value itself, without a document.
+    raw: Option<bool>,
+    /// An earlier version; the last 32 are stored.
+    version: Option<types::Version>,
+    /// Lists the stored versions, without values. Cannot be combined with `raw` or `version`.
+    versions: Option<bool>,
+    consistency: Option<types::Consistency>,
+    max_age: Option<types::MaxAge>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct ListConfigsRequest {
+    /// Only paths with this prefix.
+    prefix: Option<types::Prefix>,
+    after: Option<types::PageCursor>,
+    limit: Option<types::Limit>,
+    consistency: Option<types::Consistency>,
+    max_age: Option<types::MaxAge>,
+}
+
+/// The query of a `PUT`. It decides whether the body is a [`PutConfigRequest`] or the value itself.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct PutConfigOptions {
+    /// The body is the value itself, of any type.
+    raw: Option<bool>,
+    /// The version that the path must have; 0 if it must have no value.
+    expected_version: Option<types::Version>,
+}
+
+/// The new value of a path.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct PutConfigRequest {
+    /// A string, or any JSON if `contentType` is JSON or absent; at most 1 MiB. JSON is stored as it is written, except
+    /// for white space between tokens.
+    #[schema(required, value_type = types::Json)]
+    value: Option<types::Json>,
+    /// The media type, which is stored with the value. By default `text/plain; charset=utf-8`, or `application/json` if
+    /// the value is not a string.
+    content_type: Option<types::Label>,
+    /// `base64` if the value is bytes in base64.
+    encoding: Option<types::Encoding>,
+    /// The version that the path must have; 0 if it must have no value.
+    expected_version: Option<types::Version>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct DeleteConfigRequest {
+    /// The version that the path must have.
+    expected_version: Option<types::Version>,
+}
+
+/// The version to restore.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct RollbackConfigRequest {
+    version: types::Version,
+    /// The version that the path must have.
+    expected_version: Option<types::Version>,
+}
+
+impl<B: Backend> Api<B> {
+    pub(crate) async fn get_config(&self, path: Name, request: GetConfigRequest, call: &Call<'_>) -> CallResult {
+        let (raw, version) = (request.raw == Some(true), request.version.value());
+        let consistency = Consistency::of(request.consistency, request.max_age)?;
+        if request.versions == Some(true) {
+            if raw || version.is_some() {
+                return Err(Problem::field("versions", "versions cannot be combined with raw or version"));
+            }
+            return self.versions(path, consistency, call).await;
+        }
+        let query = Query::Config { key: Key::config(path), version };
+        let (answer, age) = self.ask(query, consistency, call.timeout).await?;
+        let Answer::Config(found) = answer else { return Err(Problem::unexpected_answer()) };
+        age.on(value(found, version, raw, call))
+    }
+
+    async fn versions(&self, path: Name, consistency: Consistency, call: &Call<'_>) -> CallResult {
+        let query = Query::Versions { key: Key::config(path.clone()) };
+        let (answer, age) = self.ask(query, consistency, call.timeout).await?;
+        let Answer::Versions(versions) = answer else { return Err(Problem::unexpected_answer()) };
+        age.on(match versions.is_empty() {
+            true => Err(no_value(None)),
+            false => Reply::ok(&History { path: &path, versions: versions.iter().map(VersionDoc::from).collect() }),
+        })
+    }
+
+    pub(crate) async fn list_configs(&self, request: ListConfigsRequest, call: &Call<'_>) -> CallResult {
+        let consistency = Consistency::of(request.consistency, request.max_age)?;
+        let prefix = request.prefix.value().unwrap_or_default();
+        let (after, limit) = (request.after.value(), page_size(request.limit));
+        let query = Query::Configs { prefix, after, limit };
+        let (Answer::Configs(found), age, token) = self.ask_list(query, consistency, call.timeout).await? else {
+            return Err(Problem::unexpected_answer());
+        };
+        let next = page_end(&found, limit).map(|last| &last.path);
+        let configs = found.iter().map(ListedConfigDoc::from).collect();
+        age.on(Reply::ok(&Listing { configs, next, token }))
+    }
+
+    pub(crate) async fn put_config(&self, path: Name, options: PutConfigOptions, call: &Call<'_>) -> CallResult {
+        let raw = options.raw == Some(true);
+        if raw && call.is_json {
+            return Err(Problem::field("raw", "a batch takes values in documents only: {\"value\": …}"));
+        }
+        let mut condition = Condition::of(call, options.expected_version.value())?;
+        let content = match (call.is_json, call.headers.get(header::CONTENT_TYPE)) {
+            (false, Some(given)) if raw || !media_type::is_document(given) => plain(call.body, given)?,
+            (false, None) if raw => plain(call.body, &HeaderValue::from_static(BYTES))?,
+            (false, None) if !call.body.is_empty() && !is_document(call.body) => file(call.body)?,
+            _ => {
+                let request: PutConfigRequest = input::json(call.body)?;
+                condition = condition.and(request.expected_version.value())?;
+                document(request.value, request.content_type, request.encoding)?
+            }
+        };
+        self.configure(path, "put-config", Change::Put(content), condition, call).await
+    }
+
+    pub(crate) async fn delete_config(&self, path: Name, request: DeleteConfigRequest, call: &Call<'_>) -> CallResult {
+        let condition = Condition::of(call, request.expected_version.value())?;
+        self.configure(path, "delete-config", Change::Delete, condition, call).await
+    }
+
+    pub(crate) async fn rollback_config(
+        &self,
+        path: Name,
+        request: RollbackConfigRequest,
+        call: &Call<'_>,
+    ) -> CallResult {
+        let condition = Condition::of(call, request.expected_version.value())?;
+        self.configure(path, "rollback-config", Change::Rollback { to: request.version.0 }, condition, call).await
+    }
+
+    async fn configure(
+        &self,
+        path: Name,
+        op: &str,
+        change: Change,
+        condition: Condition,
+        call: &Call<'_>,
+    ) -> CallResult {
+        let is_put = matches!(change, Change::Put(_));
+        let bytes = if let Change::Put(content) = &change { content.value.len() } else { 0 };
+        // The stored versions are needed for a condition that allows several versions, and to find out whether the
+        // value is new.
+        let only = condition.only();
+        let before = match only {
+            None if is_put || condition.is_some() => self.stored_versions(&path, call).await?,
+            _ => Vec::new(),
+        };
+        let expected = match only {
+            None if condition.is_some() => Some(condition.check(live(before.first()), &change)?),
+            only => only,
+        };
+        let _slot = self.reserve_write(bytes, call.left_to_begin()).await?;
+        let (done, replaced) = self.change(&path, op, change, expected, &condition, call).await?;
+        // In a retry, the result is older than the current version.
+        let replaced = replaced.unwrap_or_else(|| live(before.iter().find(|view| view.version < done.version)));
+        let document = ConfiguredDoc::new(&path, &done);
+        let reply = match is_put && replaced == Version(0) {
+            true => Reply::created(&document, format!("{PREFIX}/config/{}", segment(&path)))?,
+            false => Reply::ok(&document)?,
+        };
+        Ok(reply.tagged(done.version))
+    }
+
+    /// The stored versions of a path, newest first.
+    async fn stored_versions(&self, path: &Name, call: &Call<'_>) -> Result<Vec<ConfigView>, Problem> {
+        let query = Query::Versions { key: Key::config(path.clone()) };
+        match self.backend().read(query, call.left_to_begin()).await? {
+            Answer::Versions(versions) => Ok(versions),
+            _ => Err(Problem::unexpected_answer()),
+        }
+    }
+
+    /// Changes a path that has the expected version. If another client was faster, it tries again while the condition
+    /// holds. Also returns the version that was replaced, if one was expected.
+    async fn change(
+        &self,
+        path: &Name,
+        op: &str,
+        change: Change,
+        mut expected: Option<Version>,
+        condition: &Condition,
+        call: &Call<'_>,
+    ) -> Result<(Configured, Option<Version>), Problem> {
+        let mut attempt = 0_u64;
+        loop {
+            // A shard stores the refusal of a request, too, so each attempt needs a request id of its own. A retry
+            // computes the same ids.
+            let (number, content) = (attempt.to_be_bytes(), (&change, condition));
+            let about = [path.as_str().as_bytes(), &number];
+            let about = &about[..if attempt == 0 { 1 } else { 2 }];
+            let request = call.request(op, about, &content).unwrap_or_else(|| self.backend().random_key());
+            let ask = Configure { request, key: Key::config(path.clone()), change: change.clone(), expected };
+            match self.backend().write(Command::Configure(ask), call.left()).await? {
+                Outcome::Configured(done) => return Ok((done, expected)),
+                Outcome::VersionMismatch { current } => expected = Some(condition.check(current, &change)?),
+                Outcome::NoConfig => {
+                    let to = if let Change::Rollback { to } = change { Some(to) } else { None };
+                    return Err(no_value(to).with("success", false));
+                }
+                other => return Err(outcome::refusal(other)),
+            }
+            attempt += 1;
+        }
+    }
+}
+
+/// The current version of a path; 0 if it has no value.
+fn live(last: Option<&ConfigView>) -> Version {
+    last.filter(|last| !last.deleted).map_or(Version(0), |last| last.version)
+}
+
+/// Whether a body without a content type is a document with a value. `curl -T` sends files without a type.
+fn is_document(body: &[u8]) -> bool {
+    Object::json(&input::in_utf8(body)).is_ok_and(|object| object.has("value") || object.has("contentType"))
+}
+
+/// The response to a read of one value.
+fn value(found: Option<ConfigView>, version: Option<Version>, raw: bool, call: &Call<'_>) -> CallResult {
+    let Some(found) = found.filter(|found| !found.deleted) else { return Err(no_value(version)) };
+    let conditions = HeaderConditions::of_read(call.headers);
+    if !conditions.are_met(found.version) {
+        return Err(mismatch(Code::PreconditionFailed, found.version));
+    }
+    if conditions.is_known(found.version) {
+        return Ok(Reply::not_modified(found.version));
+    }
+    if raw {
+        let value = found.value.as_deref().unwrap_or_default();
+        return Ok(Reply::value(value.to_vec(), found.content_type).tagged(found.version));
+    }
+    let reply = Reply::ok(&ConfigDoc::new(&found))?;
+    Ok(reply.tagged(found.version))
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = ConfigHistory)]
+pub(crate) struct History<'a> {
+    #[schema(value_type = types::Name)]
+    path: &'a Name,
+    /// Newest first.
+    versions: Vec<VersionDoc<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = ConfigList)]
+pub(crate) struct Listing<'a> {
+    configs: Vec<ListedConfigDoc<'a>>,
+    /// Pass this as `after` to get the next page. Null on the last page.
+    #[schema(required, value_type = Option<types::Name>)]
+    next: Option<&'a Name>,
+    /// Watch from this token to get all later changes. Absent in stale pages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = types::WatchToken)]
+    token: Option<Text<WatchToken>>,
+}

@@ -1,0 +1,58 @@
+//! The history and the forecast of locks, and the most contended ones.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde::Deserialize;
+use utoipa::ToSchema;
+use wardlock_protocol::{Answer, Key, Query, Trail, WallMs, limits};
+
+use super::page_size;
+use crate::api::{
+    Api, Backend, Call, CallResult, Problem, Reply,
+    consistency::{Age, Consistency},
+    documents::history::{History, HotLocks},
+    types::{self, Optional},
+};
+
+pub(crate) mod spec;
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct ListHotLocksRequest {
+    /// The order; by default `waits`.
+    by: Option<types::HotLockOrder>,
+    limit: Option<types::Limit>,
+}
+
+impl<B: Backend> Api<B> {
+    /// One lock or election, and the last `limit` grants of it that ended.
+    pub(crate) async fn trail(
+        &self,
+        key: Key,
+        limit: usize,
+        consistency: Consistency,
+        timeout: Duration,
+    ) -> Result<(Trail, Age), Problem> {
+        match self.ask(Query::Trail { key, limit: limit as u32 }, consistency, timeout).await? {
+            (Answer::Trail(trail), age) => Ok((*trail, age)),
+            _ => Err(Problem::unexpected_answer()),
+        }
+    }
+
+    /// The current and earlier holders of a lock, or leaders of an election. An empty history is no error.
+    pub(crate) async fn history(&self, key: Key, consistency: Consistency, timeout: Duration) -> CallResult {
+        let (trail, age) = self.trail(key.clone(), limits::ENDS_PER_LOCK, consistency, timeout).await?;
+        age.on(Reply::ok(&History::new(&key.name, &trail)))
+    }
+
+    pub(crate) async fn list_hot_locks(&self, request: ListHotLocksRequest, call: &Call<'_>) -> CallResult {
+        let (by, limit) = (request.by.value().unwrap_or_default(), page_size(request.limit));
+        Reply::ok(&HotLocks::new(by, &self.backend().hottest(by, limit, call.timeout).await?))
+    }
+}
+
+/// The wall time, from which forecasts are made.
+pub(crate) fn now() -> WallMs {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    WallMs(u64::try_from(since.as_millis()).unwrap_or_default())
+}

@@ -1,0 +1,302 @@
+//! Locks: acquire, renew, release, break, show and list.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use wardlock_protocol::{Acquire, Answer, Command, Key, Kind, Mode, Name, Object, Outcome, Query, TreeMode};
+
+use super::{history, page_end, page_size, trees::in_tree};
+use crate::{
+    Error,
+    api::{
+        Api, Backend, Call, CallResult, Code, Problem, Reply,
+        consistency::Consistency,
+        documents::{
+            common::{CANCELLED, SUCCESS, Text},
+            locks::{Granted, HolderDoc, LockDoc, LockNow, blocked_members},
+        },
+        outcome,
+        types::{self, Optional},
+    },
+    client::WatchToken,
+};
+
+pub(crate) mod spec;
+
+/// A request for a lock.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct AcquireLockRequest {
+    /// The session that will hold the lock.
+    session_id: types::SessionId,
+    /// By default `exclusive`, or `semaphore` if there are `permits`.
+    mode: Option<types::Mode>,
+    permits: Option<types::Permits>,
+    /// The lock is part of a hierarchy: locks above and below it can conflict. Its name is `{tag}` or
+    /// `{tag}/part/part…`.
+    hierarchy: Option<bool>,
+    /// The lease of the lock itself. Without it, the lock lasts as long as its session.
+    timeout: Option<types::Lease>,
+    wait: Option<types::Wait>,
+    priority: Option<types::Priority>,
+    lock_delay: Option<types::LockDelay>,
+    metadata: Option<types::Metadata>,
+    seq: Option<types::Seq>,
+    low: Option<types::LowestSeq>,
+    cancel: Option<types::Cancel>,
+}
+
+/// The grant to release.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct ReleaseLockRequest {
+    lock_id: types::LockId,
+    seq: Option<types::Seq>,
+    low: Option<types::LowestSeq>,
+}
+
+/// The lease to extend.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct RenewLockRequest {
+    lock_id: types::LockId,
+    /// The new lease, from now on. By default it is as long as before; a lock without a lease stays without one.
+    timeout: Option<types::Lease>,
+    seq: Option<types::Seq>,
+    low: Option<types::LowestSeq>,
+}
+
+/// The reason for breaking a lock.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct BreakLockRequest {
+    /// A note for other operators. It is stored in the lock's history.
+    reason: types::Label,
+    /// Breaks only this grant. By default all current holders lose the lock.
+    lock_id: Option<types::LockId>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct GetLockRequest {
+    /// Shows the earlier holders, with times and reasons.
+    history: Option<bool>,
+    consistency: Option<types::Consistency>,
+    max_age: Option<types::MaxAge>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct ListLocksRequest {
+    /// Only names with this prefix.
+    prefix: Option<types::Prefix>,
+    /// `true`: only locks with a holder. `false`: only locks with waiters.
+    held: Option<bool>,
+    /// Only locks that this session holds or waits for.
+    session: Option<types::SessionId>,
+    after: Option<types::PageCursor>,
+    limit: Option<types::Limit>,
+    consistency: Option<types::Consistency>,
+    max_age: Option<types::MaxAge>,
+}
+
+impl<B: Backend> Api<B> {
+    pub(crate) async fn acquire_lock(&self, name: Name, request: AcquireLockRequest, call: &Call<'_>) -> CallResult {
+        let (session, lease) = (request.session_id.0, request.timeout.value());
+        let mode = lock_mode(request.mode.value(), request.permits, request.hierarchy)?;
+        let wait = request.wait.value().unwrap_or_default();
+        let priority = request.priority.value().unwrap_or_default();
+        let lock_delay = request.lock_delay.value().unwrap_or_default();
+        let metadata = request.metadata.value().unwrap_or_default();
+        let call = &call.numbered(request.seq, request.low)?;
+        let cancels = call.check_wait(wait, request.cancel)?;
+        in_tree(&name, mode)?;
+        let content = (mode, lease, wait, priority, lock_delay, &metadata);
+        let request = self.request_id(call, "acquire", session, &name, &content);
+        let key = Key::lock(name);
+        let acquire = Acquire { session, request, key, mode, lease, wait, priority, lock_delay, metadata, value: None };
+        if cancels {
+            return self.cancel_acquire(acquire, call.timeout).await;
+        }
+        match self.write_acquire(acquire, call).await? {
+            Outcome::Granted(grant) => Reply::ok(&Granted::from(&grant)),
+            other => Err(outcome::refusal(other)),
+        }
+    }
+
+    pub(crate) async fn release_lock(&self, name: Name, request: ReleaseLockRequest, call: &Call<'_>) -> CallResult {
+        let lock_id = request.lock_id.0;
+        let call = &call.numbered(request.seq, request.low)?;
+        let request = self.request_id(call, "release", lock_id.session, &name, &lock_id);
+        let command = Command::Release { request, key: Key::lock(name), lock_id };
+        match self.backend().write(command, call.timeout).await? {
+            Outcome::Released => Reply::ok(&SUCCESS),
+            other => Err(outcome::refusal(other)),
+        }
+    }
+
+    pub(crate) async fn renew_lock(&self, name: Name, request: RenewLockRequest, call: &Call<'_>) -> CallResult {
+        let (lock_id, lease) = (request.lock_id.0, request.timeout.value());
+        let call = &call.numbered(request.seq, request.low)?;
+        let request = self.request_id(call, "renew", lock_id.session, &name, &(lock_id, lease));
+        let command = Command::Renew { request, key: Key::lock(name), lock_id, lease };
+        match self.backend().write(command, call.timeout).await? {
+            Outcome::Renewed(grant) => Reply::ok(&Granted::from(&grant)),
+            other => Err(outcome::refusal(other)),
+        }
+    }
+
+    pub(crate) async fn break_lock(&self, name: Name, request: BreakLockRequest, call: &Call<'_>) -> CallResult {
+        let (key, reason) = (Key::lock(name.clone()), request.reason.0);
+        let command = match request.lock_id.value() {
+            Some(lock_id) => Command::BreakGrant { key, lock_id, reason },
+            None => Command::Break { key, reason },
+        };
+        match self.backend().write(command, call.timeout).await? {
+            Outcome::Broken(grants) if grants.is_empty() => Err(not_held(&name)),
+            Outcome::Held(by) => {
+                let detail = "this grant has ended, and other sessions hold the lock now; nothing was changed";
+                Err(outcome::refused(Code::Held, detail).with_all(blocked_members(&by)))
+            }
+            Outcome::Broken(grants) => {
+                Reply::ok(&Broken { success: true, broken: grants.iter().map(HolderDoc::from).collect() })
+            }
+            other => Err(outcome::refusal(other)),
+        }
+    }
+
+    pub(crate) async fn get_lock(&self, name: Name, request: GetLockRequest, call: &Call<'_>) -> CallResult {
+        let consistency = Consistency::of(request.consistency, request.max_age)?;
+        if request.history == Some(true) {
+            // This is the most frequent call, so its future stays small.
+            return Box::pin(self.history(Key::lock(name), consistency, call.timeout)).await;
+        }
+        let (trail, age) = self.trail(Key::lock(name.clone()), 0, consistency, call.timeout).await?;
+        age.on(match &trail.object {
+            Some(object) => Reply::ok(&LockNow::new(object, &trail, history::now())),
+            None => Err(not_held(&name)),
+        })
+    }
+
+    pub(crate) async fn list_locks(&self, request: ListLocksRequest, call: &Call<'_>) -> CallResult {
+        let consistency = Consistency::of(request.consistency, request.max_age)?;
+        let (prefix, session) = (request.prefix.value().unwrap_or_default(), request.session.value());
+        let (after, limit) = (request.after.value(), page_size(request.limit));
+        let query = Query::List { kind: Kind::Lock, prefix, held: request.held, session, after, limit };
+        let (Answer::List(objects), age, token) = self.ask_list(query, consistency, call.timeout).await? else {
+            return Err(Problem::unexpected_answer());
+        };
+        let next = page_end(&objects, limit).map(|last| &last.key.name);
+        age.on(Reply::ok(&Locks { locks: objects.iter().map(LockDoc::from).collect(), next, token }))
+    }
+
+    /// Cancels the acquire if its client disconnects or gets `outcome-unknown`. With a `seq` or an `Idempotency-Key` it
+    /// stays queued, because a retry may fetch the result from any gateway.
+    pub(crate) async fn write_acquire(&self, acquire: Acquire, call: &Call<'_>) -> Result<Outcome, Problem> {
+        let timeout = call.timeout + Duration::from_millis(acquire.wait.0);
+        let cancel = (!call.may_be_retried()).then(|| {
+            let acquire = acquire.clone();
+            move || self.backend().cancel_acquire(acquire)
+        });
+        self.write_or_cancel(Command::Acquire(acquire), timeout, cancel).await
+    }
+
+    /// Takes an acquire out of the queue, or releases its grant. If it has not arrived yet, it will never be granted.
+    pub(crate) async fn cancel_acquire(&self, acquire: Acquire, timeout: Duration) -> CallResult {
+        match self.backend().cancel_acquire_now(acquire, timeout).await? {
+            refused @ (Outcome::KeyReused | Outcome::Closing | Outcome::Ended | Outcome::UnknownSession) => {
+                Err(outcome::refusal(refused))
+            }
+            _ => Reply::ok(&CANCELLED),
+        }
+    }
+
+    /// Writes a command that may wait in a queue. Calls `cancel` if the client disconnects, or if the outcome stays
+    /// unknown.
+    pub(crate) async fn write_or_cancel(
+        &self,
+        command: Command,
+        timeout: Duration,
+        cancel: Option<impl FnOnce() + Send>,
+    ) -> Result<Outcome, Problem> {
+        let mut cancel = CancelOnDrop(cancel);
+        let answer = self.backend().write(command, timeout).await;
+        if !matches!(answer, Ok(Outcome::Queued { .. }) | Err(Error::OutcomeUnknown)) {
+            cancel.0 = None;
+        }
+        Ok(answer?)
+    }
+
+    /// One lock or election, if it is in use.
+    pub(crate) async fn object(&self, key: Key, timeout: Duration) -> Result<Option<Object>, Problem> {
+        match self.backend().read(Query::Object { key }, timeout).await? {
+            Answer::Object(object) => Ok(object),
+            _ => Err(Problem::unexpected_answer()),
+        }
+    }
+}
+
+/// Cancels a request when it is dropped, as all of a call is when its client disconnects.
+struct CancelOnDrop<F: FnOnce()>(Option<F>);
+
+impl<F: FnOnce()> Drop for CancelOnDrop<F> {
+    fn drop(&mut self) {
+        if let Some(cancel) = self.0.take() {
+            cancel();
+        }
+    }
+}
+
+/// Combines the fields `mode`, `permits` and `hierarchy`. An intent mode implies a hierarchy, and permits a
+/// semaphore.
+pub(crate) fn lock_mode(
+    mode: Option<Mode>,
+    permits: Option<types::Permits>,
+    hierarchy: Option<bool>,
+) -> Result<Mode, Problem> {
+    let mode = match (mode, hierarchy) {
+        (None | Some(Mode::Exclusive), Some(true)) => Some(Mode::Tree(TreeMode::Exclusive)),
+        (Some(Mode::Shared), Some(true)) => Some(Mode::Tree(TreeMode::Shared)),
+        (Some(Mode::Semaphore { .. }), Some(true)) => {
+            return Err(Problem::field("mode", "in a hierarchy, mode cannot be \"semaphore\""));
+        }
+        (mode, _) => mode,
+    };
+    match (mode, permits.value()) {
+        (Some(Mode::Tree(_)), Some(_)) => Err(Problem::field("permits", "a lock of a hierarchy has no permits")),
+        (Some(Mode::Tree(_)), None) if hierarchy == Some(false) => {
+            Err(Problem::field("hierarchy", "only locks of a hierarchy have this mode"))
+        }
+        (None | Some(Mode::Semaphore { .. }), Some(permits)) => Ok(Mode::Semaphore { permits }),
+        (Some(Mode::Semaphore { .. }), None) => Err(Problem::missing_field("permits")),
+        (Some(_), Some(_)) => {
+            Err(Problem::field("permits", "only a semaphore has permits: leave out mode, or set it to \"semaphore\""))
+        }
+        (mode, None) => Ok(mode.unwrap_or(Mode::Exclusive)),
+    }
+}
+
+fn not_held(name: &Name) -> Problem {
+    Code::LockFree.because(format!("lock {:?} is not held", name.as_str()))
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = BreakLockResponse)]
+pub(crate) struct Broken<'a> {
+    success: bool,
+    broken: Vec<HolderDoc<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = LockList)]
+pub(crate) struct Locks<'a> {
+    locks: Vec<LockDoc<'a>>,
+    /// Pass this as `after` to get the next page. Null on the last page.
+    #[schema(required, value_type = Option<types::Name>)]
+    next: Option<&'a Name>,
+    /// Watch from this token to get all later changes. Absent in stale pages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = types::WatchToken)]
+    token: Option<Text<WatchToken>>,
+}

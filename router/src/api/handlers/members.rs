@@ -1,0 +1,101 @@
+//! Membership changes. Each call responds once it is logged, with the state of all changes.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use utoipa::ToSchema;
+use wardlock_placement::{GroupId, NodeId, NodeState, Order};
+
+use super::cluster::unknown_shard;
+use crate::{
+    api::{
+        Api, Backend, Call, CallResult, Code, Problem, Reply,
+        documents::moves::MovesDoc,
+        input::EmptyRequest,
+        types::{self, Optional},
+    },
+    client::AdminError,
+};
+
+pub(crate) mod spec;
+
+/// The removal of a node.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct RemoveNodeRequest {
+    /// The node that should take its replicas. Without it, they are spread over the others.
+    with: Option<types::NodeId>,
+}
+
+/// The two nodes of a move.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct MoveReplicaRequest {
+    /// A node with a replica of the shard.
+    from: types::NodeId,
+    /// A node without one.
+    to: types::NodeId,
+}
+
+/// The size of the shards.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct SetReplicaCountRequest {
+    replicas: types::ReplicaCount,
+}
+
+impl<B: Backend> Api<B> {
+    pub(crate) async fn list_moves(&self, _: EmptyRequest, call: &Call<'_>) -> CallResult {
+        self.members(None, call.timeout).await
+    }
+
+    pub(crate) async fn drain_node(&self, node: NodeId, _: EmptyRequest, call: &Call<'_>) -> CallResult {
+        self.set_state(node, NodeState::Draining, call).await
+    }
+
+    pub(crate) async fn activate_node(&self, node: NodeId, _: EmptyRequest, call: &Call<'_>) -> CallResult {
+        self.set_state(node, NodeState::Active, call).await
+    }
+
+    pub(crate) async fn remove_node(&self, node: NodeId, request: RemoveNodeRequest, call: &Call<'_>) -> CallResult {
+        self.set_state(node, NodeState::Leaving { successor: request.with.value() }, call).await
+    }
+
+    async fn set_state(&self, node: NodeId, state: NodeState, call: &Call<'_>) -> CallResult {
+        let map = self.backend().map();
+        let answer = self.members(Some(Order::SetState { node, state }), call.timeout).await;
+        // The cluster is asked all the same, because this map may be too old for a node that has just joined.
+        match answer {
+            Err(refused) if matches!(refused.status().as_u16(), 401 | 403) => Err(refused),
+            Err(_) if !map.nodes.contains_key(&node) && !map.roster.removed.contains(&node) => {
+                Err(Code::UnknownNode.because("see /cluster/nodes for all nodes"))
+            }
+            answer => answer,
+        }
+    }
+
+    pub(crate) async fn move_replica(
+        &self,
+        group: GroupId,
+        request: MoveReplicaRequest,
+        call: &Call<'_>,
+    ) -> CallResult {
+        if !self.backend().map().groups.contains_key(&group) {
+            return Err(unknown_shard());
+        }
+        self.members(Some(Order::Move { group, from: request.from.0, to: request.to.0 }), call.timeout).await
+    }
+
+    pub(crate) async fn set_replica_count(&self, request: SetReplicaCountRequest, call: &Call<'_>) -> CallResult {
+        self.members(Some(Order::Aim { replicas: request.replicas.0 }), call.timeout).await
+    }
+
+    async fn members(&self, order: Option<Order>, timeout: Duration) -> CallResult {
+        match self.backend().members(order, timeout).await {
+            Ok(progress) => Reply::ok(&MovesDoc::from(&progress)),
+            Err(AdminError::Declined(why)) => Err(Code::Declined.because(why)),
+            Err(AdminError::Call(error)) => Err(error.into()),
+            Err(other) => Err(Problem::internal(other.to_string())),
+        }
+    }
+}

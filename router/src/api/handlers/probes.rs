@@ -1,0 +1,50 @@
+//! Liveness, readiness, metrics and the OpenAPI document. They ignore their query, to which monitors add parameters.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::api::{Api, Backend, Call, CallResult, Code, FULL, Reply, openapi};
+
+pub(crate) mod spec;
+
+impl<B: Backend> Api<B> {
+    pub(crate) async fn get_liveness(&self, _: &Call<'_>) -> CallResult {
+        self.liveness()
+    }
+
+    pub(crate) async fn get_readiness(&self, _: &Call<'_>) -> CallResult {
+        self.readiness()
+    }
+
+    pub(crate) async fn get_metrics(&self, _: &Call<'_>) -> CallResult {
+        self.check_reads_cluster().await.map(|()| self.metrics())
+    }
+
+    pub(crate) async fn get_open_api(&self, _: &Call<'_>) -> CallResult {
+        Ok(Reply::raw_json(openapi::document().to_vec()))
+    }
+
+    pub(crate) fn liveness(&self) -> CallResult {
+        Reply::ok(&Health { status: "alive" })
+    }
+
+    pub(crate) fn readiness(&self) -> CallResult {
+        let ready = match () {
+            () if self.stopping().is_cancelled() => Err("the process is stopping".to_owned()),
+            () if self.is_full() => Err(FULL.to_owned()),
+            () => (self.info().ready)(),
+        };
+        ready.map_err(|why| Code::NotReady.because(why))?;
+        Reply::ok(&Health { status: "ready" })
+    }
+
+    /// The metrics, whoever asks.
+    pub(crate) fn metrics(&self) -> Reply {
+        Reply::metrics((self.info().metrics)())
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct Health {
+    status: &'static str,
+}

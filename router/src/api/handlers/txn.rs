@@ -1,0 +1,169 @@
+//! `POST /txn`: compares, then reads and writes, all or nothing.
+//!
+//! A comparison is about a path of the configuration (`version`, `exists` or `value`), or about the holder of a lock or
+//! an election (`lockId` or `fencingToken`). If all comparisons hold, the operations in `success` run, otherwise those
+//! in `failure`. Values are in JSON, as in the calls for the configuration.
+
+use serde::Deserialize;
+use utoipa::ToSchema;
+use wardlock_protocol::{Act, Compare, Key, Kind, Outcome, Step, Test, Txn, limits};
+
+use super::config::value;
+use crate::{
+    api::{
+        Api, Backend, Call, CallResult, Code, Problem, Reply,
+        documents::txn::{OperationType, TxnDoc},
+        input, outcome,
+        types::{self, Optional, rules::list},
+    },
+    client::TxnError,
+};
+
+pub(crate) mod spec;
+
+/// Maximum size of a body: the transaction, and the JSON around them.
+pub(crate) const BODY_BYTES: usize = limits::TXN_BYTES + (64 << 10);
+/// The permits that a transaction needs of those for configuration values in memory.
+pub(crate) const VALUES: u32 = 4;
+
+/// Compares, then reads and writes. At most 128 comparisons and operations, and 4 MiB, in all.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct TransactionRequest {
+    /// If all comparisons hold, `success` runs, otherwise `failure`.
+    compare: Option<Comparisons>,
+    /// Each path at most once.
+    success: Option<Operations>,
+    /// Each path at most once.
+    failure: Option<Operations>,
+}
+
+/// A comparison. It has one of `path`, `lock` and `election`: a path with `version`, `exists` or `value`, a lock or an
+/// election with `lockId` or `fencingToken`.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct Comparison {
+    path: Option<types::Name>,
+    lock: Option<types::Name>,
+    election: Option<types::Name>,
+    /// 0 if the path must have no value.
+    version: Option<types::Version>,
+    exists: Option<bool>,
+    /// The value, as in the call that sets it.
+    value: Option<types::Json>,
+    content_type: Option<types::Label>,
+    encoding: Option<types::Encoding>,
+    lock_id: Option<types::LockId>,
+    fencing_token: Option<types::FencingToken>,
+}
+
+/// An operation on a path.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct Operation {
+    path: types::Name,
+    op: OperationType,
+    /// For `put`: the value, as in the call that sets it.
+    value: Option<types::Json>,
+    content_type: Option<types::Label>,
+    encoding: Option<types::Encoding>,
+}
+
+types::lists! {
+    /// The comparisons of a transaction.
+    Comparisons(Comparison) = list(0, limits::TXN_STEPS);
+    /// The operations of one branch.
+    Operations(Operation) = list(0, limits::TXN_STEPS);
+}
+
+impl<B: Backend> Api<B> {
+    pub(crate) async fn run_transaction(&self, request: TransactionRequest, call: &Call<'_>) -> CallResult {
+        let txn = transaction(request)?;
+        let request = call.keyed("txn", &[call.body]);
+        self.record_key(call, "txn", &[], &request).await?;
+        let _slot = self.reserve_write(txn.bytes(), call.left_to_begin()).await?;
+        let committed = self.backend().transact(txn.clone(), request, call.left()).await.map_err(refusal)?;
+        Reply::ok(&TxnDoc::new(&txn, &committed))
+    }
+}
+
+pub(crate) fn transaction(request: TransactionRequest) -> Result<Txn, Problem> {
+    let txn = Txn {
+        compare: input::each("compare", request.compare.value().unwrap_or_default(), comparison)?,
+        success: input::each("success", request.success.value().unwrap_or_default(), step)?,
+        failure: input::each("failure", request.failure.value().unwrap_or_default(), step)?,
+    };
+    if txn.count() > limits::TXN_STEPS {
+        let detail = format!("a transaction may have at most {} comparisons and operations in all", limits::TXN_STEPS);
+        return Err(Problem::field("compare", detail));
+    }
+    Ok(txn)
+}
+
+fn comparison(mut item: Comparison) -> Result<Compare, Problem> {
+    let exactly_one = |fields: &str| Code::InvalidField.because(format!("exactly one of {fields} is required"));
+    let key = match (item.path, item.lock, item.election) {
+        (Some(path), None, None) => Key::config(path.0),
+        (None, Some(lock), None) => Key::lock(lock.0),
+        (None, None, Some(election)) => Key::election(election.0),
+        _ => return Err(exactly_one("path, lock, election")),
+    };
+    let test = if key.kind == Kind::Config {
+        match (item.version.take(), item.exists.take(), item.value.take()) {
+            (Some(version), None, None) => Test::Version(version.0),
+            (None, Some(exists), None) => Test::Exists(exists),
+            (None, None, value @ Some(_)) => {
+                Test::Value(value::document(value, item.content_type.take(), item.encoding.take())?.value)
+            }
+            _ => return Err(exactly_one("version, exists, value")),
+        }
+    } else {
+        match (item.lock_id.take(), item.fencing_token.take()) {
+            (Some(lock_id), None) => Test::Grant(lock_id.0),
+            (None, Some(token)) => Test::Token(token.0),
+            _ => return Err(exactly_one("lockId, fencingToken")),
+        }
+    };
+    refuse_unused(&[
+        ("version", item.version.is_some()),
+        ("exists", item.exists.is_some()),
+        ("value", item.value.is_some()),
+        ("contentType", item.content_type.is_some()),
+        ("encoding", item.encoding.is_some()),
+        ("lockId", item.lock_id.is_some()),
+        ("fencingToken", item.fencing_token.is_some()),
+    ])?;
+    Ok(Compare { key, test })
+}
+
+fn step(item: Operation) -> Result<Step, Problem> {
+    let Operation { path, op, value, content_type, encoding } = item;
+    if op != OperationType::Put {
+        refuse_unused(&[
+            ("value", value.is_some()),
+            ("contentType", content_type.is_some()),
+            ("encoding", encoding.is_some()),
+        ])?;
+    }
+    let act = match op {
+        OperationType::Get => Act::Get,
+        OperationType::Put => Act::Put(value::document(value, content_type, encoding)?),
+        OperationType::Delete => Act::Delete,
+    };
+    Ok(Step { key: Key::config(path.0), act })
+}
+
+/// Refuses a field that is present, although it belongs to another kind of item.
+fn refuse_unused(fields: &[(&str, bool)]) -> Result<(), Problem> {
+    fields.iter().find(|(_, is_present)| *is_present).map_or(Ok(()), |(field, _)| Err(Problem::unknown_field(field)))
+}
+
+fn refusal(error: TxnError) -> Problem {
+    match error {
+        TxnError::TooLarge => Problem::too_large("transaction, with all that it reads,", limits::TXN_BYTES),
+        TxnError::Full(limit) => outcome::refusal(Outcome::Limit(limit)),
+        TxnError::Invalid(detail) => Code::Invalid.because(detail),
+        TxnError::Call(error) => error.into(),
+        other => Problem::internal(other.to_string()),
+    }
+}

@@ -1,0 +1,136 @@
+//! The result of a call, before a front sends it or it becomes an item of a batch.
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use http::StatusCode;
+use serde::Serialize;
+use wardlock_protocol::{Name, Version};
+
+use super::{Problem, consistency::Age};
+
+/// The type of a body.
+pub(crate) enum Content {
+    Json,
+    Problem(Problem),
+    Metrics,
+    /// A raw value of the configuration, with the media type that is stored with it.
+    Value(String),
+    /// Server-sent events. The body has the first, and the stream those that follow.
+    Events(BoxStream<'static, Bytes>),
+}
+
+/// The result of a call.
+pub struct Reply {
+    pub(crate) status: StatusCode,
+    pub(crate) body: Vec<u8>,
+    pub(crate) content: Content,
+    pub(crate) location: Option<String>,
+    pub(crate) etag: Option<Version>,
+    /// The maximum age of the data.
+    pub(crate) age: Age,
+}
+
+impl Reply {
+    /// The status, as in HTTP.
+    pub fn status(&self) -> StatusCode {
+        self.status
+    }
+
+    /// The body. It is JSON, except for raw values, metrics and event streams.
+    pub fn body(&self) -> &[u8] {
+        &self.body
+    }
+
+    /// The refusal, if the call has failed. The body has the same as JSON.
+    pub fn problem(&self) -> Option<&Problem> {
+        match &self.content {
+            Content::Problem(problem) => Some(problem),
+            _ => None,
+        }
+    }
+
+    /// The server-sent events that follow the body, if the call is a stream.
+    pub fn into_events(self) -> Option<BoxStream<'static, Bytes>> {
+        match self.content {
+            Content::Events(events) => Some(events),
+            _ => None,
+        }
+    }
+
+    fn new(status: StatusCode, content: Content, body: Vec<u8>) -> Reply {
+        Reply { status, body, content, location: None, etag: None, age: Age::Current }
+    }
+
+    /// 200 with a document.
+    pub(crate) fn ok(document: &impl Serialize) -> Result<Reply, Problem> {
+        Reply::json(StatusCode::OK, document)
+    }
+
+    /// A document.
+    pub(crate) fn json(status: StatusCode, document: &impl Serialize) -> Result<Reply, Problem> {
+        let body = to_json(document).map_err(|e| Problem::internal(e.to_string()))?;
+        Ok(Reply::new(status, Content::Json, body))
+    }
+
+    /// 201 with a document and the path of the new object.
+    pub(crate) fn created(document: &impl Serialize, location: String) -> Result<Reply, Problem> {
+        Ok(Reply { location: Some(location), ..Reply::json(StatusCode::CREATED, document)? })
+    }
+
+    /// 200 with finished JSON.
+    pub(crate) fn raw_json(body: Vec<u8>) -> Reply {
+        Reply::new(StatusCode::OK, Content::Json, body)
+    }
+
+    /// 200 with metrics.
+    pub(crate) fn metrics(text: String) -> Reply {
+        Reply::new(StatusCode::OK, Content::Metrics, text.into_bytes())
+    }
+
+    /// 200 with a raw value.
+    pub(crate) fn value(body: Vec<u8>, media_type: String) -> Reply {
+        Reply::new(StatusCode::OK, Content::Value(media_type), body)
+    }
+
+    /// 200 with a stream of server-sent events.
+    pub(crate) fn events(first: String, rest: BoxStream<'static, Bytes>) -> Reply {
+        Reply::new(StatusCode::OK, Content::Events(rest), first.into_bytes())
+    }
+
+    /// 304: the client has this version.
+    pub(crate) fn not_modified(version: Version) -> Reply {
+        Reply::new(StatusCode::NOT_MODIFIED, Content::Value(String::new()), Vec::new()).tagged(version)
+    }
+
+    /// Sets the `ETag`.
+    pub(crate) fn tagged(self, version: Version) -> Reply {
+        Reply { etag: Some(version), ..self }
+    }
+
+    /// Sets the maximum age of the data.
+    pub(crate) fn aged(self, age: Age) -> Reply {
+        Reply { age, ..self }
+    }
+}
+
+/// Encodes into a buffer that most documents fit, so that it need not grow.
+fn to_json(document: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    let mut body = Vec::with_capacity(1_024);
+    serde_json::to_writer(&mut body, document).map(|()| body)
+}
+
+/// A name as one segment of a path.
+pub(crate) fn segment(name: &Name) -> String {
+    let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~".contains(byte);
+    let bytes = name.as_str().bytes();
+    bytes.map(|byte| if plain(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+}
+
+impl From<Problem> for Reply {
+    fn from(problem: Problem) -> Reply {
+        // Serialization cannot fail: a problem only has strings, numbers and lists of them.
+        let body = to_json(&problem).unwrap_or_default();
+        let age = problem.age();
+        Reply::new(problem.status(), Content::Problem(problem), body).aged(age)
+    }
+}

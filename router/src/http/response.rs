@@ -1,0 +1,85 @@
+//! Writes a reply as an HTTP response.
+
+use std::{convert::Infallible, future::ready};
+
+use axum_core::{body::Body, response::Response};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+
+use crate::api::{Problem, Reply, media_type, reply::Content};
+
+impl From<Reply> for Response {
+    fn from(reply: Reply) -> Response {
+        let Reply { status, mut body, content, location, etag, age } = reply;
+        let mut response = Response::new(());
+        *response.status_mut() = status;
+        let headers = response.headers_mut();
+        let mut events = None;
+        match content {
+            Content::Json => {
+                set_type(headers, "application/json");
+                // The line ends for readers at a terminal.
+                body.push(b'\n');
+            }
+            Content::Problem(problem) => {
+                describe_problem(headers, &problem);
+                body.push(b'\n');
+            }
+            Content::Metrics => set_type(headers, "text/plain; version=0.0.4; charset=utf-8"),
+            Content::Value(stored) => describe_value(headers, status, stored),
+            Content::Events(rest) => {
+                set_type(headers, "text/event-stream");
+                // NGINX would hold events back until its buffer is full.
+                headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+                events = Some(rest);
+            }
+        }
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        if let Some(tag) = etag.and_then(|version| HeaderValue::try_from(format!("\"{version}\"")).ok()) {
+            headers.insert(header::ETAG, tag);
+        }
+        if let Some(age) = age.header() {
+            headers.insert("wardlock-age", age);
+        }
+        if let Some(location) = location.and_then(|path| HeaderValue::try_from(path).ok()) {
+            headers.insert(header::LOCATION, location);
+        }
+        let body = Bytes::from(body);
+        response.map(|()| match events {
+            None => Body::from(body),
+            Some(rest) => Body::from_stream(stream::once(ready(body)).chain(rest).map(Ok::<_, Infallible>)),
+        })
+    }
+}
+
+fn set_type(headers: &mut HeaderMap, media_type: &'static str) {
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
+}
+
+fn describe_problem(headers: &mut HeaderMap, problem: &Problem) {
+    set_type(headers, "application/problem+json");
+    if let Some(after) = problem.retry_after() {
+        let seconds = after.as_secs() + u64::from(after.subsec_nanos() > 0);
+        headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds.max(1)));
+    }
+    if let Some((name, accepted)) = problem.header() {
+        headers.insert(name, HeaderValue::from_static(accepted));
+    }
+}
+
+/// A value comes from another client, so a browser must not run it as a page of the gateway.
+fn describe_value(headers: &mut HeaderMap, status: StatusCode, stored_type: String) {
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+    // A 304 is about the copy that the client has, which keeps its type.
+    if status == StatusCode::NOT_MODIFIED {
+        return;
+    }
+    let stored = HeaderValue::try_from(stored_type).ok().filter(|stored| !stored.is_empty());
+    let stored = stored.unwrap_or(HeaderValue::from_static("application/octet-stream"));
+    if !stored.to_str().is_ok_and(media_type::is_inert) {
+        headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
+    }
+    headers.insert(header::CONTENT_TYPE, stored);
+}

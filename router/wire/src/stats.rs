@@ -1,0 +1,161 @@
+//! Statistics in the memory of a shard's leader: hot locks, and sessions that come close to their end. They are lost
+//! with the leadership and decide nothing.
+
+use serde::{Deserialize, Serialize};
+use wardlock_protocol::{Millis, Name, SessionView, WallMs};
+
+/// Asks for a part of the leader's statistics.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaderQuery {
+    /// The hottest locks of the last minutes, in order.
+    Hottest {
+        /// The measure.
+        by: Heat,
+        /// The most entries.
+        limit: u32,
+    },
+    /// The sessions that came closest to their end in the last minutes, in order.
+    Tightest {
+        /// The most entries.
+        limit: u32,
+    },
+    /// The events that a webhook's target has not accepted yet. The webhook's deliverer answers.
+    Outstanding {
+        /// The webhook.
+        hook: Name,
+    },
+}
+
+/// The measure of a hot lock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Heat {
+    /// The number of recent requests that found it taken.
+    #[default]
+    Waits,
+    /// The time that recent requests waited for it, all together.
+    Waited,
+    /// The number of waiters now.
+    Waiters,
+}
+
+impl Heat {
+    /// Every value.
+    pub const ALL: [Heat; 3] = [Heat::Waits, Heat::Waited, Heat::Waiters];
+
+    /// The name in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Heat::Waits => "waits",
+            Heat::Waited => "waited",
+            Heat::Waiters => "waiters",
+        }
+    }
+}
+
+/// The answer to a [`LeaderQuery`] of the same name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaderAnswer {
+    /// The hottest first.
+    Hottest(Hottest),
+    /// The closest first.
+    Tightest(Vec<Tight>),
+    /// `None` if this node does not deliver for the webhook.
+    Outstanding(Option<Outstanding>),
+}
+
+/// The hottest locks of one or several shards.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hottest {
+    /// The locks, the hottest first.
+    pub locks: Vec<HotLock>,
+    /// The longest time that the counts cover.
+    pub over: Millis,
+}
+
+/// A hot lock.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HotLock {
+    /// The lock.
+    pub name: Name,
+    /// The number of recent requests that found it taken. With many names it is an estimate: never too low for a listed
+    /// lock, and seldom too high.
+    pub waits: u64,
+    /// The time that recent requests waited for it, all together, without the present waiters.
+    pub waited: Millis,
+    /// The number of waiters now.
+    pub waiters: u32,
+}
+
+impl HotLock {
+    /// The lock's heat by a measure.
+    pub fn heat(&self, by: Heat) -> u64 {
+        match by {
+            Heat::Waits => self.waits,
+            Heat::Waited => self.waited.0,
+            Heat::Waiters => self.waiters.into(),
+        }
+    }
+}
+
+/// The keep-alives of a session, as its home's leader remembers them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pulse {
+    /// The time of the last one.
+    pub last: Option<WallMs>,
+    /// The longest recent silence that ended with a keep-alive. At the TTL the session would have ended.
+    pub silence: Option<Millis>,
+    /// The length of the present silence.
+    pub silent: Option<Millis>,
+}
+
+impl Pulse {
+    /// The longest recent silence, including the present one.
+    pub fn longest(&self) -> Option<Millis> {
+        self.silence.max(self.silent)
+    }
+}
+
+/// A session with its recent silence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tight {
+    /// The session.
+    pub session: SessionView,
+    /// The record of its keep-alives.
+    pub pulse: Pulse,
+}
+
+impl Tight {
+    /// The rest of its TTL after its longest silence, in thousandths of the TTL.
+    pub fn margin(&self) -> u64 {
+        let ttl = self.session.ttl.0.max(1);
+        ttl.saturating_sub(self.pulse.longest().unwrap_or_default().0) * 1_000 / ttl
+    }
+}
+
+/// Events that are read for a webhook, but neither delivered nor dead.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outstanding {
+    /// Their number.
+    pub events: u64,
+    /// The number of names that they concern.
+    pub names: u32,
+    /// The wall time of the oldest one.
+    pub oldest: Option<WallMs>,
+    /// The error of the last failed attempt.
+    pub error: Option<String>,
+    /// The wall time of the next attempt after a failure.
+    pub next: Option<WallMs>,
+}
+
+/// The state of a node's machine. It decides nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vitals {
+    /// Its wall clock at the time of the answer.
+    pub clock: WallMs,
+    /// The free bytes on the disk of its data.
+    pub disk_free: Option<u64>,
+    /// The number of free bytes below which it refuses commands that grow the state.
+    pub disk_low: Option<u64>,
+    /// The time when its certificate expires, in Unix time.
+    pub certificate_ends: Option<u64>,
+}
