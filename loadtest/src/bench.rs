@@ -1,7 +1,7 @@
 //! Measures a cluster under load, once or several times with the same sessions.
 //!
 //! [`Bench::connect`] connects, opens the sessions and keeps them alive. [`Bench::measure`] loads the cluster for a
-//! while, and returns a report. [`Bench::close`] closes the sessions. The [safety check](crate::checks::online) covers
+//! while, and returns a report. [`Bench::close`] closes the sessions. The [safety check](crate::verify::checks::online) covers
 //! all measurements of a bench.
 //!
 //! # Promises
@@ -19,11 +19,13 @@ mod pace;
 mod pool;
 mod progress;
 mod recorder;
+pub(crate) mod run;
 mod sessions;
 mod shards;
 mod summary;
 #[cfg(test)]
 mod tests;
+pub(crate) mod workload;
 
 use std::{
     sync::{Arc, Mutex},
@@ -46,11 +48,10 @@ use self::{
     shards::Shards,
 };
 use crate::{
+    bench::{run::RunArgs, workload::ResolvedWorkload},
+    drivers::{Failure, TIMEOUT, Target},
     proc,
     report::Report,
-    run::RunArgs,
-    target::{Failure, TIMEOUT, Target},
-    workload::ResolvedWorkload,
 };
 
 /// Receives every operation. It runs on the generator's thread, so it must be quick.

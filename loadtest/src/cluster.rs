@@ -30,6 +30,8 @@ mod mistakes;
 pub(crate) mod net;
 mod node;
 pub(crate) mod outage;
+#[cfg(feature = "peers")]
+pub(crate) mod peers;
 mod program;
 pub(crate) mod quota;
 
@@ -63,7 +65,7 @@ pub(crate) use self::{
     fault::FaultKind,
     isolated::{NotIsolated, Setup},
 };
-use crate::{target::TargetArgs, workload::FastRng};
+use crate::{bench::workload::FastRng, drivers::TargetArgs};
 
 /// How long `wardlock dev` may take to be ready. It gives up earlier by itself.
 const READY: Duration = Duration::from_secs(90);

@@ -2,39 +2,39 @@
 //!
 //! Each command is a module with its arguments and a function that runs it. All of them run on one thread, because the
 //! load generator shares a machine with the cluster.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`bench`](mod@bench) | generates one load and measures it: `run` |
+//! | [`drivers`] | speaks the protocol of each system under load |
+//! | [`cluster`] | starts real processes, and injects faults |
+//! | [`capacity`] | finds the limits of a cluster, and sizes one: `ramp`, `sweep`, `plan` |
+//! | [`report`] | holds, prints, plots and compares results: `report`, `compare` |
+//! | [`verify`] | checks guarantees: `chaos` and the other scenarios |
 
 mod bench;
-mod checks;
+mod capacity;
 mod cluster;
-mod compare;
-#[cfg(test)]
-mod fixture;
-mod page;
-#[cfg(feature = "peers")]
-mod peers;
-mod plan;
+mod drivers;
 mod proc;
 mod progress;
-mod ramp;
-mod reference;
 mod report;
-mod report_files;
-mod run;
-mod scenarios;
-mod stats;
-mod sweep;
-mod sweep_file;
-mod table;
-mod target;
-mod workload;
+mod verify;
 
 use std::process::ExitCode;
 
 use clap::Parser;
 
-use self::scenarios::{
-    bank, chaos, config, deadlocks, elastic, elections, faults, fleet, services, sets, top, watch, watch_through,
-    webhooks,
+#[cfg(feature = "peers")]
+use self::cluster::peers;
+use self::{
+    bench::run,
+    capacity::{plan, ramp, sweep},
+    report::{compare, page},
+    verify::scenarios::{
+        bank, chaos, config, deadlocks, elastic, elections, faults, fleet, services, sets, top, watch, watch_through,
+        webhooks,
+    },
 };
 
 /// The generator allocates for hundreds of thousands of requests and answers a second.

@@ -1,13 +1,21 @@
 //! The report of a run, for people, programs, plots and comparisons.
 //!
 //! `run --json` writes a [`Report`], `compare` and `plan` read it, and the page of plots is made from it. This module
-//! holds only data and measures nothing.
+//! and those below it measure nothing.
 //!
 //! # Promises
 //! 1. Latencies are in milliseconds. `latency_ms` counts from the time at which an operation was *due*, and
 //!    `service_ms` from the time of sending. In a closed loop both are equal.
 //! 2. A value that could not be measured is `null`, never zero.
 //! 3. A report with another [`SCHEMA`] is refused, with both numbers in the error.
+
+pub(crate) mod compare;
+pub(crate) mod files;
+#[cfg(test)]
+pub(crate) mod fixture;
+pub(crate) mod page;
+pub(crate) mod stats;
+pub(crate) mod table;
 
 use std::collections::BTreeMap;
 

@@ -14,7 +14,7 @@ use super::{
     pool::Pool,
     recorder::Times,
 };
-use crate::target::{Failure, Target};
+use crate::drivers::{Failure, Target};
 
 /// How long a client of a closed loop waits after a failure.
 const REST: Duration = Duration::from_millis(10);

@@ -12,7 +12,7 @@ use std::{
     time::Instant,
 };
 
-use crate::target::Grant;
+use crate::drivers::Grant;
 
 /// A held lock.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -12,7 +12,7 @@ use std::{
 };
 
 use super::{client::LoadContext, recorder::Times};
-use crate::workload::FastRng;
+use crate::bench::workload::FastRng;
 
 /// The pause between two checks.
 const CHECK: Duration = Duration::from_millis(20);

@@ -1,7 +1,7 @@
 //! Decides the next operation of each client, and evaluates the answers.
 //!
 //! This module sends nothing and reads no clock: times are parameters. An operation begins with [`LoadState::choose`],
-//! which also records what the [safety check](crate::checks::online) must know before sending. It ends with one of the
+//! which also records what the [safety check](crate::verify::checks::online) must know before sending. It ends with one of the
 //! other methods.
 
 use std::{sync::Arc, time::Duration, time::Instant};
@@ -13,9 +13,9 @@ use super::{
     shards::Shards,
 };
 use crate::{
-    checks::online::{At, Granted, Holder, PendingAcquire, Safety},
-    target::{AcquireOptions, Acquired, Failure},
-    workload::{self, FastRng, Names, ResolvedWorkload},
+    bench::workload::{self, FastRng, Names, ResolvedWorkload},
+    drivers::{AcquireOptions, Acquired, Failure},
+    verify::checks::online::{At, Granted, Holder, PendingAcquire, Safety},
 };
 
 /// The pause before a failed release is repeated.

@@ -13,7 +13,7 @@ use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, 
 use tokio::{io::unix::AsyncFd, sync::watch};
 
 use super::pool::Pool;
-use crate::workload::{FastRng, Schedule};
+use crate::bench::workload::{FastRng, Schedule};
 
 const NAP: Duration = Duration::from_micros(500);
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::target::Target;
+use crate::drivers::Target;
 
 /// The shards, each with an index in the order in which names led to it.
 #[derive(Debug, Default)]

@@ -8,11 +8,13 @@ use super::{
     shards::Shards,
 };
 use crate::{
+    bench::{
+        run::RunArgs,
+        workload::{Kind as Load, ResolvedWorkload, Schedule},
+    },
+    drivers::Target,
     proc,
     report::{Buckets, Env, Figures, Generator, Latencies, Report, SCHEMA, Shard, Workload},
-    run::RunArgs,
-    target::Target,
-    workload::{Kind as Load, ResolvedWorkload, Schedule},
 };
 
 /// The share of time from which the generator's one thread counts as fully busy.

@@ -4,8 +4,8 @@ use std::sync::Mutex;
 
 use super::*;
 use crate::{
-    run::tests::options,
-    target::fake::{Bug, Fake},
+    bench::run::tests::options,
+    drivers::fake::{Bug, Fake},
 };
 
 /// Measures a fake service for 300 ms with these arguments. Returns the report, the number of locks left after the

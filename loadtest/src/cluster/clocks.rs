@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context, bail};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::workload::FastRng;
+use crate::bench::workload::FastRng;
 
 /// How far a clock may be ahead of the machine's, in seconds.
 const AHEAD: u64 = 30 * 86_400;

@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context, bail};
 use tokio::time::{Instant, sleep};
 
-use crate::workload::FastRng;
+use crate::bench::workload::FastRng;
 
 /// The size of each disk. The file takes only the space that is written.
 const SIZE: u64 = 1 << 30;

@@ -15,7 +15,7 @@ use super::{
     members::{removal, set_state},
     net::{End, LinkConditions},
 };
-use crate::workload::FastRng;
+use crate::bench::workload::FastRng;
 
 /// How long the cluster may take to be healthy before a failover.
 const HEALTHY: Duration = Duration::from_secs(60);

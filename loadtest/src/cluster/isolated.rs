@@ -28,7 +28,7 @@ use super::{
     node::{self, Node},
     program,
 };
-use crate::workload::FastRng;
+use crate::bench::workload::FastRng;
 
 /// The name of the cluster.
 const CLUSTER: &str = "chaos";

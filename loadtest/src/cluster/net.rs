@@ -23,7 +23,7 @@ use std::{
 use anyhow::Context;
 use tokio::{net::UdpSocket, sync::mpsc, sync::oneshot, time::Instant};
 
-use crate::workload::FastRng;
+use crate::bench::workload::FastRng;
 
 const LARGEST: usize = 65_536;
 /// The buffer size of each socket.

@@ -1,0 +1,183 @@
+//! The command-line options of a load.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, FromArgMatches};
+
+use crate::{
+    bench::workload::{Distribution, Hold, Kind, Schedule, profile::Profile},
+    drivers::TargetArgs,
+};
+
+/// Run a load test, and report throughput, latency and errors.
+///
+/// By default this is an open loop: operations begin on a schedule, no matter whether earlier ones have been answered,
+/// and latency counts from the time at which an operation was due. With --closed-loop each client sends its next
+/// operation when the last one is answered. The answers are checked for violations: two holders of one lock, a token
+/// that does not rise, a lock or session that ends too early, a stale read.
+///
+/// Exit status: 0, or 1 if the run failed or a guarantee was broken.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    pub(crate) target_args: TargetArgs,
+
+    /// Named workload. Other options override its values.
+    #[arg(long, value_enum, help_heading = "Load")]
+    pub(crate) profile: Option<Profile>,
+    /// Operations of the clients.
+    #[arg(long, value_enum, help_heading = "Load")]
+    pub(crate) workload: Option<Kind>,
+    /// Operations per second, answered or not. [default: 10000]
+    #[arg(long, value_name = "OPS", value_parser = positive, help_heading = "Load")]
+    pub(crate) rate: Option<f64>,
+    /// Schedule of the operations.
+    #[arg(long, value_enum, default_value_t, help_heading = "Load")]
+    pub(crate) schedule: Schedule,
+    /// Each client sends its next operation when its last one is answered.
+    #[arg(long, conflicts_with = "rate", help_heading = "Load")]
+    pub(crate) closed_loop: bool,
+    /// Number of clients, with one operation at a time each. [default: 1000; handoff: 50]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=100_000), help_heading = "Load")]
+    pub(crate) clients: Option<u32>,
+    /// How long to measure: 20s, 500ms, 2m, or seconds.
+    #[arg(long, value_name = "LENGTH", default_value = "10s", value_parser = some_length, help_heading = "Load")]
+    pub(crate) duration: Duration,
+    /// How long to run before the measurement.
+    #[arg(long, value_name = "LENGTH", default_value = "2s", value_parser = length, help_heading = "Load")]
+    pub(crate) warmup: Duration,
+
+    /// Number of locks. [default: 1000; handoff: 1]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=10_000_000), help_heading = "Locks")]
+    pub(crate) names: Option<u64>,
+    /// Distribution of requests over the locks: uniform, or zipf:EXPONENT.
+    #[arg(long, value_name = "LAW", default_value = "uniform", help_heading = "Locks")]
+    pub(crate) distribution: Distribution,
+    /// Percentage of reads. [default: 80]
+    #[arg(long, value_name = "PERCENT", value_parser = percent, help_heading = "Locks")]
+    pub(crate) reads: Option<f64>,
+    /// Percentage of acquires in shared mode.
+    #[arg(long, value_name = "PERCENT", default_value = "0", value_parser = percent, help_heading = "Locks")]
+    pub(crate) shared: f64,
+    /// How long a lock is held: next (until the client's next write), a length, or exp:MEAN.
+    #[arg(long, value_name = "HOLD", help_heading = "Locks")]
+    pub(crate) hold: Option<Hold>,
+    /// How long an acquire waits in the queue; 0 tries once. [default: 0; handoff: 60s]
+    #[arg(long, value_name = "LENGTH", value_parser = length, help_heading = "Locks")]
+    pub(crate) wait: Option<Duration>,
+    /// Lease of the locks, which is renewed at half of its length. [default: none, as long as the session]
+    #[arg(long, value_name = "LENGTH", value_parser = some_length, help_heading = "Locks")]
+    pub(crate) lease: Option<Duration>,
+
+    /// Number of sessions that the clients use. [default: number of clients]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Sessions")]
+    pub(crate) sessions: Option<u32>,
+    /// TTL of the sessions. Keep-alives are sent at a third of it. [default: 30s]
+    #[arg(long, value_name = "LENGTH", value_parser = some_length, help_heading = "Sessions")]
+    pub(crate) session_ttl: Option<Duration>,
+
+    /// Write the figures to this file, as JSON.
+    #[arg(long, value_name = "FILE", help_heading = "Output")]
+    pub(crate) json: Option<PathBuf>,
+    /// Write a page of plots to this file.
+    #[arg(long, value_name = "FILE", help_heading = "Output")]
+    pub(crate) html: Option<PathBuf>,
+}
+
+impl RunArgs {
+    /// The options of a `run` without arguments.
+    pub(crate) fn defaults() -> Result<RunArgs, clap::Error> {
+        RunArgs::from_arg_matches(&RunArgs::augment_args(clap::Command::new("run")).try_get_matches_from(["run"])?)
+    }
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  wardlock-loadtest run --rate 20000 --schedule poisson --duration 20s
+  wardlock-loadtest run --closed-loop --clients 256 --reads 50 --json figures.json
+  wardlock-loadtest run --workload handoff --clients 50
+  wardlock-loadtest run --workload keepalive --closed-loop --sessions 10000
+  wardlock-loadtest run --rate 5000 --names 1000000 --distribution zipf:1.1 --hold exp:200ms --wait 2s
+  wardlock-loadtest run --target http://127.0.0.1:7400 --protocol http --connections 64 --rate 2000";
+
+/// Parses a duration of up to a day: `20s`, `500ms`, `2m`, or seconds without a unit.
+pub(crate) fn length(text: &str) -> Result<Duration, String> {
+    const MOST: Duration = Duration::from_secs(86_400);
+    let length = match text.parse::<f64>() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|error| format!("{text}: {error}"))?,
+        Err(_) => humantime::parse_duration(text).map_err(|error| format!("{text:?}: {error}"))?,
+    };
+    if length <= MOST { Ok(length) } else { Err(format!("{text} is more than a day")) }
+}
+
+/// Parses a duration above zero.
+pub(crate) fn some_length(text: &str) -> Result<Duration, String> {
+    length(text).and_then(|length| if length.is_zero() { Err("must be more than 0".to_owned()) } else { Ok(length) })
+}
+
+/// Parses a percentage.
+pub(crate) fn percent(text: &str) -> Result<f64, String> {
+    let percent: f64 = text.parse().map_err(|_| format!("{text:?} is not a number"))?;
+    if (0.0..=100.0).contains(&percent) { Ok(percent) } else { Err(format!("{text} is not from 0 to 100")) }
+}
+
+/// Parses a rate per second.
+pub(crate) fn positive(text: &str) -> Result<f64, String> {
+    let rate: f64 = text.parse().map_err(|_| format!("{text:?} is not a number"))?;
+    if (0.001..=10_000_000.0).contains(&rate) { Ok(rate) } else { Err(format!("{text} is not from 0.001 to 10000000")) }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    #[command(args_override_self = true)]
+    struct Wrapped {
+        #[command(flatten)]
+        options: RunArgs,
+    }
+
+    /// Parses options like the command line.
+    pub(crate) fn options(arguments: &[&str]) -> RunArgs {
+        parse(arguments).expect("options")
+    }
+
+    fn parse(arguments: &[&str]) -> Result<RunArgs, clap::Error> {
+        let arguments = std::iter::once("run").chain(arguments.iter().copied());
+        Wrapped::try_parse_from(arguments).map(|wrapped| wrapped.options)
+    }
+
+    #[test]
+    fn durations_have_units_or_are_seconds() {
+        assert_eq!(length("20s"), Ok(Duration::from_secs(20)));
+        assert_eq!(length("1.5"), Ok(Duration::from_millis(1_500)));
+        assert_eq!(length("2m 500ms"), Ok(Duration::from_millis(120_500)));
+        assert_eq!(length("0"), Ok(Duration::ZERO));
+        for wrong in ["", "-1", "25h", "NaN", "inf", "soon"] {
+            assert!(length(wrong).is_err(), "{wrong}");
+        }
+        assert!(some_length("0s").is_err());
+    }
+
+    #[test]
+    fn impossible_values_are_refused() {
+        for wrong in [
+            ["--rate", "0"],
+            ["--reads", "101"],
+            ["--clients", "0"],
+            ["--names", "0"],
+            ["--hold", "later"],
+            ["--duration", "0"],
+            ["--distribution", "normal"],
+            ["--protocol", "tcp"],
+        ] {
+            assert!(parse(&wrong).is_err(), "{wrong:?}");
+        }
+        assert!(parse(&["--rate", "5", "--closed-loop"]).is_err());
+        assert!(parse(&["--profile", "seed", "--clients", "1000", "--duration", "20s", "--json", "f"]).is_ok());
+    }
+}

@@ -1,0 +1,163 @@
+//! `plan`: finds how many nodes and shards a load needs, from a measured sweep.
+//!
+//! A small model ([`model`]) is fitted to the cells of the sweep: the CPU time of an operation and of a round,
+//! and the growth of latency towards saturation. The result is the smallest cluster that meets the objective after the
+//! loss of one node. The output also has the model's error on cells that it had not seen, its assumptions, and the
+//! values that lie outside the measured range.
+//!
+//! # Promises
+//! 1. A sweep is refused if it is too small, varies too little or comes from different machines.
+//! 2. The exit status is 0 if a cluster was found, 1 if none is large enough or it fails its check, and 2 if the sweep
+//!    cannot be used.
+//! 3. A share of reads is refused if the sweep measured only another one.
+//!
+//! The model does not cover other machines than the measured one, slower networks, or a load that concentrates on a
+//! few names.
+
+mod check;
+mod choose;
+mod least_squares;
+mod model;
+mod sweep;
+mod text;
+
+use std::{path::PathBuf, process::ExitCode};
+
+use self::{
+    choose::{Candidate, Demand},
+    sweep::Fitted,
+};
+use crate::{capacity::sweep_file::Sweep, cluster::Local, report::files};
+
+const EXAMPLES: &str = "\
+Examples:
+  wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 --json sweep.json
+  wardlock-loadtest plan --sweep sweep.json --load 100000 --reads 80 --p99 10ms
+  wardlock-loadtest plan --sweep sweep.json --load 30K --reads 80 --p99 50ms --cores-per-node 0.4 --check
+
+Exit status: 0, 1 if no cluster within --nodes-max suffices or the check fails, or 2 if the sweep cannot be used.";
+
+/// Plan a cluster for a load, from a measured sweep.
+///
+/// Prints the nodes and shards that carry the load within the objective even after the loss of one node, with the
+/// model's error and its assumptions.
+#[derive(clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct PlanArgs {
+    /// File from `sweep --json`.
+    #[arg(long, value_name = "FILE")]
+    sweep: PathBuf,
+    /// Operations per second: 100000, 100K, 1.5M.
+    #[arg(long, value_name = "RATE", value_parser = rate)]
+    load: f64,
+    /// Percentage of reads.
+    #[arg(long, value_name = "PERCENT", value_parser = percent)]
+    reads: f64,
+    /// Objective for the p99 latency: 10ms, 0.5s.
+    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
+    p99: f64,
+    /// Cores of each node, or a part of one: 0.5. A node runs its shards on one core, and its log on another.
+    #[arg(long, value_name = "CORES", default_value = "2", value_parser = cores)]
+    cores_per_node: f64,
+    /// Largest number of nodes to consider.
+    #[arg(long, value_name = "COUNT", default_value_t = 15, value_parser = clap::value_parser!(u32).range(3..=1000))]
+    nodes_max: u32,
+    /// Start the planned cluster on this machine, each node with a quota of its cores, and measure it. Needs root.
+    #[arg(long, help_heading = "Check")]
+    check: bool,
+    #[command(flatten, next_help_heading = "Check")]
+    local: Local,
+}
+
+fn cores(text: &str) -> Result<f64, String> {
+    let cores: f64 = text.parse().map_err(|_| format!("{text:?} is not a number of cores; for example 2 or 0.5"))?;
+    if (0.05..=1024.0).contains(&cores) { Ok(cores) } else { Err("must be from 0.05 to 1024".to_owned()) }
+}
+
+/// A demand, and the clusters that were considered for it.
+struct Plan {
+    fitted: Fitted,
+    demand: Demand,
+    candidates: Vec<Candidate>,
+}
+
+impl Plan {
+    fn chosen(&self) -> Option<&Candidate> {
+        self.candidates.last().filter(|candidate| candidate.suffices)
+    }
+
+    fn text(&self) -> String {
+        text::plan(&self.fitted, &self.demand, &self.candidates)
+    }
+}
+
+fn rate(text: &str) -> Result<f64, String> {
+    let (number, factor) = match text.strip_suffix(['K', 'k']) {
+        Some(number) => (number, 1e3),
+        None => text.strip_suffix('M').map_or((text, 1.0), |number| (number, 1e6)),
+    };
+    let rate =
+        number.parse::<f64>().map_err(|_| format!("{text:?} is not a rate; for example 100000, 100K or 1.5M"))?
+            * factor;
+    if (1.0..=1e9).contains(&rate) { Ok(rate) } else { Err("must be from 1 to 1000M operations per second".to_owned()) }
+}
+
+fn percent(text: &str) -> Result<f64, String> {
+    let share: f64 =
+        text.trim_end_matches('%').parse().map_err(|_| format!("{text:?} is not a percentage; for example 80"))?;
+    if (0.0..=100.0).contains(&share) { Ok(share) } else { Err("must be from 0 to 100".to_owned()) }
+}
+
+fn milliseconds(text: &str) -> Result<f64, String> {
+    let wrong = || format!("{text:?} is not a time; for example 10ms, 500us or 0.5s");
+    let units = [("ms", 1.0), ("us", 1e-3), ("µs", 1e-3), ("s", 1e3)];
+    let (number, factor) =
+        units.into_iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, factor))).ok_or_else(wrong)?;
+    let time = number.trim().parse::<f64>().map_err(|_| wrong())? * factor;
+    if (0.001..=600_000.0).contains(&time) { Ok(time) } else { Err("must be from 1us to 600s".to_owned()) }
+}
+
+pub(crate) async fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
+    let planned =
+        files::sweep(&options.sweep).map_err(|error| format!("{error:#}")).and_then(|sweep| plan(&sweep, options));
+    let plan = match planned {
+        Ok(plan) => plan,
+        Err(reason) => {
+            eprintln!("wardlock-loadtest: {reason}");
+            return Ok(ExitCode::from(2));
+        }
+    };
+    print!("{}", plan.text());
+    let Some(chosen) = plan.chosen() else { return Ok(ExitCode::FAILURE) };
+    if !options.check {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let checked = check::check(&options.local, &plan.fitted, &plan.demand, chosen).await?;
+    print!("{}", text::checked(&plan.demand, &checked));
+    Ok(ExitCode::from(u8::from(checked.measured < plan.demand.load)))
+}
+
+/// Returns the plan, or the reason why there is none.
+fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
+    let fitted = sweep::fit(sweep)?;
+    let (least, most) = fitted.ranges.reads;
+    if most - least < 1.0 && (options.reads - least).abs() > 1.0 {
+        return Err(format!(
+            "all cells were measured at {least} % reads: the separate costs of reads and writes are unknown, so there \
+             is no plan for {} %; sweep with --reads 0,80,100",
+            options.reads
+        ));
+    }
+    let demand = Demand {
+        load: options.load,
+        reads: options.reads,
+        p99_ms: options.p99,
+        cores_per_node: options.cores_per_node,
+        nodes_max: options.nodes_max,
+    };
+    let candidates = choose::candidates(&fitted, &demand);
+    Ok(Plan { fitted, demand, candidates })
+}
+
+#[cfg(test)]
+mod tests;

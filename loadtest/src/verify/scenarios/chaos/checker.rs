@@ -1,0 +1,126 @@
+//! Checks complete histories for linearizability on its own thread.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError, mpsc},
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+
+use serde::Serialize;
+
+use crate::verify::checks::linearizability::{self, History, Verdict, path};
+
+/// The number of configurations that the search for one verdict may visit.
+const BUDGET: usize = 300_000;
+/// The number of violations that are described.
+const EXAMPLES: usize = 3;
+/// The number of histories that may wait for the checker.
+const WAITING: usize = 256;
+
+/// The results for locks and elections, or for paths.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub(super) struct Checked {
+    /// The complete histories, and the operations in them.
+    pub(super) histories: u64,
+    pub(super) operations: u64,
+    pub(super) violations: u64,
+    pub(super) undecided: u64,
+    /// The longest time for one verdict, in milliseconds.
+    pub(super) slowest_ms: f64,
+    /// Descriptions of the first violations.
+    pub(super) examples: Vec<String>,
+}
+
+impl Checked {
+    fn add(&mut self, operations: usize, verdict: Verdict, took: Duration) {
+        self.histories += 1;
+        self.operations += operations as u64;
+        self.slowest_ms = self.slowest_ms.max(took.as_secs_f64() * 1e3);
+        match verdict {
+            Verdict::Linearizable => {}
+            Verdict::Undecided => self.undecided += 1,
+            Verdict::Violation(text) => {
+                self.violations += 1;
+                if self.examples.len() < EXAMPLES {
+                    self.examples.push(text);
+                }
+            }
+        }
+    }
+}
+
+/// The results of the checker.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct CheckResults {
+    pub(super) locks: Checked,
+    pub(super) paths: Checked,
+}
+
+impl CheckResults {
+    /// Whether the run has already failed.
+    pub(super) fn is_bad(&self) -> bool {
+        [&self.locks, &self.paths].iter().any(|checked| checked.violations > 0 || checked.undecided > 0)
+    }
+}
+
+/// A complete history.
+pub(super) enum CompleteHistory {
+    Lock(History),
+    Path(History<path::PathOp>),
+}
+
+/// Checks histories on its own thread.
+pub(super) struct Checker {
+    send: Option<mpsc::SyncSender<CompleteHistory>>,
+    found: Arc<Mutex<CheckResults>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Checker {
+    pub(super) fn start() -> anyhow::Result<Checker> {
+        let (send, receive) = mpsc::sync_channel::<CompleteHistory>(WAITING);
+        let found: Arc<Mutex<CheckResults>> = Arc::default();
+        let into = Arc::clone(&found);
+        let work = move || {
+            for whole in receive {
+                let began = Instant::now();
+                let (operations, verdict) = match &whole {
+                    CompleteHistory::Lock(history) => (history.ops.len(), linearizability::check(history, BUDGET)),
+                    CompleteHistory::Path(history) => (history.ops.len(), linearizability::check(history, BUDGET)),
+                };
+                let took = began.elapsed();
+                let mut into = into.lock().unwrap_or_else(PoisonError::into_inner);
+                let checked = match whole {
+                    CompleteHistory::Lock(_) => &mut into.locks,
+                    CompleteHistory::Path(_) => &mut into.paths,
+                };
+                checked.add(operations, verdict, took);
+            }
+        };
+        let thread = std::thread::Builder::new().name("checker".to_owned()).spawn(work)?;
+        Ok(Checker { send: Some(send), found, thread: Some(thread) })
+    }
+
+    /// Queues a history. If too many wait, it gets no verdict: a run that is faster than its checker fails.
+    pub(super) fn take(&self, whole: CompleteHistory) {
+        let taken = self.send.as_ref().is_some_and(|send| send.try_send(whole).is_ok());
+        if !taken {
+            self.found.lock().unwrap_or_else(PoisonError::into_inner).locks.undecided += 1;
+        }
+    }
+
+    /// The results so far.
+    pub(super) fn found(&self) -> CheckResults {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Waits until all histories are checked, and returns the results.
+    pub(super) fn end(mut self) -> CheckResults {
+        drop(self.send.take());
+        if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
+            // A panic leaves a history without a verdict.
+            self.found.lock().unwrap_or_else(PoisonError::into_inner).locks.undecided += 1;
+        }
+        self.found()
+    }
+}
