@@ -12,6 +12,7 @@
 //! | [`report`] | holds, prints, plots and compares results: `report`, `compare` |
 //! | [`verify`] | checks guarantees: `chaos` and the other scenarios |
 
+mod args;
 mod bench;
 mod capacity;
 mod cluster;
@@ -158,12 +159,49 @@ fn with_causes(error: &anyhow::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
+    use std::{any::TypeId, path::PathBuf, time::Duration};
+
+    use clap::{Arg, ArgMatches, CommandFactory};
 
     use super::*;
+
+    /// The commands of all levels.
+    fn commands(command: &clap::Command) -> Vec<clap::Command> {
+        command.get_subcommands().flat_map(commands).chain([command.clone()]).collect()
+    }
+
+    /// Parses a value as this argument would, without the other arguments that its command requires.
+    fn parse(argument: &Arg, value: &str) -> Option<ArgMatches> {
+        let alone = Arg::new("value").value_parser(argument.get_value_parser().clone());
+        clap::Command::new("test").arg(alone).try_get_matches_from(["test", value]).ok()
+    }
 
     #[test]
     fn the_command_line_is_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn every_duration_takes_seconds_with_and_without_a_unit() {
+        let mut durations = 0;
+        for command in commands(&Arguments::command()) {
+            for argument in command.get_arguments().filter(|argument| argument.get_action().takes_values()) {
+                let name = format!("{} {}", command.get_name(), argument.get_id());
+                let is = |wanted: TypeId| argument.get_value_parser().type_id() == wanted;
+                let is_named_so = argument.get_value_names().is_some_and(|names| names[0] == "DURATION");
+                assert!(command.is_hide_set() || is_named_so == is(TypeId::of::<Duration>()), "{name}");
+                if is(TypeId::of::<Duration>()) {
+                    durations += 1;
+                    for value in ["5", "5s", "5000ms"] {
+                        let parsed = parse(argument, value).and_then(|mut matches| matches.remove_one("value"));
+                        assert_eq!(parsed, Some(Duration::from_secs(5)), "{name} {value}");
+                    }
+                } else if !is(TypeId::of::<String>()) && !is(TypeId::of::<PathBuf>()) {
+                    // A duration inside another type, such as that of --hold.
+                    assert!(parse(argument, "5s").is_none() || parse(argument, "5").is_some(), "{name}");
+                }
+            }
+        }
+        assert!(durations > 30, "{durations}");
     }
 }

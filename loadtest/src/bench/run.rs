@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Context;
 
-pub(crate) use self::options::{RunArgs, length, percent, positive, some_length};
+pub(crate) use self::options::RunArgs;
 use crate::{
     bench::{Bench, workload::ResolvedWorkload},
     report::{Report, page, table},

@@ -13,10 +13,7 @@ pub(crate) use self::{
     fast_rng::FastRng,
     names::{Distribution, Names},
 };
-use crate::{
-    bench::run::{RunArgs, length},
-    drivers::AcquireOptions,
-};
+use crate::{args::duration, bench::run::RunArgs, drivers::AcquireOptions};
 
 /// The operations of the clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -59,9 +56,9 @@ impl FromStr for Hold {
     fn from_str(text: &str) -> Result<Hold, String> {
         match text.split_once(':') {
             None if text == "next" => Ok(Hold::Next),
-            None => length(text).map(Hold::Fixed),
-            Some(("exp", mean)) => length(mean).map(Hold::Exponential),
-            Some(_) => Err(format!("{text:?} is neither next nor a length of time nor exp:LENGTH")),
+            None => duration(text).map(Hold::Fixed),
+            Some(("exp", mean)) => duration(mean).map(Hold::Exponential),
+            Some(_) => Err(format!("{text:?} is not next, a duration or exp:DURATION")),
         }
     }
 }

@@ -21,13 +21,13 @@ mod model;
 mod sweep;
 mod text;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use self::{
     choose::{Candidate, Demand},
     sweep::Fitted,
 };
-use crate::{capacity::sweep_file::Sweep, cluster::Local, report::files};
+use crate::{args::nonzero_duration, capacity::sweep_file::Sweep, cluster::Local, report::files};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -53,9 +53,9 @@ pub(crate) struct PlanArgs {
     /// Percentage of reads.
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     reads: f64,
-    /// Objective for the p99 latency: 10ms, 0.5s.
-    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
-    p99: f64,
+    /// Objective for the p99 latency: 10ms, 0.5s, or seconds.
+    #[arg(long, value_name = "DURATION", value_parser = nonzero_duration)]
+    p99: Duration,
     /// Cores of each node, or a part of one: 0.5. A node runs its shards on one core, and its log on another.
     #[arg(long, value_name = "CORES", default_value = "2", value_parser = cores)]
     cores_per_node: f64,
@@ -108,15 +108,6 @@ fn percent(text: &str) -> Result<f64, String> {
     if (0.0..=100.0).contains(&share) { Ok(share) } else { Err("must be from 0 to 100".to_owned()) }
 }
 
-fn milliseconds(text: &str) -> Result<f64, String> {
-    let wrong = || format!("{text:?} is not a time; for example 10ms, 500us or 0.5s");
-    let units = [("ms", 1.0), ("us", 1e-3), ("µs", 1e-3), ("s", 1e3)];
-    let (number, factor) =
-        units.into_iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, factor))).ok_or_else(wrong)?;
-    let time = number.trim().parse::<f64>().map_err(|_| wrong())? * factor;
-    if (0.001..=600_000.0).contains(&time) { Ok(time) } else { Err("must be from 1us to 600s".to_owned()) }
-}
-
 pub(crate) async fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
     let planned =
         files::sweep(&options.sweep).map_err(|error| format!("{error:#}")).and_then(|sweep| plan(&sweep, options));
@@ -151,7 +142,7 @@ fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
     let demand = Demand {
         load: options.load,
         reads: options.reads,
-        p99_ms: options.p99,
+        p99_ms: options.p99.as_secs_f64() * 1e3,
         cores_per_node: options.cores_per_node,
         nodes_max: options.nodes_max,
     };

@@ -27,6 +27,7 @@ use self::{
     slo::Slo,
 };
 use crate::{
+    args,
     bench::{Bench, run},
     cluster::{Cluster, Local, interrupt::interruptible},
     report::{Report, page},
@@ -70,10 +71,10 @@ pub(crate) struct RampArgs {
     #[arg(long, value_name = "PERCENT", default_value = "5%", value_parser = precision)]
     precision: f64,
     /// Highest rate to try, in operations per second.
-    #[arg(long, value_name = "OPS", default_value = "1000000", value_parser = run::positive)]
+    #[arg(long, value_name = "OPS", default_value = "1000000", value_parser = args::rate)]
     most: f64,
     /// Length of the soak at 70 % of the highest rate; 0 skips it.
-    #[arg(long, value_name = "LENGTH", default_value = "30s", value_parser = run::length)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = args::duration)]
     soak: Duration,
 
     /// Start a cluster on this machine and end it afterwards, instead of using --target.

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use self::grid::{Combination, Shape, left, median, of, shapes};
 use crate::{
+    args,
     bench::{Bench, run, workload::Kind},
     capacity::{
         reference::Reference,
@@ -68,7 +69,7 @@ pub(crate) struct SweepArgs {
     #[arg(id = "all_clients", long = "clients", value_name = "COUNT,…", default_value = "64,256,1000", value_delimiter = ',', help_heading = "Sweep", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: Vec<u32>,
     /// Percentages of reads.
-    #[arg(id = "all_reads", long = "reads", value_name = "PERCENT,…", default_value = "80,0", value_delimiter = ',', help_heading = "Sweep", value_parser = run::percent)]
+    #[arg(id = "all_reads", long = "reads", value_name = "PERCENT,…", default_value = "80,0", value_delimiter = ',', help_heading = "Sweep", value_parser = args::percent)]
     reads: Vec<f64>,
     /// Number of measurements of each combination. The run with the median throughput counts.
     #[arg(long, value_name = "COUNT", default_value_t = 1, help_heading = "Sweep", value_parser = clap::value_parser!(u32).range(1..=99))]

@@ -5,6 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{Args, FromArgMatches};
 
 use crate::{
+    args::{duration, nonzero_duration, percent, rate},
     bench::workload::{Distribution, Hold, Kind, Schedule, profile::Profile},
     drivers::TargetArgs,
 };
@@ -30,7 +31,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_enum, help_heading = "Load")]
     pub(crate) workload: Option<Kind>,
     /// Operations per second, answered or not. [default: 10000]
-    #[arg(long, value_name = "OPS", value_parser = positive, help_heading = "Load")]
+    #[arg(long, value_name = "OPS", value_parser = rate, help_heading = "Load")]
     pub(crate) rate: Option<f64>,
     /// Schedule of the operations.
     #[arg(long, value_enum, default_value_t, help_heading = "Load")]
@@ -42,10 +43,10 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=100_000), help_heading = "Load")]
     pub(crate) clients: Option<u32>,
     /// How long to measure: 20s, 500ms, 2m, or seconds.
-    #[arg(long, value_name = "LENGTH", default_value = "10s", value_parser = some_length, help_heading = "Load")]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = nonzero_duration, help_heading = "Load")]
     pub(crate) duration: Duration,
     /// How long to run before the measurement.
-    #[arg(long, value_name = "LENGTH", default_value = "2s", value_parser = length, help_heading = "Load")]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration, help_heading = "Load")]
     pub(crate) warmup: Duration,
 
     /// Number of locks. [default: 1000; handoff: 1]
@@ -64,17 +65,17 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "HOLD", help_heading = "Locks")]
     pub(crate) hold: Option<Hold>,
     /// How long an acquire waits in the queue; 0 tries once. [default: 0; handoff: 60s]
-    #[arg(long, value_name = "LENGTH", value_parser = length, help_heading = "Locks")]
+    #[arg(long, value_name = "DURATION", value_parser = duration, help_heading = "Locks")]
     pub(crate) wait: Option<Duration>,
     /// Lease of the locks, which is renewed at half of its length. [default: none, as long as the session]
-    #[arg(long, value_name = "LENGTH", value_parser = some_length, help_heading = "Locks")]
+    #[arg(long, value_name = "DURATION", value_parser = nonzero_duration, help_heading = "Locks")]
     pub(crate) lease: Option<Duration>,
 
     /// Number of sessions that the clients use. [default: number of clients]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Sessions")]
     pub(crate) sessions: Option<u32>,
     /// TTL of the sessions. Keep-alives are sent at a third of it. [default: 30s]
-    #[arg(long, value_name = "LENGTH", value_parser = some_length, help_heading = "Sessions")]
+    #[arg(long, value_name = "DURATION", value_parser = nonzero_duration, help_heading = "Sessions")]
     pub(crate) session_ttl: Option<Duration>,
 
     /// Write the figures to this file, as JSON.
@@ -101,33 +102,6 @@ Examples:
   wardlock-loadtest run --rate 5000 --names 1000000 --distribution zipf:1.1 --hold exp:200ms --wait 2s
   wardlock-loadtest run --target http://127.0.0.1:7400 --protocol http --connections 64 --rate 2000";
 
-/// Parses a duration of up to a day: `20s`, `500ms`, `2m`, or seconds without a unit.
-pub(crate) fn length(text: &str) -> Result<Duration, String> {
-    const MOST: Duration = Duration::from_secs(86_400);
-    let length = match text.parse::<f64>() {
-        Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|error| format!("{text}: {error}"))?,
-        Err(_) => humantime::parse_duration(text).map_err(|error| format!("{text:?}: {error}"))?,
-    };
-    if length <= MOST { Ok(length) } else { Err(format!("{text} is more than a day")) }
-}
-
-/// Parses a duration above zero.
-pub(crate) fn some_length(text: &str) -> Result<Duration, String> {
-    length(text).and_then(|length| if length.is_zero() { Err("must be more than 0".to_owned()) } else { Ok(length) })
-}
-
-/// Parses a percentage.
-pub(crate) fn percent(text: &str) -> Result<f64, String> {
-    let percent: f64 = text.parse().map_err(|_| format!("{text:?} is not a number"))?;
-    if (0.0..=100.0).contains(&percent) { Ok(percent) } else { Err(format!("{text} is not from 0 to 100")) }
-}
-
-/// Parses a rate per second.
-pub(crate) fn positive(text: &str) -> Result<f64, String> {
-    let rate: f64 = text.parse().map_err(|_| format!("{text:?} is not a number"))?;
-    if (0.001..=10_000_000.0).contains(&rate) { Ok(rate) } else { Err(format!("{text} is not from 0.001 to 10000000")) }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use clap::Parser;
@@ -149,18 +123,6 @@ pub(crate) mod tests {
     fn parse(arguments: &[&str]) -> Result<RunArgs, clap::Error> {
         let arguments = std::iter::once("run").chain(arguments.iter().copied());
         Wrapped::try_parse_from(arguments).map(|wrapped| wrapped.options)
-    }
-
-    #[test]
-    fn durations_have_units_or_are_seconds() {
-        assert_eq!(length("20s"), Ok(Duration::from_secs(20)));
-        assert_eq!(length("1.5"), Ok(Duration::from_millis(1_500)));
-        assert_eq!(length("2m 500ms"), Ok(Duration::from_millis(120_500)));
-        assert_eq!(length("0"), Ok(Duration::ZERO));
-        for wrong in ["", "-1", "25h", "NaN", "inf", "soon"] {
-            assert!(length(wrong).is_err(), "{wrong}");
-        }
-        assert!(some_length("0s").is_err());
     }
 
     #[test]

@@ -54,7 +54,7 @@ fn options(load: f64, reads: f64, p99: f64) -> PlanArgs {
         sweep: PathBuf::new(),
         load,
         reads,
-        p99,
+        p99: Duration::from_secs_f64(p99 / 1e3),
         cores_per_node: 2.0,
         nodes_max: 15,
         check: false,
@@ -191,10 +191,9 @@ fn an_insufficient_sweep_is_refused() {
 #[test]
 fn arguments_are_parsed_with_their_units() {
     assert_eq!((rate("100000"), rate("100K"), rate("1.5M")), (Ok(1e5), Ok(1e5), Ok(1.5e6)));
-    assert_eq!((milliseconds("10ms"), milliseconds("500us"), milliseconds("0.5s")), (Ok(10.0), Ok(0.5), Ok(500.0)));
     assert_eq!((percent("80"), percent("80%")), (Ok(80.0), Ok(80.0)));
     for wrong in ["", "ten", "-1", "0", "1e99", "NaN"] {
-        assert!(rate(wrong).is_err() && milliseconds(wrong).is_err(), "{wrong}");
+        assert!(rate(wrong).is_err(), "{wrong}");
     }
     assert!(percent("101").is_err() && percent("x").is_err());
     assert!(cores("0.5") == Ok(0.5) && ["0", "NaN", "two"].into_iter().all(|wrong| cores(wrong).is_err()));

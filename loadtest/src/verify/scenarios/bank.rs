@@ -29,7 +29,7 @@ use tokio::{sync::mpsc, time::sleep};
 use wardlock_router::{Client, TxnError};
 
 use crate::{
-    bench::run::some_length,
+    args::nonzero_duration,
     cluster::{Cluster, FaultKind, health},
     progress::Progress,
     report::stats::Spread,
@@ -70,7 +70,7 @@ pub(crate) struct BankArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=256))]
     at_once: u32,
     /// Length of the run. Every five seconds a node or a process is killed or paused.
-    #[arg(long, value_name = "LENGTH", default_value = "60s", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = nonzero_duration)]
     duration: Duration,
     /// Operations of each kind that are measured before the run.
     #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]

@@ -70,6 +70,7 @@ use self::{
     verdict::{find_failures, find_watch_failures, too_little},
 };
 use crate::{
+    args,
     bench::{run, workload::FastRng},
     cluster::{Cluster, FaultKind, Local, NotIsolated, Setup},
     verify::scenarios::{self, ScenarioResult},
@@ -111,7 +112,7 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ChaosArgs {
     /// How long to inject faults. The run takes up to five times as long if a kind of fault was too rare.
-    #[arg(long, value_name = "LENGTH", default_value = "60s", value_parser = run::some_length, help_heading = "Faults")]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = args::nonzero_duration, help_heading = "Faults")]
     duration: Duration,
     /// The kinds of faults. [default: all]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "KIND,…", help_heading = "Faults")]
@@ -123,7 +124,7 @@ pub(crate) struct ChaosArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 1, help_heading = "Faults")]
     least: u32,
     /// How long the cluster may take to recover after a fault.
-    #[arg(long, value_name = "LENGTH", default_value = "30s", value_parser = run::some_length, help_heading = "Faults")]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = args::nonzero_duration, help_heading = "Faults")]
     heal: Duration,
 
     /// Number of nodes.
@@ -143,16 +144,16 @@ pub(crate) struct ChaosArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 150, help_heading = "Load", value_parser = clap::value_parser!(u32).range(2..=10_000))]
     clients: u32,
     /// Approximate number of operations that they begin each second.
-    #[arg(long, value_name = "OPS", default_value_t = 1_500.0, value_parser = run::positive, help_heading = "Load")]
+    #[arg(long, value_name = "OPS", default_value_t = 1_500.0, value_parser = args::rate, help_heading = "Load")]
     rate: f64,
     /// Minimal number of answers per second without a fault. With fewer, the run fails.
-    #[arg(long, value_name = "OPS", default_value_t = 100.0, value_parser = run::positive, help_heading = "Load")]
+    #[arg(long, value_name = "OPS", default_value_t = 100.0, value_parser = args::rate, help_heading = "Load")]
     floor: f64,
     /// Number of names of locks and elections in use at once, and of paths.
     #[arg(long, value_name = "COUNT", default_value_t = 24, help_heading = "Load", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     names: u32,
     /// The sessions' TTL.
-    #[arg(long, value_name = "LENGTH", default_value = "3s", value_parser = ttl, help_heading = "Load")]
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = ttl, help_heading = "Load")]
     ttl: Duration,
 
     /// Write the figures to this file, too.
@@ -161,7 +162,7 @@ pub(crate) struct ChaosArgs {
 }
 
 fn ttl(text: &str) -> Result<Duration, String> {
-    let ttl = run::length(text)?;
+    let ttl = args::duration(text)?;
     if ttl < Duration::from_secs(1) { Err("the TTL of a session is at least 1s".to_owned()) } else { Ok(ttl) }
 }
 

@@ -19,7 +19,8 @@ use tokio::task::JoinSet;
 use wardlock_router::Client;
 
 use crate::{
-    bench::{histogram, run::some_length, workload::FastRng},
+    args::nonzero_duration,
+    bench::{histogram, workload::FastRng},
     cluster::Cluster,
     drivers::TIMEOUT,
     report::stats::Latency,
@@ -48,7 +49,7 @@ pub(crate) struct ConfigArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 200, help_heading = "Rates", value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     size: u32,
     /// How long to write, and then how long to read.
-    #[arg(long, value_name = "LENGTH", default_value = "10s", help_heading = "Rates", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", help_heading = "Rates", value_parser = nonzero_duration)]
     duration: Duration,
 
     /// Number of paths to fill. [default: none]

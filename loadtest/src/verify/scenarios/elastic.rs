@@ -24,6 +24,7 @@ use self::{
     steps::{Step, Timeline},
 };
 use crate::{
+    args,
     bench::{
         Bench,
         run::{self, RunArgs},
@@ -84,10 +85,10 @@ pub(crate) struct ElasticArgs {
     #[arg(long, value_name = "CONDITIONS", default_value = "p99<10ms,errors<0.1%", help_heading = "Load")]
     slo: Slo,
     /// Operations per second. [default: 60 % of the knee]
-    #[arg(long, value_name = "OPS", value_parser = run::positive, conflicts_with = "slo", help_heading = "Load")]
+    #[arg(long, value_name = "OPS", value_parser = args::rate, conflicts_with = "slo", help_heading = "Load")]
     rate: Option<f64>,
     /// The limit of each step's p99.
-    #[arg(long, value_name = "LENGTH", default_value = "25ms", value_parser = run::some_length, help_heading = "Load")]
+    #[arg(long, value_name = "DURATION", default_value = "25ms", value_parser = args::nonzero_duration, help_heading = "Load")]
     p99: Duration,
 
     /// Number of shards.

@@ -32,7 +32,7 @@ use self::{
     process::{CandidateEvent, Process},
 };
 use crate::{
-    bench::run::some_length,
+    args::nonzero_duration,
     cluster::Cluster,
     progress::Progress,
     report::stats::Spread,
@@ -74,7 +74,7 @@ pub(crate) struct ElectionsArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u32).range(2..=64))]
     clients: u32,
     /// The sessions' TTL.
-    #[arg(long, value_name = "LENGTH", default_value = "3s", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = nonzero_duration)]
     ttl: Duration,
     #[command(flatten)]
     scenario: ScenarioArgs,

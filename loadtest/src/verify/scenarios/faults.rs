@@ -32,6 +32,7 @@ use self::{
     summary::{Availability, Fault, Sum},
 };
 use crate::{
+    args,
     bench::{Bench, Observer, OpSample, run, workload::Kind},
     cluster::{Cluster, Local, Setup},
     report::{Report, page},
@@ -93,16 +94,16 @@ pub(crate) struct FaultsArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 0, help_heading = "Faults", value_parser = clap::value_parser!(u32).range(..=1_000))]
     cuts: u32,
     /// Length of a pause or a cut.
-    #[arg(long, value_name = "LENGTH", default_value = "3s", value_parser = run::some_length, help_heading = "Faults")]
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = args::nonzero_duration, help_heading = "Faults")]
     pause: Duration,
     /// Number of rolling restarts: every node is drained and restarted, one after the other.
     #[arg(long, value_name = "COUNT", default_value_t = 0, help_heading = "Faults", value_parser = clap::value_parser!(u32).range(..=1_000))]
     rolling: u32,
     /// Time from one fault to the next. It is longer if the cluster has not recovered by then.
-    #[arg(long, value_name = "LENGTH", default_value = "10s", value_parser = run::some_length, help_heading = "Faults")]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = args::nonzero_duration, help_heading = "Faults")]
     every: Duration,
     /// Latency above which an answer counts as late.
-    #[arg(long, value_name = "LENGTH", default_value = "1s", value_parser = run::some_length, help_heading = "Faults")]
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = args::nonzero_duration, help_heading = "Faults")]
     late: Duration,
 
     /// Number of nodes.

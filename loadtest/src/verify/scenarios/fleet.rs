@@ -32,7 +32,8 @@ use wardlock_router::{open_files, random};
 
 use self::connection::Connection;
 use crate::{
-    bench::run::{some_length, writable},
+    args::nonzero_duration,
+    bench::run::writable,
     cluster::interrupt::interruptible,
     proc::{self, Transport},
     report::stats::{Spread, or_dash},
@@ -69,10 +70,10 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     locks: u32,
     /// TTL of the sessions. A client sends a keep-alive in each third of it.
-    #[arg(long, value_name = "LENGTH", default_value = "10s", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = nonzero_duration)]
     ttl: Duration,
     /// Length of the run, once all clients have arrived.
-    #[arg(long, value_name = "LENGTH", default_value = "60s", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = nonzero_duration)]
     duration: Duration,
     /// Number of source addresses. More than one are taken from 127.1.0.0/16.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_000))]

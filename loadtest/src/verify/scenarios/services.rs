@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 use wardlock_router::Client;
 
 use crate::{
-    bench::run::some_length,
+    args::nonzero_duration,
     cluster::Cluster,
     progress::Progress,
     report::stats::Spread,
@@ -68,7 +68,7 @@ pub(crate) struct ServicesArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     services: u32,
     /// The sessions' TTL.
-    #[arg(long, value_name = "LENGTH", default_value = "5s", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = nonzero_duration)]
     ttl: Duration,
     #[command(flatten)]
     scenario: ScenarioArgs,

@@ -36,7 +36,8 @@ use self::{
     workers::{Work, Workers},
 };
 use crate::{
-    bench::run::some_length,
+    args,
+    args::nonzero_duration,
     cluster::{Cluster, FaultKind, health},
     progress::Progress,
     report::stats::{Latency, with_fields},
@@ -77,16 +78,16 @@ pub(crate) struct SetsArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(5..=1_000_000))]
     names: u32,
     /// How long a set may wait.
-    #[arg(long, value_name = "LENGTH", default_value = "30s", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = nonzero_duration)]
     wait: Duration,
     /// Time between two kills, of a node and of a worker in turn. 0 kills none.
-    #[arg(long, value_name = "LENGTH", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = args::duration)]
     every: Duration,
     /// Time that a killed node stays down.
-    #[arg(long, value_name = "LENGTH", default_value = "2s", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = nonzero_duration)]
     down: Duration,
     /// The sessions' TTL.
-    #[arg(long, value_name = "LENGTH", default_value = "5s", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = nonzero_duration)]
     ttl: Duration,
     #[command(flatten)]
     scenario: ScenarioArgs,

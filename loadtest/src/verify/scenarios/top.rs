@@ -26,6 +26,7 @@ use wardlock_router::{Client, LockError, Session};
 use wardlock_wire::{Heat, HotLock};
 
 use crate::{
+    args,
     bench::workload::{Distribution, FastRng, Names},
     progress::Progress,
     verify::scenarios::{ScenarioArgs, ScenarioResult},
@@ -64,7 +65,7 @@ pub(crate) struct TopArgs {
     #[arg(long, value_name = "zipf:EXPONENT", default_value = "zipf")]
     distribution: Distribution,
     /// How long to send requests.
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = args::duration)]
     duration: Duration,
     #[command(flatten)]
     scenario: ScenarioArgs,

@@ -24,9 +24,10 @@ use wardlock_machine::{Kind, What};
 use wardlock_router::{Client, Watch};
 
 use crate::{
+    args::duration,
     bench::{
         histogram,
-        run::{length, writable, write},
+        run::{writable, write},
     },
     drivers::{Protocol, TIMEOUT, TargetArgs},
     report::stats::{Latency, with_fields},
@@ -59,7 +60,7 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
     /// How long to make changes.
-    #[arg(long, value_name = "LENGTH", default_value = "10s", value_parser = length)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     duration: Duration,
     /// Write the figures to this file, as JSON.
     #[arg(long, value_name = "FILE")]

@@ -41,7 +41,7 @@ use self::{
     listen::{WatchContext, listen},
 };
 use crate::{
-    bench::run::some_length,
+    args::nonzero_duration,
     cluster::{Cluster, FaultKind, health},
     progress::Progress,
     report::stats::{Spread, with_fields},
@@ -82,7 +82,7 @@ pub(crate) struct WatchThroughArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     paths: u32,
     /// Time that a killed node stays down.
-    #[arg(long, value_name = "LENGTH", default_value = "2s", value_parser = some_length)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = nonzero_duration)]
     down: Duration,
     #[command(flatten)]
     scenario: ScenarioArgs,

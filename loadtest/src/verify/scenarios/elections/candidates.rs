@@ -13,7 +13,7 @@ use tokio::{sync::Notify, task::LocalSet};
 use wardlock_router::{Client, LockError, Session};
 
 use super::leader_history::At;
-use crate::{bench::run::some_length, verify::scenarios::child::parent_lines};
+use crate::{args::nonzero_duration, verify::scenarios::child::parent_lines};
 
 /// How long one campaign waits before it is repeated.
 const CAMPAIGN: Duration = Duration::from_secs(600);
@@ -27,7 +27,7 @@ pub(crate) struct CandidateArgs {
     server: String,
     #[arg(long)]
     certs: PathBuf,
-    #[arg(long, value_parser = some_length)]
+    #[arg(long, value_parser = nonzero_duration)]
     ttl: Duration,
     #[arg(long)]
     called: String,

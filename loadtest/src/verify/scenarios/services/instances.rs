@@ -10,7 +10,7 @@ use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use wardlock_router::Client;
 
-use crate::{bench::run::some_length, verify::scenarios::child::parent_ended};
+use crate::{args::nonzero_duration, verify::scenarios::child::parent_ended};
 
 /// The number of instances that share a session.
 const PER_SESSION: usize = 50;
@@ -24,7 +24,7 @@ pub(crate) struct InstancesArgs {
     server: String,
     #[arg(long)]
     certs: PathBuf,
-    #[arg(long, value_parser = some_length)]
+    #[arg(long, value_parser = nonzero_duration)]
     ttl: Duration,
     #[arg(long)]
     services: u32,
