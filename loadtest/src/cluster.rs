@@ -76,10 +76,10 @@ const LAST_ERRORS: usize = 20;
 /// The type that `statfs` returns for a file system in memory.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
-/// The `wardlock` program, and the place for the data.
+/// The `wardlock` binary, and the place for the data.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub(crate) struct Local {
-    /// Path of the `wardlock` program. [default: beside this program, else the one on PATH]
+    /// Path of the `wardlock` binary. [default: beside this binary, else the one on PATH]
     #[arg(long, env = "WARDLOCK_BIN", value_name = "PATH")]
     pub(crate) wardlock: Option<PathBuf>,
     /// Directory for the data of clusters. Each gets a subdirectory, which is removed at its end. [default: the
@@ -191,13 +191,13 @@ impl Cluster {
                 let Some(dev) = &mut self.dev else { bail!("the cluster was never started") };
                 let how = timeout_at(until, dev.wait())
                     .await
-                    .map_err(|_| anyhow!("`wardlock dev` closed its output but did not end"))??;
+                    .map_err(|_| anyhow!("`wardlock dev` closed its output but did not exit"))??;
                 // The last lines of stderr may still be on their way.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 bail!(
                     "{} ({how})",
                     self.last_errors_text()
-                        .unwrap_or_else(|| "`wardlock dev` ended without an error message".to_owned())
+                        .unwrap_or_else(|| "`wardlock dev` exited without an error message".to_owned())
                 );
             };
             match dev_output::parse(&line) {
@@ -291,11 +291,11 @@ impl Cluster {
     /// Returns the processes that have ended by themselves. Figures measured since then are worthless.
     pub(crate) fn failed_process(&mut self) -> Option<String> {
         if let Some(Ok(Some(how))) = self.dev.as_mut().map(Child::try_wait) {
-            return Some(format!("the cluster has ended ({how}): {}", self.last_errors_text().unwrap_or_default()));
+            return Some(format!("the cluster has exited ({how}): {}", self.last_errors_text().unwrap_or_default()));
         }
         let dead: Vec<String> =
             self.nodes.values().filter(|node| !node::runs(node.pid())).map(|node| node.to_string()).collect();
-        (!dead.is_empty()).then(|| format!("{} ended by itself", dead.join(" and ")))
+        (!dead.is_empty()).then(|| format!("{} exited by itself", dead.join(" and ")))
     }
 
     fn last_errors_text(&self) -> Option<String> {

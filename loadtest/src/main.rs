@@ -46,7 +46,7 @@ const EXAMPLES: &str = "\
 Examples, beside `wardlock dev --processes`:
   wardlock-loadtest run --rate 20000 --duration 20s
   wardlock-loadtest run --closed-loop --clients 256 --json figures.json
-  wardlock-loadtest run --profile seed --clients 1000 --duration 20s --json seed.json
+  wardlock-loadtest run --profile fleet --clients 1000 --duration 20s --json fleet.json
   wardlock-loadtest watch --watchers 1000 --rate 200
 
 These start a cluster of their own:
@@ -60,7 +60,7 @@ These start a cluster of their own:
   wardlock-loadtest config --fill 10000
   wardlock-loadtest elections --elections 100
   wardlock-loadtest services --instances 10000 --kill 1000
-  wardlock-loadtest deadlocks --rings 2,5,50
+  wardlock-loadtest deadlocks --cycles 2,5,50
   wardlock-loadtest sets --acquisitions 100000
   wardlock-loadtest bank --duration 60s
   wardlock-loadtest top --names 100000";
@@ -203,5 +203,32 @@ mod tests {
             }
         }
         assert!(durations > 30, "{durations}");
+    }
+
+    #[test]
+    fn the_names_of_0_1_0_work_and_are_not_in_the_help() {
+        for (command, old, value) in [
+            ("run", "--profile", "seed"),
+            ("ramp", "--most", "10"),
+            ("chaos", "--least", "2"),
+            ("chaos", "--floor", "20"),
+            ("chaos", "--heal", "40s"),
+            ("deadlocks", "--rings", "2,3"),
+            ("bank", "--at-once", "4"),
+        ] {
+            Arguments::try_parse_from(["wardlock-loadtest", command, old, value]).map(drop).unwrap();
+            let help = Arguments::command().find_subcommand_mut(command).unwrap().render_long_help().to_string();
+            assert!(!help.contains(if old == "--profile" { value } else { old }), "{help}");
+        }
+    }
+
+    #[test]
+    fn the_help_uses_the_standard_terms() {
+        for mut command in commands(&Arguments::command()) {
+            let help = command.render_long_help().to_string().to_lowercase();
+            for word in ["processor", "program", "under way", "maximal", "minimal", " ring", "knee"] {
+                assert!(!help.contains(word), "{word:?} is in\n{help}");
+            }
+        }
     }
 }

@@ -102,8 +102,8 @@ fn a_fleet_with_more_connections_than_the_soft_limit_of_files_is_served() {
 fn a_cluster_recovers_from_chaos_without_a_violation() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = loadtest(dir.path(), &["chaos", "--faults", "kill,pause,one-way,mute,loss", "--seed", "5"]);
-    let load = ["--shards", "4", "--clients", "40", "--rate", "300", "--floor", "20", "--names", "8"];
-    let output = command.args(load).args(["--duration", "10s", "--heal", "40s"]).output().unwrap();
+    let load = ["--shards", "4", "--clients", "40", "--rate", "300", "--min-rate", "20", "--names", "8"];
+    let output = command.args(load).args(["--duration", "10s", "--recovery-timeout", "40s"]).output().unwrap();
     assert!(output.status.success(), "{}", text_of(&output));
     nothing_stays(dir.path());
 
@@ -127,8 +127,9 @@ fn a_cluster_recovers_from_chaos_without_a_violation() {
 #[test]
 fn a_run_that_proves_too_little_fails_and_keeps_its_logs() {
     let dir = tempfile::tempdir().unwrap();
-    let load = ["--shards", "1", "--clients", "2", "--rate", "10", "--names", "1", "--floor", "100000"];
-    let mut command = loadtest(dir.path(), &["chaos", "--faults", "reorder", "--least", "9", "--duration", "200ms"]);
+    let load = ["--shards", "1", "--clients", "2", "--rate", "10", "--names", "1", "--min-rate", "100000"];
+    let mut command =
+        loadtest(dir.path(), &["chaos", "--faults", "reorder", "--min-faults", "9", "--duration", "200ms"]);
     let output = command.args(load).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", text_of(&output));
     let text = text_of(&output);
@@ -234,7 +235,7 @@ fn a_ramp_ends_at_its_highest_rate_and_soaks() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = loadtest(dir.path(), &["ramp", "--cluster", "--shards", "1", "--clients", "50"]);
     // Even a busy machine can serve such a low rate.
-    command.args(["--slo", "p50<10s,errors<50%", "--rate", "5", "--most", "10"]);
+    command.args(["--slo", "p50<10s,errors<50%", "--rate", "5", "--max-rate", "10"]);
     let output = command.args(["--step", "1s", "--settle", "100ms", "--soak", "1s"]).output().unwrap();
     assert!(output.status.success(), "{}", text_of(&output));
     nothing_stays(dir.path());

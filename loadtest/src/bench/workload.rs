@@ -153,12 +153,12 @@ mod tests {
     fn options_override_the_profile_and_the_profile_overrides_defaults() {
         let plain = ResolvedWorkload::of(&options(&[]));
         assert_eq!((plain.rate, plain.sessions, plain.names), (Some(RATE), 1_000, 1_000));
-        let seed = ResolvedWorkload::of(&options(&["--profile", "seed", "--clients", "500"]));
-        assert_eq!((seed.clients, seed.sessions, seed.reads), (500, 10_000, 80.0));
-        assert_eq!(seed.rate, Some(100_000.0));
+        let fleet = ResolvedWorkload::of(&options(&["--profile", "fleet", "--clients", "500"]));
+        assert_eq!((fleet.clients, fleet.sessions, fleet.reads), (500, 10_000, 80.0));
+        assert_eq!(fleet.rate, Some(100_000.0));
         let less = ResolvedWorkload::of(&options(&[
             "--profile",
-            "seed",
+            "fleet",
             "--rate",
             "5000",
             "--sessions",
@@ -167,7 +167,7 @@ mod tests {
             "next",
         ]));
         assert_eq!((less.rate, less.sessions, less.hold), (Some(5_000.0), 10, Hold::Next));
-        assert_eq!(ResolvedWorkload::of(&options(&["--profile", "seed", "--closed-loop"])).rate, None);
+        assert_eq!(ResolvedWorkload::of(&options(&["--profile", "fleet", "--closed-loop"])).rate, None);
     }
 
     #[test]

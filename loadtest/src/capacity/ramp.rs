@@ -49,7 +49,7 @@ Examples:
 /// Find the highest rate that meets an objective, then hold 70 % of it for a while.
 ///
 /// The rate doubles until a step fails, then the limit is found by bisection. A rate must fail twice to be given up.
-/// The output says if a step failed because this program was at its own limit.
+/// The output says if a step failed because the load generator was at its own limit.
 ///
 /// Exit status: 0, or 1 if no rate meets the objective, the soak does not, or a guarantee was broken.
 #[derive(Args, Clone, Debug)]
@@ -70,9 +70,9 @@ pub(crate) struct RampArgs {
     /// Precision of the result.
     #[arg(long, value_name = "PERCENT", default_value = "5%", value_parser = precision)]
     precision: f64,
-    /// Highest rate to try, in operations per second.
-    #[arg(long, value_name = "OPS", default_value = "1000000", value_parser = args::rate)]
-    most: f64,
+    /// Maximum rate to try, in operations per second.
+    #[arg(long, alias = "most", value_name = "OPS", default_value = "1000000", value_parser = args::rate)]
+    max_rate: f64,
     /// Length of the soak at 70 % of the highest rate; 0 skips it.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = args::duration)]
     soak: Duration,
@@ -137,7 +137,7 @@ enum Limit {
     Objective,
     /// This program cannot send faster.
     Generator,
-    /// No higher rate was tried, because of `--most`.
+    /// No higher rate was tried, because of `--max-rate`.
     Most,
 }
 
@@ -174,7 +174,7 @@ pub(crate) async fn command(options: &RampArgs) -> anyhow::Result<ExitCode> {
 async fn ramp(options: &RampArgs, load: &run::RunArgs, mut cluster: Option<&mut Cluster>) -> anyhow::Result<Ramp> {
     let bench = Bench::connect(load).await?;
     let workload = bench.workload().clone();
-    let search = Search { first: load.rate.unwrap_or(FIRST), most: options.most, precision: options.precision };
+    let search = Search { first: load.rate.unwrap_or(FIRST), most: options.max_rate, precision: options.precision };
     let mut measure = async |rate: f64, duration| {
         let report = bench.measure(Some(rate), workload.clients, workload.reads, duration).await?;
         if let Some(failed) = cluster.as_mut().and_then(|cluster| cluster.failed_process()) {
@@ -205,7 +205,7 @@ async fn ramp(options: &RampArgs, load: &run::RunArgs, mut cluster: Option<&mut 
         None => None,
     };
     bench.close().await;
-    let limit = limit(&steps, found, options.most);
+    let limit = limit(&steps, found, options.max_rate);
     let slo = options.slo.to_string();
     Ok(Ramp {
         schema: SCHEMA,

@@ -30,11 +30,11 @@ pub(crate) enum FaultKind {
     Mute,
     /// Delay everything between a node and the other nodes.
     Delay,
-    /// Lose and repeat some datagrams between a node and the other nodes.
+    /// Drop and duplicate some datagrams between a node and the other nodes.
     Loss,
     /// Deliver datagrams between a node and the other nodes out of order.
     Reorder,
-    /// Stall a node's disk again and again.
+    /// Stall a node's disk repeatedly.
     SlowDisk,
     /// Leave hardly any space on a node's disk.
     FullDisk,
@@ -52,7 +52,7 @@ pub(crate) enum FaultKind {
     Move,
     /// Start a copy of a node's data directory beside the node. It must be refused.
     Copy,
-    /// Restart a node with an advertised address at which nothing answers. The cluster must not take it.
+    /// Restart a node with an advertised address at which nothing answers. The cluster must reject it.
     WrongAddress,
     /// Let a node's certificate expire, sometimes also that of the clients, and renew it some time later.
     Expire,

@@ -57,7 +57,7 @@ impl Node {
     /// Sends a signal. Fails if the node has ended, because its process id may belong to another process by now.
     pub(super) fn signal(&mut self, signal: Signal) -> anyhow::Result<()> {
         if !runs(self.pid) {
-            bail!("{self} has ended by itself; its log is {}", self.log.display());
+            bail!("{self} has exited by itself; its log is {}", self.log.display());
         }
         let pid =
             i32::try_from(self.pid).ok().and_then(Pid::from_raw).with_context(|| format!("{self}: no process"))?;
@@ -74,7 +74,7 @@ impl Node {
     pub(super) async fn wait_with_timeout(&mut self) -> anyhow::Result<()> {
         match timeout(END, self.wait()).await {
             Ok(()) => Ok(()),
-            Err(_) => bail!("{self} did not end within {} s; its log is {}", END.as_secs(), self.log.display()),
+            Err(_) => bail!("{self} did not exit within {} s; its log is {}", END.as_secs(), self.log.display()),
         }
     }
 
@@ -190,7 +190,7 @@ mod tests {
     async fn a_process_that_has_ended_gets_no_signal() {
         let (mut node, _dir) = node("true #");
         let error = node.signal(Signal::KILL).unwrap_err().to_string();
-        assert!(error.contains("ended by itself"), "{error}");
+        assert!(error.contains("exited by itself"), "{error}");
         node.restart().unwrap();
         node.wait_with_timeout().await.unwrap();
         assert!(node.signal(Signal::TERM).is_err());

@@ -188,11 +188,11 @@ fn start_all(dir: &Path, pid_file: &mut PidFile, members: Vec<Member>) -> anyhow
         let begun = Instant::now();
         while !(member.ready)(&member.address) {
             if let Some(status) = child.try_wait()? {
-                bail!("{name} ended with {status}; its log, {}, closes with:\n{}", log.display(), tail(&log));
+                bail!("{name} exited with {status}; its log, {}, ends with:\n{}", log.display(), tail(&log));
             }
             ensure!(
                 begun.elapsed() < TIMEOUT,
-                "{name} does not answer at {} after {TIMEOUT:?}; its log, {}, closes with:\n{}",
+                "{name} does not answer at {} after {TIMEOUT:?}; its log, {}, ends with:\n{}",
                 member.address,
                 log.display(),
                 tail(&log)

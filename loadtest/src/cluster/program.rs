@@ -21,7 +21,7 @@ pub(super) fn find(given: Option<&Path>) -> anyhow::Result<PathBuf> {
 /// Checks the path of an earlier release.
 pub(super) fn old(given: &Path) -> anyhow::Result<PathBuf> {
     if !runnable(given) {
-        bail!("--old {}: there is no such program; name the `wardlock` of an earlier release", given.display());
+        bail!("--old {}: there is no such binary; name the `wardlock` of an earlier release", given.display());
     }
     Ok(std::path::absolute(given)?)
 }
@@ -31,7 +31,7 @@ fn choose(given: Option<&Path>, beside: Option<&Path>, path: Option<&OsStr>) -> 
         return match runnable(given) {
             // A bare name would be searched on PATH.
             true => Ok(std::path::absolute(given)?),
-            false => bail!("--wardlock {}: there is no such program; {BUILD}", given.display()),
+            false => bail!("--wardlock {}: there is no such binary; {BUILD}", given.display()),
         };
     }
     let on_path = path.map(|path| env::split_paths(path).collect::<Vec<_>>()).unwrap_or_default();
@@ -40,7 +40,7 @@ fn choose(given: Option<&Path>, beside: Option<&Path>, path: Option<&OsStr>) -> 
         Some(program) => Ok(program),
         None => {
             let beside = beside.map(|dir| format!(" in {} or", dir.display())).unwrap_or_default();
-            bail!("there is no `wardlock` program{beside} on PATH: {BUILD}, or name it with --wardlock PATH")
+            bail!("there is no `wardlock` binary{beside} on PATH: {BUILD}, or name it with --wardlock PATH")
         }
     }
 }

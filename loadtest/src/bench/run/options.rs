@@ -14,8 +14,8 @@ use crate::{
 ///
 /// By default this is an open loop: operations begin on a schedule, no matter whether earlier ones have been answered,
 /// and latency counts from the time at which an operation was due. With --closed-loop each client sends its next
-/// operation when the last one is answered. The answers are checked for violations: two holders of one lock, a token
-/// that does not rise, a lock or session that ends too early, a stale read.
+/// operation when the last one is answered. The answers are checked for violations: two holders of one lock, a fencing
+/// token that does not rise, a lock or session that expires too early, a stale read.
 ///
 /// Exit status: 0, or 1 if the run failed or a guarantee was broken.
 #[derive(Args, Clone, Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=10_000_000), help_heading = "Locks")]
     pub(crate) names: Option<u64>,
     /// Distribution of requests over the locks: uniform, or zipf:EXPONENT.
-    #[arg(long, value_name = "LAW", default_value = "uniform", help_heading = "Locks")]
+    #[arg(long, value_name = "DISTRIBUTION", default_value = "uniform", help_heading = "Locks")]
     pub(crate) distribution: Distribution,
     /// Percentage of reads. [default: 80]
     #[arg(long, value_name = "PERCENT", value_parser = percent, help_heading = "Locks")]
@@ -61,7 +61,7 @@ pub(crate) struct RunArgs {
     /// Percentage of acquires in shared mode.
     #[arg(long, value_name = "PERCENT", default_value = "0", value_parser = percent, help_heading = "Locks")]
     pub(crate) shared: f64,
-    /// How long a lock is held: next (until the client's next write), a length, or exp:MEAN.
+    /// How long a lock is held: next (until the client's next write), a duration, or exp:MEAN.
     #[arg(long, value_name = "HOLD", help_heading = "Locks")]
     pub(crate) hold: Option<Hold>,
     /// How long an acquire waits in the queue; 0 tries once. [default: 0; handoff: 60s]
@@ -140,6 +140,6 @@ pub(crate) mod tests {
             assert!(parse(&wrong).is_err(), "{wrong:?}");
         }
         assert!(parse(&["--rate", "5", "--closed-loop"]).is_err());
-        assert!(parse(&["--profile", "seed", "--clients", "1000", "--duration", "20s", "--json", "f"]).is_ok());
+        assert!(parse(&["--profile", "fleet", "--clients", "1000", "--duration", "20s", "--json", "f"]).is_ok());
     }
 }

@@ -8,7 +8,8 @@ use super::{Hold, ResolvedWorkload};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Profile {
     /// 10,000 sessions, 1,000 locks, 80 % reads, 100,000 operations/s.
-    Seed,
+    #[value(alias = "seed")]
+    Fleet,
 }
 
 /// The settings of a profile. The others have their defaults.
@@ -26,7 +27,7 @@ impl Profile {
     /// Returns the settings.
     pub(crate) fn options(self) -> Preset {
         match self {
-            Profile::Seed => Preset {
+            Profile::Fleet => Preset {
                 rate: Some(100_000.0),
                 sessions: Some(10_000),
                 ttl: Some(Duration::from_secs(30)),
@@ -40,12 +41,12 @@ impl Profile {
     /// Explains the settings to readers of the figures.
     pub(crate) fn explanation(self, workload: &ResolvedWorkload) -> String {
         match self {
-            Profile::Seed => seed(workload),
+            Profile::Fleet => fleet(workload),
         }
     }
 }
 
-fn seed(workload: &ResolvedWorkload) -> String {
+fn fleet(workload: &ResolvedWorkload) -> String {
     let rate = workload.rate.unwrap_or(100_000.0);
     let writes = rate * (100.0 - workload.reads) / 100.0;
     let grants = writes / 2.0;
@@ -56,7 +57,7 @@ fn seed(workload: &ResolvedWorkload) -> String {
         Hold::Exponential(mean) => format!("for {mean:?} on average (exponentially distributed)"),
     };
     format!(
-        "profile seed: {sessions} sessions, {names} locks, {reads:.0}:{rest:.0} reads to writes, {rate:.0} operations/s.\n\
+        "profile fleet: {sessions} sessions, {names} locks, {reads:.0}:{rest:.0} reads to writes, {rate:.0} operations/s.\n\
          \x20 These settings conflict if locks are held for long: {names} locks held for 10 s each allow {slow:.0} grants/s,\n\
          \x20 while {rate:.0} operations/s with {rest:.0} % writes are {writes:.0} writes/s, that is {grants:.0} grants/s and as many\n\
          \x20 releases. That takes holds of at most {longest:.0} ms on {names} locks (all of them always held), or, at 10 s,\n\
@@ -78,9 +79,9 @@ mod tests {
     use crate::bench::run::tests::options;
 
     #[test]
-    fn the_conflict_in_the_seed_profile_is_explained() {
-        let workload = ResolvedWorkload::of(&options(&["--profile", "seed"]));
-        let text = Profile::Seed.explanation(&workload);
+    fn the_conflict_in_the_fleet_profile_is_explained() {
+        let workload = ResolvedWorkload::of(&options(&["--profile", "fleet"]));
+        let text = Profile::Fleet.explanation(&workload);
         for part in [
             "10000 sessions",
             "allow 100 grants/s",

@@ -47,7 +47,7 @@ pub(super) fn verdict(ramp: &Ramp) -> String {
                 let reason = reason(ramp);
                 writeln!(
                     text,
-                    "nothing was found: even at {lowest:.0} operations/s this program was at its limit{reason}"
+                    "nothing was found: even at {lowest:.0} operations/s the load generator was at its limit{reason}"
                 )
             }
             _ => writeln!(text, "no rate meets {}: even {lowest:.0} operations/s do not", ramp.slo),
@@ -60,12 +60,14 @@ pub(super) fn verdict(ramp: &Ramp) -> String {
         }
         Limit::Generator => writeln!(
             text,
-            "at least {found:.0} operations/s meet {}: beyond that this program, not the cluster, was the limit{}; \
+            "at least {found:.0} operations/s meet {}: beyond that the load generator, not the cluster, was the limit{}; \
              run it on another machine to find more",
             ramp.slo,
             reason(ramp)
         ),
-        Limit::Most => writeln!(text, "at least {found:.0} operations/s meet {}: no more was tried (--most)", ramp.slo),
+        Limit::Most => {
+            writeln!(text, "at least {found:.0} operations/s meet {}: no more was tried (--max-rate)", ramp.slo)
+        }
     };
     if let Some(soak) = &ramp.soak {
         let (rate, seconds) = (soak.rate_ops_per_s, soak.report.seconds);
@@ -128,12 +130,12 @@ mod tests {
         assert!(objective.contains("14000 operations/s, 70 % of that, held"), "{objective}");
         let generator = verdict(&ramp(Some(20_000.0), Limit::Generator, &["p99 12.00 ms"]));
         assert!(
-            generator.contains("at least 20000") && generator.contains("this program, not the cluster"),
+            generator.contains("at least 20000") && generator.contains("the load generator, not the cluster"),
             "{generator}"
         );
         assert!(generator.contains("did NOT hold for 5 s: p99 12.00 ms"), "{generator}");
         assert!(verdict(&ramp(None, Limit::Objective, &[])).contains("even 1000 operations/s do not"));
-        assert!(verdict(&ramp(None, Limit::Generator, &[])).contains("this program was at its limit"));
+        assert!(verdict(&ramp(None, Limit::Generator, &[])).contains("the load generator was at its limit"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub(super) fn warnings(report: &Report) -> String {
             report.safety_examples.iter().map(|example| format!("<li>{}</li>", escape(example))).collect();
         let _ = write!(
             html,
-            "<div class=\"banner bad\" role=\"note\"><strong>Failed: {}.</strong> Mutual exclusion, the order of tokens or the \
+            "<div class=\"banner bad\" role=\"note\"><strong>Failed: {}.</strong> Mutual exclusion, the order of fencing tokens or the \
              length of a lease was broken. The other figures of this run are worthless.<ul>{examples}</ul></div>",
             several(report.safety_violations, "safety violation")
         );
@@ -34,7 +34,7 @@ pub(super) fn warnings(report: &Report) -> String {
     if report.generator.dropped > 0 {
         let _ = write!(
             html,
-            "<div class=\"banner warn\" role=\"note\"><strong>{} never sent</strong> although due, because too many were on their way. \
+            "<div class=\"banner warn\" role=\"note\"><strong>{} never sent</strong> although due, because too many were in flight. \
              No figure includes their latency.</div>",
             several(report.generator.dropped, "operation")
         );
@@ -42,7 +42,7 @@ pub(super) fn warnings(report: &Report) -> String {
     if report.lost_locks > 0 {
         let _ = write!(
             html,
-            "<div class=\"banner warn\" role=\"note\"><strong>{} lost</strong>: the grant had ended before its release.</div>",
+            "<div class=\"banner warn\" role=\"note\"><strong>{} lost</strong>: the grant had expired before its release.</div>",
             several(report.lost_locks, "lock")
         );
     }

@@ -126,7 +126,7 @@ impl Safety {
         let early = known.until.checked_sub(now).filter(|left| !left.is_zero());
         (known.incarnation, known.until) = (known.incarnation + 1, At::ZERO);
         if let Some(left) = early {
-            self.violated(|| format!("session {session} ended at least {left:?} before its TTL had passed"));
+            self.violated(|| format!("session {session} expired at least {left:?} before its TTL had passed"));
         }
     }
 

@@ -67,8 +67,8 @@ pub(crate) struct BankArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=32))]
     tellers: u32,
     /// Concurrent transfers in each process.
-    #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=256))]
-    at_once: u32,
+    #[arg(long, alias = "at-once", value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=256))]
+    concurrency: u32,
     /// Length of the run. Every five seconds a node or a process is killed or paused.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = nonzero_duration)]
     duration: Duration,
@@ -296,7 +296,7 @@ fn start_tellers(
     cluster: &Cluster,
     counts: mpsc::Sender<TransferCounts>,
 ) -> anyhow::Result<ChildProcess> {
-    let arguments = [("--accounts", options.accounts.to_string()), ("--at-once", options.at_once.to_string())];
+    let arguments = [("--accounts", options.accounts.to_string()), ("--concurrency", options.concurrency.to_string())];
     let (child, mut lines) = ChildProcess::start("tellers", (cluster.server(), &cluster.certs()), &arguments)?;
     tokio::spawn(async move {
         while let Ok(Some(line)) = lines.next_line().await {

@@ -95,17 +95,17 @@ const EXAMPLES: &str = "\
 Examples:
   wardlock-loadtest chaos --duration 60s
   wardlock-loadtest chaos --nodes 5 --duration 3h --seed 7 --json chaos.json
-  wardlock-loadtest chaos --faults kill,pause,one-way --duration 2m --least 5
+  wardlock-loadtest chaos --faults kill,pause,one-way --duration 2m --min-faults 5
   wardlock-loadtest chaos --old ./wardlock-0.1 --duration 10m";
 
 /// Inject all kinds of faults into a cluster, and check the history of each lock, election and path.
 ///
 /// Starts a cluster on this machine, behind a network that can fail. Clients acquire, wait, renew, release, read,
 /// campaign and change configuration values. Some fall silent for longer than their TTL, some die, and some lose
-/// answers and repeat the request. Watches follow all changes, and some of them keep resuming at other nodes. Faults
+/// answers and retry the request. Watches follow all changes, and some of them keep resuming at other nodes. Faults
 /// come one after the other, and sometimes two at once. After each fault every shard must serve again.
 ///
-/// Exit status: 0, or 1 if a history is not linearizable or has no verdict, a watch missed or repeated an event, a
+/// Exit status: 0, or 1 if a history is not linearizable or has no verdict, a watch missed or duplicated an event, a
 /// guarantee was broken, the cluster did not recover, or too little happened.
 #[derive(Args, Clone, Debug)]
 #[group(id = "chaos")]
@@ -120,12 +120,12 @@ pub(crate) struct ChaosArgs {
     /// Decides the order of the faults and the clients' actions. [default: random]
     #[arg(long, value_name = "NUMBER", help_heading = "Faults")]
     seed: Option<u64>,
-    /// Minimal number of faults of each kind.
-    #[arg(long, value_name = "COUNT", default_value_t = 1, help_heading = "Faults")]
-    least: u32,
+    /// Minimum number of faults of each kind.
+    #[arg(long, alias = "least", value_name = "COUNT", default_value_t = 1, help_heading = "Faults")]
+    min_faults: u32,
     /// How long the cluster may take to recover after a fault.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = args::nonzero_duration, help_heading = "Faults")]
-    heal: Duration,
+    #[arg(long, alias = "heal", value_name = "DURATION", default_value = "30s", value_parser = args::nonzero_duration, help_heading = "Faults")]
+    recovery_timeout: Duration,
 
     /// Number of nodes.
     #[arg(long, value_name = "COUNT", default_value_t = 3, help_heading = "Cluster", value_parser = clap::value_parser!(u32).range(3..=9))]
@@ -146,9 +146,9 @@ pub(crate) struct ChaosArgs {
     /// Approximate number of operations that they begin each second.
     #[arg(long, value_name = "OPS", default_value_t = 1_500.0, value_parser = args::rate, help_heading = "Load")]
     rate: f64,
-    /// Minimal number of answers per second without a fault. With fewer, the run fails.
-    #[arg(long, value_name = "OPS", default_value_t = 100.0, value_parser = args::rate, help_heading = "Load")]
-    floor: f64,
+    /// Minimum number of answers per second without a fault. With fewer, the run fails.
+    #[arg(long, alias = "floor", value_name = "OPS", default_value_t = 100.0, value_parser = args::rate, help_heading = "Load")]
+    min_rate: f64,
     /// Number of names of locks and elections in use at once, and of paths.
     #[arg(long, value_name = "COUNT", default_value_t = 24, help_heading = "Load", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     names: u32,
@@ -230,7 +230,7 @@ async fn chaos(
         clients.spawn(ChaosClient::new(number, Arc::clone(&context), seed).run());
     }
     let rng = FastRng::new(!seed);
-    let heal = options.heal;
+    let heal = options.recovery_timeout;
     let mut progress = ChaosProgress::default();
     let stopped = {
         let mut injector = Injector { cluster: &mut *cluster, client, pool: &context.pool, probes: &probes, heal, rng };
@@ -276,11 +276,11 @@ async fn chaos(
         )
     };
     let calm_ops_per_s = progress.calm_operations as f64 / progress.calm.as_secs_f64().max(1e-3);
-    failures.extend(find_failures(&checked, violations, calm_ops_per_s, options.floor));
+    failures.extend(find_failures(&checked, violations, calm_ops_per_s, options.min_rate));
     failures.extend(find_watch_failures(&watched));
-    let least = options.floor * began.elapsed().as_secs_f64();
+    let least = options.min_rate * began.elapsed().as_secs_f64();
     failures.extend(too_little(&operations, &watched, least));
-    let missing = schedule::missing(kinds, &outcome::by_kind(&progress.injected), options.least);
+    let missing = schedule::missing(kinds, &outcome::by_kind(&progress.injected), options.min_faults);
     // A run that has found a violation ends early.
     if !missing.is_empty() && !checked.is_bad() && violations + watched.broken == 0 {
         failures.push(format!("too few faults: {}; try a longer --duration", missing.join(", ")));
@@ -349,7 +349,7 @@ async fn inject_faults(
     progress.calm(context, LEAD_IN).await;
     let (until, at_most) = (Instant::now() + options.duration, Instant::now() + options.duration * LONGER);
     let missing = |progress: &ChaosProgress| {
-        !schedule::missing(kinds, &outcome::by_kind(&progress.injected), options.least).is_empty()
+        !schedule::missing(kinds, &outcome::by_kind(&progress.injected), options.min_faults).is_empty()
     };
     while (Instant::now() < until || Instant::now() < at_most && missing(progress)) && !kinds.is_empty() {
         if checker.found().is_bad() || is_broken(context) {

@@ -31,7 +31,7 @@ impl ChildProcess {
         (server, certs): (&str, &Path),
         options: &[(&str, String)],
     ) -> anyhow::Result<(ChildProcess, ChildLines)> {
-        let mut program = Command::new(std::env::current_exe().context("this program's own path")?);
+        let mut program = Command::new(std::env::current_exe().context("the path of this binary")?);
         program.arg(command).arg("--server").arg(server).arg("--certs").arg(certs);
         program.args(options.iter().flat_map(|(option, value)| [*option, value]));
         program.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
@@ -43,7 +43,7 @@ impl ChildProcess {
 
     /// Writes a line to the child's stdin.
     pub(crate) async fn write_line(&mut self, line: &str) -> anyhow::Result<()> {
-        self.stdin.write_all(format!("{line}\n").as_bytes()).await.context("a child process has ended by itself")
+        self.stdin.write_all(format!("{line}\n").as_bytes()).await.context("a child process has exited by itself")
     }
 
     /// Sends SIGKILL.
@@ -53,7 +53,7 @@ impl ChildProcess {
 
     /// Waits until the child has ended.
     pub(crate) async fn wait(&mut self) -> anyhow::Result<()> {
-        timeout(END, self.child.wait()).await.context("a killed child process does not end")??;
+        timeout(END, self.child.wait()).await.context("a killed child process does not exit")??;
         Ok(())
     }
 }

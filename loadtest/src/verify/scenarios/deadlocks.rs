@@ -1,14 +1,14 @@
 //! `deadlocks`: a deadlock over many shards ends soon, and refuses one request only.
 //!
 //! Serial sessions hold one lock each, over all shards of a cluster on this machine, and then wait for the lock of the
-//! next session. Many such rings are closed one after the other. Beside them sessions wait in long chains, which never
+//! next session. Many such cycles are closed one after the other. Beside them sessions wait in long chains, which never
 //! form a cycle. A session whose request is refused releases its own lock, and so does each session that gets the lock
-//! it waits for. So a ring dissolves.
+//! it waits for. So a cycle dissolves.
 //!
 //! # A run fails if
-//! 1. a ring has no victim or several, or the victim's answer does not name the whole ring;
-//! 2. the victim is refused later than [`SOON`] after the last session of its ring began to wait;
-//! 3. another session of a ring does not get its lock, or a session in a chain is refused.
+//! 1. a cycle has no victim or several, or the victim's answer does not name the whole cycle;
+//! 2. the victim is refused later than [`SOON`] after the last session of its cycle began to wait;
+//! 3. another session of a cycle does not get its lock, or a session in a chain is refused.
 
 use std::{
     collections::BTreeMap,
@@ -32,9 +32,9 @@ use crate::{
 
 /// The time within which a victim must be refused.
 const SOON: Duration = Duration::from_secs(2);
-/// How long a session in a ring waits for its lock.
+/// How long a session in a cycle waits for its lock.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the last session of a ring waits before its request. So its request is the youngest by any leader's clock.
+/// How long the last session of a cycle waits before its request. So its request is the youngest by any leader's clock.
 const LAST: Duration = Duration::from_millis(100);
 const FOREVER: Duration = Duration::from_millis(limits::LEASE_MAX.0);
 /// The number of sessions in a chain.
@@ -42,31 +42,31 @@ const CHAIN: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:
-  wardlock-loadtest deadlocks --rings 2,5,50 --rounds 20
-  wardlock-loadtest deadlocks --rings 3 --rounds 5 --chains 0 --shards 4 --json deadlocks.json";
+  wardlock-loadtest deadlocks --cycles 2,5,50 --rounds 20
+  wardlock-loadtest deadlocks --cycles 3 --rounds 5 --chains 0 --shards 4 --json deadlocks.json";
 
-/// Check that deadlocks over many shards end soon, each with one victim.
+/// Check that deadlocks over many shards are resolved quickly, each with one victim.
 ///
-/// Starts a cluster on this machine. Exit status: 0, or 1 if a ring had no victim or several, a victim was refused
+/// Starts a cluster on this machine. Exit status: 0, or 1 if a cycle had no victim or several, a victim was refused
 /// late, or another request was refused.
 #[derive(Args, Clone, Debug)]
-#[group(id = "deadlock-rings")]
+#[group(id = "deadlock-cycles")]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DeadlocksArgs {
-    /// Sessions in a ring. Several numbers make rings of each length.
-    #[arg(long, value_name = "COUNT,…", value_delimiter = ',', default_value = "2,5,50", value_parser = clap::value_parser!(u32).range(2..=1_000))]
-    rings: Vec<u32>,
-    /// Number of rings of each length.
+    /// Sessions in a cycle. Several numbers make cycles of each length.
+    #[arg(long, alias = "rings", value_name = "COUNT,…", value_delimiter = ',', default_value = "2,5,50", value_parser = clap::value_parser!(u32).range(2..=1_000))]
+    cycles: Vec<u32>,
+    /// Number of cycles of each length.
     #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rounds: u32,
-    /// Number of chains of ten sessions that wait beside the rings.
+    /// Number of chains of ten sessions that wait beside the cycles.
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(..=1_000))]
     chains: u32,
     #[command(flatten)]
     scenario: ScenarioArgs,
 }
 
-/// For each length of rings, how long the victims waited until they were refused; and what went wrong.
+/// For each length of cycles, how long the victims waited until they were refused; and what went wrong.
 type Measured = (BTreeMap<u32, Vec<f64>>, Vec<String>);
 
 pub(crate) async fn command(options: &DeadlocksArgs) -> anyhow::Result<ExitCode> {
@@ -80,13 +80,13 @@ fn result(options: &DeadlocksArgs, (refused_after, failures): Measured) -> Scena
         let waited = Spread::of(after);
         let (median, worst) = (or_dash(waited.median, 2), or_dash(waited.max, 2));
         text += &format!(
-            "{} rings of {length:>3}: the victim was refused after p50 {median} s, worst {worst} s\n",
+            "{} cycles of {length:>3}: the victim was refused after p50 {median} s, worst {worst} s\n",
             options.rounds
         );
         figures.insert(length, waited);
     }
     if failures.is_empty() {
-        text += "each ring had one victim, and all other sessions got the lock they waited for\n";
+        text += "each cycle had one victim, and all other sessions got the lock they waited for\n";
     }
     let figures = json!({"rounds": options.rounds, "toldAfterS": figures, "failures": failures});
     ScenarioResult { text, figures: figures.to_string(), failures }
@@ -110,12 +110,12 @@ async fn run(options: &DeadlocksArgs, client: &Client) -> anyhow::Result<Measure
         }
     }
     let (mut refused_after, mut failures) = (BTreeMap::<u32, Vec<f64>>::new(), Vec::new());
-    let mut progress = Progress::new("rings", u64::from(options.rounds) * options.rings.len() as u64);
+    let mut progress = Progress::new("cycles", u64::from(options.rounds) * options.cycles.len() as u64);
     let mut done = 0;
     for round in 0..options.rounds {
-        for length in &options.rings {
-            let name = format!("ring-{length}-{round}");
-            match ring(client, &name, *length as usize).await? {
+        for length in &options.cycles {
+            let name = format!("cycle-{length}-{round}");
+            match cycle(client, &name, *length as usize).await? {
                 Ok(after) => refused_after.entry(*length).or_default().push(after.as_secs_f64()),
                 Err(why) if failures.len() < 5 => failures.push(format!("{name}: {why}")),
                 Err(_) => {}
@@ -146,9 +146,9 @@ async fn hold(client: &Client, name: &str, count: usize) -> anyhow::Result<Vec<(
     try_join_all(holders).await
 }
 
-/// Closes a ring of sessions, and waits until all of its requests are answered. Returns how long the victim waited
+/// Closes a cycle of sessions, and waits until all of its requests are answered. Returns how long the victim waited
 /// until it was refused, or what went wrong.
-async fn ring(client: &Client, name: &str, length: usize) -> anyhow::Result<Result<Duration, String>> {
+async fn cycle(client: &Client, name: &str, length: usize) -> anyhow::Result<Result<Duration, String>> {
     let waits = hold(client, name, length).await?.into_iter().enumerate().map(|(at, (session, own))| async move {
         let wanted = format!("{name}/{}", (at + 1) % length);
         if at + 1 == length {
@@ -179,6 +179,6 @@ async fn ring(client: &Client, name: &str, length: usize) -> anyhow::Result<Resu
         (_, Some(wrong)) => Err(wrong),
         ([after], None) if *after <= SOON => Ok(*after),
         ([after], None) => Err(format!("the victim was refused only after {after:.2?}")),
-        (victims, None) => Err(format!("the ring had {} victims", victims.len())),
+        (victims, None) => Err(format!("the cycle had {} victims", victims.len())),
     })
 }

@@ -63,12 +63,12 @@ Examples:
 /// Upgrade, grow, drain and repair a cluster under load, and check that clients lose nothing.
 ///
 /// Starts three nodes on this machine, and fills them with held locks, waiters and watches. Under a load of 60 % of the
-/// measured knee it then upgrades them one by one (with --old), grows to five nodes, drains and removes one, kills one
+/// measured capacity it then upgrades them one by one (with --old), grows to five nodes, drains and removes one, kills one
 /// and replaces it. It reports the time and the latency of each step, and how much of this machine's CPU time was busy,
 /// or stolen by the host of a virtual machine.
 ///
-/// Exit status: 0, or 1 if a grant, a waiter or an event was lost, a token fell, a step was too slow for its clients or
-/// did not end.
+/// Exit status: 0, or 1 if a grant, a waiter or an event was lost, a fencing token fell, a step was too slow for its
+/// clients or did not finish.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ElasticArgs {
@@ -81,10 +81,10 @@ pub(crate) struct ElasticArgs {
     /// Number of watches. Ten share a path, which changes once a second.
     #[arg(long, value_name = "COUNT", default_value_t = 1_000, help_heading = "Load", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     watches: u32,
-    /// The objective that defines the knee, as for `ramp`.
+    /// The objective that defines the capacity, as for `ramp`.
     #[arg(long, value_name = "CONDITIONS", default_value = "p99<10ms,errors<0.1%", help_heading = "Load")]
     slo: Slo,
-    /// Operations per second. [default: 60 % of the knee]
+    /// Operations per second. [default: 60 % of the capacity]
     #[arg(long, value_name = "OPS", value_parser = args::rate, conflicts_with = "slo", help_heading = "Load")]
     rate: Option<f64>,
     /// The limit of each step's p99.
@@ -203,7 +203,7 @@ async fn find_knee(bench: &Bench, slo: &Slo) -> anyhow::Result<f64> {
 }
 
 fn text(outcome: &Outcome) -> String {
-    let knee = outcome.knee_ops_per_s.map(|knee| format!(", {:.0} % of the knee at {knee:.0}", SHARE * 100.0));
+    let knee = outcome.knee_ops_per_s.map(|knee| format!(", {:.0} % of the capacity of {knee:.0}", SHARE * 100.0));
     let steps: String = outcome.steps.iter().map(|step| format!("{step}\n")).collect();
     format!(
         "{:.0} operations/s{}; {:.3} % without an answer\n{}\n{steps}{}\n",

@@ -58,8 +58,8 @@ Examples:
 
 /// Check that an election never has two leaders, and measure how soon a new one follows.
 ///
-/// Starts a cluster on this machine. Exit status: 0, or 1 if an election had two leaders at once, a token did not
-/// rise, or no candidate took over in time.
+/// Starts a cluster on this machine. Exit status: 0, or 1 if an election had two leaders at once, a fencing token
+/// did not rise, or no candidate took over in time.
 #[derive(Args, Clone, Debug)]
 #[group(id = "campaigns")]
 #[command(after_help = EXAMPLES)]
@@ -102,7 +102,7 @@ fn result(options: &ElectionsArgs, (leaders, mut failures): (LeaderHistory, Vec<
     }
     if failures.is_empty() {
         text += &format!(
-            "no election had two leaders, and the token of each of {} leaders exceeded the one before\n",
+            "no election had two leaders, and the fencing token of each of {} leaders exceeded the one before\n",
             leaders.terms()
         );
     }

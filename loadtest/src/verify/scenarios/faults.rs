@@ -64,7 +64,7 @@ Examples:
 
 /// Kill, pause, cut off and restart nodes under load, and report the outages that clients see.
 ///
-/// Starts a cluster on this machine. Kills, pauses and cuts strike the node that leads the most shards. A rolling
+/// Starts a cluster on this machine. Kills, pauses and cuts hit the node that leads the most shards. A rolling
 /// restart drains and restarts one node after the other.
 ///
 /// Exit status: 0, or 1 if a guarantee was broken, an acknowledged lock was lost, or fewer faults than requested were
@@ -75,7 +75,7 @@ Examples:
     after_help = EXAMPLES,
     mut_arg("rate", |arg| arg.help("Operations per second, answered or not [default: 2000]")),
     mut_arg("sessions", |arg| arg.help("Number of sessions that the clients use [default: 100]")),
-    mut_arg("clients", |arg| arg.help("Maximal number of concurrent operations [default: 10 seconds of the rate]")),
+    mut_arg("clients", |arg| arg.help("Maximum number of operations in flight [default: 10 seconds of the rate]")),
     mut_arg("duration", |arg| arg.hide(true)),
     mut_arg("closed_loop", |arg| arg.hide(true)),
     mut_arg("target", |arg| arg.hide(true)),
@@ -158,8 +158,8 @@ pub(crate) async fn command(options: &FaultsArgs) -> anyhow::Result<ExitCode> {
     let operations = rate * (load.duration + load.warmup).as_secs_f64();
     ensure!(
         operations <= OPERATIONS,
-        "{} faults at {rate:.0} operations/s would take {:.0} min and {operations:.0} operations, more than can be \
-         kept in mind: lower --rate or ask for fewer faults",
+        "{} faults at {rate:.0} operations/s would take {:.0} min and {operations:.0} operations, more than fit \
+         in memory: lower --rate or ask for fewer faults",
         planned.len(),
         load.duration.as_secs_f64() / 60.0
     );

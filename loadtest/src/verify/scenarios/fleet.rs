@@ -55,7 +55,7 @@ Examples:
 
 /// Check that a gateway serves a fleet of clients with an HTTP connection each, and measure its memory.
 ///
-/// Starts a cluster on this machine, unless there is a --target. Exit status: 0, or 1 if a session ended, a connection
+/// Starts a cluster on this machine, unless there is a --target. Exit status: 0, or 1 if a session expired, a connection
 /// was cut, or a wait was refused.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -310,7 +310,7 @@ impl Fleet<'_> {
             or_dash(waiting, 1),
         );
         if failures.is_empty() {
-            text += "no session ended, no connection was cut, and each waiter got its lock\n";
+            text += "no session expired, no connection was cut, and each waiter got its lock\n";
         }
         let figures = json!({
             "clients": clients, "waiters": waiters, "addresses": addresses, "keepAliveS": keep_alives, "retries": retries,

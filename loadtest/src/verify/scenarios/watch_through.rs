@@ -63,7 +63,7 @@ Examples:
 /// Check that watches deliver every change once and in order, through failovers and reconnects: those of the Rust
 /// client, and those of browsers over HTTP.
 ///
-/// Starts a cluster on this machine. Exit status: 0, or 1 if a watch missed, repeated or changed anything, or too
+/// Starts a cluster on this machine. Exit status: 0, or 1 if a watch missed, duplicated or changed anything, or too
 /// little happened.
 #[derive(Args, Clone, Debug)]
 #[group(id = "watch-through")]
@@ -75,7 +75,7 @@ pub(crate) struct WatchThroughArgs {
     /// Number of failovers. Each kills the node that leads the most shards, and starts it again.
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(..=1_000))]
     failovers: u32,
-    /// Number of times that each watch disconnects, and resumes by its token over a new connection.
+    /// Number of times that each watch disconnects, and resumes by its watch token over a new connection.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(..=1_000))]
     reconnects: u32,
     /// Number of paths. Each is changed by its own client.

@@ -185,7 +185,7 @@ async fn measure(options: &WebhooksArgs) -> anyhow::Result<ExitCode> {
     let took = arrived.first.map_or(Duration::ZERO, |_| arrived.last.duration_since(began));
     let rate = arrived.events as f64 / took.as_secs_f64().max(f64::EPSILON);
     println!(
-        "{} changes in {:.1} s: {} delivered in {:.1} s, {rate:.0} a second, {} repeated",
+        "{} changes in {:.1} s: {} delivered in {:.1} s, {rate:.0} a second, {} duplicates",
         options.events,
         wrote.as_secs_f64(),
         arrived.events,

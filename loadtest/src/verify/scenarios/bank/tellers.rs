@@ -27,7 +27,7 @@ pub(crate) struct TellerArgs {
     #[arg(long)]
     accounts: u32,
     #[arg(long)]
-    at_once: u32,
+    concurrency: u32,
 }
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ struct Counts {
 pub(crate) async fn command(options: &TellerArgs) -> anyhow::Result<ExitCode> {
     let client = Client::at(&options.server, Some(&options.certs)).await?;
     let counts = Counts::default();
-    let tellers = join_all((0..options.at_once).map(|_| teller(&client, options.accounts, &counts)));
+    let tellers = join_all((0..options.concurrency).map(|_| teller(&client, options.accounts, &counts)));
     let say = async {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;

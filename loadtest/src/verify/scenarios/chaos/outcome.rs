@@ -107,7 +107,7 @@ pub(super) fn text(outcome: &Outcome) -> String {
     let _ = writeln!(
         text,
         "{} operations answered ({} reads, {} grants, {} refused, {} renewed, {} released, {} too late), {} failed, \
-         {} of unknown outcome, {} repeated after a lost answer",
+         {} of unknown outcome, {} retried after a lost answer",
         operations.answered,
         operations.reads,
         operations.grants,

@@ -55,7 +55,7 @@ pub(super) struct Kept {
     /// The locks that their holders and the cluster take for held, by the same grant.
     locks_held: usize,
     waiters: usize,
-    /// The waiters that got the lock after its release, with a higher token.
+    /// The waiters that got the lock after its release, with a higher fencing token.
     waiters_granted: usize,
     watches: usize,
     /// The watches that delivered each version once and in order.
@@ -183,7 +183,7 @@ impl Kept {
     pub(super) fn failures(&self) -> Vec<String> {
         let lacks = [
             (self.locks - self.locks_held, "held locks were lost"),
-            (self.waiters - self.waiters_granted, "waiters did not get their lock with a higher token"),
+            (self.waiters - self.waiters_granted, "waiters did not get their lock with a higher fencing token"),
             (self.watches - self.watches_whole, "watches have a gap"),
         ];
         lacks.into_iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{count} {text}")).collect()
