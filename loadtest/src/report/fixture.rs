@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::report::{Buckets, Env, Figures, Generator, Latencies, Report, SCHEMA, Second, Shard, Workload};
+use crate::{
+    bench::workload::FastRng,
+    report::{Buckets, Env, Figures, Generator, Latencies, Report, SCHEMA, Second, Shard, Workload},
+};
 
 /// The parameters of a made-up run.
 #[derive(Clone)]
@@ -43,28 +46,15 @@ impl Default for Case {
     }
 }
 
-/// A small random number generator that never changes, so that the reports stay the same.
-struct FixedRng(u64);
+/// Returns an approximately normal number with mean 0 and deviation 1.
+fn normal(rng: &mut FastRng) -> f64 {
+    (0..12).map(|_| rng.unit()).sum::<f64>() - 6.0
+}
 
-impl FixedRng {
-    /// Returns a number from 0 to 1.
-    fn unit(&mut self) -> f64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 11) as f64 / (1u64 << 53) as f64
-    }
-
-    /// Returns an approximately normal number with mean 0 and deviation 1.
-    fn normal(&mut self) -> f64 {
-        (0..12).map(|_| self.unit()).sum::<f64>() - 6.0
-    }
-
-    /// Returns a latency around `median`, with the typical tail of commits.
-    fn latency(&mut self, median: f64) -> f64 {
-        let slow = if self.unit() < 0.002 { 1.0 + 6.0 * self.unit() } else { 1.0 };
-        median * (0.28 * self.normal()).exp() * slow
-    }
+/// Returns a latency around `median`, with the typical tail of commits.
+fn latency(rng: &mut FastRng, median: f64) -> f64 {
+    let slow = if rng.unit() < 0.002 { 1.0 + 6.0 * rng.unit() } else { 1.0 };
+    median * (0.28 * normal(rng)).exp() * slow
 }
 
 /// Latencies in microseconds.
@@ -107,7 +97,7 @@ impl Sample {
 
 /// Makes the report of a run.
 pub(crate) fn report(case: &Case) -> Report {
-    let mut rng = FixedRng(case.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut rng = FastRng::new(case.seed);
     let (mut read, mut write, mut acquire, mut release) =
         (Sample::default(), Sample::default(), Sample::default(), Sample::default());
     let mut series = Vec::new();
@@ -117,7 +107,7 @@ pub(crate) fn report(case: &Case) -> Report {
         let mut within = Sample::default();
         for _ in 0..per_second {
             let reads = rng.unit() * 100.0 < case.reads;
-            let mut ms = rng.latency(if reads { case.read_ms } else { case.write_ms });
+            let mut ms = latency(&mut rng, if reads { case.read_ms } else { case.write_ms });
             if stalled && rng.unit() < 0.3 {
                 ms += 900.0 * rng.unit();
             }
@@ -133,7 +123,7 @@ pub(crate) fn report(case: &Case) -> Report {
             }
         }
         let figures = within.figures(1.0);
-        let answered = case.throughput * if stalled { 0.35 } else { 1.0 + 0.04 * rng.normal() };
+        let answered = case.throughput * if stalled { 0.35 } else { 1.0 + 0.04 * normal(&mut rng) };
         series.push(Second {
             at: f64::from(second + 1),
             reads: (answered * case.reads / 100.0) as u64,
@@ -146,7 +136,8 @@ pub(crate) fn report(case: &Case) -> Report {
     }
     let all = Sample(read.0.iter().chain(&write.0).copied().collect());
     let weight = case.throughput / f64::from(per_second);
-    let handoff = Sample((0..if case.queues { 4000 } else { 0 }).map(|_| (rng.latency(1.4) * 1e3) as u64).collect());
+    let handoff =
+        Sample((0..if case.queues { 4000 } else { 0 }).map(|_| (latency(&mut rng, 1.4) * 1e3) as u64).collect());
     let latency_ms = Latencies {
         all: all.figures(weight),
         read: read.figures(weight),
@@ -164,8 +155,9 @@ pub(crate) fn report(case: &Case) -> Report {
     let errors: u64 = series.iter().map(|second| second.errors).sum();
     let shards = (0..case.shards)
         .map(|id| {
-            let ops = case.throughput * f64::from(case.seconds) / f64::from(case.shards) * (0.12 * rng.normal()).exp();
-            let median = case.read_ms * (0.05 * rng.normal()).exp();
+            let ops =
+                case.throughput * f64::from(case.seconds) / f64::from(case.shards) * (0.12 * normal(&mut rng)).exp();
+            let median = case.read_ms * (0.05 * normal(&mut rng)).exp();
             let leader = Some(id % case.nodes + 1);
             Shard { id: id + 1, leader, ops: ops as u64, p50: Some(median), p99: Some(median * 2.1) }
         })
