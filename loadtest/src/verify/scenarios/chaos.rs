@@ -71,7 +71,7 @@ use self::{
 };
 use crate::{
     args,
-    bench::{run, workload::FastRng},
+    bench::workload::FastRng,
     cluster::{Cluster, FaultKind, Local, NotIsolated, Setup},
     verify::scenarios::{self, ScenarioResult},
 };

@@ -25,11 +25,7 @@ use self::{
 };
 use crate::{
     args,
-    bench::{
-        Bench,
-        run::{self, RunArgs},
-        workload::ResolvedWorkload,
-    },
+    bench::{Bench, run::RunArgs, workload::ResolvedWorkload},
     capacity::ramp::{
         judge::judge,
         search::{Next, Search, Tried},

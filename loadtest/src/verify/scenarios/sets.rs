@@ -36,8 +36,7 @@ use self::{
     workers::{Work, Workers},
 };
 use crate::{
-    args,
-    args::nonzero_duration,
+    args::{duration, nonzero_duration},
     cluster::{Cluster, FaultKind, health},
     progress::Progress,
     report::stats::{Latency, with_fields},
@@ -81,7 +80,7 @@ pub(crate) struct SetsArgs {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = nonzero_duration)]
     wait: Duration,
     /// Time between two kills, of a node and of a worker in turn. 0 kills none.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = args::duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     every: Duration,
     /// Time that a killed node stays down.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = nonzero_duration)]

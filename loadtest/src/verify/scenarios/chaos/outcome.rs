@@ -83,15 +83,15 @@ pub(super) fn by_kind(faults: &[InjectedFault]) -> BTreeMap<FaultKind, u32> {
 pub(super) fn text(outcome: &Outcome) -> String {
     let Outcome { operations, checked, checked_paths, watched, .. } = outcome;
     let mut text = format!(
-        "\n{:<12} {:>6}   {:>9} {:>7} {:>7}   {:>9} {:>7}\n",
-        "FAULT", "TIMES", "OUT P50", "P99", "MAX S", "WELL P50", "MAX S"
+        "\n{:<12} {:>6}   {:>10} {:>7} {:>7}   {:>12} {:>7}\n",
+        "FAULT", "TIMES", "OUTAGE P50", "P99", "MAX S", "RECOVERY P50", "MAX S"
     );
     let seconds = |seconds| or_dash(seconds, 2);
     for sum in &outcome.sums {
         let Sum { kind, faults, outage_s, well_after_s } = sum;
         let _ = writeln!(
             text,
-            "{kind:<12} {faults:>6}   {:>9} {:>7} {:>7}   {:>9} {:>7}",
+            "{kind:<12} {faults:>6}   {:>10} {:>7} {:>7}   {:>12} {:>7}",
             seconds(outage_s.median),
             seconds(outage_s.p99),
             seconds(outage_s.max),
@@ -99,8 +99,8 @@ pub(super) fn text(outcome: &Outcome) -> String {
             seconds(well_after_s.max),
         );
     }
-    text += "\nOUT: from a fault until every shard took writes again. WELL: from the end of the fault until all nodes \
-     had also caught up.\n\n";
+    text += "\nOUTAGE: from a fault until every shard took writes again. RECOVERY: from the end of the fault until all \
+     nodes had also caught up.\n\n";
     for (kind, why) in &outcome.unavailable {
         let _ = writeln!(text, "not available on this machine: {kind}: {why}");
     }

@@ -10,15 +10,15 @@ use crate::report::stats::{Spread, or_dash};
 
 pub(super) fn text(outcome: &Outcome) -> String {
     let mut text = format!(
-        "\n{:>3} {:<8} {:>4} {:>7} {:>5} {:>10} {:>8} {:>8} {:>8} {:>9} {:>7}\n",
-        "", "FAULT", "NODE", "AT S", "LED", "OUT MEDIAN", "P90", "MAX S", "OTHERS", "MISSED", "WELL S"
+        "\n{:>3} {:<8} {:>4} {:>7} {:>5} {:>10} {:>8} {:>8} {:>8} {:>9} {:>10}\n",
+        "", "FAULT", "NODE", "AT S", "LED", "OUTAGE P50", "P90", "MAX S", "OTHERS", "MISSED", "RECOVERY S"
     );
     for (n, fault) in outcome.faults.iter().enumerate() {
         text += &row(n + 1, fault);
     }
-    text += "\nOUT: how long a shard that the node led gave no answer, as its clients saw it. OTHERS: the worst \
+    text += "\nOUTAGE: how long a shard that the node led gave no answer, as its clients saw it. OTHERS: the worst \
      outage of the other\n\
-             shards. MISSED: operations until the next fault that failed or were late. WELL: seconds until the \
+             shards. MISSED: operations until the next fault that failed or were late. RECOVERY: seconds until the \
              cluster had recovered.\n\n";
     let availability = &outcome.availability;
     let percent = |percent: Option<f64>| percent.map_or_else(|| "-".to_owned(), |percent| format!("{percent:.3} %"));
@@ -59,7 +59,7 @@ fn seconds(seconds: Option<f64>) -> String {
 fn row(number: usize, fault: &Fault) -> String {
     let Spread { count, median, p90, max, .. } = fault.outage_s;
     format!(
-        "{number:>3} {:<8} {:>4} {:>7.1} {:>5} {:>10} {:>8} {:>8} {:>8} {:>9} {:>7.1}\n",
+        "{number:>3} {:<8} {:>4} {:>7.1} {:>5} {:>10} {:>8} {:>8} {:>8} {:>9} {:>10.1}\n",
         fault.kind.name(),
         fault.node,
         fault.at_s,
