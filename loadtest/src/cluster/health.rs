@@ -8,7 +8,7 @@ use std::{
 use anyhow::bail;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 /// How long a node may take to return its status.
 const STATUS: Duration = Duration::from_secs(1);

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, bail};
 use tokio::time::sleep;
+use wardlock_client::Client;
 use wardlock_placement::{NodeState, ShardMap};
-use wardlock_router::Client;
 
 use super::{
     Cluster, clocks,

@@ -17,7 +17,7 @@ use tokio::{
     process::Command,
     time::{Instant, sleep},
 };
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use super::{
     Cluster, Local, READY, clocks, create_data_dir,

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, bail};
 use tokio::time::{Instant, sleep};
+use wardlock_client::Client;
 use wardlock_placement::{GroupId, NodeId, NodeState, Order, Progress, ShardMap};
-use wardlock_router::Client;
 
 use super::{Cluster, health::CHECK, isolated::Layout};
 

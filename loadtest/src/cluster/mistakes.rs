@@ -9,8 +9,8 @@ use std::{
 
 use anyhow::{Context, ensure};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
+use wardlock_link::tls::{CLIENT_NAME, node_name};
 use wardlock_placement::NodeId;
-use wardlock_router::tls::{CLIENT_NAME, node_name};
 
 use super::{Cluster, FaultKind, health, node::Node};
 

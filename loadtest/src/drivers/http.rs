@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
-use wardlock_machine::SessionId;
+use wardlock_protocol::SessionId;
 
 use self::connections::Connections;
 use super::{
@@ -58,7 +58,7 @@ impl Http {
     /// Connects to the gateway in `args`.
     pub(crate) async fn connect(args: &TargetArgs, sessions: u32) -> anyhow::Result<Http> {
         let address = args.target.strip_prefix("http://").map(|rest| rest.trim_end_matches('/'));
-        let gateway = address.filter(|address| wardlock_router::split_host_port(address).is_ok());
+        let gateway = address.filter(|address| wardlock_client::internal::split_host_port(address).is_ok());
         let gateway = gateway.ok_or_else(|| {
             anyhow::anyhow!("{:?} is no gateway's address: --protocol http needs http://HOST:PORT", args.target)
         })?;

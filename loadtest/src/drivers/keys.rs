@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use wardlock_machine::{Key, LockId, Name, SessionId, Token};
+use wardlock_protocol::{Key, LockId, Name, SessionId, Token};
 
 use super::{Grant, PREFIX};
 

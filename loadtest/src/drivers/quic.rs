@@ -9,9 +9,9 @@ use std::{
     time::Duration,
 };
 
-use wardlock_machine::{Acquire, Answer, ClientInfo, Command, LockId, Metadata, Millis, Mode, Outcome, Query};
+use wardlock_client::{Client, Error};
 use wardlock_placement::{Routes, ShardMap, hash_name};
-use wardlock_router::{Client, Error};
+use wardlock_protocol::{Acquire, Answer, ClientInfo, Command, LockId, Metadata, Millis, Mode, Outcome, Query};
 use wardlock_wire::KeptAlive;
 
 use super::{

@@ -7,7 +7,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use wardlock_machine::{RequestId, SessionId};
+use wardlock_protocol::{RequestId, SessionId};
 
 use super::Failure;
 

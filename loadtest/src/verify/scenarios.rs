@@ -25,8 +25,9 @@ use std::{
 use anyhow::bail;
 use clap::Args;
 use tokio::time::sleep;
-use wardlock_machine::{Blob, Change, Command, Configure, Content, Key, Kind, Name, Outcome};
-use wardlock_router::{Client, Error, random};
+use wardlock_client::{Client, Error};
+use wardlock_link::random;
+use wardlock_protocol::{Blob, Change, Command, Configure, Content, Key, Kind, Name, Outcome};
 
 use crate::{
     bench::run::{writable, write},

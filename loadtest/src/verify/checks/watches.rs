@@ -18,7 +18,7 @@ pub(crate) mod event;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use wardlock_machine::Kind;
+use wardlock_protocol::Kind;
 
 /// The number of violations that are described.
 const EXAMPLES: usize = 3;

@@ -26,7 +26,7 @@ use anyhow::bail;
 use clap::Args;
 use serde_json::json;
 use tokio::{sync::mpsc, time::sleep};
-use wardlock_router::{Client, TxnError};
+use wardlock_client::{Client, TxnError};
 
 use crate::{
     args::nonzero_duration,
@@ -219,7 +219,7 @@ async fn settled(options: &BankArgs, client: &Client) -> Vec<String> {
         let config = client.config(path.as_str()).timeout(SOON);
         let changed = async {
             let found = config.get().await.map_err(|error| error.to_string())?.ok_or("it has no value")?;
-            let value = found.value.unwrap_or_else(|| wardlock_machine::Blob::new(b""));
+            let value = found.value.unwrap_or_else(|| wardlock_protocol::Blob::new(b""));
             config.put("text/plain", &value).await.map_err(|error| error.to_string())
         };
         if let Err(why) = changed.await {

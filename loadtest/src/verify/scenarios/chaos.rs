@@ -54,7 +54,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use self::{
     checker::Checker,

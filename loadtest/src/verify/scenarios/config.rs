@@ -16,7 +16,7 @@ use std::{
 use clap::Args;
 use serde::Serialize;
 use tokio::task::JoinSet;
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use crate::{
     args::nonzero_duration,

@@ -21,8 +21,8 @@ use clap::Args;
 use futures_util::future::{join_all, try_join_all};
 use serde_json::json;
 use tokio::time::sleep;
-use wardlock_machine::limits;
-use wardlock_router::{Client, Guard, LockError, Session};
+use wardlock_client::{Client, Guard, LockError, Session};
+use wardlock_protocol::limits;
 
 use crate::{
     progress::Progress,

@@ -17,7 +17,7 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 use anyhow::{bail, ensure};
 use clap::Args;
 use serde::Serialize;
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use self::{
     standing::{Kept, Standing},

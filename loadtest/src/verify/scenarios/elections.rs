@@ -24,8 +24,8 @@ use anyhow::{Context, bail};
 use clap::Args;
 use serde_json::json;
 use tokio::{sync::mpsc, time::timeout};
-use wardlock_machine::{Kind, What};
-use wardlock_router::{Client, Watch};
+use wardlock_client::{Client, Watch};
+use wardlock_protocol::{Kind, What};
 
 use self::{
     leader_history::{How, LeaderHistory},

@@ -25,7 +25,7 @@ use anyhow::ensure;
 use clap::Args;
 use serde::Serialize;
 use tokio::time::Instant;
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use self::{
     inject::{Injector, LEAD_IN, Planned},

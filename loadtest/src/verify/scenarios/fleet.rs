@@ -28,7 +28,8 @@ use tokio::{
     sync::{Semaphore, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
-use wardlock_router::{open_files, random};
+use wardlock_link::random;
+use wardlock_router::open_files;
 
 use self::connection::Connection;
 use crate::{

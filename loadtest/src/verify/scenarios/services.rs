@@ -25,7 +25,7 @@ use clap::Args;
 use futures_util::future::try_join_all;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use crate::{
     args::nonzero_duration,

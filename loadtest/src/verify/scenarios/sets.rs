@@ -28,8 +28,8 @@ use anyhow::ensure;
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::sleep;
-use wardlock_machine::{Answer, Kind, Query};
-use wardlock_router::Client;
+use wardlock_client::Client;
+use wardlock_protocol::{Answer, Kind, Query};
 
 use self::{
     owners::Owners,

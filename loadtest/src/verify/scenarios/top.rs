@@ -21,8 +21,8 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use serde_json::json;
-use wardlock_machine::limits;
-use wardlock_router::{Client, LockError, Session};
+use wardlock_client::{Client, LockError, Session};
+use wardlock_protocol::limits;
 use wardlock_wire::{Heat, HotLock};
 
 use crate::{
@@ -166,7 +166,7 @@ async fn ask(session: &Session, rank: u64) -> anyhow::Result<u64> {
 }
 
 /// Opens sessions that hold all locks, each as many as a session may hold.
-async fn hold(client: &Client, names: u64) -> anyhow::Result<Vec<(Session, Vec<wardlock_router::Guard>)>> {
+async fn hold(client: &Client, names: u64) -> anyhow::Result<Vec<(Session, Vec<wardlock_client::Guard>)>> {
     let mut all = Vec::new();
     let mut progress = Progress::new("locks held", names);
     let ranks: Vec<u64> = (0..names).collect();
@@ -187,7 +187,7 @@ async fn hold(client: &Client, names: u64) -> anyhow::Result<Vec<(Session, Vec<w
 
 #[cfg(test)]
 mod tests {
-    use wardlock_machine::{Millis, Name};
+    use wardlock_protocol::{Millis, Name};
 
     use super::*;
 

@@ -20,8 +20,8 @@ use tokio::{
     task::LocalSet,
     time::{MissedTickBehavior, interval, timeout},
 };
-use wardlock_machine::{Kind, What};
-use wardlock_router::{Client, Watch};
+use wardlock_client::{Client, Watch};
+use wardlock_protocol::{Kind, What};
 
 use crate::{
     args::duration,

@@ -34,7 +34,7 @@ use tokio::{
     task::LocalSet,
     time::{sleep, timeout},
 };
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use self::{
     change_log::{ChangeLog, Way, value},

@@ -25,8 +25,10 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, task::LocalSet, time::timeout};
-use wardlock_machine::{Command, Cursor, Key, Kind, Name, Outcome, Pattern, Secret, SetHook};
-use wardlock_router::{Client, random, webhook};
+use wardlock_client::Client;
+use wardlock_link::random;
+use wardlock_protocol::{Command, Cursor, Key, Kind, Name, Outcome, Pattern, Secret, SetHook};
+use wardlock_router::webhook;
 
 use crate::{
     bench::{

@@ -3,8 +3,8 @@
 use anyhow::{Context, bail};
 use serde::Deserialize;
 use serde_json::Value;
-use wardlock_machine::{Kind, LockId, What};
-use wardlock_router::WatchEvent;
+use wardlock_client::WatchEvent;
+use wardlock_protocol::{Kind, LockId, What};
 
 /// An event of a path, a lock or an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,8 +99,8 @@ fn text(value: Value, encoding: Option<&str>) -> anyhow::Result<Vec<u8>> {
 mod tests {
     use std::sync::Arc;
 
-    use wardlock_machine::*;
     use wardlock_placement::GroupId;
+    use wardlock_protocol::*;
     use wardlock_router::http::documents;
 
     use super::*;

@@ -16,12 +16,9 @@ use std::{
 use anyhow::bail;
 use futures_util::future::{BoxFuture, join_all};
 use serde::Serialize;
+use wardlock_client::{Client, raw::Dialer};
+use wardlock_link::{CallError, PendingReply, Transport, quic, tls::Identity};
 use wardlock_placement::{NodeId, hash_name};
-use wardlock_router::{
-    Client, Dialer,
-    link::{CallError, PendingReply, Transport, quic},
-    tls::Identity,
-};
 use wardlock_wire::{ANY_CLUSTER, Body, Lane};
 
 /// How long a node may take to return its status.

@@ -7,8 +7,9 @@ use std::{cell::Cell, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::Args;
 use futures_util::future::join_all;
-use wardlock_machine::Version;
-use wardlock_router::{Client, Error, TxnError, random};
+use wardlock_client::{Client, Error, TxnError};
+use wardlock_link::random;
+use wardlock_protocol::Version;
 
 use super::account;
 use crate::verify::scenarios::child::parent_ended;

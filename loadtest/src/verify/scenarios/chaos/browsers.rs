@@ -12,10 +12,8 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use wardlock_router::{
-    Client,
-    http::{Gateway, GatewayInfo, ServerConfig, serve},
-};
+use wardlock_client::Client;
+use wardlock_router::http::{Gateway, GatewayInfo, ServerConfig, serve};
 
 use super::{
     context::ChaosContext,

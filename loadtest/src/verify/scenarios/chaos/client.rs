@@ -20,10 +20,10 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep, timeout};
-use wardlock_machine::{
+use wardlock_client::Error;
+use wardlock_protocol::{
     Acquire, ClientInfo, Command, Key, LockId, Metadata, Millis, Name as LockName, Outcome, RequestId, SessionId, Token,
 };
-use wardlock_router::Error;
 use wardlock_wire::KeptAlive;
 
 use super::{

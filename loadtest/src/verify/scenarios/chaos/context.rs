@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use wardlock_machine::{Answer, Query, Token};
+use wardlock_protocol::{Answer, Query, Token};
 
 use super::{
     client::ATTEMPT,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use serde::Serialize;
-use wardlock_machine::{Key, Kind, Mode, Name as ObjectName, TreeMode};
+use wardlock_protocol::{Key, Kind, Mode, Name as ObjectName, TreeMode};
 
 use super::active_names::ActiveNames;
 use crate::{

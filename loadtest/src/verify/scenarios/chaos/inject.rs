@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use tokio::time::Instant;
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use super::{pool::Pool, probe::Probes, schedule::Planned};
 use crate::{

@@ -15,15 +15,13 @@ use std::{
 use anyhow::ensure;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
-use wardlock_placement::NodeId;
-use wardlock_router::{
-    Client, Dialer,
-    link::{
-        CallError, PendingReply, Transport,
-        quic::{Endpoint, LinkConfig},
-    },
+use wardlock_client::{Client, raw::Dialer};
+use wardlock_link::{
+    CallError, PendingReply, Transport,
+    quic::{Endpoint, LinkConfig},
     tls::Identity,
 };
+use wardlock_placement::NodeId;
 use wardlock_wire::{ANY_CLUSTER, Body, Lane};
 
 use crate::bench::workload::FastRng;

@@ -14,8 +14,8 @@ use tokio::{
     task::JoinSet,
     time::{Instant, MissedTickBehavior, interval, sleep},
 };
-use wardlock_machine::{Acquire, ClientInfo, Command, Key, Metadata, Millis, Outcome, RequestId, SessionId};
 use wardlock_placement::{Routes, hash_name};
+use wardlock_protocol::{Acquire, ClientInfo, Command, Key, Metadata, Millis, Outcome, RequestId, SessionId};
 
 use super::{client::key, context::ChaosContext};
 use crate::bench::OpSample;

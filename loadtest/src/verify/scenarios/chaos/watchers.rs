@@ -13,8 +13,8 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
-use wardlock_machine::Kind;
-use wardlock_router::{Watch, WatchError, WatchToken};
+use wardlock_client::{Watch, WatchError, WatchToken};
+use wardlock_protocol::Kind;
 
 use super::{
     client::number,
@@ -53,7 +53,7 @@ pub(super) async fn watch(context: &Arc<ChaosContext>, seed: u64) -> anyhow::Res
     Ok(watching)
 }
 
-fn builder(context: &ChaosContext, client: usize) -> wardlock_router::WatchBuilder {
+fn builder(context: &ChaosContext, client: usize) -> wardlock_client::WatchBuilder {
     let (prefix, trees) = {
         let history = context.history();
         (history.prefix().to_owned(), history.tree_prefix())

@@ -6,9 +6,9 @@ use anyhow::{Context, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
-use wardlock_machine::Version;
+use wardlock_client::Client;
 use wardlock_placement::NodeId;
-use wardlock_router::Client;
+use wardlock_protocol::Version;
 
 use super::ConfigArgs;
 use crate::{

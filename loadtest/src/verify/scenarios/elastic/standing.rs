@@ -17,8 +17,8 @@ use tokio::{
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep, timeout_at},
 };
-use wardlock_machine::{Kind, Object, Token, What};
-use wardlock_router::{Client, Guard, LockError, Session, Watch};
+use wardlock_client::{Client, Guard, LockError, Session, Watch};
+use wardlock_protocol::{Kind, Object, Token, What};
 
 use crate::{drivers::TIMEOUT, verify::scenarios::put};
 

@@ -10,8 +10,8 @@ use anyhow::Context;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use tokio::time::sleep;
+use wardlock_client::Client;
 use wardlock_placement::NodeState;
-use wardlock_router::Client;
 
 use crate::{
     bench::{Observer, OpSample, histogram},

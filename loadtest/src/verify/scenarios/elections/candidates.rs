@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, path::PathBuf, process::ExitCode, rc::Rc, time:
 use anyhow::Context;
 use clap::Args;
 use tokio::{sync::Notify, task::LocalSet};
-use wardlock_router::{Client, LockError, Session};
+use wardlock_client::{Client, LockError, Session};
 
 use super::leader_history::At;
 use crate::{args::nonzero_duration, verify::scenarios::child::parent_lines};

@@ -4,7 +4,7 @@ use std::{io::IsTerminal, time::Duration};
 
 use anyhow::Context;
 use tokio::time::{Instant, sleep_until};
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use crate::cluster::{Cluster, FaultKind, health};
 

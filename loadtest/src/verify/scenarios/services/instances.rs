@@ -8,7 +8,7 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 use anyhow::Context;
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use crate::{args::nonzero_duration, verify::scenarios::child::parent_ended};
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use wardlock_router::{Guard, Guards};
+use wardlock_client::{Guard, Guards};
 
 /// The locks that a client holds.
 pub(super) enum Holding {

@@ -18,8 +18,8 @@ use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{sync::oneshot, time::sleep};
-use wardlock_machine::Name;
-use wardlock_router::{Client, LockError, Session, SetError};
+use wardlock_client::{Client, LockError, Session, SetError};
+use wardlock_protocol::Name;
 
 use super::{
     PREFIX,

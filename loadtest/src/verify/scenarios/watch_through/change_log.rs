@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
-use wardlock_machine::Kind;
+use wardlock_protocol::Kind;
 
 use crate::{
     bench::histogram,

@@ -10,8 +10,8 @@ use std::{
 
 use anyhow::Context;
 use tokio::time::sleep;
-use wardlock_machine::Kind;
-use wardlock_router::{Client, Watch, WatchError, WatchToken};
+use wardlock_client::{Client, Watch, WatchError, WatchToken};
+use wardlock_protocol::Kind;
 
 use super::{
     PREFIX, TIMEOUT, WatchThroughArgs,

@@ -7,7 +7,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use wardlock_machine::{Answer, Blob, Change, Command, Configure, Content, Outcome, Query, Version};
+use wardlock_protocol::{Answer, Blob, Change, Command, Configure, Content, Outcome, Query, Version};
 
 use super::{ATTEMPT, ChaosClient, Settled};
 use crate::{
@@ -80,7 +80,7 @@ impl ChaosClient {
             (history.path(name), history.now())
         };
         let configure = Configure {
-            request: wardlock_router::random::any(),
+            request: wardlock_link::random::any(),
             key,
             change: match change {
                 path::Change::Put(value) => {

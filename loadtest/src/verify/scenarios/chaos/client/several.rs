@@ -7,12 +7,12 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
-use wardlock_machine::{
-    Act, Blob, Compare, Content, Key, LockId, Member, Metadata, Millis, Mode, Outcome, Step, Test, Txn, Version,
+use wardlock_client::{
+    Committed, Error, TxnError, TxnStepResult,
+    raw::{AcquireSetError, LockSetRequest},
 };
-use wardlock_router::{
-    Error, TxnError,
-    client::{AcquireSetError, Committed, LockSetRequest, TxnStepResult},
+use wardlock_protocol::{
+    Act, Blob, Compare, Content, Key, LockId, Member, Metadata, Millis, Mode, Outcome, Step, Test, Txn, Version,
 };
 
 use super::{ATTEMPT, AfterUse, ChaosClient, ClientSession, PAUSE, PERSISTENCE, millis, number, paths::VALUES};
@@ -196,7 +196,7 @@ impl ChaosClient {
 
     /// Sends a transaction with the same request id and other connections until its outcome is known.
     async fn transact(&mut self, txn: Txn) -> Result<Committed, TxnError> {
-        let request = wardlock_router::random::any();
+        let request = wardlock_link::random::any();
         let until = Instant::now() + PERSISTENCE;
         let mut maybe_applied = false;
         loop {
