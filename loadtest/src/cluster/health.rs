@@ -64,6 +64,13 @@ impl View {
         leading.max_by_key(|replica| replica.term)
     }
 
+    /// The shards that have had the same leader, without a break, since an earlier view.
+    pub(crate) fn stable_since(&self, earlier: &View) -> BTreeSet<u32> {
+        let term = |view: &View, shard: u32| view.leading(shard).map(|replica| replica.term);
+        let shards = self.groups.iter().copied().filter(|group| *group != PLACEMENT);
+        shards.filter(|shard| term(self, *shard).is_some_and(|now| term(earlier, *shard) == Some(now))).collect()
+    }
+
     pub(crate) fn led_by(&self, node: u32) -> Vec<u32> {
         let shards = self.groups.iter().copied().filter(|group| *group != PLACEMENT);
         shards.filter(|shard| self.leading(*shard).is_some_and(|replica| replica.node == node)).collect()
@@ -129,6 +136,13 @@ mod tests {
 
     fn view(replicas: Vec<Replica>) -> View {
         View { nodes: (1..=3).map(|node| (node, true)).collect(), groups: (0..=3).collect(), replicas }
+    }
+
+    #[test]
+    fn a_shard_with_a_new_term_or_without_a_leader_is_not_stable() {
+        let led = |group, term| leader(1, group, term, [Some(0); 2]);
+        let earlier = view(vec![led(0, 1), led(1, 1), led(2, 1)]);
+        assert_eq!(view(vec![led(0, 1), led(1, 1), led(2, 3)]).stable_since(&earlier), BTreeSet::from([1]));
     }
 
     const CAUGHT_UP: [Option<u64>; 2] = [Some(0), Some(3)];

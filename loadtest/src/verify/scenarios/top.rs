@@ -4,11 +4,14 @@
 //! often than others, and are refused each time. So this program knows exactly how often each lock was contended. Then
 //! it asks the cluster for the most contended locks.
 //!
+//! The counts are in a leader's memory, and a new cluster still balances its leaders. So the locks of a shard whose
+//! leader changes during the run are left out.
+//!
 //! # A run fails if
 //! 1. the answer lacks one of the [`SHOWN`] most contended locks, unless its count is within [`CLOSE`] of the last of
 //!    them;
 //! 2. a count is off by more than [`CLOSE`];
-//! 3. the run took so long that the leaders may have begun to forget.
+//! 3. the run took so long that the leaders may have begun to forget, or no shard kept its leader.
 
 use std::{
     cmp::Reverse,
@@ -22,17 +25,19 @@ use clap::Args;
 use futures_util::{StreamExt, stream};
 use serde_json::json;
 use wardlock_client::{Client, LockError, Session};
+use wardlock_placement::{Routes, hash_name};
 use wardlock_protocol::limits;
 use wardlock_wire::{Heat, HotLock};
 
 use crate::{
     args,
     bench::workload::{Distribution, FastRng, Names},
+    cluster::health::View,
     progress::Progress,
     verify::scenarios::{ScenarioArgs, ScenarioResult},
 };
 
-/// The number of locks that the cluster is asked for.
+/// The number of locks that are compared.
 const SHOWN: usize = 10;
 /// The relative error that a count may have.
 const CLOSE: f64 = 0.05;
@@ -76,6 +81,8 @@ struct Measured {
     truth: Vec<u64>,
     took: Duration,
     reported: Vec<HotLock>,
+    /// The number of shards that are left out, because their leader changed.
+    left_out: usize,
 }
 
 fn name(rank: u64) -> String {
@@ -90,7 +97,7 @@ pub(crate) async fn command(options: &TopArgs) -> anyhow::Result<ExitCode> {
     options.scenario.run(async |_, client| run(options, &client).await.map(|seen| result(options, &seen))).await
 }
 
-fn result(options: &TopArgs, Measured { truth, took, reported }: &Measured) -> ScenarioResult {
+fn result(options: &TopArgs, Measured { truth, took, reported, left_out }: &Measured) -> ScenarioResult {
     let requests: u64 = truth.iter().sum();
     let mut text = format!(
         "{requests} requests in {:.1} s found one of {} locks held, distributed by {}\n",
@@ -98,6 +105,9 @@ fn result(options: &TopArgs, Measured { truth, took, reported }: &Measured) -> S
         options.names,
         options.distribution
     );
+    if *left_out > 0 {
+        text += &format!("shards that are left out, because their leader changed: {left_out}\n");
+    }
     let (rows, mut failures) = compare(truth, reported);
     if *took >= REMEMBERED {
         failures.push(format!("the run took {took:.1?}: leaders may have forgotten its first requests"));
@@ -142,6 +152,7 @@ async fn run(options: &TopArgs, client: &Client) -> anyhow::Result<Measured> {
         sessions.push(client.session(format!("asker-{at}")).open().await?);
     }
     let (names, mut rng) = (Names::new(options.names, options.distribution), FastRng::new(7));
+    let before = View::ask(client).await;
     let (began, mut truth) = (Instant::now(), vec![0_u64; options.names as usize]);
     let drawn = std::iter::repeat_with(|| names.draw(&mut rng)).zip(sessions.iter().cycle());
     let asked = drawn.take_while(|_| began.elapsed() < options.duration);
@@ -152,8 +163,22 @@ async fn run(options: &TopArgs, client: &Client) -> anyhow::Result<Measured> {
         progress.at(began.elapsed().as_secs());
     }
     progress.end();
-    let reported = client.hottest(Heat::Waits, SHOWN as u32, TIMEOUT).await?;
-    Ok(Measured { truth, took: began.elapsed(), reported: reported.locks })
+    let hottest = client.hottest(Heat::Waits, limits::PAGE as u32, TIMEOUT).await?;
+    let took = began.elapsed();
+
+    let stable = View::ask(client).await.stable_since(&before);
+    ensure!(!stable.is_empty(), "the leader of every shard changed during the run");
+    let map = client.map();
+    let routes = Routes::new(&map);
+    let counts =
+        |name: &str| routes.owner(hash_name(&map.hash_key, name)).is_some_and(|shard| stable.contains(&shard.0));
+    for (rank, count) in (0..).zip(&mut truth) {
+        if !counts(&name(rank)) {
+            *count = 0;
+        }
+    }
+    let reported = hottest.locks.into_iter().filter(|lock| counts(lock.name.as_str())).take(SHOWN).collect();
+    Ok(Measured { truth, took, reported, left_out: map.shards().count() - stable.len() })
 }
 
 /// Requests a lock that is held, and returns its rank.
