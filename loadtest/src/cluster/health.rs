@@ -41,8 +41,8 @@ pub(crate) struct View {
 impl View {
     /// Requests the status of all nodes at once.
     pub(crate) async fn ask(client: &Client) -> View {
-        let map = client.map();
-        let ask = |node| async move { (node, client.status(node, STATUS).await.ok()) };
+        let map = client.raw().shard_map();
+        let ask = |node| async move { (node, client.admin().node_status(node, STATUS).await.ok()) };
         let mut view = View { groups: map.groups.keys().map(|group| group.0).collect(), ..View::default() };
         for (node, status) in join_all(map.nodes.keys().copied().map(ask)).await {
             view.nodes.insert(node.0, status.is_some());

@@ -178,7 +178,7 @@ impl Cluster {
         let client = loop {
             let why = match self.client().await {
                 // A new cluster has no shards at first.
-                Ok(client) if client.map().shards().count() == shards as usize => break client,
+                Ok(client) if client.raw().shard_map().shards().count() == shards as usize => break client,
                 Ok(_) => "not every shard was created".to_owned(),
                 Err(error) => error.to_string(),
             };

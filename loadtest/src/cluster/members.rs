@@ -38,7 +38,7 @@ impl Cluster {
 
     /// The number of a node that could join. Numbers that were never used come first.
     pub(crate) fn spare(&self) -> Option<u32> {
-        let map = self.operator().ok()?.map();
+        let map = self.operator().ok()?.raw().shard_map();
         let free = self.layout().ok()?.public.keys().copied().filter(|node| !self.nodes.contains_key(node));
         free.min_by_key(|node| map.roster.removed.contains(&NodeId(*node)))
     }
@@ -46,7 +46,7 @@ impl Cluster {
     /// Starts a further node with an empty disk. Returns its number before it has joined.
     pub(crate) async fn join(&mut self) -> anyhow::Result<u32> {
         let node = self.spare().context("no spare node is left")?;
-        if self.operator()?.map().roster.removed.contains(&NodeId(node)) {
+        if self.operator()?.raw().shard_map().roster.removed.contains(&NodeId(node)) {
             self.insist(set_state(node, NodeState::Active)).await?;
             // The node asks any of the others whether its number is free.
             sleep(Duration::from_millis(500)).await;
@@ -70,7 +70,7 @@ impl Cluster {
 
     /// Gives an order once. It may be declined or lost.
     pub(super) async fn suggest(&self, order: Order) -> anyhow::Result<()> {
-        drop(self.operator()?.order(order, ORDER).await);
+        drop(self.operator()?.admin().change_membership(order, ORDER).await);
         Ok(())
     }
 
@@ -78,7 +78,7 @@ impl Cluster {
     pub(crate) async fn insist(&self, order: Order) -> anyhow::Result<()> {
         let until = Instant::now() + PATIENCE;
         loop {
-            match self.operator()?.order(order, ORDER).await {
+            match self.operator()?.admin().change_membership(order, ORDER).await {
                 Ok(_) => return Ok(()),
                 Err(error) if Instant::now() >= until => bail!("{order:?} is not accepted: {error}"),
                 Err(_) => sleep(CHECK).await,
@@ -88,7 +88,7 @@ impl Cluster {
 
     /// An order that moves one of a node's replicas, if another node can take it.
     pub(super) fn some_move(&mut self, from: u32) -> anyhow::Result<Option<Order>> {
-        let (map, from) = (self.operator()?.map(), NodeId(from));
+        let (map, from) = (self.operator()?.raw().shard_map(), NodeId(from));
         let free = |group: GroupId| map.active().find(|node| map.replicas(group).all(|replica| replica.node != *node));
         let moves = map.replicas_on(from).filter_map(|(group, _)| Some(Order::Move { group, from, to: free(group)? }));
         let moves: Vec<Order> = moves.collect();
@@ -110,9 +110,9 @@ impl Cluster {
     pub(crate) async fn settle(&mut self) -> anyhow::Result<()> {
         let until = Instant::now() + PATIENCE;
         loop {
-            let progress = self.operator()?.progress(ORDER).await;
+            let progress = self.operator()?.admin().membership(ORDER).await;
             // The next turn asks again.
-            drop(self.operator()?.refresh().await);
+            drop(self.operator()?.raw().refresh_map().await);
             if progress.as_ref().is_ok_and(|progress| self.has_settled(progress)) {
                 return Ok(());
             }
@@ -136,20 +136,22 @@ impl Cluster {
     /// Waits until the cluster knows that a node has another disk than in `before`.
     pub(super) async fn notices_new_disk(&self, node: u32, before: &ShardMap) -> anyhow::Result<()> {
         let until = Instant::now() + PATIENCE;
-        while self.operator()?.map().roster.births.get(&NodeId(node)) == before.roster.births.get(&NodeId(node)) {
+        while self.operator()?.raw().shard_map().roster.births.get(&NodeId(node))
+            == before.roster.births.get(&NodeId(node))
+        {
             if Instant::now() >= until {
                 bail!("the new disk of node {node} is not noticed within {} s", PATIENCE.as_secs());
             }
             sleep(CHECK).await;
             // The next turn asks again.
-            drop(self.operator()?.refresh().await);
+            drop(self.operator()?.raw().refresh_map().await);
         }
         Ok(())
     }
 
     /// The operator's shard map.
     pub(super) fn map(&self) -> anyhow::Result<Arc<ShardMap>> {
-        Ok(self.operator()?.map())
+        Ok(self.operator()?.raw().shard_map())
     }
 
     /// The nodes that run the old program.

@@ -53,9 +53,9 @@ impl Quic {
 
     pub(crate) async fn open(&self, session: u32, ttl: Duration) -> Result<(), Failure> {
         let client = self.of_session(session);
-        let id = client.new_session_id();
+        let id = client.raw().new_session_id();
         let holder = ClientInfo { client_id: format!("load-{session}"), ttl: millis(ttl), metadata: Metadata::new() };
-        match client.write(Command::OpenSession { session: id, holder }, TIMEOUT).await.map_err(failure)? {
+        match client.raw().write(Command::OpenSession { session: id, holder }, TIMEOUT).await.map_err(failure)? {
             Outcome::Opened { .. } => self.sessions.set(session, id),
             other => Err(unexpected(&other)),
         }
@@ -63,7 +63,7 @@ impl Quic {
 
     pub(crate) async fn close(&self, session: u32) -> Result<(), Failure> {
         let id = self.sessions.id(session)?;
-        let closed = self.of_session(session).write(Command::CloseSession { session: id }, TIMEOUT).await;
+        let closed = self.of_session(session).raw().write(Command::CloseSession { session: id }, TIMEOUT).await;
         match closed.map_err(failure)? {
             Outcome::Closing | Outcome::Done | Outcome::Ended => Ok(()),
             other => Err(unexpected(&other)),
@@ -72,7 +72,7 @@ impl Quic {
 
     pub(crate) async fn keep_alive(&self, session: u32) -> Result<bool, Failure> {
         let id = self.sessions.id(session)?;
-        let kept = self.of_session(session).keep_alive(id, TIMEOUT).await.map_err(failure)?;
+        let kept = self.of_session(session).raw().keep_alive(id, TIMEOUT).await.map_err(failure)?;
         Ok(kept == KeptAlive::Alive)
     }
 
@@ -85,7 +85,7 @@ impl Quic {
             wait: millis(options.wait),
             ..Acquire::new(request.session, request.id(), key(name))
         };
-        match client.write(Command::Acquire(acquire()), TIMEOUT.saturating_add(options.wait)).await {
+        match client.raw().write(Command::Acquire(acquire()), TIMEOUT.saturating_add(options.wait)).await {
             Ok(Outcome::Granted(grant)) => {
                 let LockId { session, token, .. } = grant.lock_id;
                 // The waiting time is in whole milliseconds.
@@ -98,7 +98,7 @@ impl Quic {
             Ok(other) => Err(unexpected(&other)),
             Err(error) => {
                 if error == Error::OutcomeUnknown {
-                    client.cancel_acquire(acquire());
+                    client.raw().cancel_acquire(acquire());
                 }
                 Err(failure(error))
             }
@@ -109,7 +109,7 @@ impl Quic {
         let request = self.sessions.begin(session)?;
         let (key, lock_id) = held(name, grant);
         let command = Command::Renew { request: request.id(), key, lock_id, lease: Some(millis(lease)) };
-        match self.of_session(session).write(command, TIMEOUT).await.map_err(failure)? {
+        match self.of_session(session).raw().write(command, TIMEOUT).await.map_err(failure)? {
             Outcome::Renewed(_) => Ok(true),
             other => check_ended(&other),
         }
@@ -119,7 +119,7 @@ impl Quic {
         let request = self.sessions.begin(session)?;
         let (key, lock_id) = held(name, grant);
         let command = Command::Release { request: request.id(), key, lock_id };
-        match self.of_session(session).write(command, TIMEOUT).await.map_err(failure)? {
+        match self.of_session(session).raw().write(command, TIMEOUT).await.map_err(failure)? {
             Outcome::Released => Ok(true),
             other => check_ended(&other),
         }
@@ -127,7 +127,7 @@ impl Quic {
 
     pub(crate) async fn read(&self, name: u64) -> Result<Option<u64>, Failure> {
         let client = &self.clients[(name % self.clients.len() as u64) as usize];
-        match client.read(Query::Object { key: key(name) }, TIMEOUT).await.map_err(failure)? {
+        match client.raw().read(Query::Object { key: key(name) }, TIMEOUT).await.map_err(failure)? {
             Answer::Object(object) => Ok(object.and_then(|o| Some(o.holders.first()?.lock_id.token.0))),
             _ => Err(Failure::new("unexpected answer")),
         }
@@ -141,14 +141,14 @@ impl Quic {
     }
 
     pub(crate) fn server_pids(&self) -> Vec<u32> {
-        let map = self.clients[0].map();
+        let map = self.clients[0].raw().shard_map();
         proc::listeners(proc::Transport::Udp, map.nodes.values().map(|node| node.quic.as_str()))
     }
 
     pub(crate) async fn learn_leaders(&self) {
         let client = &self.clients[0];
-        let map = client.map();
-        let requests = map.nodes.keys().map(|node| client.status(*node, STATUS_TIMEOUT));
+        let map = client.raw().shard_map();
+        let requests = map.nodes.keys().map(|node| client.admin().node_status(*node, STATUS_TIMEOUT));
         let mut leaders = BTreeMap::new();
         for status in futures_util::future::join_all(requests).await.into_iter().flatten() {
             let led = status.groups.iter().filter(|group| group.leader == Some(status.node));
@@ -159,7 +159,7 @@ impl Quic {
     }
 
     pub(crate) fn about(&self) -> TargetInfo {
-        let map = self.clients[0].map();
+        let map = self.clients[0].raw().shard_map();
         TargetInfo {
             system: "wardlock".to_owned(),
             protocol: "quic".to_owned(),

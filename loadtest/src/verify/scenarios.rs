@@ -134,7 +134,7 @@ async fn put(client: &Client, path: &str, value: &[u8]) -> anyhow::Result<u64> {
     let configure = Configure { request: random::any(), key, change: Change::Put(content), expected: None };
     let until = Instant::now() + PERSISTENCE;
     loop {
-        match client.write(Command::Configure(configure.clone()), ATTEMPT).await {
+        match client.raw().write(Command::Configure(configure.clone()), ATTEMPT).await {
             Ok(Outcome::Configured(done)) => return Ok(done.version.0),
             Ok(other) => bail!("unexpected outcome: {other:?}"),
             Err(Error::Malformed(why)) => bail!("{why}"),

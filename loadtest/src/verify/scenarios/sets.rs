@@ -197,7 +197,7 @@ async fn leftovers(options: &SetsArgs, client: &Client) -> anyhow::Result<Option
             after: None,
             limit: 10,
         };
-        let Answer::List(objects) = client.read(query, TIMEOUT).await? else {
+        let Answer::List(objects) = client.raw().read(query, TIMEOUT).await? else {
             anyhow::bail!("unexpected answer to a list query")
         };
         let Some(first) = objects.first() else { return Ok(None) };

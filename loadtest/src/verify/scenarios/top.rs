@@ -163,12 +163,12 @@ async fn run(options: &TopArgs, client: &Client) -> anyhow::Result<Measured> {
         progress.at(began.elapsed().as_secs());
     }
     progress.end();
-    let hottest = client.hottest(Heat::Waits, limits::PAGE as u32, TIMEOUT).await?;
+    let hottest = client.admin().hot_locks(Heat::Waits, limits::PAGE as u32, TIMEOUT).await?;
     let took = began.elapsed();
 
     let stable = View::ask(client).await.stable_since(&before);
     ensure!(!stable.is_empty(), "the leader of every shard changed during the run");
-    let map = client.map();
+    let map = client.raw().shard_map();
     let routes = Routes::new(&map);
     let counts =
         |name: &str| routes.owner(hash_name(&map.hash_key, name)).is_some_and(|shard| stable.contains(&shard.0));

@@ -92,7 +92,7 @@ async fn measure(options: &WatchArgs) -> anyhow::Result<ExitCode> {
         clients.push(Client::at(&options.target_args.target, options.target_args.certs.as_deref()).await?);
     }
     // A prefix of this run alone: the cluster may hold paths of earlier runs.
-    let prefix = format!("load/watch/{}/", clients[0].new_session_id());
+    let prefix = format!("load/watch/{}/", clients[0].raw().new_session_id());
     let latency = histogram(3);
     let received = Rc::new(RefCell::new(Received { sent: Vec::new(), latency, delivered: 0, wrong: None }));
     let path = |number: u32| format!("{prefix}{number}");

@@ -142,7 +142,7 @@ async fn measure(options: &WebhooksArgs) -> anyhow::Result<ExitCode> {
     let receiving = tokio::task::spawn_local(receive(listener, Rc::clone(&arrived)));
 
     // A prefix of this run alone: the cluster may hold paths of earlier runs.
-    let prefix = format!("load/webhooks/{}/", client.new_session_id());
+    let prefix = format!("load/webhooks/{}/", client.raw().new_session_id());
     let key = create_webhook(&client, &format!("http://{}/", options.listen), &prefix).await?;
     let began = Instant::now();
     let next = Rc::new(RefCell::new(0_u32));
@@ -179,7 +179,7 @@ async fn measure(options: &WebhooksArgs) -> anyhow::Result<ExitCode> {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let drop = Command::DropHook { request: random::any(), key };
-    client.write(drop, TIMEOUT).await?;
+    client.raw().write(drop, TIMEOUT).await?;
     receiving.abort();
 
     let arrived = arrived.borrow();
@@ -227,7 +227,7 @@ async fn create_webhook(client: &Client, url: &str, prefix: &str) -> anyhow::Res
         secret,
         cursor,
     };
-    match timeout(TIMEOUT, client.write(Command::SetHook(ask), TIMEOUT)).await?? {
+    match timeout(TIMEOUT, client.raw().write(Command::SetHook(ask), TIMEOUT)).await?? {
         Outcome::HookChanged { .. } => Ok(key),
         other => bail!("the webhook was not created: {other:?}"),
     }

@@ -67,9 +67,9 @@ impl Dialer for Counted {
 
 /// Returns the number of entries in the logs of all shards.
 async fn entries(client: &Client) -> anyhow::Result<u64> {
-    let map = client.map();
+    let map = client.raw().shard_map();
     let mut all = 0;
-    for status in join_all(map.nodes.keys().map(|node| client.status(*node, TIMEOUT))).await {
+    for status in join_all(map.nodes.keys().map(|node| client.admin().node_status(*node, TIMEOUT))).await {
         let led = status?.groups.into_iter().filter(|group| group.group.0 > 0 && !group.matched.is_empty());
         all += led.map(|group| group.last_log.unwrap_or_default()).sum::<u64>();
     }
@@ -81,9 +81,9 @@ pub(super) async fn measure(known: &Client, certs: &Path, count: u32) -> anyhow:
     let calls = Arc::new(AtomicU64::new(0));
     let endpoint =
         quic::Endpoint::client(&Identity::from_dir(certs, "client")?, ANY_CLUSTER, quic::LinkConfig::default())?;
-    let map = known.map();
+    let map = known.raw().shard_map();
     let seeds: Vec<String> = map.nodes.values().map(|node| node.quic.clone()).collect();
-    let client = Client::over(Arc::new(Counted { endpoint, calls: calls.clone() }), seeds);
+    let client = Client::with_dialer(Arc::new(Counted { endpoint, calls: calls.clone() }), seeds);
     client.ready(TIMEOUT).await?;
     let shard = |path: &str| map.owner(hash_name(&map.hash_key, path));
     let near = ("cost/{a}/1", "cost/{a}/2");

@@ -107,7 +107,7 @@ impl ChaosClient {
 
     async fn open(&mut self) -> Option<Arc<ClientSession>> {
         let context = Arc::clone(&self.context);
-        let id = context.pool.any(&mut self.rng).new_session_id();
+        let id = context.pool.any(&mut self.rng).raw().new_session_id();
         let holder = ClientInfo { client_id: self.client_id(), ttl: millis(context.ttl), metadata: Metadata::new() };
         let sent = context.history().now();
         match self.settle(Command::OpenSession { session: id, holder }, false).await {
@@ -184,7 +184,7 @@ impl ChaosClient {
         let mut ignore_after =
             (may_lose && self.rng.percent(10.0)).then(|| Duration::from_millis(1 + self.rng.below(60)));
         loop {
-            let write = context.pool.any(&mut self.rng).write(command.clone(), ATTEMPT + wait);
+            let write = context.pool.any(&mut self.rng).raw().write(command.clone(), ATTEMPT + wait);
             let written = match ignore_after.take() {
                 Some(after) => timeout(after, write).await.unwrap_or(Err(Error::OutcomeUnknown)),
                 None => write.await,
@@ -408,7 +408,7 @@ async fn keep_alive(context: Arc<ChaosContext>, session: Arc<ClientSession>, num
         }
         let sent = context.history().now();
         let client = context.pool.any(&mut rng);
-        match timeout(context.ttl, client.keep_alive(session.id, context.ttl)).await {
+        match timeout(context.ttl, client.raw().keep_alive(session.id, context.ttl)).await {
             _ if session.has_ended.load(Ordering::Relaxed) => {}
             Ok(Ok(KeptAlive::Alive)) => context.history().alive(number, session.id.0, sent, context.ttl),
             Ok(Ok(KeptAlive::Ended | KeptAlive::Unknown)) => {

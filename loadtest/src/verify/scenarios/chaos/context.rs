@@ -51,7 +51,7 @@ impl ChaosContext {
             let now = history.now();
             (history.key(name), now, history.safety.reading(HistoryRecorder::check_number(name), now))
         };
-        let read = self.pool.any(rng).read(Query::Object { key }, ATTEMPT).await;
+        let read = self.pool.any(rng).raw().read(Query::Object { key }, ATTEMPT).await;
         let mut history = self.history();
         let now = history.now();
         let Ok(Answer::Object(object)) = read else {

@@ -51,7 +51,7 @@ impl Pool {
     pub(super) async fn refresh_frozen(&self) -> anyhow::Result<()> {
         self.1.frozen.store(false, Ordering::Relaxed);
         let (client, until) = (self.nth(self.0.len() - 1), Instant::now() + TIMEOUT);
-        while let Err(error) = client.refresh().await {
+        while let Err(error) = client.raw().refresh_map().await {
             ensure!(Instant::now() < until, "a client with an old map gets no new one: {error}");
         }
         self.1.frozen.store(true, Ordering::Relaxed);
@@ -71,11 +71,11 @@ impl Pool {
 /// Waits until a client's map has all shards. Some nodes learn of new shards later than others.
 async fn knows_all(client: &Client, shards: u32) -> anyhow::Result<()> {
     let until = Instant::now() + TIMEOUT;
-    while client.map().shards().count() < shards as usize {
+    while client.raw().shard_map().shards().count() < shards as usize {
         ensure!(Instant::now() < until, "the map of a client lacks some shards");
         sleep(LOOK).await;
         // The loop tries again.
-        let _ = client.refresh().await;
+        let _ = client.raw().refresh_map().await;
     }
     Ok(())
 }
@@ -84,7 +84,7 @@ async fn frozen(server: &str, certs: &Path, shards: u32) -> anyhow::Result<(Clie
     let identity = Identity::from_dir(certs, "client")?;
     let endpoint = Endpoint::client(&identity, ANY_CLUSTER, LinkConfig::default())?;
     let dialer = Arc::new(Frozen { endpoint, frozen: AtomicBool::new(false) });
-    let client = Client::over(Arc::clone(&dialer) as _, server.split(','));
+    let client = Client::with_dialer(Arc::clone(&dialer) as _, server.split(','));
     client.ready(TIMEOUT).await?;
     knows_all(&client, shards).await?;
     dialer.frozen.store(true, Ordering::Relaxed);

@@ -41,7 +41,7 @@ pub(super) struct Probes {
 
 impl Probes {
     pub(super) fn new(context: &ChaosContext) -> anyhow::Result<Probes> {
-        let map = context.pool.nth(0).map();
+        let map = context.pool.nth(0).raw().shard_map();
         let routes = Routes::new(&map);
         let wanted = map.shards().count();
         let mut shards = BTreeMap::new();
@@ -64,10 +64,10 @@ impl Probes {
 
     /// Sends the writes until dropped.
     pub(super) async fn run(&self, context: &Arc<ChaosContext>) -> anyhow::Result<()> {
-        let session = context.pool.nth(0).new_session_id();
+        let session = context.pool.nth(0).raw().new_session_id();
         let holder = ClientInfo { client_id: "chaos-probe".to_owned(), ttl: TTL, metadata: Metadata::new() };
         let open = Command::OpenSession { session, holder };
-        let opened = context.pool.nth(0).write(open, TIMEOUT).await;
+        let opened = context.pool.nth(0).raw().write(open, TIMEOUT).await;
         opened.context("the probes' session cannot be opened")?;
         let mut timer = interval(EVERY);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -78,7 +78,7 @@ impl Probes {
             if seq % KEEP_ALIVE == 0 {
                 let context = Arc::clone(context);
                 // The TTL allows many keep-alives to fail.
-                under_way.spawn(async move { drop(context.pool.nth(0).keep_alive(session, TIMEOUT).await) });
+                under_way.spawn(async move { drop(context.pool.nth(0).raw().keep_alive(session, TIMEOUT).await) });
             }
             for (shard, key) in &self.shards {
                 let write = probe(Arc::clone(context), session, key.clone(), seq);
@@ -127,7 +127,7 @@ async fn probe(context: Arc<ChaosContext>, session: SessionId, key: Key, seq: u6
     let client = context.pool.nth(seq as usize);
     let acquire = Acquire::new(session, RequestId::Native { seq, low: seq }, key);
     !matches!(
-        client.write(Command::Acquire(acquire), TIMEOUT).await,
+        client.raw().write(Command::Acquire(acquire), TIMEOUT).await,
         Err(_) | Ok(Outcome::NotAttached | Outcome::UnknownSession | Outcome::Ended)
     )
 }

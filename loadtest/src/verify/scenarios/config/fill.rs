@@ -174,7 +174,7 @@ async fn restart(cluster: &mut Cluster, client: &Client, node: u32) -> anyhow::R
     let began = Instant::now();
     cluster.restart(node)?;
     let answers = async {
-        while client.status(NodeId(node), Duration::from_millis(500)).await.is_err() {
+        while client.admin().node_status(NodeId(node), Duration::from_millis(500)).await.is_err() {
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -187,7 +187,7 @@ async fn restart(cluster: &mut Cluster, client: &Client, node: u32) -> anyhow::R
 /// Makes a node the leader of nearly every shard, if only for a moment.
 async fn lead_all(client: &Client, node: u32) -> anyhow::Result<()> {
     let until = Instant::now() + HEAL;
-    let groups: Vec<_> = client.map().shards().map(|(group, ..)| group).collect();
+    let groups: Vec<_> = client.raw().shard_map().shards().map(|(group, ..)| group).collect();
     loop {
         let led = health::wait_until_healthy(client, HEAL).await?.led_by(node);
         let missing: Vec<_> = groups.iter().filter(|group| !led.contains(&group.0)).collect();
@@ -198,7 +198,7 @@ async fn lead_all(client: &Client, node: u32) -> anyhow::Result<()> {
         ensure!(Instant::now() < until, "node {node} leads only {} of {} shards", led.len(), groups.len());
         for group in missing {
             // The loop tries again.
-            let _ = client.transfer(*group, NodeId(node), TIMEOUT).await;
+            let _ = client.admin().transfer_leadership(*group, NodeId(node), TIMEOUT).await;
         }
     }
 }

@@ -38,7 +38,7 @@ impl ChaosContext {
             let history = self.history();
             (history.path(name), history.now())
         };
-        let read = self.pool.any(rng).read(Query::Config { key, version: None }, ATTEMPT).await;
+        let read = self.pool.any(rng).raw().read(Query::Config { key, version: None }, ATTEMPT).await;
         let mut history = self.history();
         let now = history.now();
         let Ok(Answer::Config(view)) = read else {

@@ -60,7 +60,7 @@ impl ChaosClient {
             lock_delay: Millis(0),
             metadata: Metadata::new(),
         };
-        let reserved = context.pool.any(&mut self.rng).acquire_set(request, None).await;
+        let reserved = context.pool.any(&mut self.rng).raw().acquire_set(request, None).await;
         let mut held = Vec::new();
         let then = {
             let mut history = context.history();
@@ -201,7 +201,7 @@ impl ChaosClient {
         let mut maybe_applied = false;
         loop {
             let client = self.context.pool.any(&mut self.rng);
-            match client.transact(txn.clone(), Some(request), ATTEMPT).await {
+            match client.raw().transact(txn.clone(), Some(request), ATTEMPT).await {
                 Err(TxnError::Call(_)) if Instant::now() >= until && maybe_applied => {
                     return Err(Error::OutcomeUnknown.into());
                 }
