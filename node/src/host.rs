@@ -14,7 +14,7 @@
 //! | [`placement`] | plans moves, takes operators' orders and ends deadlocks, where this node leads the placement group |
 //! | [`policy`] | fetches and changes the policy of access control |
 //! | [`replicas`] | opens, closes and erases replicas, after [`founding`] has decided between bootstrap and join |
-//! | [`readiness`], [`health`], [`stale`] | answer probes, `wardlock doctor` and stale reads |
+//! | [`readiness`], [`health`], [`stale`], [`backup`] | answer probes, `wardlock doctor`, stale reads, and a backup's question about the cluster |
 //!
 //! [`dispatch`] hands each incoming call to its part. These tasks run beside the groups, and share no state of their own:
 //! - [`heartbeat`] sends the heartbeats of all groups at once.
@@ -26,6 +26,7 @@
 
 mod address_check;
 mod admission;
+mod backup;
 mod compaction;
 mod context;
 mod dispatch;
@@ -74,6 +75,8 @@ const MAP_WAITS: usize = 1024;
 
 /// The parts that a host is made of.
 pub struct Parts {
+    /// The cluster's name.
+    pub cluster: String,
     /// This node's number.
     pub node: NodeId,
     /// The way into a cluster, if the disk is empty.

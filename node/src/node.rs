@@ -39,6 +39,7 @@ use wardlock_wire::{Vitals, access::Credential};
 
 pub use crate::config::Settings;
 use crate::{
+    backup::BackupThread,
     clock::SystemClock,
     connections::ConnectionLimit,
     disk::{
@@ -69,6 +70,7 @@ pub struct Node {
     /// Answers until the end, so that probes see the node drain.
     probes: Option<HttpThread>,
     dns: Option<DnsThread>,
+    backups: Option<BackupThread>,
     /// Cancelled when the node begins to drain.
     draining: CancellationToken,
     stop: CancellationToken,
@@ -174,6 +176,7 @@ impl Node {
         tokio::spawn(stop.clone().run_until_cancelled_owned(note_level(Arc::downgrade(&dir), maps.subscribe())));
         let levels = maps.subscribe();
         let host = Host::start(Parts {
+            cluster: settings.cluster.clone(),
             node: settings.node,
             start,
             addresses: wardlock_placement::Node {
@@ -263,6 +266,11 @@ impl Node {
             Ok(())
         };
         let probes = settings.listen_probes.map(|address| HttpThread::start("probes", address, serve)).transpose()?;
+        let backups = settings.backup.clone().map(|schedule| {
+            BackupThread::start(schedule, settings.cluster.clone(), settings.node, client.clone(), exporter)
+        });
+        let backups =
+            backups.transpose().map_err(|source| StartError::Io { what: "the backup thread".to_owned(), source })?;
         let dns = match settings.dns {
             Some(dns) => {
                 let what = format!("DNS cannot be served at {}", dns.listen);
@@ -279,6 +287,7 @@ impl Node {
             gateway,
             probes,
             dns,
+            backups,
             draining,
             stop,
             _gauges: gauges,
@@ -320,6 +329,7 @@ impl Node {
     /// Drains the node: the gateway ends its requests, the leaderships go to other nodes, and the log writes its queue.
     pub async fn shutdown(self) {
         self.draining.cancel();
+        drop(self.backups);
         if let Some(gateway) = self.gateway {
             gateway.stop().await;
         }

@@ -5,65 +5,39 @@
 //! replica as its only member. The directories that are read keep their content.
 //!
 //! # Promises
-//! 1. Every new token is higher than all tokens of the old cluster, also of its lost entries: the shards take the next
-//!    incarnation, which ends all sessions and lets the tokens jump.
+//! 1. Every new fencing token, version and revision is higher than all of the old cluster, also of its lost entries and
+//!    of earlier recoveries from the same data: they start above the [floor](crate::backup::floor).
 //! 2. A node of the old cluster does not join the new one with its data: the incarnation is part of the lineage, and no
 //!    replica id is used again.
 //! 3. The new directory has a log only when it is complete.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use wardlock_machine::{Batch, Command, Incarnation, Machine, RangeEpoch, Term, WallMs};
-use wardlock_placement::{
-    Birth, Change, Disk, GroupId, Level, NodeId, PLACEMENT, Placement, Replica, ReplicaId, Roster, ShardMap,
-};
+use wardlock_placement::{Change, GroupId, NodeId, PLACEMENT, ReplicaId, ShardMap};
 use wardlock_router::random;
 use wardlock_wire::policy::{AccessMode, Policy};
-use wardlock_wire::raft::{LogPos, Members, Payload, SnapshotMeta, Vote};
+use wardlock_wire::raft::{LogPos, Members, Payload};
 
+pub use crate::backup::RestoreError as Error;
 use crate::{
+    backup::{
+        floor::floor,
+        new_cluster::{CACHE_BYTES, JUMP, NewCluster, next_incarnation, unusable},
+    },
     clock::SystemClock,
     disk::{
-        identity::{ClaimError, DataDir},
+        identity::DataDir,
         inventory::Inventory,
         log::{Options, SharedLog},
         snapshots::Snapshots,
     },
-    raft::{replica::StateMachine, types::vote_from_wire},
+    raft::replica::StateMachine,
 };
-
-/// The map's counters jump by this, past the values that lost entries may have given out.
-const JUMP: u64 = 1 << 24;
-/// The highest incarnation whose first token is below 2⁵³.
-const LAST_INCARNATION: u16 = (1 << 13) - 1;
-const CACHE_BYTES: usize = 1 << 20;
-
-/// The reasons why a recovery fails.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A directory is in use, or cannot be claimed.
-    #[error(transparent)]
-    Dir(#[from] ClaimError),
-    /// A directory cannot be used.
-    #[error("{}: {why}", dir.display())]
-    Unusable {
-        /// The directory.
-        dir: PathBuf,
-        /// The reason.
-        why: String,
-    },
-    /// No directory has a map with shards.
-    #[error("none of the directories has the shard map")]
-    NoMap,
-    /// The incarnation is not higher than the old one, or too high.
-    #[error("the incarnation must be from {0} to {LAST_INCARNATION}")]
-    Incarnation(u32),
-}
 
 /// The log that a group continues from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,10 +83,6 @@ struct End {
     last: LogPos,
     members: Members,
     changed: Option<WallMs>,
-}
-
-fn unusable<E: ToString>(dir: &Path) -> impl Fn(E) -> Error {
-    move |why| Error::Unusable { dir: dir.to_owned(), why: why.to_string() }
 }
 
 impl Survivor {
@@ -210,10 +180,7 @@ impl Recovery {
             };
             return Err(unusable(survivor.dir.path())(why));
         }
-        let least = u32::from(map.incarnation) + 1;
-        let incarnation = incarnation.or(least.try_into().ok());
-        let incarnation = incarnation.filter(|next| (least..=LAST_INCARNATION.into()).contains(&(*next).into()));
-        let incarnation = incarnation.ok_or(Error::Incarnation(least))?;
+        let incarnation = next_incarnation(map.incarnation, incarnation)?;
         let sources = map.groups.keys().map(|id| Ok((*id, source(&survivors, *id)?))).collect::<Result<_, Error>>()?;
         let policies = survivors.iter().map(Survivor::policy).collect::<Result<Vec<_>, _>>()?;
         // A cluster whose policy is lost must not come back open. Its console still works.
@@ -230,34 +197,9 @@ impl Recovery {
 
     /// Writes the data directory of the new cluster's only node.
     pub async fn write(&self, path: &Path) -> Result<(), Error> {
-        if fs::read_dir(path).is_ok_and(|mut files| files.next().is_some()) {
-            return Err(unusable(path)("it is not empty"));
-        }
-        let disk = Disk { birth: Birth(random::within(1..=u64::MAX)), is_original: false };
-        let map = self.next_map(disk.birth);
-        let policy = self.policy.as_ref().map(Policy::encode).unwrap_or_default();
-        let placement =
-            Placement::of(map.clone()).map_err(unusable(path))?.with_policy(policy).map_err(unusable(path))?;
-        let mut dir = DataDir::claim(path, self.cluster(), self.node)?;
-        dir.raise(map.roster.level)?;
-        // From here on a start is refused until the log is there.
-        dir.mark_used()?;
-        let snapshots = Snapshots::open_dir(path, CACHE_BYTES).map_err(unusable(path))?;
-        let mut votes = BTreeMap::new();
-        for (&id, group) in &map.groups {
-            let (last, replica) = (self.end(id), group.replicas[0].id);
-            let state = match id {
-                PLACEMENT => StateMachine::Placement(Box::new(placement.clone())),
-                _ => self.next_state(&map, id)?,
-            };
-            let members = Members { configs: vec![[replica].into()], nodes: [(replica, self.node)].into() };
-            let meta = SnapshotMeta { last: Some(last), members_at: Some(last), members };
-            snapshots.save(id, &meta, &state.encode(map.roster.level, 0)).map_err(unusable(path))?;
-            votes.insert(id, Vote { term: last.term, replica, committed: false });
-        }
-        let replicas = votes.iter().map(|(id, vote)| (*id, vote.replica)).collect();
-        Inventory { disk, map, replicas }.save(&snapshots).map_err(unusable(path))?;
-        write_votes(path, votes).await
+        let (name, now) = (self.cluster().to_owned(), SystemClock::shared().wall());
+        let cluster = NewCluster::new(name, self.node, self.next_map(), self.policy.clone(), |id| self.end(id), now);
+        cluster.draft(path, |id| self.next_state(&cluster.map, id, now)).await?.complete()
     }
 
     /// The position of a group's new snapshot and membership.
@@ -266,41 +208,40 @@ impl Recovery {
         LogPos { term: last.map_or(1, |last| last.term.max(1)), index: last.map_or(0, |last| last.index) + 1 }
     }
 
-    fn next_map(&self, birth: Birth) -> ShardMap {
+    fn next_map(&self) -> ShardMap {
         let mut map = self.map.clone();
-        let aim = map.roster.aim.or(map.shards().next().map(|(.., group)| group.replicas.len() as u8));
+        map.roster.aim = map.roster.aim.or(self.map.shards().next().map(|(.., group)| group.replicas.len() as u8));
         // The node registers its true address when it starts.
         let info = map.nodes.get(&self.node).or(map.nodes.values().next()).cloned();
         map.nodes = info.map(|info| (self.node, info)).into_iter().collect();
         map.version.0 += JUMP * u64::from(self.incarnation - map.incarnation);
         map.next_replica.0 += JUMP * u64::from(self.incarnation - map.incarnation);
         map.incarnation = self.incarnation;
-        let has_policy = self.policy.is_some();
-        let level = if has_policy { Level::ACCESS } else { Level::UPGRADED };
-        map.roster = Roster { level, has_policy, aim, births: [(self.node, birth)].into(), ..Roster::default() };
         for (&id, group) in &mut map.groups {
-            group.replicas = vec![Replica { id: map.next_replica, node: self.node }];
             group.epoch.0 += u64::from(id != PLACEMENT);
-            map.next_replica.0 += 1;
-            map.roster.positions.insert(id, self.end(id).index);
         }
         map
     }
 
-    fn next_state(&self, map: &ShardMap, id: GroupId) -> Result<StateMachine, Error> {
+    fn next_state(&self, map: &ShardMap, id: GroupId, now: WallMs) -> Result<Machine, Error> {
         let source = self.sources[&id].as_ref();
         let survivor = source.and_then(|source| self.survivors.iter().find(|survivor| survivor.node == source.node));
-        let mut state = survivor.map_or_else(|| Ok(StateMachine::empty(id)), |survivor| survivor.replay(id))?;
-        if let (StateMachine::Shard(machine), Some(range)) = (&mut state, map.groups[&id].range) {
-            let wall = SystemClock::shared().wall();
-            // The old incarnation first: in a shard that had none, tokens would start from 1.
+        let mut machine = match survivor.map(|survivor| survivor.replay(id)).transpose()? {
+            Some(StateMachine::Shard(machine)) => *machine,
+            Some(StateMachine::Placement(_)) | None => Machine::new(),
+        };
+        // A leader with a wrong clock must not make the data unrecoverable, so a time in the future counts as unknown.
+        let changed = source.and_then(|source| source.changed).filter(|changed| *changed <= now);
+        machine.raise_above(floor(now, machine.highest_number(), changed)?);
+        if let Some(range) = map.groups[&id].range {
+            // The old incarnation first: in a shard that had none, the new one would not let the tokens jump.
             for (old, incarnation) in [(&self.map, self.map.incarnation), (map, map.incarnation)] {
                 let (epoch, incarnation) = (RangeEpoch(old.groups[&id].epoch.0), Incarnation(incarnation));
                 let command = Command::SetRange { first: range.first, last: range.last, epoch, incarnation };
-                apply(machine, Term(self.end(id).term), wall, command);
+                apply(&mut machine, Term(self.end(id).term), now, command);
             }
         }
-        Ok(state)
+        Ok(machine)
     }
 }
 
@@ -322,22 +263,4 @@ fn source(survivors: &[Survivor], id: GroupId) -> Result<Option<Source>, Error> 
         !members.configs.is_empty() && members.configs.iter().all(|voters| 2 * copies(voters) >= voters.len());
     let (copies, voters) = members.configs.last().map_or((0, 0), |voters| (copies(voters), voters.len()));
     Ok(Some(Source { node: best.node, last: *last, changed: *changed, copies, voters, is_whole }))
-}
-
-/// Writes a log with a vote in the last term of each group. Without that, a group would go on in term 1.
-async fn write_votes(path: &Path, votes: BTreeMap<GroupId, Vote>) -> Result<(), Error> {
-    let draft = path.join("new");
-    fs::create_dir(&draft).map_err(unusable(path))?;
-    let (log, writer) = SharedLog::open_dir(&draft, Options::default(), Arc::new(|_| ())).map_err(unusable(path))?;
-    let written = async {
-        let votes = votes.into_iter().map(|(id, vote)| (log.group(id), vote_from_wire(vote)));
-        let all = votes.map(|(group, vote)| async move { group.set_vote(vote).await });
-        let written = futures_util::future::try_join_all(all).await;
-        log.close();
-        written
-    };
-    tokio::join!(written, writer.run()).0.map_err(unusable(path))?;
-    let file = crate::disk::log::FILE;
-    let moved = fs::rename(draft.join(file), path.join(file)).and_then(|()| fs::remove_dir(&draft));
-    moved.and_then(|()| fs::File::open(path)?.sync_all()).map_err(unusable(path))
 }

@@ -85,6 +85,11 @@ impl Ring {
 }
 
 impl Events {
+    /// No events, as if all up to this revision were dropped.
+    pub(crate) fn after(gone: Revision) -> Events {
+        Events { locks: Ring { gone, ..Ring::default() }, others: Ring { gone, ..Ring::default() } }
+    }
+
     /// The revision at which the newest quarter of the stored events begins, of locks (`true`) or of all other objects.
     pub(crate) fn newest(&self, locks: bool) -> Revision {
         if locks { self.locks.newest() } else { self.others.newest() }

@@ -10,6 +10,8 @@
 //!
 //! Dead letters are bounded for each webhook and for the shard. The oldest of a webhook go first, and are counted.
 
+mod backup;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};

@@ -80,7 +80,7 @@
 //!
 //! Each module uses only modules before it in this list; `tests/machine/order.rs` checks that.
 //!
-//! - shared parts: `collections` `counters` `effects` `budget` `viewer`
+//! - shared parts: `collections` `counters` `effects` `budget` `viewer` `backup`
 //! - state: `sessions` `events` `config` `hooks` `locks` `services`
 //! - the whole, with the code behind each command and query: `machine`
 //!
@@ -88,6 +88,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod budget;
 mod collections;
 mod config;
@@ -101,9 +102,10 @@ mod services;
 mod sessions;
 mod viewer;
 
+pub use backup::{Footprint, HolderTimes, Saved, SavedHook, SavedValue};
 pub use effects::{AnsweredWaiter, Contended, Effects};
 pub use hooks::HookWork;
-pub use machine::{Attachment, CountCursor, Holdings, LimitUse, Machine, RestoreError, Usage, UsageScan};
+pub use machine::{Attachment, CountCursor, Cut, CutPage, Holdings, LimitUse, Machine, RestoreError, Usage, UsageScan};
 pub use viewer::{SeesAll, Viewer};
 pub use wardlock_protocol::*;
 

@@ -24,6 +24,8 @@ use crate::{
 mod acquire;
 mod attach;
 mod cost;
+mod cut;
+mod floor;
 mod grants;
 mod holdings;
 mod lazy_outcome;
@@ -41,6 +43,7 @@ mod usage;
 mod view;
 mod waits;
 
+pub use cut::{Cut, CutPage};
 pub use holdings::{CountCursor, Holdings};
 pub(crate) use lazy_outcome::{LazyFailure, LazyOutcome};
 pub use snapshot::RestoreError;

@@ -215,6 +215,7 @@ impl Cluster {
         let mut goal = goal.growing_to(3).replacing_after(self.shape.replace_after);
         goal.rest = REST;
         let started = Host::start(Parts {
+            cluster: "sim".to_owned(),
             node,
             goal,
             start: if founds { Start::Found } else { Start::Join },

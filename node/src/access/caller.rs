@@ -123,7 +123,13 @@ impl Caller {
     #[inline]
     pub fn check(&self, need: &Need<'_>) -> Result<(), Refusal> {
         self.require(need)?;
-        if need.verb >= Verb::Break { self.use_privilege(need) } else { Ok(()) }
+        if need.verb >= Verb::Break { self.use_privilege(need, None) } else { Ok(()) }
+    }
+
+    /// Like [`Caller::check`] for a privilege whose line in the audit says what it was used for.
+    pub fn check_for(&self, need: &Need<'_>, purpose: String) -> Result<(), Refusal> {
+        self.require(need)?;
+        self.use_privilege(need, Some(purpose))
     }
 
     /// Like [`Caller::check`], but an allowed call gets no line in the audit, whatever its verb is.
@@ -147,13 +153,15 @@ impl Caller {
     /// Breaks and changes are rare and final, and a dismissed operator is the case to fear. So they need rules that are
     /// known to be the newest.
     #[cold]
-    fn use_privilege(&self, need: &Need<'_>) -> Result<(), Refusal> {
+    fn use_privilege(&self, need: &Need<'_>, detail: Option<String>) -> Result<(), Refusal> {
         let Some(own) = self.identified.as_ref().ok().filter(|_| self.has(need)) else { return Ok(()) };
         if self.is_enforced && !own.is_console() && !self.records.is_confirmed() {
             return Err(Refusal::PolicyUnconfirmed);
         }
         let rule = self.rules.book.explain(own.identity.as_str(), need);
-        self.records.audit.write(&Record { rule, ..self.record() }.about(need, "allowed"), self.records.clock.wall());
+        self.records
+            .audit
+            .write(&Record { rule, detail, ..self.record() }.about(need, "allowed"), self.records.clock.wall());
         Ok(())
     }
 

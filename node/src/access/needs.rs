@@ -13,7 +13,7 @@ use super::rule::{
     kind_of,
 };
 
-/// The right to change the policy, the shards and the members.
+/// The right to change the policy, the shards and the members, and to save backups.
 pub const ADMINISTER: Need<'static> = Need::any(Administer, Cluster, "");
 /// The right to see the state of the nodes.
 pub const READ_CLUSTER: Need<'static> = Need::any(Read, Cluster, "");
@@ -53,6 +53,7 @@ pub fn of(op: &Op) -> Demand<'_> {
         Op::Recall(LeaderQuery::Hottest { .. }) => Demand::One(Need::any(Read, Lock, "")),
         Op::Recall(LeaderQuery::Tightest { .. }) => Demand::Either(SESSIONS, Need::any(Read, Session, "")),
         Op::Recall(LeaderQuery::Outstanding { .. }) => Demand::Either(WEBHOOKS, Need::any(Read, Webhook, "")),
+        Op::Backup(_) => Demand::One(ADMINISTER),
         Op::ReadIndex => Demand::Nodes,
     }
 }

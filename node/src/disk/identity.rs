@@ -22,8 +22,8 @@ use wardlock_placement::{Level, NodeId};
 
 use super::{log, replace_file, snapshots};
 
-const IDENTITY: &str = "identity";
-const LOCK: &str = "lock";
+pub(crate) const IDENTITY: &str = "identity";
+pub(crate) const LOCK: &str = "lock";
 /// The largest identity file: it has only a few names.
 const MAX_BYTES: u64 = 64 << 10;
 

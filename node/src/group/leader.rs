@@ -12,6 +12,7 @@
 //! 5. No session is admitted behind its end in the log. [`unattached`](super::unattached) has the proof.
 
 mod admission;
+mod backups;
 mod large_writes;
 mod ownership;
 mod reads;
@@ -113,6 +114,7 @@ pub struct Leader {
     /// The weight of the queue.
     queue_bytes: usize,
     large: large_writes::LargeWrites,
+    backups: backups::Backups,
     reads: Vec<Read>,
     /// The weight of the reads.
     reads_bytes: usize,
@@ -145,6 +147,7 @@ impl Leader {
             queue: VecDeque::new(),
             queue_bytes: 0,
             large: large_writes::LargeWrites::default(),
+            backups: backups::Backups::default(),
             reads: Vec::new(),
             reads_bytes: 0,
             spare: Vec::new(),
@@ -218,6 +221,7 @@ impl Leader {
             recipients.push(recipient);
         }
         self.queue_bytes -= bytes;
+        self.backups.proposing(machine, &commands);
         (!commands.is_empty()).then_some((commands, recipients))
     }
 
@@ -239,6 +243,7 @@ impl Leader {
     /// Sends the outcomes of an applied entry, one for each recipient, in order.
     pub fn outcomes(&mut self, recipients: Vec<Recipient>, outcomes: Vec<Outcome>) {
         assert_eq!(recipients.len(), outcomes.len(), "every command of a batch has one outcome");
+        self.backups.applied(outcomes.len());
         for (recipient, outcome) in recipients.into_iter().zip(outcomes) {
             match recipient {
                 Recipient::Nobody | Recipient::Range => {}
@@ -315,6 +320,7 @@ impl Leader {
         self.watches.refuse_all();
         self.txn_waiters.refuse_all(&refusal);
         self.large.refuse_all(&refusal);
+        self.backups.refuse_all(&refusal);
         for read in self.take_reads().into_iter().chain(self.deferred.drain(..)) {
             read.into_reply().send(Err(refusal.clone()));
         }
@@ -380,7 +386,8 @@ impl Leader {
 
     /// When [`Self::tick`] has something to do next, by what is known now.
     pub fn next_tick(&self, machine: &Machine) -> Option<Duration> {
-        let next = [self.sessions.next(), self.waiters.next(), self.watches.next(), self.reviewed.again];
+        let next =
+            [self.sessions.next(), self.waiters.next(), self.watches.next(), self.backups.next(), self.reviewed.again];
         let mut next = next.into_iter().flatten().min();
         let (blocked, in_doubt) = self.txn_waiters.next(machine);
         let in_doubt = in_doubt.map(|at| self.began + Duration::from_millis(at.since(self.base).0));
@@ -408,6 +415,7 @@ impl Leader {
         }
         self.unattached.refuse_all(refusal);
         self.large.refuse_all(refusal);
+        self.backups.refuse_all(refusal);
         for read in self.reads.into_iter().chain(self.deferred) {
             read.into_reply().send(Err(refusal.clone()));
         }

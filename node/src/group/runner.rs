@@ -242,7 +242,10 @@ impl Runner {
             return;
         }
         let stalled = state.proposals.first().is_some_and(|(_, since)| now.saturating_sub(*since) > STALLED);
-        self.group.replica.machine(|machine| leader.tick(machine, now, stalled));
+        self.group.replica.machine(|machine| {
+            leader.advance_backups(machine, now, self.clock.wall());
+            leader.tick(machine, now, stalled);
+        });
         state.queued_since = leader.has_commands().then(|| state.queued_since.unwrap_or(now));
         if wave.is_some() {
             self.start_round(state);

@@ -8,7 +8,7 @@ pub fn op(op: &Op) -> usize {
     match op {
         Op::Write(command) => command.size(),
         Op::Read(query) | Op::Marked(query) | Op::Watch { query, .. } | Op::Stale { query, .. } => query.size(),
-        Op::KeepAlive { .. } | Op::ReadIndex | Op::Recall(_) => REQUEST_FIXED_BYTES,
+        Op::KeepAlive { .. } | Op::ReadIndex | Op::Recall(_) | Op::Backup(_) => REQUEST_FIXED_BYTES,
     }
 }
 

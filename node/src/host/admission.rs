@@ -5,7 +5,7 @@ use std::sync::Arc;
 use wardlock_machine::{Acquire, Command, Convert, Machine, Mode, OWNER, Query, Reserve};
 use wardlock_placement::{GroupId, hash_name};
 use wardlock_router::link::{Audience, Replier};
-use wardlock_wire::{Body, Op, Refusal, access::AccessCall};
+use wardlock_wire::{Body, Op, Refusal, access::AccessCall, backup::BackupCall};
 
 use super::context::Context;
 use crate::access::{
@@ -25,6 +25,7 @@ impl Context {
             return Err(Refusal::CredentialExpired);
         }
         match body {
+            Body::Shard { group, op: Op::Backup(call), .. } => check_backup(&caller, *group, *call)?,
             Body::Shard { group, op, .. } => {
                 self.check_rules(&caller, *group, op)?;
                 if !caller.meters.is_empty() {
@@ -151,6 +152,17 @@ impl Context {
                 | Command::Convert(Convert { key, mode: Mode::Tree(_), .. }),
             ) => caller.below(key),
             _ => caller,
+        }
+    }
+}
+
+/// Decides about a step of a backup. Only the steps without which no data leaves get a line in the audit.
+fn check_backup(caller: &Caller, group: GroupId, call: BackupCall) -> Result<(), Refusal> {
+    match call {
+        BackupCall::Describe => caller.check_for(&ADMINISTER, "backup of the policy".to_owned()),
+        BackupCall::Cut(..) => caller.check_for(&ADMINISTER, format!("backup of shard {group}")),
+        BackupCall::Hold(_) | BackupCall::Release(_) | BackupCall::Read(..) | BackupCall::Discard(_) => {
+            caller.require(&ADMINISTER)
         }
     }
 }

@@ -11,6 +11,7 @@ use wardlock_placement::{GroupId, MapVersion, NodeId, PLACEMENT, ReplicaId};
 use wardlock_router::link::{CallHandler, Peer, Replier};
 use wardlock_wire::{
     Body, LeaderAnswer, LeaderQuery, LeadershipClaim, Op, Refusal, Response, Standing,
+    backup::BackupCall,
     raft::{RaftReply, RaftRequest},
 };
 
@@ -75,6 +76,7 @@ impl Host {
             return reply.send(Err(refusal));
         }
         match body {
+            Body::Shard { group: PLACEMENT, op: Op::Backup(BackupCall::Describe), .. } => reply.send(self.describe()),
             Body::Shard { group, timeout_ms, op, .. } => self.shard(group, timeout_ms, op, reply),
             Body::Raft { .. } | Body::Report(_) | Body::Presence(_) | Body::Confirm(_) | Body::Hibernating(_)
                 if peer.node.is_none() =>
@@ -214,6 +216,7 @@ impl Host {
 /// The answer to an operation that this peer cannot send, whatever its rights are.
 fn malformed(peer: &Peer, id: GroupId, op: &Op) -> Option<Result<Response, Refusal>> {
     let refusal = match op {
+        Op::Backup(BackupCall::Describe) => return None,
         _ if id == PLACEMENT => Refusal::Malformed("the placement group has no locks".to_owned()),
         Op::Write(command) if !command.is_public() && peer.node.is_none() => {
             Refusal::NotAllowed("only nodes may propose this".to_owned())

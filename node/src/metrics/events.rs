@@ -17,6 +17,9 @@ pub fn start_at_zero() {
     for result in crate::access::audit::REFUSALS {
         counter!("wardlock_access_refusals_total", "result" => result).increment(0);
     }
+    counter!("wardlock_backup_failures_total").increment(0);
+    gauge!("wardlock_backup_interval_seconds").increment(0);
+    gauge!("wardlock_backup_last_success_timestamp_seconds").increment(0);
     gauge!("wardlock_webhook_outstanding").increment(0);
     drop(histogram!("wardlock_webhook_lag_seconds"));
     drop(histogram!("wardlock_replica_move_seconds"));

@@ -15,6 +15,15 @@ pub(super) fn describe() {
         "wardlock_oldest_seconds",
         "Age of the oldest wait, contended grant, prepared transaction and move"
     );
+    describe_gauge!(
+        "wardlock_backup_last_success_timestamp_seconds",
+        "Unix time of this node's newest scheduled backup; 0 without one"
+    );
+    describe_gauge!(
+        "wardlock_backup_interval_seconds",
+        "Time between this node's scheduled backups; 0 without a schedule"
+    );
+    describe_counter!("wardlock_backup_failures_total", "Scheduled backups of this node that failed");
     describe_gauge!("wardlock_cluster_level", "Cluster version: the message and snapshot formats that all nodes read");
     describe_gauge!(
         "wardlock_replica_moves",

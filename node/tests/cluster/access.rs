@@ -1,5 +1,6 @@
 //! Access control in a whole cluster. The real entrances, TLS and the command line are in the tests of processes.
 
+mod backup;
 mod expiry;
 mod hiding;
 mod identities;

@@ -2,6 +2,7 @@
 //! group, session, placement and log code is the same as in a process.
 
 mod access;
+mod backup;
 mod deadlocks;
 mod dns;
 mod health;

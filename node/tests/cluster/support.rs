@@ -173,6 +173,7 @@ impl Cluster {
             Client::with_clock(Arc::new(DirectDialer(Arc::clone(&transport))), seeds, Arc::clone(&self.clock) as _);
         let nodes: BTreeSet<NodeId> = (1..=self.nodes).map(NodeId).collect();
         let host = Host::start(Parts {
+            cluster: "test".to_owned(),
             node,
             goal: Goal::new(SHARDS, self.replicas, nodes).expect("a goal").growing_to(self.aim),
             start: if node.0 > self.nodes { Start::Join } else { Start::Found },

@@ -18,6 +18,7 @@ impl Body {
             | Body::Members(_) => Level::ELASTIC,
             Body::Health | Body::Findings(_) | Body::DialBack(_) => Level::HEALTH,
             Body::For(_, call) if matches!(**call, ClientCall::Health) => Level::HEALTH,
+            Body::For(_, call) if matches!(**call, ClientCall::Shard(.., Op::Backup(_))) => Level::HEALTH,
             Body::For(..) | Body::Access(_) | Body::PolicySync(_) => Level::ACCESS,
             Body::Raft { .. }
             | Body::Map { .. }
@@ -38,6 +39,7 @@ impl Op {
             Op::Write(
                 Command::OpenOwnedSession { .. } | Command::AdmitOwnedSession { .. } | Command::SetOwnedHook { .. },
             ) => Level::ACCESS,
+            Op::Backup(_) => Level::HEALTH,
             _ => Level::FIRST,
         }
     }

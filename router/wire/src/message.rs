@@ -12,6 +12,7 @@ use wardlock_protocol::{Answer, Command, Outcome, Query, RangeEpoch, Revision, S
 
 use crate::{
     access::{AccessAnswer, AccessCall, ClientCall, Credential, PolicySync, PolicyUpdate},
+    backup::{BackupAnswer, BackupCall},
     health::{Finding, NodeHealth},
     presence::Presence,
     raft::{RaftReply, RaftRequest, Vote},
@@ -223,6 +224,8 @@ pub enum Op {
     Marked(Query),
     /// Asks for the leader's statistics. It needs no read round, so a deposed leader may answer with old ones.
     Recall(LeaderQuery),
+    /// A step of a backup. Nothing is logged.
+    Backup(BackupCall),
 }
 
 /// The response, or the refusal.
@@ -286,6 +289,8 @@ pub enum Response {
     Health(Box<NodeHealth>),
     /// To [`Body::DialBack`]: success, or the reason for the failure.
     Dialed(Result<(), String>),
+    /// To [`Op::Backup`].
+    Backup(Box<BackupAnswer>),
 }
 
 impl Response {

@@ -8,6 +8,8 @@
 //! version. So a client that compares versions before a change cannot mistake another value for the one that it has
 //! read.
 
+mod backup;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound,

@@ -3,6 +3,7 @@
 //! `model` compares whole histories with a reference, `scripts` shows the protocol, and `txns` runs transactions over
 //! several shards.
 
+mod backup;
 mod bounds;
 mod configs;
 mod damage;

@@ -19,7 +19,7 @@ pub(super) fn counts(op: &Op, covers: impl Fn(Option<&str>) -> bool, owns: impl 
         Op::Read(query) | Op::Marked(query) | Op::Stale { query, .. } => query,
         Op::Recall(LeaderQuery::Hottest { .. } | LeaderQuery::Tightest { .. }) => return of_all(None),
         // Polls and the details of a webhook follow a call that has counted.
-        Op::Watch { .. } | Op::Recall(_) | Op::KeepAlive { .. } | Op::ReadIndex => return false,
+        Op::Watch { .. } | Op::Recall(_) | Op::KeepAlive { .. } | Op::ReadIndex | Op::Backup(_) => return false,
     };
     match (query, query.target()) {
         (Query::TxnEnded { .. } | Query::Waits { after: Some(_) }, _) => false,

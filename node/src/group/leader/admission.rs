@@ -46,6 +46,9 @@ impl Leader {
         now: Duration,
         wall: WallMs,
     ) {
+        if self.backups.holds_back(machine, &request.op) {
+            return self.backups.hold(request);
+        }
         let GroupRequest { op, until, reply } = request;
         let (backlog, bytes) = (self.queue.len() + self.reads.len(), weight::op(&op));
         let is_full = backlog >= BACKLOG || self.queue_bytes + self.reads_bytes + bytes > BACKLOG_BYTES;
@@ -102,6 +105,7 @@ impl Leader {
                 let answer = self.answer_from_memory(machine, query, Caller::viewer(&reply), now);
                 reply.send(Ok(Response::Recalled(answer)));
             }
+            Op::Backup(call) => self.admit_backup(machine, call, reply, now),
             Op::Stale { .. } => reply.send(Err(Refusal::Malformed("a stale read needs no leader".to_owned()))),
         }
     }

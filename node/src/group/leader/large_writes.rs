@@ -5,10 +5,10 @@ use std::{collections::VecDeque, time::Duration};
 
 use wardlock_machine::Command;
 use wardlock_router::link::Replier;
-use wardlock_wire::Refusal;
+use wardlock_wire::{Op, Refusal};
 
 use super::{Leader, Recipient};
-use crate::pacer::Allowance;
+use crate::{group::GroupRequest, pacer::Allowance};
 
 /// The size above which a write to the configuration is large.
 const LARGE_BYTES: usize = 4 << 10;
@@ -42,6 +42,14 @@ impl LargeWrites {
         }
         self.bytes += command.size();
         self.waiting.push_back((command, reply, until));
+    }
+
+    /// Removes the waiting writes that match.
+    pub(super) fn take_where(&mut self, matches: impl Fn(&Command) -> bool) -> Vec<GroupRequest> {
+        let (taken, kept): (VecDeque<_>, _) = self.waiting.drain(..).partition(|(command, ..)| matches(command));
+        self.waiting = kept;
+        self.bytes -= taken.iter().map(|(command, ..)| command.size()).sum::<usize>();
+        taken.into_iter().map(|(command, reply, until)| GroupRequest { op: Op::Write(command), until, reply }).collect()
     }
 
     pub(super) fn refuse_all(&mut self, refusal: &Refusal) {

@@ -24,18 +24,28 @@ pub enum Read {
     KeepAlive(SessionId, Replier),
     /// The index that this leader has applied. It proves the age of another replica's state.
     Index(Replier),
+    /// The mere confirmation that this leader still leads.
+    Confirm(Replier),
 }
 
 impl Read {
     /// The way back to the client.
     pub fn into_reply(self) -> Replier {
-        let (Read::Query(_, reply) | Read::Marked(_, reply) | Read::KeepAlive(_, reply) | Read::Index(reply)) = self;
+        let (Read::Query(_, reply)
+        | Read::Marked(_, reply)
+        | Read::KeepAlive(_, reply)
+        | Read::Index(reply)
+        | Read::Confirm(reply)) = self;
         reply
     }
 
     /// The way back to the client.
     pub fn reply(&self) -> &Replier {
-        let (Read::Query(_, reply) | Read::Marked(_, reply) | Read::KeepAlive(_, reply) | Read::Index(reply)) = self;
+        let (Read::Query(_, reply)
+        | Read::Marked(_, reply)
+        | Read::KeepAlive(_, reply)
+        | Read::Index(reply)
+        | Read::Confirm(reply)) = self;
         reply
     }
 
@@ -43,7 +53,7 @@ impl Read {
     pub fn query(&self) -> Option<&Query> {
         match self {
             Read::Query(query, _) | Read::Marked(query, _) => Some(query),
-            Read::KeepAlive(..) | Read::Index(_) => None,
+            Read::KeepAlive(..) | Read::Index(_) | Read::Confirm(_) => None,
         }
     }
 
@@ -155,6 +165,7 @@ impl Leader {
             Read::Index(reply) => {
                 reply.send(applied.map(Response::ReadIndex).ok_or(Refusal::OutcomeUnknown));
             }
+            Read::Confirm(reply) => reply.send(Ok(Response::Done)),
         }
     }
 }

@@ -129,6 +129,16 @@ impl Machine {
         record.into_iter().flat_map(|record| record.untold(id)).collect()
     }
 
+    /// Whether this shard has the record of a transaction that is pending, or that some shard has not applied yet.
+    pub fn has_txn_records(&self) -> bool {
+        !self.txns.records.is_empty()
+    }
+
+    /// The same for one transaction.
+    pub fn has_txn_record(&self, id: TxnId) -> bool {
+        self.txns.records.contains_key(&id)
+    }
+
     /// The decided transactions with unconfirmed notices.
     pub fn decided(&self) -> impl Iterator<Item = TxnId> + '_ {
         self.txns.records.iter().filter(|(_, record)| record.committed.is_some()).map(|(id, _)| *id)

@@ -48,6 +48,15 @@ impl Machine {
         steps.iter().map(version).collect()
     }
 
+    /// Gives the prepared parts new versions, after all paths have been renumbered.
+    pub(crate) fn promise_versions_again(&mut self) {
+        let mut parts = std::mem::take(&mut self.txns.parts);
+        for part in parts.values_mut() {
+            part.versions = [&part.ask.txn.success, &part.ask.txn.failure].map(|steps| self.versions(steps)).concat();
+        }
+        self.txns.parts = parts;
+    }
+
     /// Whether a decoded step may have this version.
     pub(super) fn may_come_to(&self, step: &Step, version: Version) -> bool {
         let current = self.configs.current(&step.key.name).map(|entry| entry.version);

@@ -1,0 +1,113 @@
+//! The parts of a shard that a backup holds.
+//!
+//! Backup files store these types by position, and every later release reads those files. So existing fields and
+//! variants never change, and new variants go to the end.
+
+use serde::{Deserialize, Serialize};
+use wardlock_protocol::*;
+
+/// One record of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Saved {
+    /// One version of a path.
+    Value(SavedValue),
+    /// A webhook.
+    Hook(Box<SavedHook>),
+}
+
+/// One version of a configuration path.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedValue {
+    /// The path.
+    pub path: Name,
+    /// Orders the versions of the path. A restore gives them new numbers.
+    pub version: Version,
+    /// The wall time of the change.
+    pub updated: WallMs,
+    /// The value; `None` for a deletion.
+    pub content: Option<Content>,
+    /// Whether this is the path's current value, as opposed to its history.
+    pub is_current: bool,
+}
+
+/// A webhook without its cursor, which means nothing in a restored cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedHook {
+    /// The webhook's id.
+    pub name: Name,
+    /// The identity that created it.
+    pub owner: Option<Name>,
+    /// The target.
+    pub url: String,
+    /// The events to deliver.
+    pub patterns: Vec<Pattern>,
+    /// The secret that signs the deliveries.
+    pub secret: Secret,
+    /// The wall time of its creation.
+    pub created: WallMs,
+    /// The dead letters, oldest first.
+    pub dead: Vec<DeadLetter>,
+    /// The dead letters that wait for another delivery.
+    pub again: Vec<DeadLetter>,
+    /// The number of delivered events.
+    pub delivered: u64,
+    /// The number of failed attempts.
+    pub failed: u64,
+    /// The number of dropped dead letters.
+    pub lost: u64,
+}
+
+/// The longest times for which clients rely on their locks without the cluster. A restore waits for their sum.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderTimes {
+    /// The longest TTL of a session.
+    pub ttl: Millis,
+    /// A session with that TTL, and its client id.
+    pub session: Option<(SessionId, String)>,
+    /// The longest lock-delay.
+    pub lock_delay: Millis,
+}
+
+impl HolderTimes {
+    /// Keeps the longer of each pair of times.
+    pub fn merge(&mut self, other: HolderTimes) {
+        if other.ttl > self.ttl {
+            (self.ttl, self.session) = (other.ttl, other.session);
+        }
+        self.lock_delay = self.lock_delay.max(other.lock_delay);
+    }
+}
+
+/// The use of those limits of a shard that a restore must keep. History does not count, because a restore trims it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Footprint {
+    pub(crate) values: usize,
+    pub(crate) value_bytes: usize,
+    pub(crate) hooks: usize,
+    pub(crate) hook_bytes: usize,
+    pub(crate) dead_bytes: usize,
+}
+
+impl Footprint {
+    /// The number of shards that this fills if it is spread evenly.
+    pub fn shards(&self) -> usize {
+        let shares = [
+            self.values.div_ceil(limits::CONFIGS),
+            self.value_bytes.div_ceil(limits::CONFIG_BYTES),
+            self.hooks.div_ceil(limits::HOOKS),
+            self.hook_bytes.div_ceil(limits::HOOK_BYTES),
+            self.dead_bytes.div_ceil(limits::DEAD_BYTES_PER_SHARD),
+        ];
+        shares.into_iter().fold(1, usize::max)
+    }
+}
+
+impl std::ops::AddAssign for Footprint {
+    fn add_assign(&mut self, other: Footprint) {
+        self.values += other.values;
+        self.value_bytes += other.value_bytes;
+        self.hooks += other.hooks;
+        self.hook_bytes += other.hook_bytes;
+        self.dead_bytes += other.dead_bytes;
+    }
+}

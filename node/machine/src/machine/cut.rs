@@ -1,0 +1,165 @@
+//! Reads the configuration and the webhooks of a shard as they were at one moment, while the shard goes on.
+//!
+//! A copy of 100,000 paths would stop the node for tens of milliseconds. So a [`Cut`] only notes the shard's revision,
+//! and its pages come from the live state, without later versions. A busy path may drop the version that the cut needs
+//! from its history, so the cut copies each unread path before its first change. Webhooks are few and have no history,
+//! so they are copied at once.
+//!
+//! History that the shard drops before it is read is not in the backup either.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+use wardlock_protocol::*;
+
+use super::Machine;
+use crate::backup::{HolderTimes, Saved, SavedValue};
+
+/// The size at which a page is full. It takes a node less than a millisecond.
+const PAGE_BYTES: usize = 128 << 10;
+/// The size that a visit to a path, a session or a grant counts for.
+const VISIT_BYTES: usize = 64;
+
+/// A backup of one shard that is being read.
+#[derive(Debug)]
+pub struct Cut {
+    revision: Revision,
+    /// The number of current values that are still to be read.
+    unread: usize,
+    stage: Stage,
+    /// The versions of unread paths that have changed since the cut.
+    preserved: BTreeMap<Name, Vec<SavedValue>>,
+    /// Records for the next pages. A path comes here with all its versions at once.
+    ready: VecDeque<Saved>,
+    holders: HolderTimes,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// Reads the paths after this one.
+    Paths(Option<Name>),
+    /// Looks for the longest TTL among the sessions after this one.
+    Sessions(Option<SessionId>),
+    /// Looks for the longest lock-delay from this place in the table of locks on.
+    Locks(usize),
+    Done,
+}
+
+/// A part of a [`Cut`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CutPage {
+    /// The records. The versions of a path come oldest first.
+    pub records: Vec<Saved>,
+    /// Only the last page has this.
+    pub end: Option<HolderTimes>,
+}
+
+impl Cut {
+    /// Cuts at the machine's current state. From now on, every command must pass [`Cut::preserve`] before it is applied.
+    pub fn new(machine: &Machine) -> Cut {
+        Cut {
+            revision: machine.revision(),
+            unread: machine.configs.live(),
+            stage: Stage::Paths(None),
+            preserved: BTreeMap::new(),
+            ready: machine.hooks.saved().map(|hook| Saved::Hook(Box::new(hook))).collect(),
+            holders: HolderTimes::default(),
+        }
+    }
+
+    /// Copies the unread paths that a command may change, now or at the commit of its transaction.
+    pub fn preserve(&mut self, machine: &Machine, command: &Command) {
+        match command {
+            Command::Configure(ask) => self.preserve_path(machine, &ask.key.name),
+            Command::Transact(Transact { txn, .. })
+            | Command::PrepareTxn(PrepareTxn { txn, .. })
+            | Command::BeginTxn(BeginTxn { prepare: PrepareTxn { txn, .. }, .. }) => {
+                txn.paths().filter(|(_, writes)| *writes).for_each(|(path, _)| self.preserve_path(machine, path));
+            }
+            _ => {}
+        }
+    }
+
+    fn preserve_path(&mut self, machine: &Machine, path: &Name) {
+        let is_unread = matches!(&self.stage, Stage::Paths(after) if after.as_ref() < Some(path));
+        if is_unread && !self.preserved.contains_key(path) {
+            let versions = machine.configs.saved_at(path, self.revision);
+            if !versions.is_empty() {
+                self.preserved.insert(path.clone(), versions);
+            }
+        }
+    }
+
+    /// Returns the next page. `None` if a value is lost because a command did not pass [`Cut::preserve`], as happens
+    /// when another replica has become the leader.
+    pub fn next_page(&mut self, machine: &Machine) -> Option<CutPage> {
+        let (mut page, mut bytes) = (CutPage::default(), 0);
+        while bytes < PAGE_BYTES {
+            if let Some(record) = self.ready.pop_front() {
+                bytes += size(&record);
+                page.records.push(record);
+            } else if matches!(self.stage, Stage::Done) {
+                page.end = Some(self.holders.clone());
+                return (self.unread == 0).then_some(page);
+            } else {
+                bytes += VISIT_BYTES * self.step(machine);
+            }
+        }
+        Some(page)
+    }
+
+    /// Visits the next path, session or lock. Returns the number of entries visited.
+    fn step(&mut self, machine: &Machine) -> usize {
+        match &self.stage {
+            Stage::Paths(after) => {
+                let stored = machine.configs.stored_after(after.as_ref());
+                let Some(path) = stored.into_iter().chain(self.preserved.keys().next()).min().cloned() else {
+                    self.stage = Stage::Sessions(None);
+                    return 0;
+                };
+                let preserved = self.preserved.remove(&path);
+                let versions = preserved.unwrap_or_else(|| machine.configs.saved_at(&path, self.revision));
+                self.unread -= usize::from(versions.last().is_some_and(|last| last.is_current));
+                self.ready.extend(versions.into_iter().map(Saved::Value));
+                self.stage = Stage::Paths(Some(path));
+                1
+            }
+            Stage::Sessions(after) => {
+                let Some((id, session)) = machine.home.after(*after).next() else {
+                    self.stage = Stage::Locks(0);
+                    return 0;
+                };
+                if session.holder.ttl > self.holders.ttl {
+                    self.holders.ttl = session.holder.ttl;
+                    self.holders.session = Some((id, session.holder.client_id.clone()));
+                }
+                self.stage = Stage::Sessions(Some(id));
+                1
+            }
+            Stage::Locks(place) => {
+                let next = machine.locks.at_places(*place).next();
+                self.stage = if next.is_some() { Stage::Locks(place + 1) } else { Stage::Done };
+                let Some((_, lock)) = next.flatten() else { return 1 };
+                let running = lock.closed.as_ref().map(|closed| closed.until.since(machine.now()));
+                let delays = lock.holders().map(|held| held.ask.lock_delay.millis()).chain(running);
+                self.holders.lock_delay = delays.fold(self.holders.lock_delay, Millis::max);
+                1 + lock.taken()
+            }
+            Stage::Done => 0,
+        }
+    }
+}
+
+/// An upper bound for the encoded size of a record.
+fn size(record: &Saved) -> usize {
+    match record {
+        Saved::Value(SavedValue { path, content, .. }) => {
+            let content = content.as_ref().map_or(0, |content| content.value.len() + content.content_type.len());
+            VISIT_BYTES + path.as_str().len() + content
+        }
+        Saved::Hook(hook) => {
+            let footprint = hook.footprint();
+            footprint.hook_bytes + footprint.dead_bytes
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Backups of a whole cluster, and new clusters from them.
+//!
+//! A backup holds the configuration with its history, the webhooks and the policy of access control, as of one moment
+//! of all shards. It holds no sessions, and so no locks, leaders or service instances: their holders are gone by the
+//! time of a restore, and a lock that came back would block its successors.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`save`](mod@save) | reads a backup from the leaders, by the protocol of [`wardlock_wire::backup`] |
+//! | [`file`](mod@file) | the format |
+//! | [`partial`] | gives a file its name once it is complete |
+//! | [`schedule`] | saves backups from within a node, and deletes old ones |
+//! | [`restore`] | distributes a backup over any number of shards |
+//! | [`floor`] | the number above which a new cluster issues fencing tokens, versions and revisions |
+//! | [`new_cluster`] | writes the data directory of a new cluster, also for [`crate::recover`] |
+
+mod file;
+pub(crate) mod floor;
+pub(crate) mod new_cluster;
+mod partial;
+mod restore;
+mod save;
+mod schedule;
+
+pub use self::{
+    file::{Counts, FileError, Header, Summary, read},
+    floor::CLOCK_SKEW,
+    new_cluster::{Draft, RestoreError},
+    partial::PartialFile,
+    restore::{Backup, Restore, RestoreOptions},
+    save::{Progress, SaveError, Target, save},
+    schedule::BackupThread,
+};
