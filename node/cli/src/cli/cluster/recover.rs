@@ -4,29 +4,31 @@ use std::{path::PathBuf, process::ExitCode};
 
 use clap::Args;
 use serde_json::{Value, json};
+use wardlock_node::recover::{Recovery, Source};
 use wardlock_placement::{GroupId, PLACEMENT};
 
 use crate::{
-    cli::{
+    cli::view,
+    common::{
         failure::{Failure, chain},
         output::{self, Format, Table},
-        view,
     },
-    recover::{Recovery, Source},
 };
 
-/// Make a new cluster from the data that is left after a majority was lost for good.
+/// Make a new cluster from the data that is left after a majority was permanently lost.
 ///
 /// Works offline, on the data directories of stopped nodes; give all that are left. It takes the longest log of each
 /// shard, says which changes may be missing, and with --force-new writes a directory for a cluster of one node. All
-/// sessions end, with their locks. New fencing tokens are higher than all earlier ones.
+/// sessions end, with their locks. Fencing tokens, versions and revisions start above all earlier ones: they start
+/// from the time, so this machine's clock must be right.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
   wardlock cluster recover --data-dir /var/lib/wardlock --data-dir copy-of-node-2
   wardlock cluster recover --data-dir /var/lib/wardlock --data-dir copy-of-node-2 --force-new /var/lib/wardlock-new")]
 pub(super) struct RecoverArgs {
-    /// The data directory of a stopped node, or a copy of it. May be repeated. The first one's node number goes on.
+    /// The data directory of a stopped node, or a copy of it. May be repeated. The new cluster keeps the first
+    /// node's number.
     #[arg(long, value_name = "DIR", required = true)]
     data_dir: Vec<PathBuf>,
 
@@ -34,14 +36,14 @@ pub(super) struct RecoverArgs {
     #[arg(long, value_name = "DIR")]
     force_new: Option<PathBuf>,
 
-    /// The new cluster's incarnation. Give a higher one than that of any earlier recovery from the same data, or their
-    /// tokens repeat. [default: the next one]
+    /// The new cluster's incarnation. After an earlier recovery from the same data, give a higher one, so that the nodes
+    /// of that cluster are refused. [default: the next one]
     #[arg(long, value_name = "NUMBER")]
     incarnation: Option<u16>,
 }
 
 pub(super) async fn run(args: &RecoverArgs, format: Format) -> Result<ExitCode, Failure> {
-    let failed = |error: crate::recover::Error| Failure::error(chain(&error));
+    let failed = |error: wardlock_node::recover::Error| Failure::error(chain(&error));
     let recovery = Recovery::read(&args.data_dir, args.incarnation).map_err(failed)?;
     if let Some(dir) = &args.force_new {
         recovery.write(dir).await.map_err(failed)?;
@@ -92,7 +94,7 @@ fn advice(args: &RecoverArgs, recovery: &Recovery) -> String {
     };
     format!(
         "Changes that were never confirmed may be there. Where changes are missing, a transaction may be there in \
-         part, and versions of values may repeat.\n\
+         part. All values have new versions.\n\
          1. Make sure that no node of the old cluster runs, and wait for the longest TTL of its sessions.\n\
          2. Give the directory to the node's user, and start it with its usual settings and \
          --cluster {cluster} --node {node} --data-dir {}.\n\

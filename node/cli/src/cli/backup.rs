@@ -1,0 +1,106 @@
+//! `wardlock backup`: saves a cluster's state into a file, checks the file, and restores from it.
+
+mod apply;
+mod inspect;
+mod restore;
+mod save;
+
+use std::{
+    fmt::Display,
+    fs::File,
+    io::{self, IsTerminal, Read},
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use wardlock_node::backup::Header;
+
+use super::connect::Server;
+use crate::common::failure::Failure;
+
+/// Save backups, check them, and restore a cluster or single values from them.
+///
+/// A backup holds the configuration with its history, the webhooks and the access policy. It holds no sessions, and so
+/// no locks, leaders or service instances.
+#[derive(Args, Debug)]
+pub(super) struct BackupArgs {
+    #[command(flatten)]
+    server: Server,
+
+    #[command(subcommand)]
+    command: BackupCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum BackupCommand {
+    Save(save::SaveArgs),
+    Inspect(inspect::InspectArgs),
+    Restore(restore::RestoreArgs),
+    Apply(apply::ApplyArgs),
+}
+
+/// Runs the command.
+pub(super) async fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
+    match &args.command {
+        BackupCommand::Save(save) => save::run(save, &args.server).await,
+        BackupCommand::Inspect(inspect) => inspect::run(inspect, &args.server),
+        BackupCommand::Restore(restore) => restore::run(restore, &args.server).await,
+        BackupCommand::Apply(apply) => apply::run(apply, &args.server).await,
+    }
+}
+
+/// The backup that a command reads.
+#[derive(Args, Debug)]
+struct Input {
+    /// The backup, or - for stdin.
+    file: PathBuf,
+}
+
+impl Input {
+    fn open(&self) -> Result<Box<dyn Read>, Failure> {
+        match is_dash(&self.file) {
+            true if io::stdin().is_terminal() => Err(Failure::usage("stdin is a terminal: pipe a backup in, or name a file")),
+            true => Ok(Box::new(io::stdin())),
+            false => Ok(Box::new(File::open(&self.file).map_err(|error| self.failure(error))?)),
+        }
+    }
+
+    /// A failure that names the file.
+    fn failure(&self, why: impl Display) -> Failure {
+        let name = if is_dash(&self.file) { Path::new("stdin") } else { &self.file };
+        Failure::error(format!("{}: {why}", name.display()))
+    }
+
+    /// Refuses the backup of another cluster than `--cluster` names.
+    fn check_cluster(&self, header: &Header, server: &Server) -> Result<(), Failure> {
+        match server.cluster.as_ref().filter(|wanted| **wanted != header.cluster) {
+            Some(wanted) => Err(self.failure(format!("it is a backup of cluster {:?}, not of {wanted:?}", header.cluster))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn is_dash(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// A number with its noun: `1 value`, `2 values`.
+fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+fn size(bytes: u64) -> String {
+    match bytes {
+        ..0x400 => count(bytes, "byte"),
+        0x400..0x10_0000 => format!("{:.1} KiB", bytes as f64 / 1024.0),
+        _ => format!("{:.1} MiB", bytes as f64 / 1024.0 / 1024.0),
+    }
+}
+
+/// A duration, rounded up to whole seconds: `1m 30s`.
+fn length(length: Duration) -> String {
+    let seconds = length.as_secs().saturating_add((length.subsec_nanos() > 0).into());
+    humantime::format_duration(Duration::from_secs(seconds)).to_string()
+}

@@ -1,0 +1,177 @@
+//! `wardlock backup apply`: writes the values below a prefix from a backup into a running cluster.
+
+mod difference;
+
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal},
+    process::ExitCode,
+};
+
+use clap::Args;
+use serde_json::json;
+use wardlock_machine::{Act, Compare, Key, Saved, SavedValue, Step, Test, Txn};
+use wardlock_node::backup::{self, Header};
+use wardlock_router::Client;
+
+use self::difference::{Change, Difference};
+use super::{Input, count};
+use crate::{
+    cli::{
+        connect::{Server, TIMEOUT},
+        status_line::with_status_line,
+        view,
+    },
+    common::{
+        failure::{Code, Failure},
+        output::{self, Format},
+    },
+};
+
+/// Maximum number of paths in one transaction. Each takes a comparison and an operation.
+const BATCH_PATHS: usize = wardlock_machine::limits::TXN_STEPS / 2;
+/// Maximum size of the values of a transaction with several paths.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// Repair a running cluster: set the values below a prefix back to those of a backup.
+///
+/// It lists the differences first, and on a terminal asks before it writes. The writes are ordinary transactions of up to
+/// 64 paths, so they get new versions, and watches see them. It needs only the rights to read and write those paths. If
+/// another client changes one of them meanwhile, the command stops with status 3 and can be run again.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock backup apply production.backup --prefix payments/ --dry-run --diff
+  wardlock backup apply production.backup --prefix payments/")]
+pub(super) struct ApplyArgs {
+    #[command(flatten)]
+    input: Input,
+
+    /// Only paths with this prefix. '' means all paths.
+    #[arg(long, value_name = "PREFIX")]
+    prefix: String,
+
+    /// Also delete the paths with the prefix that the backup does not have.
+    #[arg(long)]
+    prune: bool,
+
+    /// Only show the differences.
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+
+    /// Also show the lines that change. Without this no value is printed, because values may be secrets.
+    #[arg(long)]
+    diff: bool,
+
+    /// Write without asking.
+    #[arg(short, long)]
+    yes: bool,
+
+    /// Accept a backup of another cluster, or one from before a restore.
+    #[arg(long)]
+    other_cluster: bool,
+}
+
+pub(super) async fn run(args: &ApplyArgs, server: &Server) -> Result<ExitCode, Failure> {
+    let (input, mut saved) = (&args.input, BTreeMap::new());
+    let read = backup::read(input.open()?, |record| {
+        if let Saved::Value(SavedValue { path, content: Some(content), is_current: true, .. }) = record
+            && path.as_str().starts_with(&args.prefix)
+        {
+            saved.insert(path, content);
+        }
+    });
+    let header = read.map_err(|error| input.failure(error))?.header;
+    if saved.is_empty() {
+        return Err(input.failure(format!("the backup has no value with the prefix {:?}", args.prefix)));
+    }
+    let client = server.connect().await?;
+    check_origin(args, &header, &client).await?;
+    let comparing = Difference::find(&client, &args.prefix, saved, args.prune, args.diff);
+    let difference = with_status_line(async || Some("comparing".to_owned()), comparing).await.map_err(Failure::error)?;
+    let changes = &difference.changes;
+    if server.output == Format::Table {
+        output::print(&difference.text())?;
+    }
+    let writes = !args.dry_run && !changes.is_empty();
+    if writes {
+        confirm(args, changes.len())?;
+        write(&client, changes).await?;
+    }
+    let document = || {
+        json!({
+            "takenAt": view::time(header.taken), "prefix": args.prefix, "written": writes,
+            "changes": changes.iter().map(Change::document).collect::<Vec<_>>(),
+            "unchanged": difference.unchanged, "kept": difference.kept,
+        })
+    };
+    let text = || match writes {
+        true => format!("Changed {} to the state of {}.", count(changes.len() as u64, "path"), view::time(header.taken)),
+        false => "Nothing was changed.".to_owned(),
+    };
+    output::show(server.output, document, text)
+}
+
+/// Refuses a backup of another cluster, even one of the same name. A dry run may compare any two.
+async fn check_origin(args: &ApplyArgs, header: &Header, client: &Client) -> Result<(), Failure> {
+    client.ready(TIMEOUT).await.map_err(Failure::error)?;
+    if args.other_cluster || client.raw().shard_map().lineage().is_some_and(|own| own.founding == header.lineage.founding) {
+        return Ok(());
+    }
+    let why = format!("it comes from another cluster (named {:?}), or from before a restore", header.cluster);
+    if !args.dry_run {
+        return Err(args.input.failure(format!("{why}; to apply it anyway, add --other-cluster")));
+    }
+    output::complain(&format!("wardlock: {}\n", output::printable(&args.input.failure(why).message)));
+    Ok(())
+}
+
+fn confirm(args: &ApplyArgs, changes: usize) -> Result<(), Failure> {
+    if args.yes || !io::stdin().is_terminal() {
+        return Ok(());
+    }
+    output::complain(&format!("Change {}? [y/N] ", count(changes as u64, "path")));
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(Failure::error)?;
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::error("nothing was changed")),
+    }
+}
+
+/// Writes the changes, each only if its path still has the version that was shown.
+async fn write(client: &Client, changes: &[Change]) -> Result<(), Failure> {
+    let done = std::cell::Cell::new(0);
+    let progress = || format!("{} of {} were changed", done.get(), count(changes.len() as u64, "path"));
+    let writing = async {
+        while done.get() < changes.len() {
+            let txn = batch(&changes[done.get()..]);
+            let paths = txn.success.len();
+            match client.raw().transact(txn, None, TIMEOUT).await {
+                Ok(committed) if committed.success => done.set(done.get() + paths),
+                Ok(_) => {
+                    let why = format!("another client has changed a path meanwhile; {}: run the command again", progress());
+                    return Err(Failure::new(Code::Mismatch, why));
+                }
+                Err(error) => return Err(Failure::error(format!("{error}; before that, {}", progress()))),
+            }
+        }
+        Ok(())
+    };
+    with_status_line(async || Some(progress()), writing).await
+}
+
+/// The transaction for the first of these changes, and as many others as fit.
+fn batch(changes: &[Change]) -> Txn {
+    let (mut txn, mut bytes) = (Txn::default(), 0);
+    for change in changes.iter().take(BATCH_PATHS) {
+        bytes += change.new.as_ref().map_or(0, |new| new.value.len());
+        if bytes > BATCH_BYTES && !txn.success.is_empty() {
+            break;
+        }
+        let key = Key::config(change.path.clone());
+        txn.compare.push(Compare { key: key.clone(), test: Test::Version(change.version()) });
+        txn.success.push(Step { key, act: change.new.clone().map_or(Act::Delete, Act::Put) });
+    }
+    txn
+}

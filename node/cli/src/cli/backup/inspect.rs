@@ -1,0 +1,84 @@
+//! `wardlock backup inspect`: checks a backup, and says what it holds.
+
+use std::{process::ExitCode, time::Duration};
+
+use clap::Args;
+use serde_json::{Value, json};
+use wardlock_machine::{HolderTimes, SessionId};
+use wardlock_node::backup::{Backup, Summary};
+
+use super::{Input, count, length, restore::default_wait, size};
+use crate::{
+    cli::{connect::Server, view},
+    common::{
+        failure::Failure,
+        output::{self, printable},
+    },
+};
+
+/// Check a backup, and show what it holds.
+///
+/// Works offline. It verifies all checksums and builds the shards in memory, as a restore would.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock backup inspect production.backup
+  zstd -dc production.backup.zst | wardlock backup inspect - -o json")]
+pub(super) struct InspectArgs {
+    #[command(flatten)]
+    input: Input,
+}
+
+pub(super) fn run(InspectArgs { input }: &InspectArgs, server: &Server) -> Result<ExitCode, Failure> {
+    let backup = Backup::read(input.open()?).map_err(|error| input.failure(error))?;
+    let (summary, min_shards) = (backup.summary.clone(), backup.min_shards());
+    input.check_cluster(&summary.header, server)?;
+    backup.check().map_err(|error| input.failure(error))?;
+    let json = || {
+        let mut document = document(&summary);
+        document["minShards"] = min_shards.into();
+        document
+    };
+    output::show(server.output, json, || text(&summary, min_shards))
+}
+
+/// The description of a backup as JSON. It has no secret.
+pub(super) fn document(Summary { header, counts, holders, bytes }: &Summary) -> Value {
+    let session = |(id, client): &(SessionId, String)| json!({"sessionId": id.to_string(), "clientId": client});
+    json!({
+        "cluster": header.cluster, "incarnation": header.lineage.incarnation, "takenAt": view::time(header.taken),
+        "writtenBy": header.written_by, "bytes": bytes, "shards": header.shards, "replicas": header.replicas,
+        "values": counts.values, "oldVersions": counts.old_versions, "webhooks": counts.webhooks,
+        "policy": header.policy().map(|policy| json!({"version": policy.version, "mode": policy.mode.name()})),
+        "longestTtl": holders.ttl.0 as f64 / 1000.0, "longestTtlSession": holders.session.as_ref().map(session),
+        "longestLockDelay": holders.lock_delay.0 as f64 / 1000.0, "restoreWait": default_wait(holders).as_secs_f64(),
+    })
+}
+
+fn text(Summary { header, counts, holders, bytes }: &Summary, min_shards: u32) -> String {
+    let policy = header.policy().map(|policy| format!("version {}, mode {}", policy.version, policy.mode.name()));
+    let rows = [
+        ("backup", format!("intact, {}, written by Wardlock {}", size(*bytes), header.written_by)),
+        ("cluster", format!("{}, incarnation {}", header.cluster, header.lineage.incarnation)),
+        ("taken", format!("{}, {} ago", view::time(header.taken), view::age(header.taken))),
+        (
+            "shards",
+            format!("{}, each with {}; the data needs {min_shards}", header.shards, count(header.replicas.into(), "replica")),
+        ),
+        ("values", format!("{}, and {}", counts.values, count(counts.old_versions, "old version"))),
+        ("webhooks", counts.webhooks.to_string()),
+        ("policy", policy.unwrap_or_else(|| "none".to_owned())),
+        ("wait", format!("{} at a restore; {}", length(default_wait(holders)), longest(holders))),
+    ];
+    rows.map(|(name, value)| format!("{name:<10}{}\n", printable(&value))).concat()
+}
+
+/// Names the session and the lock-delay that a restore waits for.
+pub(super) fn longest(HolderTimes { ttl, session, lock_delay }: &HolderTimes) -> String {
+    let [ttl, delay] = [ttl, lock_delay].map(|millis| length(Duration::from_millis(millis.0)));
+    let session = session.as_ref().map_or_else(
+        || "no session was open".to_owned(),
+        |(id, client)| format!("the longest TTL was {ttl}, of session {id} ({client})"),
+    );
+    if lock_delay.0 > 0 { format!("{session}, and the longest lock-delay {delay}") } else { session }
+}

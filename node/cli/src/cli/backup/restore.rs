@@ -1,0 +1,216 @@
+//! `wardlock backup restore`: writes the data directory of a new cluster from a backup.
+
+use std::{
+    path::PathBuf,
+    process::ExitCode,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use clap::Args;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use wardlock_machine::{HolderTimes, WallMs};
+use wardlock_node::backup::{Backup, CLOCK_SKEW, Draft, Restore, RestoreOptions, Summary};
+use wardlock_placement::{NodeId, limits};
+
+use super::{Input, count, inspect, length};
+use crate::{
+    cli::{args, connect::Server, status_line::with_status_line, view},
+    common::{
+        failure::Failure,
+        output::{self, printable},
+        signals::Signals,
+    },
+};
+
+/// The shortest default wait. It covers the usual TTLs of sessions that were opened after the backup.
+const MIN_WAIT: Duration = Duration::from_secs(60);
+
+/// Make a new cluster from a backup, with any number of shards.
+///
+/// Works offline, and writes the data directory of a cluster of one node, which other nodes then join. Stop all nodes of
+/// the old cluster first. Its clients may believe for one more TTL that they hold their locks, so the command waits that
+/// long before it completes the directory.
+///
+/// Fencing tokens, versions and revisions start above all of the old cluster. They start from the time, so this machine's
+/// clock must be right.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock backup restore production.backup --data-dir /var/lib/wardlock --stopped-at now
+  wardlock backup restore production.backup --data-dir new --shards 64 --stopped-at 2026-01-01T10:00:00Z
+  wardlock backup restore production.backup --data-dir drill --drill")]
+pub(super) struct RestoreArgs {
+    #[command(flatten)]
+    input: Input,
+
+    /// The directory to write. It must be empty or new.
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+
+    /// The number of shards. [default: as in the backup]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=limits::SHARDS as i64))]
+    shards: Option<u32>,
+
+    /// The time at which the last node of the old cluster stopped: `now`, or a time such as 2026-01-01T10:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = stop_time, required_unless_present = "drill")]
+    stopped_at: Option<WallMs>,
+
+    /// How long after --stopped-at old clients may rely on their locks. [default: the longest TTL plus the longest
+    /// lock-delay in the backup, and at least 60s]
+    #[arg(long, value_name = "DURATION", value_parser = args::seconds)]
+    wait: Option<Duration>,
+
+    /// The number of the node that starts on the directory.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    node: u32,
+
+    /// The new cluster's incarnation. Give a higher one than the old cluster had, if it was restored or recovered since
+    /// the backup and clients of version 0.1.0 still run. [default: the next after the backup's]
+    #[arg(long, value_name = "NUMBER")]
+    incarnation: Option<u16>,
+
+    /// Make a cluster for a test, which can run beside the old one: no wait, no webhooks, and -drill after its name. Its
+    /// fencing tokens must never reach real storage.
+    #[arg(long, conflicts_with_all = ["stopped_at", "wait"])]
+    drill: bool,
+}
+
+/// Parses `now`, or a time of RFC 3339. A time without a zone is refused, because a wrong guess would shorten the wait.
+fn stop_time(text: &str) -> Result<WallMs, String> {
+    if text == "now" {
+        return Ok(view::wall_now());
+    }
+    let parse = || {
+        let (local, east_s) = match text.strip_suffix(['Z', 'z']) {
+            Some(local) => (local, 0),
+            None => {
+                let (local, zone) = text.split_at(text.rfind(['+', '-'])?);
+                let digits = Some(zone[1..].replace(':', "")).filter(|digits| digits.len() == 4)?;
+                let (hours, minutes) = digits.parse::<i64>().ok().map(|both| (both / 100, both % 100))?;
+                let seconds = (hours < 24 && minutes < 60).then_some(hours * 3_600 + minutes * 60)?;
+                (local, if zone.starts_with('-') { -seconds } else { seconds })
+            }
+        };
+        let since = humantime::parse_rfc3339_weak(local.trim_end()).ok()?.duration_since(UNIX_EPOCH).ok()?;
+        u64::try_from(since.as_millis()).ok()?.checked_add_signed(-east_s * 1_000).map(WallMs)
+    };
+    parse().ok_or_else(|| "give `now`, or a time with its zone: 2026-01-01T10:00:00Z, 2026-01-01T11:00:00+01:00".to_owned())
+}
+
+/// The time for which clients of the old cluster may rely on their locks, as far as the backup shows.
+pub(super) fn default_wait(holders: &HolderTimes) -> Duration {
+    Duration::from_millis(holders.ttl.0.saturating_add(holders.lock_delay.0)).max(MIN_WAIT)
+}
+
+pub(super) async fn run(args: &RestoreArgs, server: &Server) -> Result<ExitCode, Failure> {
+    let input = &args.input;
+    Draft::check_empty(&args.data_dir).map_err(Failure::error)?;
+    let backup = Backup::read(input.open()?).map_err(|error| input.failure(error))?;
+    let summary = backup.summary.clone();
+    input.check_cluster(&summary.header, server)?;
+    let options =
+        RestoreOptions { shards: args.shards, node: NodeId(args.node), incarnation: args.incarnation, is_drill: args.drill };
+    let restore = Restore::plan(backup, &options, view::wall_now()).map_err(Failure::error)?;
+    let safe_at = args.stopped_at.map(|stopped| safe_at(stopped, args.wait, &summary)).transpose()?;
+    let (cluster, floor, map) = (restore.cluster().to_owned(), restore.floor(), restore.map().clone());
+
+    // A caught signal lets the draft be deleted.
+    let mut signals = Signals::to_stop()?;
+    let draft = restore.draft(&args.data_dir).await.map_err(Failure::error)?;
+    tokio::select! {
+        biased;
+        signal = signals.next() => return Err(Failure::signal(signal)),
+        () = wait_until(safe_at, args.wait.is_none().then_some(&summary.holders)) => {}
+    }
+    draft.complete().map_err(Failure::error)?;
+
+    let (shards, webhooks) = (map.shards().count() as u64, if args.drill { 0 } else { summary.counts.webhooks });
+    let document = || {
+        json!({
+            "cluster": cluster, "node": args.node, "incarnation": map.incarnation, "shards": shards, "floor": floor,
+            "written": args.data_dir.to_string_lossy(), "backup": inspect::document(&summary),
+        })
+    };
+    let text = || {
+        let restored = format!(
+            "Restored {} and {} as of {} into {}. Fencing tokens, versions and revisions start above {floor}.",
+            count(summary.counts.values, "value"),
+            count(webhooks, "webhook"),
+            view::time(summary.header.taken),
+            count(shards, "shard"),
+        );
+        std::iter::once(restored).chain(advice(args, &cluster, &summary)).map(|line| printable(&line) + "\n").collect()
+    };
+    output::show(server.output, document, text)
+}
+
+/// The time from which no client of the old cluster relies on a lock.
+fn safe_at(stopped: WallMs, wait: Option<Duration>, summary: &Summary) -> Result<WallMs, Failure> {
+    let (taken, now, skew) = (summary.header.taken, view::wall_now(), CLOCK_SKEW.as_millis() as u64);
+    let wrong = |why: &str, other| {
+        Err(Failure::usage(format!("--stopped-at is {}, but {why} {}", view::time(stopped), view::time(other))))
+    };
+    if stopped.0 > now.0 + skew {
+        return wrong("the old cluster must have stopped already, and it is now", now);
+    }
+    if stopped.0 + skew < taken.0 {
+        return wrong("the cluster still ran when the backup was taken, at", taken);
+    }
+    let wait = wait.unwrap_or_else(|| default_wait(&summary.holders));
+    Ok(WallMs(stopped.max(taken).0.saturating_add(wait.as_millis() as u64)))
+}
+
+/// Waits, and says why. `holders` are given if the length of the wait comes from them.
+async fn wait_until(safe_at: Option<WallMs>, holders: Option<&HolderTimes>) {
+    // The runtime notices a signal that came during the writing only when it gets a turn.
+    tokio::task::yield_now().await;
+    let Some(safe_at) = safe_at.filter(|at| *at > view::wall_now()) else { return };
+    let (left, began) = (Duration::from_millis(safe_at.0.saturating_sub(view::wall_now().0)), Instant::now());
+    let reason = holders.map(|holders| format!("; in the backup {}. --wait sets another length", inspect::longest(holders)));
+    let line = format!(
+        "waiting {}, until {}, so that no client of the old cluster still relies on a lock{}",
+        length(left),
+        view::time(safe_at),
+        reason.unwrap_or_default()
+    );
+    output::complain(&format!("wardlock: {}\n", printable(&line)));
+    with_status_line(async || Some(format!("{} left", length(left.saturating_sub(began.elapsed())))), sleep(left)).await;
+}
+
+fn advice(args: &RestoreArgs, cluster: &str, summary: &Summary) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(policy) = summary.header.policy() {
+        lines.push(format!(
+            "The access policy has version {} and mode {}. Repeat all later changes of it, above all revocations.",
+            policy.version,
+            policy.mode.name()
+        ));
+    }
+    let (node, dir) = (args.node, output::word(&args.data_dir.display().to_string()));
+    let flags = format!("--cluster {} --node {node} --data-dir {dir}", output::word(cluster));
+    if args.drill {
+        lines.push("This is a drill. Its fencing tokens are higher than the real cluster's: keep them from real storage.".to_owned());
+        lines.push(format!("Start a node on free ports, with {flags}."));
+    } else {
+        lines.push(format!("1. Give the directory to the node's user, and start it with its usual settings and {flags}."));
+        lines.push(format!("2. Start the other nodes with empty data directories, and with node {node} in `peers` or `join`."));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_time_needs_a_zone() {
+        let same = ["2026-01-01T10:00:00Z", "2026-01-01 11:30:00+01:30", "2026-01-01T05:00:00.000-05:00", "2026-01-01 11:00:00 +0100"];
+        for text in same {
+            assert_eq!(stop_time(text), Ok(WallMs(1_767_261_600_000)), "{text}");
+        }
+        for text in ["", "2026-01-01T10:00:00", "2026-01-01", "10:00", "yesterday", "2026-01-01T10:00:00+25:00", "-é"] {
+            assert!(stop_time(text).is_err(), "{text}");
+        }
+    }
+}
