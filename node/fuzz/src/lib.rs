@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod backup;
 pub mod edge;
 pub mod http;
 pub mod image;
@@ -73,6 +74,7 @@ targets! {
     config: edge::config, seeds::config;
     certificates: edge::certificates, seeds::certificates;
     access: access::texts, access::seeds;
+    backups: backup::files, backup::seeds;
 }
 
 /// Writes the seeds to `DIR/<name>/` before the first execution, if the environment has `WARDLOCK_FUZZ_SEEDS=DIR`. Each

@@ -16,6 +16,7 @@ use wardlock_wire::{
     LeaderQuery, LeadershipClaim, Message, NodeHealth, Op, Outstanding, Refusal, Report, Response, Standing, Status,
     VERSION, Vitals,
     access::{AccessCall, Credential, PolicySync, Proof},
+    backup::{BackupAnswer, BackupCall, BackupId},
     frame::encode,
     policy::{Edit, RulesFile},
     raft::{Entry, LogPos, Members, Payload, RaftReply, RaftRequest, SnapshotMeta, Vote},
@@ -89,6 +90,7 @@ fn all_messages() -> Vec<Message> {
     bodies.extend(all_queries().into_iter().map(|query| shard(Op::Read(query))));
     bodies.extend(all_queries().into_iter().map(|query| shard(Op::Stale { query, max_age_ms: Some(500) })));
     bodies.push(shard(Op::ReadIndex));
+    bodies.push(shard(Op::Backup(BackupCall::Read(BackupId(7), 1))));
     bodies.push(shard(Op::Recall(LeaderQuery::Hottest { by: Heat::Waited, limit: 10 })));
     bodies.push(shard(Op::Recall(LeaderQuery::Tightest { limit: 10 })));
     bodies.push(shard(Op::Recall(LeaderQuery::Outstanding { hook: machine::key(0).name })));
@@ -136,6 +138,7 @@ fn all_messages() -> Vec<Message> {
         Response::Recalled(LeaderAnswer::Tightest(Vec::new())),
         Response::Recalled(LeaderAnswer::Outstanding(Some(Outstanding { events: 3, ..Outstanding::default() }))),
         Response::Done,
+        Response::Backup(Box::new(BackupAnswer::Cut { values: 3, highest: 9 })),
         Response::Health(Box::new(NodeHealth { findings: vec![finding], ..NodeHealth::default() })),
         Response::Marked { revision: Revision(9), answer: Answer::Configs(Vec::new()) },
         Response::Confirmed(vec![Standing::Stands, Standing::Deposed, Standing::Unknown]),

@@ -2,6 +2,7 @@
 //! renew and release locks, read, and change the configuration, several things at the same time. They fall silent for
 //! longer than their TTL, and die. Some campaign in elections, and some only observe.
 
+pub mod backups;
 pub mod diners;
 pub mod hasty;
 mod holder;

@@ -315,6 +315,13 @@ pub enum Event {
     NotAudited {
         why: String,
     },
+    /// All accounts, as a backup has them.
+    BackedUp {
+        amounts: Vec<i64>,
+    },
+    NotBackedUp {
+        why: String,
+    },
     Transferred {
         client: u32,
         from: String,
@@ -378,6 +385,8 @@ impl Event {
             Event::SetTaken { .. } => "sets taken",
             Event::Audited { .. } => "audits",
             Event::NotAudited { .. } => "audits failed",
+            Event::BackedUp { .. } => "backups",
+            Event::NotBackedUp { .. } => "backups failed",
             Event::Transferred { how, .. } if how == "done" => "transfers",
             Event::Transferred { .. } => "transfers not made",
             Event::Fault { .. } => "faults",

@@ -21,5 +21,6 @@ pub mod disk;
 pub mod event;
 pub mod faults;
 pub mod operator;
+pub mod restore;
 pub mod run;
 pub mod run_log;

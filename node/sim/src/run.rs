@@ -18,11 +18,12 @@ use wardlock_router::Client;
 use crate::{
     access,
     checks::FinalState,
-    clients::{self, ClientContext, Phase, diners, hasty, observers, stale, tellers, watchers},
+    clients::{self, ClientContext, Phase, backups, diners, hasty, observers, stale, tellers, watchers},
     cluster::{Cluster, Shape},
     event::Event,
     faults::{Injector, Mix},
     operator::Operator,
+    restore,
     run_log::{Record, RunLog},
 };
 
@@ -129,6 +130,8 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
         tokio::spawn(tellers::work(ctx(number, random)));
     }
     tokio::spawn(hasty::come_and_go(ctx(701, random)));
+    let backup = watch::Sender::new(None);
+    tokio::spawn(backups::save_on(ctx(801, random), backup.clone()));
     let mut of_access = JoinSet::new();
     if settings.has_access {
         of_access.spawn(access::operate(
@@ -201,11 +204,18 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     if !tellers::audit(&operator, &run_log, TIMEOUT).await {
         run_log.violation("the accounts cannot be read in a healthy cluster".to_owned());
     }
+    let last_backup = backups::save(&operator, &run_log).await;
+    if last_backup.is_none() {
+        run_log.violation("no backup can be saved in a healthy cluster".to_owned());
+    }
     probe(&operator, &run_log).await;
     isolate_one(&mut injector, &cluster, &run_log, random).await;
     phase.send_replace(Phase::Silent);
     sleep(SILENCE).await;
     cluster.read_leftovers(&mut end);
+    if let Some(file) = backup.send_replace(None).or(last_backup) {
+        restore::twice(&file, &cluster, &run_log, random).await;
+    }
     run_log.finish(&end)
 }
 

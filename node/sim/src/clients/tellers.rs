@@ -18,7 +18,7 @@ pub const ACCOUNTS: u32 = 5;
 /// The amount of an account that was never written.
 pub const DEPOSIT: i64 = 100;
 
-fn account(number: u32) -> String {
+pub(super) fn account(number: u32) -> String {
     format!("b/{number}")
 }
 
@@ -53,7 +53,7 @@ pub async fn audit(client: &Client, run_log: &RunLog, timeout: Duration) -> bool
     }
 }
 
-fn amount(value: Option<&[u8]>) -> i64 {
+pub(super) fn amount(value: Option<&[u8]>) -> i64 {
     let Some(value) = value else { return DEPOSIT };
     // A value that is no number spoils the sum.
     std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).unwrap_or(i64::MIN / 16)
