@@ -222,6 +222,17 @@ groups:
           summary: "Webhooks of {{ $labels.cluster }} gave up on {{ $value | humanize }} events within an hour"
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockwebhooksdead
 
+      # The age also shows a backup that hangs, which counts no failure. A node without any backup reports the time 0, and
+      # gets ten minutes for its first one.
+      - alert: WardlockBackupOld
+        expr: time() - wardlock_backup_last_success_timestamp_seconds > 3 * (wardlock_backup_interval_seconds > 0)
+        for: 10m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.cluster }} has missed three scheduled backups, or has never saved one"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockbackupold
+
       # Without targets all other alerts are silent.
       - alert: WardlockNotScraped
         expr: absent(up{job="wardlock"})

@@ -171,6 +171,28 @@ tests:
       - {eval_time: 11m, expr: *fired, exp_samples: []}
       - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockDiskFull"}', value: 1}]}
 
+  - name: scheduled backups stop on one node, go on on the second, and are off on the third
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_backup_interval_seconds{job="wardlock", cluster="c", instance="n1"}'
+        values: 300x170
+      - series: 'wardlock_backup_last_success_timestamp_seconds{job="wardlock", cluster="c", instance="n1"}'
+        values: 0x19 300x150
+      - series: 'wardlock_backup_interval_seconds{job="wardlock", cluster="c", instance="n2"}'
+        values: 300x170
+      - series: 'wardlock_backup_last_success_timestamp_seconds{job="wardlock", cluster="c", instance="n2"}'
+        values: 0+15x170
+      - series: 'wardlock_backup_interval_seconds{job="wardlock", cluster="c", instance="n3"}'
+        values: 0x170
+      - series: 'wardlock_backup_last_success_timestamp_seconds{job="wardlock", cluster="c", instance="n3"}'
+        values: 0x170
+    promql_expr_test:
+      - {eval_time: 29m, expr: *fired, exp_samples: []}
+      - eval_time: 32m
+        expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="WardlockBackupOld", instance="n1"}', value: 1}]
+
   - name: the certificate of a node is due
     interval: 15s
     input_series:
