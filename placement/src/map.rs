@@ -108,7 +108,7 @@ impl Range {
 }
 
 /// The hash space in `shards` ranges whose lengths differ by at most one.
-pub(crate) fn equal_ranges(shards: usize) -> Vec<Range> {
+pub fn equal_ranges(shards: usize) -> Vec<Range> {
     let first = |i: usize| ((i as u128) << 64) / shards as u128;
     (0..shards).map(|i| Range { first: first(i) as u64, last: (first(i + 1) - 1) as u64 }).collect()
 }

@@ -11,6 +11,7 @@
 mod access;
 pub mod args;
 mod audit;
+mod backup;
 pub mod certs;
 mod cluster;
 mod completions;
@@ -84,6 +85,7 @@ enum Command {
     Webhook(webhook::WebhookArgs),
     Session(session::SessionArgs),
     Cluster(cluster::ClusterArgs),
+    Backup(backup::BackupArgs),
     Access(access::AccessArgs),
     Audit(audit::AuditArgs),
     Doctor(doctor::DoctorArgs),
@@ -111,6 +113,7 @@ fn run() -> Result<ExitCode, Failure> {
         Command::Webhook(args) => block_on(webhook::run(args)),
         Command::Session(args) => block_on(session::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
+        Command::Backup(args) => block_on(backup::run(args)),
         Command::Access(args) => block_on(access::run(args)),
         Command::Audit(args) => block_on(reader::while_read(audit::run(args))),
         Command::Doctor(args) => block_on(doctor::run(args)),

@@ -61,7 +61,9 @@ struct Input {
 impl Input {
     fn open(&self) -> Result<Box<dyn Read>, Failure> {
         match is_dash(&self.file) {
-            true if io::stdin().is_terminal() => Err(Failure::usage("stdin is a terminal: pipe a backup in, or name a file")),
+            true if io::stdin().is_terminal() => {
+                Err(Failure::usage("stdin is a terminal: pipe a backup in, or name a file"))
+            }
             true => Ok(Box::new(io::stdin())),
             false => Ok(Box::new(File::open(&self.file).map_err(|error| self.failure(error))?)),
         }
@@ -76,7 +78,9 @@ impl Input {
     /// Refuses the backup of another cluster than `--cluster` names.
     fn check_cluster(&self, header: &Header, server: &Server) -> Result<(), Failure> {
         match server.cluster.as_ref().filter(|wanted| **wanted != header.cluster) {
-            Some(wanted) => Err(self.failure(format!("it is a backup of cluster {:?}, not of {wanted:?}", header.cluster))),
+            Some(wanted) => {
+                Err(self.failure(format!("it is a backup of cluster {:?}, not of {wanted:?}", header.cluster)))
+            }
             None => Ok(()),
         }
     }

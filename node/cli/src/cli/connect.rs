@@ -44,7 +44,7 @@ pub struct Server {
 
     /// Expected cluster name; nodes of another cluster are rejected. [default: the name that the server reports]
     #[arg(long, env = "WARDLOCK_CLUSTER", value_name = "NAME", global = true, help_heading = HEADING)]
-    cluster: Option<String>,
+    pub cluster: Option<String>,
 
     /// Output format.
     #[arg(short, long, env = "WARDLOCK_OUTPUT", value_name = "FORMAT", value_enum, default_value_t, global = true,

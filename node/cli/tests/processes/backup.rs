@@ -74,7 +74,12 @@ fn a_cluster_is_restored_twice_into_other_shards_and_its_watchers_learn_of_it() 
 
     for (dir, shards) in [("more", 6), ("fewer", 2)] {
         let words = format!("watch --prefix app/ {}", fleet.at(1));
-        let mut watch = fleet.command(&words).stdout(fs::File::create(file(&fleet, "events")).unwrap()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut watch = fleet
+            .command(&words)
+            .stdout(fs::File::create(file(&fleet, "events")).unwrap())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
         wait_until("the watch is open", TIMEOUT, || {
             remote(&fleet, "config set app/rate 200");
             !fs::read(file(&fleet, "events")).unwrap().is_empty()
@@ -112,7 +117,8 @@ fn two_recoveries_from_the_same_data_repeat_no_number() {
 fn apply_shows_the_difference_and_repairs_only_its_prefix() {
     let fleet = Fleet::of(1);
     // More paths than one transaction takes.
-    let puts: Vec<Value> = (0..70).map(|n| json!({"op": "put", "path": format!("app/many/{n}"), "value": "v"})).collect();
+    let puts: Vec<Value> =
+        (0..70).map(|n| json!({"op": "put", "path": format!("app/many/{n}"), "value": "v"})).collect();
     assert_eq!(fleet.http(1, "POST", "/txn", &json!({"success": puts})).status, 200);
     for path in ["app/same", "app/changed", "other"] {
         remote(&fleet, &format!("config set {path} saved"));
@@ -126,7 +132,10 @@ fn apply_shows_the_difference_and_repairs_only_its_prefix() {
     let get = |path: &str| remote(&fleet, &format!("config get {path}")).trim().to_owned();
 
     let shown = remote(&fleet, "backup apply b --prefix app/ --prune --dry-run");
-    assert!(shown.contains("70 to create, 1 to update, 1 to delete, 1 unchanged") && !shown.contains("later"), "{shown}");
+    assert!(
+        shown.contains("70 to create, 1 to update, 1 to delete, 1 unchanged") && !shown.contains("later"),
+        "{shown}"
+    );
     assert!(remote(&fleet, "backup apply b --prefix app/c --dry-run --diff").contains("+saved"));
     assert_eq!(get("app/changed"), "later");
 
@@ -149,7 +158,9 @@ fn the_sample_of_version_0_2_0_is_restored() {
     let mut fleet = Fleet::unstarted();
     fs::copy(SAMPLE, file(&fleet, "sample")).unwrap();
     let found = parse(&fleet.ok("backup inspect sample -o json"));
-    for (field, expected) in [("cluster", json!("sample")), ("values", json!(3)), ("oldVersions", json!(4)), ("webhooks", json!(1))] {
+    for (field, expected) in
+        [("cluster", json!("sample")), ("values", json!(3)), ("oldVersions", json!(4)), ("webhooks", json!(1))]
+    {
         assert_eq!(found[field], expected, "{field}");
     }
     assert_eq!((&found["policy"]["mode"], &found["restoreWait"]), (&json!("on"), &json!(630.0)));

@@ -5,6 +5,7 @@
 mod access;
 mod api_contract;
 mod api_extensions;
+mod backup;
 mod certificates;
 mod cli_config;
 mod cli_durations;

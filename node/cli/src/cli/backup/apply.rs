@@ -88,7 +88,8 @@ pub(super) async fn run(args: &ApplyArgs, server: &Server) -> Result<ExitCode, F
     let client = server.connect().await?;
     check_origin(args, &header, &client).await?;
     let comparing = Difference::find(&client, &args.prefix, saved, args.prune, args.diff);
-    let difference = with_status_line(async || Some("comparing".to_owned()), comparing).await.map_err(Failure::error)?;
+    let difference =
+        with_status_line(async || Some("comparing".to_owned()), comparing).await.map_err(Failure::error)?;
     let changes = &difference.changes;
     if server.output == Format::Table {
         output::print(&difference.text())?;
@@ -106,7 +107,9 @@ pub(super) async fn run(args: &ApplyArgs, server: &Server) -> Result<ExitCode, F
         })
     };
     let text = || match writes {
-        true => format!("Changed {} to the state of {}.", count(changes.len() as u64, "path"), view::time(header.taken)),
+        true => {
+            format!("Changed {} to the state of {}.", count(changes.len() as u64, "path"), view::time(header.taken))
+        }
         false => "Nothing was changed.".to_owned(),
     };
     output::show(server.output, document, text)
@@ -115,7 +118,9 @@ pub(super) async fn run(args: &ApplyArgs, server: &Server) -> Result<ExitCode, F
 /// Refuses a backup of another cluster, even one of the same name. A dry run may compare any two.
 async fn check_origin(args: &ApplyArgs, header: &Header, client: &Client) -> Result<(), Failure> {
     client.ready(TIMEOUT).await.map_err(Failure::error)?;
-    if args.other_cluster || client.raw().shard_map().lineage().is_some_and(|own| own.founding == header.lineage.founding) {
+    if args.other_cluster
+        || client.raw().shard_map().lineage().is_some_and(|own| own.founding == header.lineage.founding)
+    {
         return Ok(());
     }
     let why = format!("it comes from another cluster (named {:?}), or from before a restore", header.cluster);
@@ -150,7 +155,8 @@ async fn write(client: &Client, changes: &[Change]) -> Result<(), Failure> {
             match client.raw().transact(txn, None, TIMEOUT).await {
                 Ok(committed) if committed.success => done.set(done.get() + paths),
                 Ok(_) => {
-                    let why = format!("another client has changed a path meanwhile; {}: run the command again", progress());
+                    let why =
+                        format!("another client has changed a path meanwhile; {}: run the command again", progress());
                     return Err(Failure::new(Code::Mismatch, why));
                 }
                 Err(error) => return Err(Failure::error(format!("{error}; before that, {}", progress()))),

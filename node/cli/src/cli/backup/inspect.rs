@@ -63,7 +63,11 @@ fn text(Summary { header, counts, holders, bytes }: &Summary, min_shards: u32) -
         ("taken", format!("{}, {} ago", view::time(header.taken), view::age(header.taken))),
         (
             "shards",
-            format!("{}, each with {}; the data needs {min_shards}", header.shards, count(header.replicas.into(), "replica")),
+            format!(
+                "{}, each with {}; the data needs {min_shards}",
+                header.shards,
+                count(header.replicas.into(), "replica")
+            ),
         ),
         ("values", format!("{}, and {}", counts.values, count(counts.old_versions, "old version"))),
         ("webhooks", counts.webhooks.to_string()),

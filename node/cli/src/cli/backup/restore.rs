@@ -95,7 +95,9 @@ fn stop_time(text: &str) -> Result<WallMs, String> {
         let since = humantime::parse_rfc3339_weak(local.trim_end()).ok()?.duration_since(UNIX_EPOCH).ok()?;
         u64::try_from(since.as_millis()).ok()?.checked_add_signed(-east_s * 1_000).map(WallMs)
     };
-    parse().ok_or_else(|| "give `now`, or a time with its zone: 2026-01-01T10:00:00Z, 2026-01-01T11:00:00+01:00".to_owned())
+    parse().ok_or_else(|| {
+        "give `now`, or a time with its zone: 2026-01-01T10:00:00Z, 2026-01-01T11:00:00+01:00".to_owned()
+    })
 }
 
 /// The time for which clients of the old cluster may rely on their locks, as far as the backup shows.
@@ -109,8 +111,12 @@ pub(super) async fn run(args: &RestoreArgs, server: &Server) -> Result<ExitCode,
     let backup = Backup::read(input.open()?).map_err(|error| input.failure(error))?;
     let summary = backup.summary.clone();
     input.check_cluster(&summary.header, server)?;
-    let options =
-        RestoreOptions { shards: args.shards, node: NodeId(args.node), incarnation: args.incarnation, is_drill: args.drill };
+    let options = RestoreOptions {
+        shards: args.shards,
+        node: NodeId(args.node),
+        incarnation: args.incarnation,
+        is_drill: args.drill,
+    };
     let restore = Restore::plan(backup, &options, view::wall_now()).map_err(Failure::error)?;
     let safe_at = args.stopped_at.map(|stopped| safe_at(stopped, args.wait, &summary)).transpose()?;
     let (cluster, floor, map) = (restore.cluster().to_owned(), restore.floor(), restore.map().clone());
@@ -167,7 +173,8 @@ async fn wait_until(safe_at: Option<WallMs>, holders: Option<&HolderTimes>) {
     tokio::task::yield_now().await;
     let Some(safe_at) = safe_at.filter(|at| *at > view::wall_now()) else { return };
     let (left, began) = (Duration::from_millis(safe_at.0.saturating_sub(view::wall_now().0)), Instant::now());
-    let reason = holders.map(|holders| format!("; in the backup {}. --wait sets another length", inspect::longest(holders)));
+    let reason =
+        holders.map(|holders| format!("; in the backup {}. --wait sets another length", inspect::longest(holders)));
     let line = format!(
         "waiting {}, until {}, so that no client of the old cluster still relies on a lock{}",
         length(left),
@@ -175,7 +182,8 @@ async fn wait_until(safe_at: Option<WallMs>, holders: Option<&HolderTimes>) {
         reason.unwrap_or_default()
     );
     output::complain(&format!("wardlock: {}\n", printable(&line)));
-    with_status_line(async || Some(format!("{} left", length(left.saturating_sub(began.elapsed())))), sleep(left)).await;
+    with_status_line(async || Some(format!("{} left", length(left.saturating_sub(began.elapsed())))), sleep(left))
+        .await;
 }
 
 fn advice(args: &RestoreArgs, cluster: &str, summary: &Summary) -> Vec<String> {
@@ -190,11 +198,18 @@ fn advice(args: &RestoreArgs, cluster: &str, summary: &Summary) -> Vec<String> {
     let (node, dir) = (args.node, output::word(&args.data_dir.display().to_string()));
     let flags = format!("--cluster {} --node {node} --data-dir {dir}", output::word(cluster));
     if args.drill {
-        lines.push("This is a drill. Its fencing tokens are higher than the real cluster's: keep them from real storage.".to_owned());
+        lines.push(
+            "This is a drill. Its fencing tokens are higher than the real cluster's: keep them from real storage."
+                .to_owned(),
+        );
         lines.push(format!("Start a node on free ports, with {flags}."));
     } else {
-        lines.push(format!("1. Give the directory to the node's user, and start it with its usual settings and {flags}."));
-        lines.push(format!("2. Start the other nodes with empty data directories, and with node {node} in `peers` or `join`."));
+        lines.push(format!(
+            "1. Give the directory to the node's user, and start it with its usual settings and {flags}."
+        ));
+        lines.push(format!(
+            "2. Start the other nodes with empty data directories, and with node {node} in `peers` or `join`."
+        ));
     }
     lines
 }
@@ -205,11 +220,17 @@ mod tests {
 
     #[test]
     fn a_stop_time_needs_a_zone() {
-        let same = ["2026-01-01T10:00:00Z", "2026-01-01 11:30:00+01:30", "2026-01-01T05:00:00.000-05:00", "2026-01-01 11:00:00 +0100"];
+        let same = [
+            "2026-01-01T10:00:00Z",
+            "2026-01-01 11:30:00+01:30",
+            "2026-01-01T05:00:00.000-05:00",
+            "2026-01-01 11:00:00 +0100",
+        ];
         for text in same {
             assert_eq!(stop_time(text), Ok(WallMs(1_767_261_600_000)), "{text}");
         }
-        for text in ["", "2026-01-01T10:00:00", "2026-01-01", "10:00", "yesterday", "2026-01-01T10:00:00+25:00", "-é"] {
+        for text in ["", "2026-01-01T10:00:00", "2026-01-01", "10:00", "yesterday", "2026-01-01T10:00:00+25:00", "-é"]
+        {
             assert!(stop_time(text).is_err(), "{text}");
         }
     }

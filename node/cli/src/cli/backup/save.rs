@@ -56,7 +56,9 @@ pub(super) async fn run(args: &SaveArgs, server: &Server) -> Result<ExitCode, Fa
         // The other commands end silently then, but here the user must learn that the backup is useless.
         SaveError::Io(error) if error.kind() == io::ErrorKind::BrokenPipe => {
             let name = printable(&name);
-            output::complain(&format!("wardlock: the backup is incomplete: the reader of {name} has closed the pipe\n"));
+            output::complain(&format!(
+                "wardlock: the backup is incomplete: the reader of {name} has closed the pipe\n"
+            ));
             Failure::unread()
         }
         SaveError::Io(error) => Failure::error(format!("cannot write {name}: {error}")),
@@ -122,7 +124,9 @@ async fn save(server: &Server, target: &mut impl Target) -> Result<Result<Summar
     let client = server.connect().await?;
     let progress = Cell::new(None);
     let line = || match progress.get() {
-        Some(Progress { values, total, bytes }) => format!("saved {values} of {}, {}", count(total, "value"), size(bytes)),
+        Some(Progress { values, total, bytes }) => {
+            format!("saved {values} of {}, {}", count(total, "value"), size(bytes))
+        }
         None => "waiting for the leaders of all shards".to_owned(),
     };
     let log = async {

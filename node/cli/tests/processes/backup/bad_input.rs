@@ -22,7 +22,8 @@ fn assert_fails(fleet: &Fleet, line: &str, status: i32, says: &str) {
 #[test]
 fn a_bad_file_is_refused_by_every_command() {
     let (fleet, sample) = (Fleet::unstarted(), fs::read(SAMPLE).unwrap());
-    let changed = |at: usize| sample.iter().enumerate().map(|(index, byte)| byte ^ (2 * u8::from(index == at))).collect();
+    let changed =
+        |at: usize| sample.iter().enumerate().map(|(index, byte)| byte ^ (2 * u8::from(index == at))).collect();
     for (bytes, says) in [
         (Vec::new(), "it is empty"),
         (b"node = 1\n".to_vec(), "not a Wardlock backup"),
@@ -68,7 +69,8 @@ fn a_failed_restore_leaves_no_directory_that_starts() {
         assert!(!restore.wait().unwrap().success());
         assert_eq!(file(&fleet, "new").exists(), signal == Signal::KILL);
     }
-    let node = format!("node --node 1 --cluster sample --certs certs --data-dir new --listen-quic {}", fleet.address(1));
+    let node =
+        format!("node --node 1 --cluster sample --certs certs --data-dir new --listen-quic {}", fleet.address(1));
     assert!(fleet.fails(&node).contains("its log is missing"));
 }
 
@@ -76,7 +78,9 @@ fn a_failed_restore_leaves_no_directory_that_starts() {
 fn a_failed_save_leaves_no_file_and_keeps_the_older_one() {
     let mut fleet = Fleet::of(1);
     // More than a pipe takes without a reader.
-    assert!(shell(&fleet, "head -c 200000 /dev/zero | wardlock config set large --file - && mkdir out").status.success());
+    assert!(
+        shell(&fleet, "head -c 200000 /dev/zero | wardlock config set large --file - && mkdir out").status.success()
+    );
     remote(&fleet, "backup save out/b");
     let older = fs::read(file(&fleet, "out/b")).unwrap();
     assert_fails(&fleet, &format!("{FULL_DISK} wardlock backup save out/b"), 1, "cannot write out/b");

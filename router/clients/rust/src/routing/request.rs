@@ -86,6 +86,7 @@ impl ShardRequest {
             Op::KeepAlive { session } => Some(Target::Home(*session)),
             // These go to a named group, or to any replica.
             Op::Watch { .. } | Op::Marked(_) | Op::ReadIndex | Op::Stale { .. } | Op::Recall(_) => None,
+            Op::Backup(_) => None,
         }
     }
 

@@ -52,6 +52,7 @@ impl Received for Response {
             Response::Status(_) => "a status",
             Response::Health(_) => "the health of a node",
             Response::Dialed(_) => "the check of an address",
+            Response::Backup(_) => "a part of a backup",
             Response::Done => "a confirmation",
             Response::Confirmed(_) | Response::Hibernating(_) => "confirmed leaderships",
             Response::Stale { .. } => "a stale answer",

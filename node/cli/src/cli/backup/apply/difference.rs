@@ -53,7 +53,8 @@ impl Difference {
         with_diffs: bool,
     ) -> Result<Difference, Error> {
         let mut difference = Difference::default();
-        let mut paths: BTreeMap<Name, Option<Content>> = saved.into_iter().map(|(path, new)| (path, Some(new))).collect();
+        let mut paths: BTreeMap<Name, Option<Content>> =
+            saved.into_iter().map(|(path, new)| (path, Some(new))).collect();
         let mut after = None;
         loop {
             let page = client.configs(prefix, after.as_ref().map(Name::as_str), limits::PAGE as u32, TIMEOUT).await?;
@@ -107,7 +108,8 @@ impl Difference {
 impl Change {
     /// `None` if both values are the same.
     fn between(path: Name, mut old: Option<ConfigView>, new: Option<Content>, with_diff: bool) -> Option<Change> {
-        let content = |old: &mut ConfigView| Some(Content { content_type: old.content_type.clone(), value: old.value.take()? });
+        let content =
+            |old: &mut ConfigView| Some(Content { content_type: old.content_type.clone(), value: old.value.take()? });
         let current = old.as_mut().and_then(content);
         (current != new).then(|| {
             let diff = with_diff.then(|| diff(&path, current.as_ref(), new.as_ref()));
