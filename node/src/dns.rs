@@ -71,7 +71,7 @@ impl DnsThread {
     /// # Errors
     /// If the address cannot be used, or there is no thread.
     pub fn start(settings: Settings, client: Client) -> io::Result<DnsThread> {
-        let client = client.acting_for(Credential::of(Proof::Anonymous));
+        let client = client.raw().on_behalf_of(Credential::of(Proof::Anonymous));
         let (send, bound) = mpsc::channel();
         let stop = CancellationToken::new();
         let stopped = stop.clone();

@@ -102,7 +102,7 @@ impl Deliverers {
         if owners.len() >= OWNERS {
             owners.clear();
         }
-        let acting = || self.client.acting_for(Credential::of(Proof::Owner(owner.clone())));
+        let acting = || self.client.raw().on_behalf_of(Credential::of(Proof::Owner(owner.clone())));
         owners.entry(owner.clone()).or_insert_with(acting).clone()
     }
 

@@ -168,8 +168,8 @@ impl Node {
             // Members that have joined since the founding are in no list, but they keep dialing this address.
             tokio::time::sleep(settings.bootstrap_delay).await;
         }
-        let client = Client::over(Arc::clone(&endpoint) as _, settings.seeds.clone());
-        client.within(settings.node, settings.advertise_quic.clone());
+        let client = Client::with_dialer(Arc::clone(&endpoint) as _, settings.seeds.clone());
+        client.raw().set_local_node(settings.node, settings.advertise_quic.clone());
         let stop = CancellationToken::new();
         let maps = watch::Sender::new(Arc::new(ShardMap::default()));
         let dir = Arc::new(Mutex::new(dir));
@@ -237,8 +237,11 @@ impl Node {
             metrics: Arc::new(|| exporter.render()),
         };
         // The node's own client may do everything, so the gateway gets one that always names a caller.
-        let http =
-            Gateway::with_webhooks(client.acting_for(Credential::default()), info, settings.webhooks.targets.clone());
+        let http = Gateway::with_webhooks(
+            client.raw().on_behalf_of(Credential::default()),
+            info,
+            settings.webhooks.targets.clone(),
+        );
         let links = Arc::clone(&endpoint);
         let mut findings = vec![host.findings().add_source(move || {
             let why = "further routers, Rust clients and commands are refused";

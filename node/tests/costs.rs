@@ -36,7 +36,7 @@ async fn work(client: &Client, session: SessionId, number: u64, operations: u64)
         random ^= random << 17;
         if !(at + number).is_multiple_of(5) {
             let query = Query::Object { key: key(&format!("n/{}", random % NAMES)) };
-            client.read(query, TIMEOUT).await.expect("a read");
+            client.raw().read(query, TIMEOUT).await.expect("a read");
             continue;
         }
         writes += 1;
@@ -46,7 +46,7 @@ async fn work(client: &Client, session: SessionId, number: u64, operations: u64)
             None => Command::Acquire(Acquire::new(session, request, key(&format!("n/{}", random % NAMES)))),
         };
         let name = command.key().cloned();
-        if let Outcome::Granted(grant) = client.write(command, TIMEOUT).await.expect("a write") {
+        if let Outcome::Granted(grant) = client.raw().write(command, TIMEOUT).await.expect("a write") {
             held = name.map(|key| (key, grant.lock_id));
         }
     }

@@ -396,7 +396,7 @@ async fn wait_until_ready(client: &Client, plan: &Plan) -> Result<(), Failure> {
             output::complain(&format!("\rbootstrapping: {led} of {shards} shards have a leader ({seconds} s)\x1b[K"));
             let _ = std::io::stderr().flush();
         }
-        if led == known && known == shards && plan.is_known_to(&client.map()) {
+        if led == known && known == shards && plan.is_known_to(&client.raw().shard_map()) {
             if is_terminal {
                 output::complain("\r\x1b[K");
             }

@@ -23,7 +23,7 @@ pub async fn operate(client: Client, run_log: Arc<RunLog>, mut random: StdRng) {
     let guest = Name::new("guest").expect("a name");
     loop {
         sleep(Duration::from_millis(random.random_range(0..1_500))).await;
-        let Ok(present) = client.policy(TIMEOUT).await else { continue };
+        let Ok(present) = client.admin().policy(TIMEOUT).await else { continue };
         let set = |mode, trial| Edit::SetMode { mode, trial };
         let edit = match random.random_range(0..10) {
             choice if choice < 3 || present.policy.rules.text.is_empty() => {
@@ -41,7 +41,7 @@ pub async fn operate(client: Client, run_log: Arc<RunLog>, mut random: StdRng) {
             5 => Edit::Revoke(guest.clone()),
             _ => set(AccessMode::On, None),
         };
-        run_log.count("changes of the policy", client.edit_policy(edit, TIMEOUT).await.is_ok().into());
+        run_log.count("changes of the policy", client.admin().edit_policy(edit, TIMEOUT).await.is_ok().into());
     }
 }
 

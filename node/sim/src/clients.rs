@@ -76,7 +76,7 @@ pub async fn read(client: &Client, run_log: &RunLog, name: &str, timeout: Durati
     let op = run_log.op();
     run_log.record(Event::ReadBegan { op, name: name.to_owned() });
     let key = Key::lock(Name::new(name).expect("names are valid"));
-    match client.read(Query::Object { key }, timeout).await {
+    match client.raw().read(Query::Object { key }, timeout).await {
         Ok(wardlock_machine::Answer::Object(object)) => {
             let holders = holders(object);
             run_log.record(Event::Read { op, name: name.to_owned(), holders: holders.clone() });

@@ -49,7 +49,7 @@ impl Operator {
     fn order(&self, order: Order) {
         let (client, run_log) = (self.client.clone(), Arc::clone(&self.run_log));
         tokio::spawn(async move {
-            let answer = client.order(order, TIMEOUT).await;
+            let answer = client.admin().change_membership(order, TIMEOUT).await;
             run_log.count("orders accepted", answer.is_ok().into());
             run_log.note(&format!("{order:?}: {:?}", answer.map(drop)));
         });
@@ -140,9 +140,9 @@ impl Operator {
             let mut failed = Vec::new();
             for order in &orders {
                 // One that is declined is given again in the next turn.
-                failed.extend(self.client.order(*order, TIMEOUT).await.err());
+                failed.extend(self.client.admin().change_membership(*order, TIMEOUT).await.err());
             }
-            let progress = self.client.progress(TIMEOUT).await;
+            let progress = self.client.admin().membership(TIMEOUT).await;
             let is_known = |node: &NodeId| map.nodes.contains_key(node) || map.roster.removed.contains(node);
             let is_done = progress.as_ref().is_ok_and(|progress| {
                 progress.is_settled() && progress.nodes.values().all(|node| node.silent.is_none())

@@ -175,11 +175,11 @@ impl ShardCalls {
 pub(super) async fn run_shard_call(client: &Client, own: GroupId, call: &ShardCall) -> Option<ShardCallResult> {
     match *call {
         ShardCall::FinishTxn(ref notice) => {
-            let answer = client.write(Command::FinishTxn(notice.finish.clone()), TIMEOUT).await;
+            let answer = client.raw().write(Command::FinishTxn(notice.finish.clone()), TIMEOUT).await;
             Some(ShardCallResult::TxnFinished(notice.clone(), answer.is_ok()))
         }
         ShardCall::CheckTxn(ref check) => {
-            let success = match client.write(Command::CheckTxnStatus(check.clone()), TIMEOUT).await.ok()? {
+            let success = match client.raw().write(Command::CheckTxnStatus(check.clone()), TIMEOUT).await.ok()? {
                 Outcome::Committed { success } => Some(success),
                 Outcome::TxnOver => None,
                 // Undecided.
@@ -189,11 +189,11 @@ pub(super) async fn run_shard_call(client: &Client, own: GroupId, call: &ShardCa
         }
         ShardCall::Attach(session) => {
             let command = Command::Attach { session, shard: ShardId(own.0) };
-            Some(ShardCallResult::Attach(session, client.write(command, TIMEOUT).await.ok()))
+            Some(ShardCallResult::Attach(session, client.raw().write(command, TIMEOUT).await.ok()))
         }
         // A shard drops a bounded number of locks with each command.
         ShardCall::DropSession(session, shard, reason) => loop {
-            match client.write_to(GroupId(shard.0), Command::DropSession { session, reason }, TIMEOUT).await {
+            match client.raw().write_to(GroupId(shard.0), Command::DropSession { session, reason }, TIMEOUT).await {
                 Ok(Outcome::Dropped { more: true }) => {}
                 Ok(_) => return Some(ShardCallResult::SessionDropped(session, shard)),
                 Err(_) => return None,

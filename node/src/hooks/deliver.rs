@@ -210,7 +210,7 @@ impl Deliverer<'_> {
                     outbox.gap(Cursor::from(&resume));
                     since = resume;
                 }
-                Err(WatchError::Cluster(error)) if !error.is_about_access() => tokio::time::sleep(PAUSE).await,
+                Err(WatchError::Cluster(error)) if !error.is_access_error() => tokio::time::sleep(PAUSE).await,
                 Err(WatchError::Restored) => tokio::time::sleep(PAUSE).await,
                 Err(error) => {
                     if !reported && !self.report(work, error.to_string()).await {
@@ -334,7 +334,7 @@ impl Deliverer<'_> {
         let advance = Advance { key, epoch, cursor, dead, settled, delivered, failed, error };
         Box::pin(async move {
             let dead = advance.dead.len();
-            match client.write(Command::Advance(advance), TIMEOUT).await {
+            match client.raw().write(Command::Advance(advance), TIMEOUT).await {
                 Ok(Outcome::HookChanged { epoch, .. }) => {
                     count("dead", dead);
                     Some(epoch)

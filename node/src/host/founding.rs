@@ -40,7 +40,7 @@ pub(super) async fn may_found(cx: &Context, awaited: &watch::Sender<Option<Strin
     let (began, warnings) = (Instant::now(), LogThrottle::new());
     loop {
         let why = match cx.parts.start {
-            Start::Join => match cx.parts.client.reached() {
+            Start::Join => match cx.parts.client.raw().connectivity() {
                 Ok(()) => "the other nodes have none yet".to_owned(),
                 Err(error) => error.to_string(),
             },

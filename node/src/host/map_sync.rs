@@ -22,7 +22,7 @@ pub(super) async fn run(cx: Arc<Context>) {
     for turn in 0_usize.. {
         let next = tokio::time::Instant::now() + PAUSE;
         // The client also knows the seeds, which help if all nodes of the map are gone.
-        cx.take_map(cx.parts.client.map());
+        cx.take_map(cx.parts.client.raw().shard_map());
         let map = cx.map();
         let mut others: Vec<NodeId> = match map.is_founded() {
             true => map.nodes.keys().copied().chain(cx.placement_nodes()).collect(),

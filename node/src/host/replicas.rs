@@ -103,7 +103,7 @@ impl Replicas {
         if let Some(lineage) = map.lineage() {
             self.cx.parts.transport.restrict(lineage, map.roster.level);
             // So the client needs no other node to learn the map, which matters most if there is no other node.
-            self.cx.parts.client.update_map(Arc::clone(map));
+            self.cx.parts.client.raw().update_map(Arc::clone(map));
         }
     }
 

@@ -87,12 +87,12 @@ impl Guarded {
 
     /// Makes a change, and waits for the second in which it must take effect.
     async fn edit(&self, edit: Edit) {
-        self.admin.edit_policy(edit, TIMEOUT).await.expect("the change is made");
+        self.admin.admin().edit_policy(edit, TIMEOUT).await.expect("the change is made");
         sleep(Duration::from_secs(1)).await;
     }
 
     async fn new_rules(&self, text: String) -> Edit {
-        let after = self.admin.policy(TIMEOUT).await.expect("a policy").policy.version;
+        let after = self.admin.admin().policy(TIMEOUT).await.expect("a policy").policy.version;
         Edit::Apply { rules: RulesFile { text, ..RulesFile::default() }, after }
     }
 
@@ -131,7 +131,7 @@ fn assert_denied<T: std::fmt::Debug>(result: Result<T, Error>) {
 }
 
 async fn granted(client: &Client, command: Command) -> Grant {
-    match client.write(command, TIMEOUT).await {
+    match client.raw().write(command, TIMEOUT).await {
         Ok(Outcome::Granted(grant)) => grant,
         other => panic!("{other:?}"),
     }

@@ -62,7 +62,7 @@ fn a_cycle_over_many_shards_soon_has_one_victim() {
                     Err(error) => panic!("{at} of {count}: {error}"),
                 }
             }
-            let (left, _) = client.deadlocks(SOON).await.expect("it can be asked");
+            let (left, _) = client.admin().deadlocks(SOON).await.expect("it can be asked");
             assert_eq!(left, []);
         }
     });

@@ -36,7 +36,7 @@ async fn register(client: &Client, session: SessionId, id: usize) {
         spec,
         health: Health::Passing,
     };
-    let outcome = client.write(Command::Register(register), TIMEOUT).await;
+    let outcome = client.raw().write(Command::Register(register), TIMEOUT).await;
     assert!(matches!(outcome, Ok(Outcome::Registered(_))), "{outcome:?}");
 }
 

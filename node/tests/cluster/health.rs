@@ -22,7 +22,7 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn write(client: &Client, prefix: &str, count: u32) {
     let session = open_session(client, 600_000).await;
     for number in 0..count {
-        client.write(acquire(client, session, &format!("{prefix}/{number}"), 0), TIMEOUT).await.expect("a write");
+        client.raw().write(acquire(client, session, &format!("{prefix}/{number}"), 0), TIMEOUT).await.expect("a write");
     }
 }
 
@@ -128,7 +128,7 @@ fn both_ends_report_a_link_that_loses_messages_in_one_direction() {
         let client = cluster.client().await;
         cluster.network.cut_one_way(NodeId(1), NodeId(2));
         for (node, expected) in [(1, vec![2]), (2, vec![1]), (3, vec![])] {
-            let health = client.health(NodeId(node), TIMEOUT).await.unwrap();
+            let health = client.admin().node_health(NodeId(node), TIMEOUT).await.unwrap();
             assert_eq!(health.unreachable.iter().map(|(node, _)| node.0).collect::<Vec<_>>(), expected);
         }
     });
@@ -142,7 +142,7 @@ fn the_findings_of_a_router_reach_the_nodes_and_end_with_their_cause_or_their_ro
         let finding = Finding::new("full", "it is full", "why", "act");
         let reported = async |after: u32| {
             sleep(after * SECOND).await;
-            let routers = client.health(THIRD, TIMEOUT).await.unwrap().routers;
+            let routers = client.admin().node_health(THIRD, TIMEOUT).await.unwrap().routers;
             routers.into_iter().map(|(_, finding)| finding.code).collect::<Vec<_>>()
         };
         let while_it_runs = async {

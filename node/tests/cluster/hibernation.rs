@@ -29,16 +29,16 @@ fn reads_and_keep_alives_wake_no_group_and_a_write_takes_one_more_round_trip() {
         let session = open_session(&client, 600_000).await;
         let write = async |name: &str| {
             let began = Instant::now();
-            let outcome = client.write(acquire(&client, session, name, 0), TIMEOUT).await;
+            let outcome = client.raw().write(acquire(&client, session, name, 0), TIMEOUT).await;
             assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
             began.elapsed()
         };
         write("{a}/1").await;
-        assert_eq!(client.keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
+        assert_eq!(client.raw().keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
         let (terms, before) = (hibernate(&cluster).await, appends(&cluster));
         for _ in 0..20 {
             assert_eq!(holder_count(&client, "{a}/1").await, 1);
-            assert_eq!(client.keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
+            assert_eq!(client.raw().keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
             assert!(cluster.hosts.values().all(|(host, _)| host.not_ready().is_none()));
             sleep(Duration::from_millis(730)).await;
         }

@@ -37,7 +37,7 @@ fn large_writes_are_paced_and_locks_pass_them() {
         }));
         let lock = async {
             sleep(Duration::from_millis(50)).await;
-            let outcome = client.write(acquire(&client, session, "{one}/lock", 0), TIMEOUT).await;
+            let outcome = client.raw().write(acquire(&client, session, "{one}/lock", 0), TIMEOUT).await;
             assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
             written.get()
         };
@@ -113,10 +113,11 @@ fn every_list_of_a_burst_is_answered() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
         let session = open_session(&client, 600_000).await;
-        join_all((0..300).map(|n| client.write(acquire(&client, session, &format!("{{one}}/{n}"), 0), TIMEOUT))).await;
+        join_all((0..300).map(|n| client.raw().write(acquire(&client, session, &format!("{{one}}/{n}"), 0), TIMEOUT)))
+            .await;
         let (kind, prefix, began) = (Kind::Lock, String::new(), Instant::now());
         let query = Query::List { kind, prefix, held: None, session: None, after: None, limit: 1_000 };
-        for page in join_all((0..20).map(|_| client.list(query.clone(), TIMEOUT))).await {
+        for page in join_all((0..20).map(|_| client.raw().list(query.clone(), TIMEOUT))).await {
             assert_eq!(page.unwrap().len(), 300);
         }
         assert!(began.elapsed() < Duration::from_millis(200), "{:?}", began.elapsed());

@@ -33,15 +33,15 @@ pub(crate) async fn settle(cluster: &Cluster, client: &Client) -> Arc<ShardMap> 
     let until = Instant::now() + Duration::from_secs(90);
     loop {
         sleep(Duration::from_secs(3)).await;
-        let progress = client.progress(TIMEOUT).await;
+        let progress = client.admin().membership(TIMEOUT).await;
         if progress.as_ref().is_ok_and(|progress| progress.is_settled()) {
             break;
         }
         assert!(Instant::now() < until, "{progress:?}");
     }
     sleep(Duration::from_secs(3)).await;
-    client.refresh().await.expect("a map");
-    let map = client.map();
+    client.raw().refresh_map().await.expect("a map");
+    let map = client.raw().shard_map();
     for (node, (host, _)) in &cluster.hosts {
         let own: BTreeSet<GroupId> = map.replicas_on(*node).map(|(group, _)| group).collect();
         assert_eq!(host.stored_groups(), own, "the disk of node {node}");
@@ -62,14 +62,14 @@ fn loads(map: &ShardMap) -> Vec<usize> {
 }
 
 fn shard_of(client: &Client, name: &str) -> GroupId {
-    let map = client.map();
+    let map = client.raw().shard_map();
     map.owner(hash_name(&map.hash_key, name)).expect("a shard")
 }
 
 async fn take_locks(client: &Client, session: SessionId, prefix: &str) -> Vec<String> {
     let names: Vec<String> = (0..20).map(|n| format!("{prefix}/{n}")).collect();
     for name in &names {
-        let outcome = client.write(acquire(client, session, name, 0), TIMEOUT).await;
+        let outcome = client.raw().write(acquire(client, session, name, 0), TIMEOUT).await;
         assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{name}: {outcome:?}");
     }
     names
@@ -97,7 +97,7 @@ async fn fill(cluster: &Cluster, client: &Client, values: usize) -> GroupId {
 
 /// The order to move a follower's replica to the one node of four that has none.
 fn follower_move(cluster: &Cluster, client: &Client, group: GroupId) -> (Order, NodeId) {
-    let (map, leader) = (client.map(), cluster.leader(group));
+    let (map, leader) = (client.raw().shard_map(), cluster.leader(group));
     let from = map.replicas(group).map(|replica| replica.node).find(|node| *node != leader).expect("a follower");
     let to = map.active().find(|node| map.replicas(group).all(|replica| replica.node != *node)).expect("a free node");
     (Order::Move { group, from, to }, to)
@@ -122,7 +122,7 @@ fn one_node_becomes_three_and_five_and_one_again() {
         let client = cluster.client().await;
         let session = open_session(&client, 3_600_000).await;
         let held = take_locks(&client, session, "first").await;
-        let last = client.order(set(1, LEAVING), TIMEOUT).await;
+        let last = client.admin().change_membership(set(1, LEAVING), TIMEOUT).await;
         assert!(matches!(last, Err(OrderError::Declined(_))), "the last replicas would go: {last:?}");
 
         for (node, expected, placement) in
@@ -136,20 +136,20 @@ fn one_node_becomes_three_and_five_and_one_again() {
             assert_eq!(loads(&map).iter().sum::<usize>(), expected.iter().sum::<usize>(), "with {node} nodes");
             assert_eq!(map.replicas(PLACEMENT).count(), placement, "with {node} nodes");
         }
-        let version = client.map().version;
+        let version = client.raw().shard_map().version;
         sleep(Duration::from_secs(60)).await;
-        assert_eq!(client.map().version, version, "replicas move to and fro");
+        assert_eq!(client.raw().shard_map().version, version, "replicas move to and fro");
         assert!(cluster.leaders().values().all(|led| *led <= 1), "{:?}", cluster.leaders());
 
         // Three operators at once: only two nodes can go.
-        let orders = [3, 4, 5].map(|node| client.order(set(node, NodeState::Draining), TIMEOUT));
+        let orders = [3, 4, 5].map(|node| client.admin().change_membership(set(node, NodeState::Draining), TIMEOUT));
         let answers = futures_util::future::join_all(orders).await;
         assert_eq!(answers.iter().filter(|answer| answer.is_ok()).count(), 2, "{answers:?}");
         assert_eq!(loads(&*settle(&cluster, &client).await), [0, 0, 4, 4, 4]);
 
-        client.order(Order::Aim { replicas: 1 }, TIMEOUT).await.expect("it is accepted");
+        client.admin().change_membership(Order::Aim { replicas: 1 }, TIMEOUT).await.expect("it is accepted");
         for node in [1, 3, 4, 5] {
-            client.order(set(node, LEAVING), TIMEOUT).await.expect("it is accepted");
+            client.admin().change_membership(set(node, LEAVING), TIMEOUT).await.expect("it is accepted");
         }
         let map = settle(&cluster, &client).await;
         assert_eq!((loads(&map), map.replicas(PLACEMENT).count()), (vec![SHARDS as usize], 1));
@@ -166,7 +166,7 @@ fn a_dead_node_is_replaced_after_ten_minutes() {
         let version = settle(&cluster, &client).await.version;
         cluster.stop_node(NodeId(1)).await;
         sleep(Duration::from_secs(580)).await;
-        assert_eq!(client.map().version, version);
+        assert_eq!(client.raw().shard_map().version, version);
         sleep(Duration::from_secs(30)).await;
         assert_eq!(settle(&cluster, &client).await.replicas_on(NodeId(1)).count(), 0);
         cluster.stop_node(NodeId(2)).await;
@@ -181,7 +181,7 @@ fn a_removed_node_that_returns_erases_its_data_and_disturbs_nothing() {
         let client = cluster.client().await;
         settle(&cluster, &client).await;
         cluster.stop_node(NodeId(1)).await;
-        client.order(set(1, LEAVING), TIMEOUT).await.expect("it is accepted");
+        client.admin().change_membership(set(1, LEAVING), TIMEOUT).await.expect("it is accepted");
         let version = settle(&cluster, &client).await.version;
         sleep(Duration::from_secs(20)).await;
         let terms = |cluster: &Cluster| -> Vec<u64> {
@@ -268,11 +268,11 @@ fn a_learner_leads_nothing_and_needs_one_snapshot_however_much_is_written_meanwh
             }
         });
         let (order, learner) = follower_move(&cluster, &client, shard);
-        client.order(order, TIMEOUT).await.expect("it is accepted");
+        client.admin().change_membership(order, TIMEOUT).await.expect("it is accepted");
         sleep(Duration::from_secs(2)).await;
-        let progress = client.progress(TIMEOUT).await.expect("an answer");
+        let progress = client.admin().membership(TIMEOUT).await.expect("an answer");
         assert!(progress.moves[&shard].waits_for.contains("snapshot"), "{progress:?}");
-        let refused = client.transfer(shard, learner, TIMEOUT).await;
+        let refused = client.admin().transfer_leadership(shard, learner, TIMEOUT).await;
         assert!(matches!(&refused, Err(Error::Malformed(why)) if why.contains("no voting replica")), "{refused:?}");
         writing.await.expect("it ends");
         cluster.network.set_conditions(LinkConditions { delay: Duration::from_millis(1), ..Default::default() });
@@ -294,7 +294,7 @@ fn a_learner_that_dies_costs_no_quorum() {
         let others = [from, learner, cluster.leader(shard)];
         let voter = cluster.hosts.keys().copied().find(|node| !others.contains(node)).expect("a fourth node");
         cluster.network.cut(cluster.leader(shard), learner);
-        client.order(order, TIMEOUT).await.expect("it is accepted");
+        client.admin().change_membership(order, TIMEOUT).await.expect("it is accepted");
         sleep(Duration::from_secs(5)).await;
         cluster.stop_node(learner).await;
         cluster.stop_node(voter).await;
@@ -316,7 +316,7 @@ fn a_dead_session_ends_although_its_home_is_handed_on_all_the_time() {
             sleep(Duration::from_secs(2)).await;
             for shard in (1..=SHARDS).map(GroupId) {
                 let next = NodeId(cluster.leader(shard).0 % 3 + 1);
-                let handed = client.transfer(shard, next, TIMEOUT).await;
+                let handed = client.admin().transfer_leadership(shard, next, TIMEOUT).await;
                 assert!(handed.is_ok(), "turn {turn}: {handed:?}");
             }
         }

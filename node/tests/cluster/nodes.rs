@@ -30,7 +30,7 @@ fn clusters_of_one_four_and_five_nodes_work() {
             let client = cluster.client().await;
             let session = open_session(&client, 60_000).await;
             for n in 0..20 {
-                let outcome = client.write(acquire(&client, session, &format!("n/{n}"), 0), TIMEOUT).await;
+                let outcome = client.raw().write(acquire(&client, session, &format!("n/{n}"), 0), TIMEOUT).await;
                 assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{nodes} nodes: {outcome:?}");
             }
             let hosting =
@@ -75,7 +75,7 @@ fn a_restarted_node_catches_up_and_leaders_spread_again() {
             cluster.stop_node(victim).await;
             for n in 0..10 {
                 let name = format!("{round}/{n}");
-                let outcome = client.write(acquire(&client, session, &name, 0), TIMEOUT).await;
+                let outcome = client.raw().write(acquire(&client, session, &name, 0), TIMEOUT).await;
                 assert!(matches!(outcome, Ok(Outcome::Granted(_))), "one node of three is down: {outcome:?}");
                 granted.push(name);
             }
@@ -163,7 +163,7 @@ fn the_log_is_truncated_by_its_size_and_an_idle_group_writes_no_snapshots() {
                 let mut command = acquire(&client, session, &format!("{{one}}/{round}/{n}"), 0);
                 let Command::Acquire(request) = &mut command else { unreachable!("`acquire` returns this variant") };
                 request.metadata.insert("padding".to_owned(), "x".repeat(4_000));
-                client.write(command, TIMEOUT)
+                client.raw().write(command, TIMEOUT)
             });
             for outcome in join_all(writes).await {
                 assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
@@ -196,7 +196,7 @@ async fn write_on(client: Client, session: SessionId, round: u32, stop: Arc<Atom
             break;
         }
         let began = Instant::now();
-        let outcome = client.write(acquire(&client, session, &format!("{round}/{n}"), 0), TIMEOUT).await;
+        let outcome = client.raw().write(acquire(&client, session, &format!("{round}/{n}"), 0), TIMEOUT).await;
         assert!(matches!(outcome, Ok(Outcome::Granted(_))), "write {n}: {outcome:?}");
         slowest = slowest.max(began.elapsed());
         sleep(Duration::from_millis(50)).await;
@@ -215,7 +215,7 @@ fn a_node_without_its_data_causes_no_elections_and_gets_new_replicas() {
             let stop = Arc::new(AtomicBool::new(false));
             let writing = tokio::spawn(write_on(client.clone(), session, round, Arc::clone(&stop)));
             sleep(Duration::from_secs(2)).await;
-            let before_loss = client.map();
+            let before_loss = client.raw().shard_map();
             cluster.stop_node(victim).await;
             cluster.disks.insert(victim, Default::default());
             sleep(Duration::from_secs(5)).await;

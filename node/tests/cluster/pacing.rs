@@ -16,12 +16,16 @@ fn a_single_client_never_waits_and_its_first_contact_takes_two_entries() {
         let entries = || cluster.calls.appends.load(Ordering::Relaxed) / 2;
         for round in 0..5 {
             let session = open_session(&client, 600_000).await;
-            client.keep_alive(session, TIMEOUT).await.expect("an answer");
+            client.raw().keep_alive(session, TIMEOUT).await.expect("an answer");
             let before = entries();
-            client.write(acquire(&client, session, &format!("{{a}}/{round}"), 0), TIMEOUT).await.expect("a grant");
+            client
+                .raw()
+                .write(acquire(&client, session, &format!("{{a}}/{round}"), 0), TIMEOUT)
+                .await
+                .expect("a grant");
             assert_eq!(entries() - before, 2);
             let (name, began) = (format!("{{a}}/{round}/next"), Instant::now());
-            let outcome = client.write(acquire(&client, session, &name, 0), TIMEOUT).await;
+            let outcome = client.raw().write(acquire(&client, session, &name, 0), TIMEOUT).await;
             assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
             assert_eq!(holder_count(&client, &name).await, 1);
             assert_eq!(began.elapsed(), Duration::from_millis(8), "four messages each");

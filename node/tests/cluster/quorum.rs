@@ -15,7 +15,7 @@ fn a_minority_answers_nothing_until_the_majority_returns() {
         let mut cluster = Cluster::start().await;
         let client = cluster.client().await;
         let session = open_session(&client, 600_000).await;
-        let first = client.write(acquire(&client, session, "kept", 0), TIMEOUT).await;
+        let first = client.raw().write(acquire(&client, session, "kept", 0), TIMEOUT).await;
         assert!(matches!(first, Ok(Outcome::Granted(_))), "{first:?}");
         cluster.stop_node(NodeId(1)).await;
         cluster.stop_node(NodeId(2)).await;
@@ -23,9 +23,9 @@ fn a_minority_answers_nothing_until_the_majority_returns() {
         let left = Arc::clone(&cluster.hosts[&NodeId(3)].0);
         assert!(left.not_ready().is_some(), "a minority reports that it is ready");
         assert!(left.status().groups.iter().all(|group| group.leader.is_none()), "{:?}", left.status());
-        let read = client.read(Query::Object { key: key("kept") }, Duration::from_secs(3)).await;
+        let read = client.raw().read(Query::Object { key: key("kept") }, Duration::from_secs(3)).await;
         assert!(read.is_err(), "a minority answered a linearizable read: {read:?}");
-        let write = client.write(acquire(&client, session, "other", 0), Duration::from_secs(3)).await;
+        let write = client.raw().write(acquire(&client, session, "other", 0), Duration::from_secs(3)).await;
         assert!(
             matches!(
                 write,
@@ -49,9 +49,9 @@ fn a_leader_that_is_cut_off_serves_no_stale_reads() {
             let cluster = Cluster::start().await;
             let client = cluster.client().await;
             let session = open_session(&client, 600_000).await;
-            let outcome = client.write(acquire(&client, session, "cut", 0), TIMEOUT).await;
+            let outcome = client.raw().write(acquire(&client, session, "cut", 0), TIMEOUT).await;
             let Ok(Outcome::Granted(grant)) = outcome else { panic!("{outcome:?}") };
-            let map = client.map();
+            let map = client.raw().shard_map();
             let group = map.owner(wardlock_placement::hash_name(&map.hash_key, "cut")).expect("a shard");
             let leader = |cluster: &Cluster, old: Option<NodeId>| {
                 let leads = |(node, (host, _)): (&NodeId, &(Arc<Host>, SharedLog))| {
@@ -70,9 +70,12 @@ fn a_leader_that_is_cut_off_serves_no_stale_reads() {
             let direct = cluster.network.attach_client(5_000);
             let released = Cell::new(None);
             let release = async {
-                let release =
-                    Command::Release { request: client.random_request(), key: key("cut"), lock_id: grant.lock_id };
-                assert_eq!(client.write(release, TIMEOUT).await, Ok(Outcome::Released), "by the new leader");
+                let release = Command::Release {
+                    request: client.raw().new_request_id(),
+                    key: key("cut"),
+                    lock_id: grant.lock_id,
+                };
+                assert_eq!(client.raw().write(release, TIMEOUT).await, Ok(Outcome::Released), "by the new leader");
                 released.set(Some(Instant::now()));
             };
             // The old leader gets reads until a second after the release.
@@ -111,10 +114,10 @@ fn a_leader_continues_after_a_short_loss_of_its_majority() {
                 let mut first = lock_request(&client, silent, &name, 0);
                 // Half of the grants end by their lease, the others with their session.
                 first.lease = (n % 2 == 0).then_some(Millis(1_900));
-                let outcome = client.write(Command::Acquire(first), TIMEOUT).await;
+                let outcome = client.raw().write(Command::Acquire(first), TIMEOUT).await;
                 assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
                 let (client, command) = (client.clone(), acquire(&client, waiter, &name, 60_000));
-                waits.push(tokio::spawn(async move { client.write(command, Duration::from_secs(70)).await }));
+                waits.push(tokio::spawn(async move { client.raw().write(command, Duration::from_secs(70)).await }));
             }
             sleep(Duration::from_millis(1_400)).await;
             for (a, b) in [(1, 2), (1, 3), (2, 3)] {
@@ -150,7 +153,7 @@ fn a_majority_elects_a_leader_although_one_voter_hears_the_old_one() {
         cluster.network.cut(leader, far);
         cluster.network.cut(leader, farther);
         for n in 0..20 {
-            let outcome = client.write(acquire(&client, session, &format!("n/{n}"), 0), TIMEOUT).await;
+            let outcome = client.raw().write(acquire(&client, session, &format!("n/{n}"), 0), TIMEOUT).await;
             assert!(matches!(outcome, Ok(Outcome::Granted(_))), "three of five reach each other: {outcome:?}");
         }
     });
@@ -171,7 +174,7 @@ fn all_shards_accept_writes_soon_after_a_partition_heals() {
             cluster.network.heal();
             let healed = Instant::now();
             for n in 0..20 {
-                let outcome = client.write(acquire(&client, session, &format!("n/{n}"), 0), TIMEOUT).await;
+                let outcome = client.raw().write(acquire(&client, session, &format!("n/{n}"), 0), TIMEOUT).await;
                 assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
             }
             let took = healed.elapsed();

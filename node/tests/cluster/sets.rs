@@ -28,7 +28,7 @@ const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 /// Two names of each shard with this prefix, in the order of names.
 fn names_of_all_shards(client: &Client, prefix: &str) -> Vec<String> {
-    let map = client.map();
+    let map = client.raw().shard_map();
     let mut found: BTreeMap<GroupId, u32> = BTreeMap::new();
     let candidates = (100..).map(|n| format!("{prefix}n{n}"));
     let fits = candidates.filter(|name| {
@@ -56,7 +56,7 @@ fn set_request(session: wardlock_machine::SessionId, names: &[impl AsRef<str>], 
 async fn in_use(client: &Client, prefix: &str) -> usize {
     let prefix = prefix.to_owned();
     let query = Query::List { kind: Kind::Lock, prefix, held: None, session: None, after: None, limit: 100 };
-    match client.read(query, TIMEOUT).await {
+    match client.raw().read(query, TIMEOUT).await {
         Ok(Answer::List(objects)) => objects.len(),
         other => panic!("{other:?}"),
     }
@@ -67,7 +67,7 @@ fn a_set_is_acquired_completely_or_not_at_all() {
     paused(async {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
-        let shards = client.map().groups.len();
+        let shards = client.raw().shard_map().groups.len();
         let (ann, bob) = (client.session("ann").open().await.unwrap(), client.session("bob").open().await.unwrap());
         assert!(shards > 4, "four shards and the placement group");
         let names = names_of_all_shards(&client, "");
@@ -205,7 +205,7 @@ fn a_coordinator_may_die_after_any_message() {
                     sleep(Duration::from_secs(1)).await;
                     drop(held);
                 };
-                let request = dying.acquire_set(set_request(session, &names, TIMEOUT), None);
+                let request = dying.raw().acquire_set(set_request(session, &names, TIMEOUT), None);
                 let (acquired, ()) = tokio::join!(timeout(Duration::from_secs(4), request), release);
                 cluster.network.detach_client(connection);
                 drop(dying);
@@ -254,14 +254,14 @@ fn a_retry_by_key_completes_the_set_of_a_dead_gateway() {
                 let (session, key) = (open_session(client, 600_000).await, Some(u128::from(connection)));
                 let request = || LockSetRequest { lease: None, ..set_request(session, &names, Duration::ZERO) };
                 let dying = mortal(cluster, connection, messages).await;
-                let first = timeout(Duration::from_secs(2), dying.acquire_set(request(), key)).await;
+                let first = timeout(Duration::from_secs(2), dying.raw().acquire_set(request(), key)).await;
                 cluster.network.detach_client(connection);
                 drop(dying);
                 sleep(Duration::from_secs(pause)).await;
-                let retry = client.acquire_set(request(), key).await;
+                let retry = client.raw().acquire_set(request(), key).await;
                 let retry = retry.unwrap_or_else(|error| panic!("after {messages} messages and {pause} s: {error}"));
                 assert_eq!((retry.locks.len(), in_use(client, &prefix).await), (names.len(), names.len()));
-                client.write(Command::CloseSession { session }, TIMEOUT).await.unwrap();
+                client.raw().write(Command::CloseSession { session }, TIMEOUT).await.unwrap();
                 while in_use(client, &prefix).await > 0 {
                     sleep(Duration::from_millis(50)).await;
                 }
@@ -282,17 +282,17 @@ fn a_key_acquires_one_set_only() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
         let (holder, session) = (open_session(&client, 600_000).await, open_session(&client, 600_000).await);
-        client.acquire_set(set_request(holder, &["b", "g"], Duration::ZERO), None).await.unwrap();
+        client.raw().acquire_set(set_request(holder, &["b", "g"], Duration::ZERO), None).await.unwrap();
         let request = || set_request(session, &NAMES, Duration::from_secs(20));
-        let sets = join_all((0..5).map(|_| client.acquire_set(request(), Some(1)))).await;
+        let sets = join_all((0..5).map(|_| client.raw().acquire_set(request(), Some(1)))).await;
         let sets: Vec<AcquiredSet> = sets.into_iter().collect::<Result<_, _>>().unwrap();
         assert!(sets.iter().all(|set| tokens(set) == tokens(&sets[0])), "after the holder's leases have ended");
         for lock in &sets[0].locks {
-            let (request, lock_id) = (client.random_request(), lock.grant.lock_id);
+            let (request, lock_id) = (client.raw().new_request_id(), lock.grant.lock_id);
             let release = Command::Release { request, key: lock.key.clone(), lock_id };
-            assert_eq!(client.write(release, TIMEOUT).await, Ok(Outcome::Released));
+            assert_eq!(client.raw().write(release, TIMEOUT).await, Ok(Outcome::Released));
         }
-        let late = client.acquire_set(request(), Some(1)).await;
+        let late = client.raw().acquire_set(request(), Some(1)).await;
         assert_eq!(late.map(|set| tokens(&set)), Err(AcquireSetError::Refused(Outcome::Expired)));
         assert_eq!(in_use(&client, "").await, 0);
     });
@@ -305,9 +305,9 @@ fn a_retry_by_key_returns_the_same_grants() {
         let client = cluster.client().await;
         let session = open_session(&client, 600_000).await;
         let request = || set_request(session, &NAMES, Duration::ZERO);
-        let first = tokens(&client.acquire_set(request(), Some(7)).await.unwrap());
-        assert_eq!(tokens(&client.acquire_set(request(), Some(7)).await.unwrap()), first);
-        let other = client.acquire_set(request(), Some(8)).await.unwrap_err();
+        let first = tokens(&client.raw().acquire_set(request(), Some(7)).await.unwrap());
+        assert_eq!(tokens(&client.raw().acquire_set(request(), Some(7)).await.unwrap()), first);
+        let other = client.raw().acquire_set(request(), Some(8)).await.unwrap_err();
         let AcquireSetError::Refused(Outcome::Hindered(FailedMember { why: MemberFailure::AlreadyHeld(_), .. })) =
             other
         else {
@@ -317,13 +317,13 @@ fn a_retry_by_key_returns_the_same_grants() {
 
         // Also for a set that had to wait for another holder.
         let (holder, waiter) = (open_session(&client, 600_000).await, open_session(&client, 600_000).await);
-        let held = client.acquire_set(set_request(holder, &["p", "t"], Duration::ZERO), None).await.unwrap();
+        let held = client.raw().acquire_set(set_request(holder, &["p", "t"], Duration::ZERO), None).await.unwrap();
         assert_eq!(held.locks.len(), 2);
         let names = ["m", "n", "o", "p", "q", "r", "s", "t", "u"];
         let request = || set_request(waiter, &names, Duration::from_secs(20));
-        let first = client.acquire_set(request(), Some(9)).await.unwrap();
+        let first = client.raw().acquire_set(request(), Some(9)).await.unwrap();
         assert!(first.waited > Duration::from_secs(4), "it did not wait for the leases: {:?}", first.waited);
-        assert_eq!(tokens(&client.acquire_set(request(), Some(9)).await.unwrap()), tokens(&first));
+        assert_eq!(tokens(&client.raw().acquire_set(request(), Some(9)).await.unwrap()), tokens(&first));
     });
 }
 

@@ -250,9 +250,9 @@ pub fn paused<T>(body: impl Future<Output = T>) -> T {
 }
 
 pub async fn open_session(client: &Client, ttl: u64) -> SessionId {
-    let session = client.new_session_id();
+    let session = client.raw().new_session_id();
     let holder = ClientInfo { client_id: "tester".into(), ttl: Millis(ttl), metadata: Metadata::new() };
-    let outcome = client.write(Command::OpenSession { session, holder }, TIMEOUT).await;
+    let outcome = client.raw().write(Command::OpenSession { session, holder }, TIMEOUT).await;
     assert!(matches!(outcome, Ok(Outcome::Opened { .. })), "{outcome:?}");
     session
 }
@@ -262,7 +262,7 @@ pub fn acquire(client: &Client, session: SessionId, name: &str, wait: u64) -> Co
 }
 
 pub fn lock_request(client: &Client, session: SessionId, name: &str, wait: u64) -> Acquire {
-    Acquire { wait: Millis(wait), ..Acquire::new(session, client.random_request(), key(name)) }
+    Acquire { wait: Millis(wait), ..Acquire::new(session, client.raw().new_request_id(), key(name)) }
 }
 
 pub fn key(name: &str) -> Key {
@@ -270,7 +270,7 @@ pub fn key(name: &str) -> Key {
 }
 
 pub async fn holder_count(client: &Client, name: &str) -> usize {
-    match client.read(Query::Object { key: key(name) }, TIMEOUT).await {
+    match client.raw().read(Query::Object { key: key(name) }, TIMEOUT).await {
         Ok(Answer::Object(object)) => object.map_or(0, |object| object.holders.len()),
         other => panic!("{other:?}"),
     }

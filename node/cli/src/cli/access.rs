@@ -184,7 +184,7 @@ fn test(book: &Rulebook, identity: &str, right: &[String], format: Format) -> Re
 }
 
 async fn whoami(client: &Client, format: Format) -> Result<ExitCode, Failure> {
-    let own = client.introduce(TIMEOUT).await.map_err(Failure::error)?;
+    let own = client.admin().whoami(TIMEOUT).await.map_err(Failure::error)?;
     let text = || match (&own.identity, own.mode) {
         (Some(identity), _) => printable(identity.as_str()),
         (None, AccessMode::Off) => "access control is off, so no identity is checked".to_owned(),

@@ -72,7 +72,7 @@ impl LockModeArgs {
             Mode::Exclusive => lock,
             Mode::Shared => lock.shared(),
             Mode::Semaphore { permits } => lock.permits(permits),
-            Mode::Tree(mode) => lock.tree(mode),
+            Mode::Tree(mode) => lock.hierarchy_mode(mode),
         }
     }
 

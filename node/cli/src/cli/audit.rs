@@ -65,10 +65,10 @@ async fn read(
     positions: &mut BTreeMap<NodeId, Position>,
     wait: Duration,
 ) -> Result<Vec<String>, Failure> {
-    let map = client.map();
+    let map = client.raw().shard_map();
     let pages = map.nodes.keys().map(|node| {
         let from = positions.get(node).map_or(0, |position| position.next);
-        async move { (*node, client.audit(*node, from, wait, TIMEOUT).await) }
+        async move { (*node, client.admin().audit_log(*node, from, wait, TIMEOUT).await) }
     });
     let mut lines = Vec::new();
     for (node, page) in join_all(pages).await {
@@ -85,7 +85,7 @@ async fn read(
                 lines.extend(page.lines);
             }
             Err(error @ wardlock_router::Error::NotAllowed(_)) => return Err(Failure::error(error)),
-            Err(error) if error.is_about_access() => return Err(Failure::error(error)),
+            Err(error) if error.is_access_error() => return Err(Failure::error(error)),
             Err(error) if !position.is_silent => {
                 position.is_silent = true;
                 output::complain(&format!("wardlock: node {node}: {error}\n"));

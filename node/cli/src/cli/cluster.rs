@@ -67,7 +67,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
         ClusterCommand::Show => show(&Cluster::read(&connect.await?).await.map_err(Failure::error)?, output),
         ClusterCommand::Nodes => {
             let client = connect.await?;
-            let (cluster, progress) = tokio::join!(Cluster::read(&client), client.progress(STATUS));
+            let (cluster, progress) = tokio::join!(Cluster::read(&client), client.admin().membership(STATUS));
             nodes(&cluster.map_err(Failure::error)?, progress.ok().as_ref(), output)
         }
         ClusterCommand::Shards => shards(&Cluster::read(&connect.await?).await.map_err(Failure::error)?, output),
@@ -76,7 +76,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
         ClusterCommand::Recover(args) => recover::run(&args, output).await,
         ClusterCommand::Transfer(Transfer { shard, to }) => {
             let client = connect.await?;
-            let map = client.map();
+            let map = client.raw().shard_map();
             let group =
                 map.groups.get(&shard).ok_or_else(|| Failure::error(format!("shard {shard} does not exist")))?;
             let replicas: Vec<NodeId> = group.replicas.iter().map(|replica| replica.node).collect();
@@ -86,7 +86,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
                     "node {to} has no replica of shard {shard}; the replicas are on nodes {on}"
                 )));
             }
-            client.transfer(shard, to, TIMEOUT).await.map_err(Failure::error)?;
+            client.admin().transfer_leadership(shard, to, TIMEOUT).await.map_err(Failure::error)?;
             let text = || format!("asked node {to} to lead shard {shard}");
             output::show(output, || json!({ "success": true }), text)
         }

@@ -111,7 +111,7 @@ async fn admin_socket(dir: &str) -> Result<Client, Failure> {
              must be the user that it runs as"
         ))
     })?;
-    let client = Client::over(Arc::new(console), [dir]);
+    let client = Client::with_dialer(Arc::new(console), [dir]);
     client.ready(TIMEOUT).await.map_err(Failure::error)?;
     Ok(client)
 }

@@ -70,13 +70,13 @@ pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
 }
 
 async fn look(client: &Client) -> Result<Observations, Failure> {
-    let (survey, progress) = tokio::join!(Survey::read(client), client.progress(STATUS));
+    let (survey, progress) = tokio::join!(Survey::read(client), client.admin().membership(STATUS));
     let survey = survey.map_err(Failure::error)?;
     let earlier = survey.looks().filter(|(_, look)| look.health().is_none());
-    let clients = join_all(earlier.map(|(node, _)| client.clients(node, STATUS))).await;
+    let clients = join_all(earlier.map(|(node, _)| client.admin().connected_clients(node, STATUS))).await;
     let clients = clients.into_iter().flatten().flatten().collect();
     let (tight, crowded) = if survey.is_led() {
-        let (tight, crowded) = tokio::join!(client.sessions_near_expiry(CHECKED, TIMEOUT), crowded(client));
+        let (tight, crowded) = tokio::join!(client.admin().sessions_near_expiry(CHECKED, TIMEOUT), crowded(client));
         (tight.map_err(|error| error.to_string()), crowded.map_err(|error| error.to_string()))
     } else {
         // These calls would only wait for their timeout.
@@ -88,7 +88,7 @@ async fn look(client: &Client) -> Result<Observations, Failure> {
 }
 
 async fn crowded(client: &Client) -> Result<Vec<Object>, Error> {
-    let hottest = client.hottest(Heat::Waiters, CHECKED, TIMEOUT).await?;
+    let hottest = client.admin().hot_locks(Heat::Waiters, CHECKED, TIMEOUT).await?;
     let crowded = hottest.locks.into_iter().filter(|lock| lock.waiters >= MANY);
     let held = crowded.map(|lock| client.object(Key::lock(lock.name), TIMEOUT));
     join_all(held).await.into_iter().filter_map(Result::transpose).collect()

@@ -188,7 +188,7 @@ async fn campaign(args: Campaign, server: &Server) -> Result<ExitCode, Failure> 
     let not_elected = |error| refusals::not_acquired(&subject, error);
     let campaign = async { hold::queue(&client, std::slice::from_ref(&key), campaign).await.map_err(not_elected) };
     let leadership = hold::acquire(&session, &mut signals, campaign).await?;
-    let printed = print_leader(server.output, Some(&Leads::of(leadership.grant(), Revision::default())));
+    let printed = print_leader(server.output, Some(&Leads::from_grant(leadership.grant(), Revision::default())));
     let reason = || session.refusal().map(|refusal| format!(": {refusal}")).unwrap_or_default();
     let lost = || Some(Failure::new(Code::Lost, format!("{subject} was lost{}", reason())));
     let failure = match reader::read_or_not(printed) {
@@ -232,9 +232,9 @@ async fn proclaim(args: Proclaim, server: &Server) -> Result<ExitCode, Failure> 
                 .lock_id
         }
     };
-    let command = Command::Proclaim { request: client.random_request(), key, lock_id, value: args.value };
-    match client.write(command, TIMEOUT).await.map_err(Failure::error)? {
-        Outcome::Renewed(grant) => print_leader(server.output, Some(&Leads::of(&grant, Revision::default()))),
+    let command = Command::Proclaim { request: client.raw().new_request_id(), key, lock_id, value: args.value };
+    match client.raw().write(command, TIMEOUT).await.map_err(Failure::error)? {
+        Outcome::Renewed(grant) => print_leader(server.output, Some(&Leads::from_grant(&grant, Revision::default()))),
         outcome => Err(refusals::refused(&subject, outcome)),
     }?;
     Ok(ExitCode::SUCCESS)
@@ -246,7 +246,7 @@ async fn observe(args: Observe, server: &Server) -> Result<ExitCode, Failure> {
     loop {
         match watch.next().await {
             Ok(leader) => print_leader(server.output, leader.as_ref())?,
-            Err(e) if e.is_about_access() => return Err(Failure::error(e)),
+            Err(e) if e.is_access_error() => return Err(Failure::error(e)),
             Err(e) => {
                 output::complain(&format!("wardlock: {e}; retrying\n"));
                 tokio::time::sleep(Duration::from_secs(1)).await;

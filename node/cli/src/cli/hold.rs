@@ -149,9 +149,9 @@ pub(super) async fn open_unattended(
     ttl: Duration,
     metadata: Metadata,
 ) -> Result<SessionId, Failure> {
-    let session = client.new_session_id();
+    let session = client.raw().new_session_id();
     let holder = ClientInfo { client_id, ttl: millis(ttl), metadata };
-    match client.write(Command::OpenSession { session, holder }, TIMEOUT).await.map_err(Failure::error)? {
+    match client.raw().write(Command::OpenSession { session, holder }, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Opened { .. } => Ok(session),
         outcome => Err(refused_session(session, outcome)),
     }
@@ -160,7 +160,7 @@ pub(super) async fn open_unattended(
 /// Closes such a session when it is not needed after all.
 pub(super) async fn close_unattended(client: &Client, session: SessionId) {
     // If this fails, its TTL ends it.
-    let _ = client.finish(Command::CloseSession { session }, TIMEOUT).await;
+    let _ = client.raw().finish(Command::CloseSession { session }, TIMEOUT).await;
 }
 
 /// Keeps such a session alive until `work` is done.
@@ -180,14 +180,14 @@ pub(super) async fn keep_alive_during<T>(
             () = tokio::time::sleep(ttl / 3) => {
                 let kept = tokio::select! {
                     done = &mut work => return done.map_err(Failure::error),
-                    kept = client.keep_alive(session, ttl) => kept,
+                    kept = client.raw().keep_alive(session, ttl) => kept,
                 };
                 // Without an answer `work` fails soon, too.
                 match kept {
                     Ok(KeptAlive::Ended | KeptAlive::Unknown) => {
                         return Err(Failure::new(Code::Lost, format!("session {session} ended while waiting")));
                     }
-                    Err(refusal) if refusal.is_about_access() => return Err(Failure::error(refusal)),
+                    Err(refusal) if refusal.is_access_error() => return Err(Failure::error(refusal)),
                     _ => {}
                 }
             }

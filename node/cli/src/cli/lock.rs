@@ -190,12 +190,12 @@ async fn renew(client: &Client, args: Renew, output: Format) -> Result<ExitCode,
     let key = Key::lock(args.grant.name);
     let subject = subject(&key);
     let command = Command::Renew {
-        request: client.random_request(),
+        request: client.raw().new_request_id(),
         key,
         lock_id: args.grant.lock_id,
         lease: args.lease.map(remote::millis),
     };
-    match client.write(command, TIMEOUT).await.map_err(Failure::error)? {
+    match client.raw().write(command, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Renewed(grant) => {
             let until = grant.expires.map_or_else(|| "its session ends".to_owned(), view::time);
             output::show(output, || view::grant(&grant), || format!("held until {until}"))
@@ -235,7 +235,7 @@ async fn list(client: &Client, args: Ls, output: Format) -> Result<ExitCode, Fai
 }
 
 async fn deadlocks(client: &Client, output: Format) -> Result<ExitCode, Failure> {
-    let (found, waits) = client.deadlocks(TIMEOUT).await.map_err(Failure::error)?;
+    let (found, waits) = client.admin().deadlocks(TIMEOUT).await.map_err(Failure::error)?;
     let text = || {
         let mut table = output::Table::new(["VICTIM", "WAITS FOR", "AGE", "LENGTH", "CYCLE"]);
         for deadlock in &found {
@@ -261,7 +261,7 @@ async fn break_lock(client: &Client, args: Break, output: Format) -> Result<Exit
     let holders = |grants: &[Grant]| {
         output::printable(&grants.iter().map(|grant| grant.holder.as_str()).collect::<Vec<_>>().join(", "))
     };
-    match client.write(command, TIMEOUT).await.map_err(Failure::error)? {
+    match client.raw().write(command, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Broken(grants) if grants.is_empty() => Err(Failure::error(format!("{subject} is not held"))),
         Outcome::Broken(grants) => {
             let broken = || grants.iter().map(documents::holder).collect::<Vec<Value>>();

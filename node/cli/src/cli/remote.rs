@@ -34,8 +34,8 @@ pub(super) async fn object(client: &Client, key: Key) -> Result<Option<Object>, 
 /// [`Code::Lost`](crate::common::failure::Code::Lost) if it has ended before.
 pub(super) async fn release(client: &Client, key: Key, lock_id: LockId, output: Format) -> Result<ExitCode, Failure> {
     let subject = subject(&key);
-    let command = Command::Release { request: client.random_request(), key, lock_id };
-    match client.write(command, TIMEOUT).await.map_err(Failure::error)? {
+    let command = Command::Release { request: client.raw().new_request_id(), key, lock_id };
+    match client.raw().write(command, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Released => output::show(output, || json!({ "success": true }), || "released".to_owned()),
         outcome => Err(refused(&subject, outcome)),
     }

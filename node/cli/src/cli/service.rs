@@ -194,11 +194,11 @@ async fn deregister(args: Deregister, server: &Server) -> Result<ExitCode, Failu
     let subject = format!("instance \"{}\" of service \"{}\"", args.id, args.name);
     let (key, instance) = (Key::service(args.name), args.id);
     let command = Command::Deregister { request: random::any(), key, instance, session: None };
-    match client.write(command, TIMEOUT).await.map_err(Failure::error)? {
+    match client.raw().write(command, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Deregistered(Deregistered { revision, private }) => {
             if let Some(session) = private {
                 // If this fails, the session ends by itself.
-                let _ = client.write(Command::CloseSession { session }, TIMEOUT).await;
+                let _ = client.raw().write(Command::CloseSession { session }, TIMEOUT).await;
             }
             let document = || json!({ "success": true, "revision": revision.0 });
             output::show(server.output, document, || "deregistered".to_owned())
@@ -219,7 +219,7 @@ async fn watch(args: Watch, server: &Server) -> Result<ExitCode, Failure> {
     loop {
         match watch.next().await {
             Ok(endpoints) => print_endpoints(server.output, &name, &endpoints)?,
-            Err(WatchError::Cluster(error)) if !error.is_about_access() => {
+            Err(WatchError::Cluster(error)) if !error.is_access_error() => {
                 output::complain(&format!("wardlock: {error}; retrying\n"));
                 tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             }

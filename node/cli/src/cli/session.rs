@@ -130,7 +130,7 @@ pub(super) async fn run(args: SessionArgs) -> Result<ExitCode, Failure> {
         SessionCommand::Ls(ls) => list(&client, &ls, output).await,
         SessionCommand::Show(which) => show(&client, which.session, output).await,
         SessionCommand::Keepalive(which) => {
-            match client.keep_alive(which.session, TIMEOUT).await.map_err(Failure::error)? {
+            match client.raw().keep_alive(which.session, TIMEOUT).await.map_err(Failure::error)? {
                 KeptAlive::Alive => done(output, "extended by its TTL"),
                 KeptAlive::Ended => Err(refused_session(which.session, Outcome::Ended)),
                 KeptAlive::Unknown => Err(refused_session(which.session, Outcome::UnknownSession)),
@@ -138,7 +138,7 @@ pub(super) async fn run(args: SessionArgs) -> Result<ExitCode, Failure> {
         }
         SessionCommand::Close(which) => {
             let close = Command::CloseSession { session: which.session };
-            match client.write(close, TIMEOUT).await.map_err(Failure::error)? {
+            match client.raw().write(close, TIMEOUT).await.map_err(Failure::error)? {
                 Outcome::Done | Outcome::Closing => done(output, "closed; its locks are being released"),
                 outcome => Err(refused_session(which.session, outcome)),
             }
@@ -152,7 +152,7 @@ fn done(output: Format, text: &str) -> Result<ExitCode, Failure> {
 
 /// Lists sessions with their longest silence, in relation to their TTL.
 async fn near_expiry(client: &Client, limit: u32, output: Format) -> Result<ExitCode, Failure> {
-    let found: Vec<Tight> = client.sessions_near_expiry(limit, TIMEOUT).await.map_err(Failure::error)?;
+    let found: Vec<Tight> = client.admin().sessions_near_expiry(limit, TIMEOUT).await.map_err(Failure::error)?;
     let document = || {
         let sessions: Vec<Value> = found.iter().map(|tight| documents::session(&tight.session, tight.pulse)).collect();
         json!({ "sessions": sessions })
@@ -179,7 +179,7 @@ async fn list(client: &Client, ls: &Ls, output: Format) -> Result<ExitCode, Fail
     if ls.near_expiry {
         return near_expiry(client, ls.limit, output).await;
     }
-    let sessions = client.sessions(ls.after, ls.limit, TIMEOUT).await.map_err(Failure::error)?;
+    let sessions = client.admin().sessions(ls.after, ls.limit, TIMEOUT).await.map_err(Failure::error)?;
     let document = || {
         let all: Vec<Value> = sessions.iter().map(|view| documents::session(view, Pulse::default())).collect();
         json!({ "sessions": all })
@@ -207,7 +207,7 @@ async fn list(client: &Client, ls: &Ls, output: Format) -> Result<ExitCode, Fail
 }
 
 async fn show(client: &Client, session: SessionId, output: Format) -> Result<ExitCode, Failure> {
-    match client.session_view(session, TIMEOUT).await.map_err(Failure::error)? {
+    match client.raw().session_view(session, TIMEOUT).await.map_err(Failure::error)? {
         (Answer::Session(Ok(session)), pulse) => {
             let last = pulse.last.map_or_else(|| "none since the last leader change".to_owned(), view::time);
             let mut table = Table::new(["FIELD", "VALUE"]);

@@ -120,7 +120,7 @@ pub(super) async fn run(args: TxnArgs) -> Result<ExitCode, Failure> {
     };
     let client = args.server.connect().await?;
     let request = args.request.unwrap_or_else(wardlock_router::random::any);
-    let committed = client.transact(txn.clone(), Some(request), TIMEOUT).await.map_err(|error| match error {
+    let committed = client.raw().transact(txn.clone(), Some(request), TIMEOUT).await.map_err(|error| match error {
         TxnError::Call(Error::OutcomeUnknown) => Failure::error(format!(
             "outcome unknown: the transaction may have been applied; retry with --request {request:032x} to find out"
         )),

@@ -149,7 +149,7 @@ pub(super) async fn run(args: WebhookArgs) -> Result<ExitCode, Failure> {
             };
             let found = found.ok_or_else(|| missing(&show.id))?;
             // The command works without this answer, too.
-            let outstanding = client.outstanding(&found.name, STATUS_TIMEOUT).await.ok().flatten();
+            let outstanding = client.admin().webhook_backlog(&found.name, STATUS_TIMEOUT).await.ok().flatten();
             let text = || {
                 let text = table(std::slice::from_ref(&found)).lines();
                 match outstanding.as_ref().filter(|outstanding| outstanding.events > 0) {
@@ -175,12 +175,12 @@ fn missing(id: &Name) -> Failure {
 }
 
 async fn read(client: &Client, query: Query) -> Result<Answer, Failure> {
-    client.read(query, TIMEOUT).await.map_err(Failure::error)
+    client.raw().read(query, TIMEOUT).await.map_err(Failure::error)
 }
 
 /// Applies a change, and returns how many dead letters it affected.
 async fn change(client: &Client, id: &Name, command: Command) -> Result<u32, Failure> {
-    match client.write(command, TIMEOUT).await.map_err(Failure::error)? {
+    match client.raw().write(command, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::HookChanged { letters, .. } => Ok(letters),
         Outcome::NoHook => Err(missing(id)),
         outcome => Err(refused(&format!("webhook \"{id}\""), outcome)),
@@ -213,7 +213,7 @@ async fn make(client: &Client, add: Add, output: Format) -> Result<ExitCode, Fai
 }
 
 async fn list(client: &Client, ls: &Ls, output: Format) -> Result<ExitCode, Failure> {
-    let found = client.hooks(ls.after.as_deref(), ls.limit, TIMEOUT).await.map_err(Failure::error)?;
+    let found = client.admin().webhooks(ls.after.as_deref(), ls.limit, TIMEOUT).await.map_err(Failure::error)?;
     let document = || json!({ "webhooks": found.iter().map(documents::webhook).collect::<Vec<Value>>() });
     let shown = output::show(output, document, || table(&found).lines())?;
     if output == Format::Json {

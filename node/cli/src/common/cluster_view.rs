@@ -12,7 +12,7 @@ pub(crate) const STATUS: Duration = Duration::from_secs(2);
 
 /// Returns the first refusal by access control. A node that refuses the caller must not pass for a silent one.
 pub(crate) fn check_access<'a>(mut errors: impl Iterator<Item = &'a Error>) -> Result<(), Error> {
-    errors.find(|error| error.is_about_access()).cloned().map_or(Ok(()), Err)
+    errors.find(|error| error.is_access_error()).cloned().map_or(Ok(()), Err)
 }
 
 /// The state of one replica.
@@ -63,8 +63,8 @@ pub struct Cluster {
 impl Cluster {
     /// Asks all nodes for their status at the same time. Fails only if the caller may not see it.
     pub async fn read(client: &Client) -> Result<Cluster, Error> {
-        let map = client.map();
-        let ask = |node: NodeId| async move { (node, client.status(node, STATUS).await) };
+        let map = client.raw().shard_map();
+        let ask = |node: NodeId| async move { (node, client.admin().node_status(node, STATUS).await) };
         let reported = join_all(map.nodes.keys().copied().map(ask)).await;
         check_access(reported.iter().filter_map(|(_, status)| status.as_ref().err()))?;
         let reported = reported.into_iter().filter_map(|(node, status)| Some((node, status.ok()?))).collect();

@@ -52,9 +52,9 @@ pub async fn run(
     stop: CancellationToken,
 ) -> Result<(), Failure> {
     let known = client.clone();
-    let ready = move || match known.map().shards().next() {
+    let ready = move || match known.raw().shard_map().shards().next() {
         None => Err("the shard map has not arrived yet".to_owned()),
-        Some(_) => known.reached().map_err(|error| error.to_string()),
+        Some(_) => known.raw().connectivity().map_err(|error| error.to_string()),
     };
     let exporter = metrics::install();
     let metrics = Arc::new(|| exporter.render());

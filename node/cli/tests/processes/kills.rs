@@ -174,7 +174,7 @@ async fn contend(contender: usize, client: Client, shared: &[Turnstile; SHARED],
 /// Retries with the same request id until there is an answer.
 async fn insist(client: &Client, command: Command) -> Outcome {
     loop {
-        match client.write(command.clone(), Duration::from_secs(5)).await {
+        match client.raw().write(command.clone(), Duration::from_secs(5)).await {
             Ok(outcome) => return outcome,
             Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
         }
@@ -190,7 +190,7 @@ async fn work(
     answered: &AtomicU64,
     idle: &AtomicU64,
 ) {
-    let session = client.new_session_id();
+    let session = client.raw().new_session_id();
     let holder = ClientInfo { client_id: format!("worker-{worker}"), ttl: TTL, metadata: Metadata::new() };
     let opened = insist(&client, Command::OpenSession { session, holder }).await;
     assert!(matches!(opened, Outcome::Opened { .. }), "{opened:?}");
@@ -211,7 +211,7 @@ async fn work(
         let told = match told.held {
             None => acquire(&client, session, &key, told).await,
             Some(lock_id) => {
-                let request = client.random_request();
+                let request = client.raw().new_request_id();
                 let outcome = insist(&client, Command::Release { request, key: key.clone(), lock_id }).await;
                 assert_eq!(outcome, Outcome::Released, "{key:?} was granted as {lock_id} and never released");
                 Told { held: None, ..told }
@@ -225,7 +225,7 @@ async fn work(
 async fn acquire(client: &Client, session: SessionId, key: &Key, told: Told) -> Told {
     let command = Command::Acquire(Acquire {
         value: matches!(key.kind, wardlock_machine::Kind::Election).then(|| "candidate".to_owned()),
-        ..Acquire::new(session, client.random_request(), key.clone())
+        ..Acquire::new(session, client.raw().new_request_id(), key.clone())
     });
     match insist(client, command).await {
         Outcome::Granted(grant) => {
@@ -242,7 +242,7 @@ async fn compare(client: &Client, record: &Record) {
     for (key, told) in record {
         let query = Query::Object { key: key.clone() };
         let answer = loop {
-            match client.read(query.clone(), Duration::from_secs(5)).await {
+            match client.raw().read(query.clone(), Duration::from_secs(5)).await {
                 Ok(answer) => break answer,
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }

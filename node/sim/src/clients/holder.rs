@@ -41,7 +41,7 @@ pub(super) async fn hold(ctx: &mut ClientContext, session: &Session, clock: &Arc
         Mode::Exclusive => lock,
         Mode::Shared => lock.shared(),
         Mode::Semaphore { permits } => lock.permits(permits),
-        Mode::Tree(mode) => lock.tree(mode),
+        Mode::Tree(mode) => lock.hierarchy_mode(mode),
     };
     if let Some(lease) = lease {
         lock = lock.lease(lease);

@@ -81,7 +81,7 @@ pub async fn read_on(mut ctx: ClientContext) {
 
 /// Reads a name from a random node, whether it leads or not.
 async fn read_at(ctx: &mut ClientContext, client: &Client, own: &dyn Transport, name: &str) {
-    let map = client.map();
+    let map = client.raw().shard_map();
     let nodes: Vec<NodeId> = map.nodes.keys().copied().collect();
     let owner = map.owner(hash_name(&map.hash_key, name));
     let (Some(node), Some(group)) = (nodes.choose(&mut ctx.random), owner) else { return };

@@ -26,7 +26,7 @@ pub async fn read(mut ctx: ClientContext) {
         let op = ctx.run_log.op();
         ctx.run_log.record(Event::StaleBegan { op, path: path.clone(), max_age });
         let query = Query::Config { key, version: None };
-        let read = client.read_stale(query, max_age.map(Duration::from_millis), timeout).await;
+        let read = client.raw().read_stale(query, max_age.map(Duration::from_millis), timeout).await;
         ctx.run_log.record(match read {
             Ok((Answer::Config(found), age)) => {
                 let found = found.filter(|found| !found.deleted);

@@ -61,11 +61,11 @@ fn no_byte_of_an_answer_to_others_has_a_secret_name() {
         {
             assert_eq!(a.status(call).await, 403, "{call}");
         }
-        for (shard, ..) in client.map().shards() {
-            assert_eq!(client.waits(shard, TIMEOUT).await, Ok(Vec::new()));
+        for (shard, ..) in client.raw().shard_map().shards() {
+            assert_eq!(client.admin().shard_waiters(shard, TIMEOUT).await, Ok(Vec::new()));
         }
         let wrong_kind = Query::Tree { key: Key::config(name("open/")) };
-        assert!(!format!("{:?}", client.read(wrong_kind, TIMEOUT).await).contains("secret"));
+        assert!(!format!("{:?}", client.raw().read(wrong_kind, TIMEOUT).await).contains("secret"));
 
         let own = client.session("a").ttl(Duration::from_secs(600)).serial().open().await.unwrap();
         let blocked = own.lock("{t}/x/y").hierarchy().try_acquire().await.unwrap_err();

@@ -23,7 +23,7 @@ fn an_identity_that_cannot_be_checked_is_refused() {
         let credentials = proofs.into_iter().chain(claims).map(Credential::of);
         for credential in credentials.chain(["", "wlt_", &forged, "a.b.c", &"x".repeat(20_000)].map(bearer)) {
             // The router itself may read this lock.
-            let read = router.acting_for(credential.clone()).object(key("a/x"), TIMEOUT).await;
+            let read = router.raw().on_behalf_of(credential.clone()).object(key("a/x"), TIMEOUT).await;
             assert!(matches!(read, Err(Error::Unauthenticated(_))), "{credential:?}: {read:?}");
         }
         let gateway = Http::over(router);
@@ -50,18 +50,19 @@ fn a_router_vouches_for_certificates_but_not_for_breaks() {
     paused(async {
         let guarded = Guarded::on(&format!("{TEAMS}{ROUTERS}")).await;
         let (router, sidecar) = (guarded.client("router").await, guarded.client("sidecar").await);
-        let through = |router: &Client, identity| router.acting_for(Credential::of(Proof::Certificate(name(identity))));
+        let through =
+            |router: &Client, identity| router.raw().on_behalf_of(Credential::of(Proof::Certificate(name(identity))));
         let (session, _) = hold(&through(&router, "a"), "a/x").await;
         assert_denied(through(&router, "a").object(key("b/x"), TIMEOUT).await);
-        let direct = guarded.client("a").await.keep_alive(session, TIMEOUT).await;
+        let direct = guarded.client("a").await.raw().keep_alive(session, TIMEOUT).await;
         assert_eq!(direct, Ok(wardlock_wire::KeptAlive::Alive), "the session is the caller's, not the router's");
 
         let breaking = || Command::Break { key: key("a/x"), reason: "stuck".into() };
-        assert_denied(through(&router, "admin").write(breaking(), TIMEOUT).await);
-        assert_denied(through(&router, "admin").policy(TIMEOUT).await);
-        assert_denied(through(&sidecar, "admin").write(breaking(), TIMEOUT).await);
-        sidecar.refresh().await.unwrap();
-        assert_eq!(through(&sidecar, "admin").introduce(TIMEOUT).await.unwrap().identity, Some(name("sidecar")));
+        assert_denied(through(&router, "admin").raw().write(breaking(), TIMEOUT).await);
+        assert_denied(through(&router, "admin").admin().policy(TIMEOUT).await);
+        assert_denied(through(&sidecar, "admin").raw().write(breaking(), TIMEOUT).await);
+        sidecar.raw().refresh_map().await.unwrap();
+        assert_eq!(through(&sidecar, "admin").admin().whoami(TIMEOUT).await.unwrap().identity, Some(name("sidecar")));
     });
 }
 
@@ -95,7 +96,7 @@ fn a_jwt_counts_until_it_ends_or_its_key_is_withdrawn() {
                 |key: &Ed25519KeyPair| json!({"kty": "OKP", "crv": "Ed25519", "x": text(key.public_key().as_ref())});
             let key_sets =
                 [("keys".to_owned(), json!({"keys": Value::from_iter(keys.iter().map(jwk))}).to_string())].into();
-            let after = guarded.admin.policy(TIMEOUT).await.unwrap().policy.version;
+            let after = guarded.admin.admin().policy(TIMEOUT).await.unwrap().policy.version;
             guarded.edit(Edit::Apply { rules: RulesFile { text: format!("{ADMIN}{rules}"), key_sets }, after }).await;
         };
         let (gateway, now) = (Http::over(guarded.client("admin").await), guarded.cluster.clock.wall().0 / 1_000);
@@ -121,7 +122,7 @@ fn a_caller_without_a_certificate_gains_nothing_by_a_mode_that_refuses_nobody() 
         let guarded = Guarded::on(TEAMS).await;
         let (router, (token, _)) = (guarded.client("router").await, guarded.token("a", 600).await);
         let stranger = |token: &str| {
-            router.acting_for(Credential { bearer: Some(Secret::new(token)), ..Credential::of(Proof::Nothing) })
+            router.raw().on_behalf_of(Credential { bearer: Some(Secret::new(token)), ..Credential::of(Proof::Nothing) })
         };
         guarded.set_mode(AccessMode::Observe).await;
         assert_eq!(stranger(&token).object(key("a/x"), TIMEOUT).await, Ok(None));

@@ -91,9 +91,14 @@ fn a_lock_id_made_of_ones_own_session_and_anothers_token_ends_nothing() {
             for lock_id in
                 [LockId::new(own, token, &key(lock)), LockId { session: own, ..theirs.lock_id }, theirs.lock_id]
             {
-                let _ =
-                    b.write(Command::Release { request: b.random_request(), key: key(lock), lock_id }, TIMEOUT).await;
-                let _ = b.write(Command::BreakGrant { key: key(lock), lock_id, reason: String::new() }, TIMEOUT).await;
+                let _ = b
+                    .raw()
+                    .write(Command::Release { request: b.raw().new_request_id(), key: key(lock), lock_id }, TIMEOUT)
+                    .await;
+                let _ = b
+                    .raw()
+                    .write(Command::BreakGrant { key: key(lock), lock_id, reason: String::new() }, TIMEOUT)
+                    .await;
             }
         }
         assert_eq!(holder_count(&a, "a/{x}").await, 1);
@@ -109,20 +114,24 @@ fn owners_outlive_their_leaders_and_older_sessions_obey_every_caller_with_the_ru
         guarded.apply(TEAMS).await;
         guarded.set_mode(AccessMode::Observe).await;
         let (owned, _) = hold(&a, "both/owned").await;
-        assert_eq!(b.keep_alive(owned, TIMEOUT).await, Ok(KeptAlive::Alive), "an observing cluster refuses nothing");
+        assert_eq!(
+            b.raw().keep_alive(owned, TIMEOUT).await,
+            Ok(KeptAlive::Alive),
+            "an observing cluster refuses nothing"
+        );
         guarded.set_mode(AccessMode::On).await;
         for node in (1..=3).map(wardlock_placement::NodeId) {
             guarded.cluster.stop_node(node).await;
             guarded.cluster.start_node(node).await;
             sleep(Duration::from_secs(3)).await;
         }
-        assert_eq!(b.keep_alive(owned, TIMEOUT).await, Ok(KeptAlive::Unknown));
-        assert_eq!(a.keep_alive(owned, TIMEOUT).await, Ok(KeptAlive::Alive));
-        assert_denied(none.keep_alive(older, TIMEOUT).await);
+        assert_eq!(b.raw().keep_alive(owned, TIMEOUT).await, Ok(KeptAlive::Unknown));
+        assert_eq!(a.raw().keep_alive(owned, TIMEOUT).await, Ok(KeptAlive::Alive));
+        assert_denied(none.raw().keep_alive(older, TIMEOUT).await);
         let release =
-            || Command::Release { request: b.random_request(), key: key("both/older"), lock_id: grant.lock_id };
-        assert_denied(none.write(release(), TIMEOUT).await);
-        assert_eq!(b.write(release(), TIMEOUT).await, Ok(Outcome::Released));
+            || Command::Release { request: b.raw().new_request_id(), key: key("both/older"), lock_id: grant.lock_id };
+        assert_denied(none.raw().write(release(), TIMEOUT).await);
+        assert_eq!(b.raw().write(release(), TIMEOUT).await, Ok(Outcome::Released));
     });
 }
 
@@ -187,12 +196,12 @@ fn a_conflict_does_not_tell_the_id_of_anothers_transaction() {
             Command::BeginTxn(BeginTxn { request: id.0, others: Vec::new(), bytes: 0, prepare })
         };
         let older = TxnId::new(WallMs(1), 77);
-        assert!(matches!(a.write(begin(older), TIMEOUT).await, Ok(Outcome::Prepared(_))));
-        let told = b.write(begin(TxnId::new(WallMs(2), 5)), TIMEOUT).await;
+        assert!(matches!(a.raw().write(begin(older), TIMEOUT).await, Ok(Outcome::Prepared(_))));
+        let told = b.raw().write(begin(TxnId::new(WallMs(2), 5)), TIMEOUT).await;
         assert_eq!(told, Ok(Outcome::Conflict(older.age_only())));
 
         let began = tokio::time::Instant::now();
-        let ended = b.read(Query::TxnEnded { key: path.clone(), id: older.age_only() }, TIMEOUT).await;
+        let ended = b.raw().read(Query::TxnEnded { key: path.clone(), id: older.age_only() }, TIMEOUT).await;
         assert!(ended == Ok(Answer::TxnEnded(true)) && began.elapsed() > Duration::from_secs(1), "it waits: {ended:?}");
     });
 }

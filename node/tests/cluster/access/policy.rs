@@ -51,11 +51,11 @@ fn a_node_without_a_confirmation_serves_reads_and_no_operator() {
 
         guarded.edit(Edit::Revoke(name("a"))).await;
         sleep(Duration::from_secs(5)).await;
-        assert_eq!(guarded.admin.policy(TIMEOUT).await.unwrap().unconfirmed, [cut_off]);
+        assert_eq!(guarded.admin.admin().policy(TIMEOUT).await.unwrap().unconfirmed, [cut_off]);
         assert!(ask(cluster, cut_off, "a").await.is_err(), "the third node has passed the policy on");
         cluster.network.heal();
         sleep(Duration::from_secs(3)).await;
-        assert_eq!(guarded.admin.policy(TIMEOUT).await.unwrap().unconfirmed, []);
+        assert_eq!(guarded.admin.admin().policy(TIMEOUT).await.unwrap().unconfirmed, []);
     });
 }
 
@@ -63,7 +63,7 @@ fn a_node_without_a_confirmation_serves_reads_and_no_operator() {
 fn all_nodes_have_a_change_within_a_second_and_a_new_node_before_it_serves() {
     paused(async {
         let mut guarded = Guarded::on(TEAMS).await;
-        assert_eq!(guarded.admin.policy(TIMEOUT).await.unwrap().unconfirmed, []);
+        assert_eq!(guarded.admin.admin().policy(TIMEOUT).await.unwrap().unconfirmed, []);
         let new = NodeId(4);
         guarded.cluster.start_node(new).await;
         for _ in 0..2_000 {
@@ -73,7 +73,7 @@ fn all_nodes_have_a_change_within_a_second_and_a_new_node_before_it_serves() {
         assert!(matches!(ask(&guarded.cluster, new, "none").await, Err(CallError::Refused(Refusal::Denied(_)))));
         guarded.apply("").await;
         assert!(guarded.cluster.hosts.values().all(|(host, _)| host.gate().version() == 3));
-        assert_eq!(guarded.admin.policy(TIMEOUT).await.unwrap().unconfirmed, []);
+        assert_eq!(guarded.admin.admin().policy(TIMEOUT).await.unwrap().unconfirmed, []);
     });
 }
 
@@ -84,9 +84,9 @@ fn the_first_policy_needs_all_nodes_and_raises_the_level() {
         let observe = || Edit::SetMode { mode: AccessMode::Observe, trial: None };
         guarded.cluster.stop_node(NodeId(3)).await;
         sleep(Duration::from_secs(5)).await;
-        let declined = guarded.admin.edit_policy(observe(), TIMEOUT).await.unwrap_err().to_string();
+        let declined = guarded.admin.admin().edit_policy(observe(), TIMEOUT).await.unwrap_err().to_string();
         assert!(declined.contains("node 3 is silent"), "{declined}");
-        assert_eq!(guarded.admin.map().roster.level, Level::UPGRADED);
+        assert_eq!(guarded.admin.raw().shard_map().roster.level, Level::UPGRADED);
         guarded.cluster.start_node(NodeId(3)).await;
         sleep(Duration::from_secs(5)).await;
 
@@ -101,7 +101,7 @@ fn the_first_policy_needs_all_nodes_and_raises_the_level() {
         });
         guarded.edit(observe()).await;
         load.await.unwrap();
-        assert_eq!(guarded.admin.map().roster.level, Level::ACCESS);
+        assert_eq!(guarded.admin.raw().shard_map().roster.level, Level::ACCESS);
     });
 }
 
@@ -111,7 +111,7 @@ fn a_trial_ends_by_itself_and_no_change_locks_its_editor_out() {
         let guarded = Guarded::off().await;
         let on = |trial| Edit::SetMode { mode: AccessMode::On, trial };
         let is_declined = async |edit| {
-            let declined = guarded.admin.edit_policy(edit, TIMEOUT).await;
+            let declined = guarded.admin.admin().edit_policy(edit, TIMEOUT).await;
             matches!(declined, Err(OrderError::Declined(why)) if why.contains("lock you out"))
         };
         assert!(is_declined(on(None)).await);
@@ -123,16 +123,18 @@ fn a_trial_ends_by_itself_and_no_change_locks_its_editor_out() {
         );
         let none = guarded.client("none").await;
         assert_denied(none.object(key("a/x"), TIMEOUT).await);
-        assert!(matches!(none.edit_policy(on(None), TIMEOUT).await, Err(OrderError::Call(Error::Denied(_)))));
+        assert!(matches!(none.admin().edit_policy(on(None), TIMEOUT).await, Err(OrderError::Call(Error::Denied(_)))));
         sleep(Duration::from_secs(5)).await;
         assert_eq!(none.object(key("a/x"), TIMEOUT).await, Ok(None));
-        assert_eq!(guarded.admin.policy(TIMEOUT).await.unwrap().policy.mode, AccessMode::Observe);
+        assert_eq!(guarded.admin.admin().policy(TIMEOUT).await.unwrap().policy.mode, AccessMode::Observe);
 
         guarded.edit(on(Some(Millis(5_000)))).await;
         guarded.edit(on(None)).await;
         sleep(Duration::from_secs(10)).await;
         assert_denied(none.object(key("a/x"), TIMEOUT).await);
         let stale = Edit::Apply { rules: RulesFile::default(), after: 1 };
-        assert!(guarded.admin.edit_policy(stale, TIMEOUT).await.unwrap_err().to_string().contains("has changed"));
+        assert!(
+            guarded.admin.admin().edit_policy(stale, TIMEOUT).await.unwrap_err().to_string().contains("has changed")
+        );
     });
 }

@@ -26,7 +26,7 @@ fn each_limit_refuses_more_and_has_room_again_after_a_release() {
         let ((first, grant), second) = (hold(&a, "a/0").await, open_session(&a, 600_000).await);
         let wait = |session, lock: &str| {
             let (a, command) = (a.clone(), acquire(&a, session, lock, 600_000));
-            tokio::spawn(async move { a.write(command, 600 * SECOND).await })
+            tokio::spawn(async move { a.raw().write(command, 600 * SECOND).await })
         };
         let waiter = wait(second, "a/0");
         sleep(SECOND).await;
@@ -42,10 +42,10 @@ fn each_limit_refuses_more_and_has_room_again_after_a_release() {
         let (head, body) = http.send("POST /locks/a/6/acquire", json!({"sessionId": first.to_string()})).await;
         assert!(head.status == 429 && head.headers["retry-after"] == "1" && body.contains("6 locks"), "{body}");
         let (other, _) = hold(&b, "b/0").await;
-        let release = Command::Release { request: a.random_request(), key: key("a/0"), lock_id: grant.lock_id };
-        assert_eq!(a.write(release, TIMEOUT).await, Ok(Outcome::Released));
+        let release = Command::Release { request: a.raw().new_request_id(), key: key("a/0"), lock_id: grant.lock_id };
+        assert_eq!(a.raw().write(release, TIMEOUT).await, Ok(Outcome::Released));
         assert!(matches!(waiter.await.unwrap(), Ok(Outcome::Granted(_))));
-        a.write(Command::CloseSession { session: first }, TIMEOUT).await.unwrap();
+        a.raw().write(Command::CloseSession { session: first }, TIMEOUT).await.unwrap();
         sleep(SECOND).await;
         hold(&a, "both/0").await;
 
@@ -58,7 +58,7 @@ fn each_limit_refuses_more_and_has_room_again_after_a_release() {
         let mut watch = a.watch().prefix(Kind::Lock, "a/").name(Kind::Config, "a/x").open().await.unwrap();
         tokio::spawn(async move { watch.next().await });
         sleep(SECOND).await;
-        assert_over(b.write(acquire(&b, other, "both/3", 0), TIMEOUT).await, "3 locks");
+        assert_over(b.raw().write(acquire(&b, other, "both/3", 0), TIMEOUT).await, "3 locks");
         assert_over(b.config("both/4").put("text/plain", b"x").await, "100 bytes");
         assert_over(
             b.txn().put("b/x", "text/plain", b"x").put("both/4", "text/plain", b"x").commit().await,
@@ -83,7 +83,7 @@ fn the_rate_holds_over_all_nodes_and_spares_keep_alives() {
             let read = a.object(key(&format!("a/{n}")), TIMEOUT).await;
             // Each node begins with a full bucket.
             passed += usize::from(n >= 500 && read.is_ok());
-            assert_eq!(a.keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
+            assert_eq!(a.raw().keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
         }
         assert!((340..=460).contains(&passed), "{passed} requests in 10 seconds");
     });
@@ -114,7 +114,7 @@ fn a_full_quota_refuses_only_what_makes_the_use_grow() {
         moved(200).await.expect("the value only moves");
         let rollback = |request, to| {
             let (key, change) = (Key::config(name("a/{t}/1")), Change::Rollback { to: Version(to) });
-            a.write(Command::Configure(Configure { request, key, change, expected: None }), TIMEOUT)
+            a.raw().write(Command::Configure(Configure { request, key, change, expected: None }), TIMEOUT)
         };
         assert_over(rollback(1, 2).await, "100 bytes");
         assert!(matches!(rollback(2, 1).await, Ok(Outcome::Configured(_))));
@@ -123,13 +123,13 @@ fn a_full_quota_refuses_only_what_makes_the_use_grow() {
         let content = Content { content_type: "text/plain".into(), value: Blob::new(&[0; 200]) };
         let (key, change) = (Key::config(name("a/{t}/3")), Change::Put(content));
         let same = Command::Configure(Configure { request: 3, key, change, expected: None });
-        let done = a.write(same.clone(), TIMEOUT).await.unwrap();
+        let done = a.raw().write(same.clone(), TIMEOUT).await.unwrap();
         put("a/{t}/3", 150).await.unwrap();
-        assert_eq!(a.write(same, TIMEOUT).await, Ok(done));
+        assert_eq!(a.raw().write(same, TIMEOUT).await, Ok(done));
 
-        assert_over(a.write(acquire(&a, second, "a/2", 0), TIMEOUT).await, "2 locks");
-        assert!(matches!(a.write(acquire(&a, first, "a/1", 0), TIMEOUT).await, Ok(Outcome::AlreadyHeld(_))));
-        assert!(matches!(a.write(acquire(&a, second, "a/1", 0), TIMEOUT).await, Ok(Outcome::Held(_))));
+        assert_over(a.raw().write(acquire(&a, second, "a/2", 0), TIMEOUT).await, "2 locks");
+        assert!(matches!(a.raw().write(acquire(&a, first, "a/1", 0), TIMEOUT).await, Ok(Outcome::AlreadyHeld(_))));
+        assert!(matches!(a.raw().write(acquire(&a, second, "a/1", 0), TIMEOUT).await, Ok(Outcome::Held(_))));
         for session in [first, second] {
             let shared = Acquire { mode: Mode::Shared, ..lock_request(&a, session, "both/0", 1_000) };
             granted(&a, Command::Acquire(shared)).await;
@@ -152,7 +152,7 @@ fn a_call_counts_once_however_many_shards_it_needs() {
         let call = async |kind, n| match kind {
             0 => http.status("GET /locks?prefix=a/").await == 200,
             1 => http.status("GET /sessions").await == 200,
-            2 => a.hottest(Heat::Waits, 1, TIMEOUT).await.is_ok(),
+            2 => a.admin().hot_locks(Heat::Waits, 1, TIMEOUT).await.is_ok(),
             3 => a.watch().prefix(Kind::Config, "a/").open().await.is_ok(),
             4 => names(n).fold(a.txn(), |txn, path| txn.put(&path, "text/plain", b"x")).commit().await.is_ok(),
             _ => {
@@ -166,7 +166,7 @@ fn a_call_counts_once_however_many_shards_it_needs() {
                     lock_delay: Millis(0),
                     metadata: Metadata::new(),
                 };
-                a.acquire_set(set, None).await.is_ok()
+                a.raw().acquire_set(set, None).await.is_ok()
             }
         };
         for kind in 0..6 {

@@ -94,10 +94,12 @@ fn holders_keep_their_locks_and_waiters_lose_their_places() {
         second.await.unwrap().unwrap();
 
         let (key, lock_id): (Key, _) = (key("a/x"), own.lock_id);
-        assert_denied(a.write(acquire(&a, session, "a/y", 0), TIMEOUT).await);
-        assert_eq!(a.keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
-        let renewed =
-            a.write(Command::Renew { request: a.random_request(), key: key.clone(), lock_id, lease: None }, TIMEOUT);
+        assert_denied(a.raw().write(acquire(&a, session, "a/y", 0), TIMEOUT).await);
+        assert_eq!(a.raw().keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
+        let renewed = a.raw().write(
+            Command::Renew { request: a.raw().new_request_id(), key: key.clone(), lock_id, lease: None },
+            TIMEOUT,
+        );
         assert!(matches!(renewed.await, Ok(Outcome::Renewed(_))));
         http.ok("POST /services/a%2Fx/instances/one/heartbeat", json!({"health": "warning"})).await;
         http.ok("DELETE /services/a%2Fx/instances/one", Value::Null).await;
@@ -114,7 +116,7 @@ fn a_revoked_identity_loses_its_sessions() {
         let (a, b) = (guarded.client("a").await, guarded.client("b").await);
         let ((session, _), _) = (hold(&a, "a/x").await, hold(&b, "b/x").await);
         guarded.edit(Edit::Revoke(name("a"))).await;
-        assert_eq!(a.keep_alive(session, TIMEOUT).await, Err(Error::Unauthenticated("a is revoked".into())));
+        assert_eq!(a.raw().keep_alive(session, TIMEOUT).await, Err(Error::Unauthenticated("a is revoked".into())));
         assert_eq!((holder_count(&guarded.admin, "a/x").await, holder_count(&b, "b/x").await), (0, 1));
         guarded.edit(Edit::Restore(name("a"))).await;
         hold(&a, "a/x").await;

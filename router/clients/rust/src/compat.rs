@@ -123,16 +123,6 @@ moved_methods! {
     raw.connectivity: reached() -> Result<(), Error>;
 }
 
-// Not released: these go when the workspace has the new names.
-moved_methods! {
-    admin.node_health: health(node: NodeId, timeout: Duration) -> Result<wardlock_wire::NodeHealth, Error>, await;
-    raw.finish: finish(command: Command, timeout: Duration) -> impl Future<Output = Result<Outcome, Error>> + Send + '_;
-    raw.cancel_acquire_now: cancel_acquire_now(acquire: Acquire, timeout: Duration) -> Result<Outcome, Error>, await;
-    raw.acquire_set_once: acquire_set_once(request: LockSetRequest, id: crate::raw::SetId)
-        -> Result<AcquiredSet, AcquireSetError>, await;
-    raw.cancel_set: cancel_set(request: LockSetRequest, id: crate::raw::SetId) -> Result<(), AcquireSetError>, await;
-}
-
 #[doc(hidden)]
 impl Client {
     #[deprecated = "use `with_dialer`"]

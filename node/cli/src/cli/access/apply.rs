@@ -117,7 +117,7 @@ async fn list_stranded(client: &Client, next: &Rulebook) -> Result<(), Error> {
     let limit = limits::PAGE as u32;
     let (mut owners, mut after) = (BTreeMap::new(), None);
     for _ in 0..PAGES {
-        let page = client.sessions(after, limit, TIMEOUT).await?;
+        let page = client.admin().sessions(after, limit, TIMEOUT).await?;
         let Some(last) = page.last() else { break };
         after = Some(last.session);
         owners.extend(page.into_iter().filter_map(|mut view| Some((view.session, view.metadata.remove(OWNER)?))));
@@ -127,7 +127,7 @@ async fn list_stranded(client: &Client, next: &Rulebook) -> Result<(), Error> {
         let mut after = None;
         for _ in 0..PAGES {
             let query = Query::List { kind, prefix: String::new(), held: Some(true), session: None, after, limit };
-            let page = client.list(query, TIMEOUT).await?;
+            let page = client.raw().list(query, TIMEOUT).await?;
             let Some(last) = page.last() else { break };
             after = Some(last.key.name.to_string());
             for (key, grant) in page.iter().flat_map(|lock| lock.holders.iter().map(|grant| (&lock.key, grant))) {

@@ -22,7 +22,7 @@ const CONFIRMATION: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn state(client: &Client) -> Result<PolicyState, Failure> {
-    client.policy(TIMEOUT).await.map_err(Failure::error)
+    client.admin().policy(TIMEOUT).await.map_err(Failure::error)
 }
 
 pub(super) fn book(state: &PolicyState) -> Result<Rulebook, Failure> {
@@ -32,12 +32,12 @@ pub(super) fn book(state: &PolicyState) -> Result<Rulebook, Failure> {
 
 /// Makes a change, and waits a while for all nodes to have it.
 pub(super) async fn change(client: &Client, edit: Edit) -> Result<PolicyState, Failure> {
-    let mut changed = client.edit_policy(edit, TIMEOUT).await.map_err(Failure::error)?;
+    let mut changed = client.admin().edit_policy(edit, TIMEOUT).await.map_err(Failure::error)?;
     let until = Instant::now() + CONFIRMATION;
     while !changed.unconfirmed.is_empty() && Instant::now() < until {
         sleep(PAUSE).await;
         // The change stands, whatever happens to these questions.
-        changed = client.policy(CONFIRMATION).await.unwrap_or(changed);
+        changed = client.admin().policy(CONFIRMATION).await.unwrap_or(changed);
     }
     Ok(changed)
 }

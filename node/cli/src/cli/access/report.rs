@@ -37,8 +37,9 @@ fn need(seen: &Seen) -> Need<'_> {
 
 /// The gaps of `book`, without those that `before` has too.
 async fn gaps(client: &Client, book: &Rulebook, before: Option<&Rulebook>) -> Result<Vec<Gap>, Failure> {
-    let map = client.map();
-    let pages = map.nodes.keys().map(|node| async move { (node, client.seen(*node, TIMEOUT).await) });
+    let map = client.raw().shard_map();
+    let pages =
+        map.nodes.keys().map(|node| async move { (node, client.admin().recent_requests(*node, TIMEOUT).await) });
     let mut all = Vec::new();
     for (node, page) in join_all(pages).await {
         match page {
@@ -47,7 +48,7 @@ async fn gaps(client: &Client, book: &Rulebook, before: Option<&Rulebook>) -> Re
                 all.extend(page.seen);
             }
             Ok(page) => all.extend(page.seen),
-            Err(error) if error.is_about_access() => return Err(Failure::error(error)),
+            Err(error) if error.is_access_error() => return Err(Failure::error(error)),
             Err(error) => output::complain(&format!("wardlock: cannot list the callers of node {node}: {error}\n")),
         }
     }

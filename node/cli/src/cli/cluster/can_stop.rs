@@ -89,7 +89,7 @@ async fn decide(client: &Client, args: &CanStopArgs) -> Result<Objections, Failu
         }
         sleep(PAUSE).await;
         // The node that serves this client's map may be cut off. A failure shows in the next survey.
-        drop(client.refresh().await);
+        drop(client.raw().refresh_map().await);
     }
 }
 

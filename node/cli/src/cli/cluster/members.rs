@@ -119,7 +119,7 @@ pub(super) async fn run(client: &Client, command: MembersCommand, format: Format
         MembersCommand::Move { shard, from, to, waiting } => (Order::Move { group: shard, from, to }, waiting),
         MembersCommand::Replicas { replicas, waiting } => (Order::Aim { replicas }, waiting),
         MembersCommand::Moves => {
-            let progress = client.progress(TIMEOUT).await.map_err(Failure::error)?;
+            let progress = client.admin().membership(TIMEOUT).await.map_err(Failure::error)?;
             let lines = describe(&progress);
             return show(
                 &progress,
@@ -130,7 +130,7 @@ pub(super) async fn run(client: &Client, command: MembersCommand, format: Format
         MembersCommand::Wait { nodes, timeout } => return wait(client, nodes, timeout, format).await,
     };
     let began = Instant::now();
-    let progress = client.order(order, TIMEOUT).await.map_err(Failure::error)?;
+    let progress = client.admin().change_membership(order, TIMEOUT).await.map_err(Failure::error)?;
     if no_wait {
         return show(
             &progress,
@@ -159,7 +159,7 @@ async fn wait(
         })
     };
     let until = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    let progress = follow(client, client.progress(TIMEOUT).await, until, is_done).await?;
+    let progress = follow(client, client.admin().membership(TIMEOUT).await, until, is_done).await?;
     show(&progress, format!("{} nodes are reachable, and no moves are in progress", progress.nodes.len()), format)
 }
 
@@ -202,11 +202,12 @@ async fn result(client: &Client, order: Order, progress: &Progress) -> Result<St
         Order::Move { group, from, to } => {
             // The node that this client asks may learn of the end a moment later.
             let until = Instant::now() + TIMEOUT;
-            while (client.refresh().await.is_err() || client.map().version < progress.version) && Instant::now() < until
+            while (client.raw().refresh_map().await.is_err() || client.raw().shard_map().version < progress.version)
+                && Instant::now() < until
             {
                 sleep(PAUSE).await;
             }
-            if client.map().replicas(group).all(|replica| replica.node != to) {
+            if client.raw().shard_map().replicas(group).all(|replica| replica.node != to) {
                 return Err(Failure::error(format!("the move was cancelled: node {to} is unreachable or not active")));
             }
             format!("shard {group} has moved from node {from} to node {to}")
@@ -240,7 +241,7 @@ async fn follow(
                 }
                 (summary, describe(&progress))
             }
-            Err(error) if error.is_about_access() => return Err(Failure::error(error)),
+            Err(error) if error.is_access_error() => return Err(Failure::error(error)),
             Err(error) => (error.to_string(), Vec::new()),
         };
         let state = output::printable(&[summary].into_iter().chain(lines).collect::<Vec<_>>().join("; "));
@@ -252,7 +253,7 @@ async fn follow(
             printed = Instant::now();
         }
         sleep(PAUSE).await;
-        answer = client.progress(TIMEOUT).await;
+        answer = client.admin().membership(TIMEOUT).await;
     }
 }
 

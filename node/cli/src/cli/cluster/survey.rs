@@ -52,7 +52,7 @@ pub(in crate::cli) struct Survey {
 impl Survey {
     /// Asks all nodes at the same time. Fails only if the caller may not see their status.
     pub(in crate::cli) async fn read(client: &Client) -> Result<Survey, Error> {
-        let map = client.map();
+        let map = client.raw().shard_map();
         let looks = join_all(map.nodes.keys().map(|&node| async move { (node, look(client, node).await) })).await;
         check_access(looks.iter().filter_map(|(_, look)| look.as_ref().err()))?;
         let nodes = looks.into_iter().map(|(node, look)| (node, look.map_err(|error| error.to_string()))).collect();
@@ -121,9 +121,9 @@ impl Survey {
 
 async fn look(client: &Client, node: NodeId) -> Result<Look, Error> {
     let before = view::wall_now();
-    let status = client.status(node, STATUS).await?;
+    let status = client.admin().node_status(node, STATUS).await?;
     let after = view::wall_now();
-    let health = match client.health(node, HEALTH).await {
+    let health = match client.admin().node_health(node, HEALTH).await {
         Ok(health) => Ok(Some(health)),
         Err(Error::NotAllowed(_)) => Ok(None),
         Err(error) => Err(error.to_string()),
@@ -144,7 +144,7 @@ async fn lags(client: &Client, mut status: Status, targets: &BTreeMap<GroupId, u
             return lags;
         }
         sleep(POLL).await;
-        match client.status(node, STATUS).await {
+        match client.admin().node_status(node, STATUS).await {
             Ok(newer) => status = newer,
             Err(_) => return lags,
         }

@@ -118,16 +118,16 @@ async fn acquire(
 ) -> Result<Result<Acquired, Outcome>, Error> {
     let (mode, wait, lease) = (args.mode.mode(), args.wait.length(), args.lease.map(millis));
     if let [key] = keys {
-        let (request, key) = (client.random_request(), key.clone());
+        let (request, key) = (client.raw().new_request_id(), key.clone());
         let acquire = Acquire { lease, wait: millis(wait), metadata, mode, ..Acquire::new(session, request, key) };
-        return Ok(match client.write(Command::Acquire(acquire), wait + TIMEOUT).await? {
+        return Ok(match client.raw().write(Command::Acquire(acquire), wait + TIMEOUT).await? {
             Outcome::Granted(grant) => Ok(Acquired::One(Box::new(grant))),
             outcome => Err(outcome),
         });
     }
     let members = keys.iter().map(|key| Member { key: key.clone(), mode }).collect();
     let request = LockSetRequest { session, members, lease, wait, priority: 0, lock_delay: Millis(0), metadata };
-    match client.acquire_set(request, None).await {
+    match client.raw().acquire_set(request, None).await {
         Ok(set) => Ok(Ok(Acquired::Set(set))),
         Err(AcquireSetError::Refused(outcome)) => Ok(Err(outcome)),
         Err(AcquireSetError::Gone) => Ok(Err(Outcome::Expired)),

@@ -48,7 +48,7 @@ fn heat(text: &str) -> Result<Heat, String> {
 /// Runs the command.
 pub(super) async fn run(client: &Client, args: &Top, output: Format) -> Result<ExitCode, Failure> {
     loop {
-        let found = client.hottest(args.by, args.limit, TIMEOUT).await.map_err(Failure::error)?;
+        let found = client.admin().hot_locks(args.by, args.limit, TIMEOUT).await.map_err(Failure::error)?;
         let document = || documents::hottest(args.by, &found);
         if !args.watch {
             return output::show(output, document, || table(&found));

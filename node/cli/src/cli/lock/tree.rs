@@ -131,13 +131,13 @@ pub(super) async fn convert(client: &Client, args: Convert, output: Format) -> R
     let key = Key::lock(args.name);
     let subject = subject(&key);
     let convert = wardlock_machine::Convert {
-        request: client.random_request(),
+        request: client.raw().new_request_id(),
         key,
         lock_id: args.lock_id,
         mode: args.mode,
         wait: remote::millis(wait),
     };
-    match client.write(Command::Convert(convert), wait + TIMEOUT).await.map_err(Failure::error)? {
+    match client.raw().write(Command::Convert(convert), wait + TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Granted(grant) => {
             let text = || format!("lock id  {}\ntoken    {}", grant.lock_id, grant.lock_id.token);
             output::show(output, || view::grant(&grant), text)

@@ -157,7 +157,7 @@ pub async fn release(
             Err(e) => last_words(format!("could not release the {called}, so it expires with its session: {e}")).await,
         }
         let closed = session.close().await;
-        if let Some(refusal) = refusal.or(closed.err().filter(|e| !held && e.is_about_access())) {
+        if let Some(refusal) = refusal.or(closed.err().filter(|e| !held && e.is_access_error())) {
             last_words(format!("the {called} is lost: {refusal}")).await;
         }
     };

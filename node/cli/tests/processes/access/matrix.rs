@@ -82,8 +82,9 @@ impl Tester<'_> {
         let session = json!({"clientId": "tester", "ttl": 600});
         let own = match entrance {
             Entrance::Quic if right.0 == "write" => {
-                let (session, holder) = (self.client.new_session_id(), holder());
-                let _ = self.runtime.block_on(self.client.write(Command::OpenSession { session, holder }, TIMEOUT));
+                let (session, holder) = (self.client.raw().new_session_id(), holder());
+                let _ =
+                    self.runtime.block_on(self.client.raw().write(Command::OpenSession { session, holder }, TIMEOUT));
                 session.to_string()
             }
             Entrance::Http | Entrance::Batch if right.0 == "write" => {
@@ -187,15 +188,18 @@ impl Tester<'_> {
         let (client, request) = (&self.client, wardlock_router::random::any());
         let key = || Key { kind: kind(right), name: Name::new(name).unwrap() };
         let (session, hook) = (own.parse().unwrap(), || Key::hook(Name::new(foreign).unwrap()));
-        let write = async |command| client.write(command, TIMEOUT).await.map(|outcome| format!("{outcome:?}"));
-        let read = async |query| client.read(query, TIMEOUT).await.map(|answer| format!("{answer:?}"));
+        let write = async |command| client.raw().write(command, TIMEOUT).await.map(|outcome| format!("{outcome:?}"));
+        let read = async |query| client.raw().read(query, TIMEOUT).await.map(|answer| format!("{answer:?}"));
         let one = Name::new("one").unwrap();
         let answer = match right {
             ("read", "lock" | "election") => read(Query::Object { key: key() }).await,
             ("write", "lock" | "election") => {
                 let value = (right.1 == "election").then(|| "a".to_owned());
-                write(Command::Acquire(Acquire { value, ..Acquire::new(session, client.random_request(), key()) }))
-                    .await
+                write(Command::Acquire(Acquire {
+                    value,
+                    ..Acquire::new(session, client.raw().new_request_id(), key())
+                }))
+                .await
             }
             ("break", "lock" | "election") => write(Command::Break { key: key(), reason: "test".into() }).await,
             ("read", "config") => read(Query::Config { key: key(), version: None }).await,
@@ -229,7 +233,7 @@ impl Tester<'_> {
             }
             ("read", "session") => read(Query::Session { session: foreign.parse().unwrap() }).await,
             ("write", "session") => {
-                write(Command::OpenSession { session: client.new_session_id(), holder: holder() }).await
+                write(Command::OpenSession { session: client.raw().new_session_id(), holder: holder() }).await
             }
             ("break", "session") => write(Command::CloseSession { session: foreign.parse().unwrap() }).await,
             ("read", "webhook") => read(Query::Hook { key: hook() }).await,
@@ -240,11 +244,13 @@ impl Tester<'_> {
                 write(Command::SetHook(SetHook { request, key: key(), url, patterns, secret, cursor })).await
             }
             ("break", "webhook") => write(Command::DropHook { request, key: hook() }).await,
-            ("read", "cluster") => client.progress(TIMEOUT).await.map(|_| String::new()),
-            ("administer", "cluster") => match client.order(Order::Aim { replicas: 3 }, TIMEOUT).await {
-                Err(OrderError::Call(error)) => Err(error),
-                ordered => Ok(ordered.map(|_| String::new()).unwrap()),
-            },
+            ("read", "cluster") => client.admin().membership(TIMEOUT).await.map(|_| String::new()),
+            ("administer", "cluster") => {
+                match client.admin().change_membership(Order::Aim { replicas: 3 }, TIMEOUT).await {
+                    Err(OrderError::Call(error)) => Err(error),
+                    ordered => Ok(ordered.map(|_| String::new()).unwrap()),
+                }
+            }
             _ => unreachable!("{right:?}"),
         };
         match answer {

@@ -98,9 +98,9 @@ impl Bystanders {
 /// Acquires and releases one lock after the other, on all shards.
 async fn native(client: &Client, seen: &Mutex<Seen>, stop: &AtomicBool) {
     let timeout = Duration::from_secs(5);
-    let session = client.new_session_id();
+    let session = client.raw().new_session_id();
     let holder = ClientInfo { client_id: "bystander".into(), ttl: Millis(600_000), metadata: Metadata::new() };
-    client.write(Command::OpenSession { session, holder }, timeout).await.unwrap();
+    client.raw().write(Command::OpenSession { session, holder }, timeout).await.unwrap();
     for number in 0u64.. {
         if stop.load(Ordering::Relaxed) {
             return;
@@ -108,12 +108,13 @@ async fn native(client: &Client, seen: &Mutex<Seen>, stop: &AtomicBool) {
         let key = Key::lock(Name::new(&format!("bystander/{}", number % 16)).unwrap());
         let native = |seq| RequestId::Native { seq, low: seq };
         let began = Instant::now();
-        let taken = client.write(Command::Acquire(Acquire::new(session, native(2 * number + 1), key.clone())), timeout);
+        let taken =
+            client.raw().write(Command::Acquire(Acquire::new(session, native(2 * number + 1), key.clone())), timeout);
         let told = match taken.await {
             Ok(Outcome::Granted(grant)) => {
                 let took = began.elapsed();
                 let release = Command::Release { request: native(2 * number + 2), key, lock_id: grant.lock_id };
-                match client.write(release, timeout).await {
+                match client.raw().write(release, timeout).await {
                     Ok(Outcome::Released) => Ok(took),
                     other => Err(format!("a release: {other:?}")),
                 }

@@ -41,10 +41,10 @@ pub(crate) struct Place {
 
 /// A name of each shard.
 pub(crate) async fn places(dev: &Dev, client: &Client) -> Vec<Place> {
-    let map = client.map();
-    let (session, timeout) = (client.new_session_id(), Duration::from_secs(10));
+    let map = client.raw().shard_map();
+    let (session, timeout) = (client.raw().new_session_id(), Duration::from_secs(10));
     let holder = ClientInfo { client_id: "attacker".into(), ttl: Millis(600_000), metadata: Metadata::new() };
-    client.write(Command::OpenSession { session, holder }, timeout).await.unwrap();
+    client.raw().write(Command::OpenSession { session, holder }, timeout).await.unwrap();
     let routes = Routes::new(&map);
     let led = dev.until("/cluster/shards", Duration::from_secs(60), |shown| {
         shown.json()["shards"].as_array().unwrap().iter().all(|shard| shard["leader"].is_u64())
@@ -62,7 +62,7 @@ pub(crate) async fn places(dev: &Dev, client: &Client) -> Vec<Place> {
             // The acquire attaches the session to the shard.
             let request = RequestId::Native { seq: 1, low: 1 };
             let held = Acquire::new(session, request, Key::lock(name.clone()));
-            assert!(matches!(client.write(Command::Acquire(held), timeout).await, Ok(Outcome::Granted(_))));
+            assert!(matches!(client.raw().write(Command::Acquire(held), timeout).await, Ok(Outcome::Granted(_))));
             places.push(Place { key: Key::election(name), group, leader, address, session });
         }
     }
