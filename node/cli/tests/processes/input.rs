@@ -80,7 +80,7 @@ fn bad_input_is_named_and_changes_nothing() {
     }
 
     // Durations.
-    for wrong in ["-1", "0", "0.05", "1e300", "-1e300", "1e15", "\"30s\"", "true", "[]", "{}"] {
+    for wrong in ["-1", "0", "0.05", "1e300", "-1e300", "1e15", "\"30 apples\"", "true", "[]", "{}"] {
         acquire(&format!(r#","timeout":{wrong}"#), 422, "invalid-field");
     }
     for wrong in ["-0.001", "1e300", "\"1e0\""] {

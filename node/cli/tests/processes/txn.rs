@@ -75,7 +75,7 @@ fn the_command_line_takes_options_or_a_document() {
     assert_eq!(done, json!({"branch": "success", "results": [{"op": "delete", "path": "a", "version": 2}]}));
     std::fs::write(&file, r#"{"success": [{"op": "add", "path": "a"}]}"#).unwrap();
     for (args, says) in
-        [(&[file.to_str().unwrap()][..], "op must be"), (&[], "required"), (&["--put", "a"], "PATH=VALUE")]
+        [(&[file.to_str().unwrap()][..], "op: must be"), (&[], "required"), (&["--put", "a"], "PATH=VALUE")]
     {
         let (code, _, err) = run(args);
         assert!(code == Some(2) && err.contains(says), "{args:?}: {err}");

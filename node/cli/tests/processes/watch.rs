@@ -155,7 +155,7 @@ fn the_command_line_prints_what_happens() {
         assert_eq!((output.status.code(), said.contains(text)), (Some(code), true), "{args:?}: {said}");
     };
     refused(&[], 2, "a watch needs a name or a prefix");
-    refused(&["--lock", "a", "--since", "nonsense"], 2, "no token of a watch");
+    refused(&["--lock", "a", "--since", "nonsense"], 2, "not a watch token");
     refused(&["--kind", "lock"], 2, "--prefix");
     refused(&["--config", "elsewhere", "--since", "AQEBAQU0k7EF"], 2, "invalid watch token");
 }

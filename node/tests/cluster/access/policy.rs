@@ -85,7 +85,7 @@ fn the_first_policy_needs_all_nodes_and_raises_the_level() {
         guarded.cluster.stop_node(NodeId(3)).await;
         sleep(Duration::from_secs(5)).await;
         let declined = guarded.admin.admin().edit_policy(observe(), TIMEOUT).await.unwrap_err().to_string();
-        assert!(declined.contains("node 3 is silent"), "{declined}");
+        assert!(declined.contains("node 3 is unreachable"), "{declined}");
         assert_eq!(guarded.admin.raw().shard_map().roster.level, Level::UPGRADED);
         guarded.cluster.start_node(NodeId(3)).await;
         sleep(Duration::from_secs(5)).await;
