@@ -51,6 +51,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wardlock_wire::access::{Credential, Proof};
 
+pub(crate) use self::callers::Caller;
 pub use self::{
     backend::{Backend, EventSource},
     call::Call,
@@ -156,18 +157,22 @@ impl<B: Backend> Api<B> {
     ///
     /// [`path::route`] finds the route for a method and a path.
     pub async fn call(&self, credential: Credential, route: Route, mut call: Call<'_>) -> Reply {
-        let op = route.op();
         call.is_remote = credential.proof != Proof::Local;
-        let caller = match self.authenticate(credential, &route).await {
-            Ok(caller) => caller,
-            Err(problem) => return self.refuse(problem),
-        };
+        match self.authenticate(credential, &route).await {
+            Ok(caller) => caller.run(route, call).await,
+            Err(problem) => self.refuse(problem),
+        }
+    }
+
+    /// Makes a call for the caller for whom this value acts.
+    async fn run(&self, route: Route, mut call: Call<'_>) -> Reply {
+        let op = route.op();
         let reply = async {
             if let Some(limit) = route.body_limit().filter(|limit| call.body.len() > *limit) {
                 return Err(Problem::too_large("body", limit));
             }
-            let _permit = caller.admit(&route, &mut call).await?;
-            caller.dispatch(route, &call)?.await
+            let _permit = self.admit(&route, &mut call).await?;
+            self.dispatch(route, &call)?.await
         };
         let reply = reply.await.unwrap_or_else(Reply::from);
         self.record(op, reply.status, call.began);

@@ -4,7 +4,7 @@
 //! browsers (`sites`), reads the `body` within its limit, lets the API run the call, and writes the `response`.
 //!
 //! A request cannot allocate more than the limit of its body and those of [`ServerConfig`] allow. If a client
-//! disconnects, its call is dropped.
+//! disconnects, its call is dropped. A connection can also become a `socket`, which carries many calls at once.
 
 mod body;
 mod compat;
@@ -12,6 +12,7 @@ pub mod probes;
 mod response;
 pub mod server;
 mod sites;
+mod socket;
 mod visitor;
 
 use std::{borrow::Cow, ops::ControlFlow};
@@ -90,6 +91,9 @@ impl<B: Backend> Gateway<B> {
                 (NO_OP, response)
             }
         };
+        if op == Route::Socket.op() {
+            socket::handshake::complete(&head, visitor.credential(&head.headers), &mut response);
+        }
         if op != Route::FenceAuth.op() {
             sites.show(&head.headers, &mut response);
         }
@@ -142,6 +146,7 @@ async fn run<B: Backend>(
     let mut call = Call::new(head.uri.query().unwrap_or_default(), &[]).with_headers(&head.headers);
     call.is_remote = visitor.proof != Proof::Local;
     call.in_reserve = head.extensions.get::<server::InReserve>().is_some();
+    call.is_handshake = route == Route::Socket && socket::handshake::is_valid(head);
     // A proxy sends the headers of the request that it guards, which are not meant for the gateway.
     if route != Route::FenceAuth {
         sites.check(head)?;

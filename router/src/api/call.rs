@@ -46,6 +46,10 @@ pub struct Call<'a> {
     pub(crate) is_remote: bool,
     /// Whether the connection is in the listener's reserve, where no call may wait.
     pub(crate) in_reserve: bool,
+    /// Whether the request is a WebSocket handshake that its front can complete.
+    pub(crate) is_handshake: bool,
+    /// Whether the call has arrived on a socket, where each answer is one JSON document.
+    pub(crate) on_socket: bool,
     /// The index in a batch, so that its calls get different request ids from one key.
     index: u32,
 }
@@ -66,6 +70,8 @@ impl<'a> Call<'a> {
             key_space: None,
             is_remote: false,
             in_reserve: false,
+            is_handshake: false,
+            on_socket: false,
             index: 0,
         }
     }

@@ -14,7 +14,7 @@ use wardlock_wire::{
     policy::AccessMode,
 };
 
-use super::{Api, Backend, Problem, Route, call::TIMEOUT};
+use super::{Api, Backend, Call, Problem, Reply, Route, call::TIMEOUT};
 use crate::{Error, random};
 
 /// Maximum number of credentials whose backends are kept.
@@ -40,6 +40,46 @@ impl<B> Acting<B> {
 /// The backends of recent callers.
 pub(super) type Callers<B> = Mutex<random::Map<Credential, Arc<Acting<B>>>>;
 
+/// A caller that makes many calls with one credential, whose backend is looked up once.
+pub(crate) struct Caller<B> {
+    gateway: Api<B>,
+    acting: Api<B>,
+    credential: Credential,
+}
+
+impl<B: Backend> Caller<B> {
+    pub(crate) fn new(gateway: &Api<B>, credential: Credential) -> Caller<B> {
+        let acting = gateway.acting_for(Credential { address: None, ..credential.clone() });
+        Caller { gateway: gateway.clone(), acting: acting.unwrap_or_else(|| gateway.clone()), credential }
+    }
+
+    pub(crate) fn gateway(&self) -> &Api<B> {
+        &self.gateway
+    }
+
+    /// Does the same as [`Api::call`] with this caller's credential.
+    pub(crate) async fn call(&self, route: Route, mut call: Call<'_>) -> Reply {
+        if route.is_audited() {
+            return Box::pin(self.gateway.call(self.credential.clone(), route, call)).await;
+        }
+        if self.credential.proof == Proof::Nothing
+            && let Err(error) = self.acting.check_token().await
+        {
+            return self.gateway.refuse(error.into());
+        }
+        call.is_remote = self.credential.proof != Proof::Local;
+        self.acting.run(route, call).await
+    }
+
+    /// Whether the caller's bearer token has expired or was revoked.
+    pub(crate) async fn has_ended(&self) -> bool {
+        match self.credential.proof {
+            Proof::Nothing => self.acting.check_token().await.is_err_and(|error| error.is_access_error()),
+            _ => self.credential.bearer.is_some() && self.acting.check_credential().await.is_err(),
+        }
+    }
+}
+
 impl<B: Backend> Api<B> {
     /// Like [`Api::caller`], for one call.
     pub(crate) async fn authenticate(
@@ -57,10 +97,31 @@ impl<B: Backend> Api<B> {
     pub(crate) async fn caller(&self, credential: Credential) -> Result<Cow<'_, Api<B>>, Problem> {
         let needs_token = credential.proof == Proof::Nothing;
         let caller = self.acting_for(credential).map_or(Cow::Borrowed(self), Cow::Owned);
-        if needs_token && Box::pin(caller.introduction(TIMEOUT)).await?.identity.is_none() {
-            return Err(Error::Unauthenticated("this gateway needs a client certificate".to_owned()).into());
+        if needs_token {
+            caller.check_token().await?;
         }
         Ok(caller)
+    }
+
+    /// Refuses a caller that has no certificate, unless the nodes accept its bearer token.
+    async fn check_token(&self) -> Result<(), Error> {
+        let is_known = matches!(
+            &*self.acting.introduced.lock().unwrap_or_else(PoisonError::into_inner),
+            Some((at, Ok(Introduction { identity: Some(_), .. }))) if at.elapsed() < FRESH
+        );
+        if is_known || Box::pin(self.introduction(TIMEOUT)).await?.identity.is_some() {
+            return Ok(());
+        }
+        Err(Error::Unauthenticated("this gateway needs a client certificate".to_owned()))
+    }
+
+    /// Fails if the nodes refuse the caller's credential. It passes while they cannot be asked, because they check each
+    /// call anyway.
+    pub(super) async fn check_credential(&self) -> Result<(), Error> {
+        if !self.backend().has_policy() {
+            return Ok(());
+        }
+        self.introduction(BRIEF).await.err().filter(Error::is_access_error).map_or(Ok(()), Err)
     }
 
     /// `None` if the credential is the gateway's own.

@@ -27,6 +27,7 @@ impl Durations {
 
 fn code(status: StatusCode) -> &'static str {
     match status.as_u16() {
+        101 => "101",
         200 => "200",
         201 => "201",
         202 => "202",
@@ -39,6 +40,7 @@ fn code(status: StatusCode) -> &'static str {
         412 => "412",
         413 => "413",
         422 => "422",
+        426 => "426",
         429 => "429",
         500 => "500",
         503 => "503",

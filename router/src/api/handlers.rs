@@ -14,6 +14,7 @@ pub(crate) mod probes;
 pub(crate) mod services;
 pub(crate) mod sessions;
 pub(crate) mod sets;
+pub(crate) mod socket;
 pub(crate) mod trees;
 pub(crate) mod txn;
 pub(crate) mod watch;

@@ -32,7 +32,7 @@ const TAGS: [(&str, &str); 11] = [
     ("events", "Changes, each once and in order, from any watch token on."),
     ("webhooks", "The same events, sent to a URL: signed, in order, at least once, with dead letters."),
     ("fencing", "Checks of fencing tokens."),
-    ("batch", "Many calls in one request."),
+    ("batch", "Many calls in one request, or on one WebSocket."),
     ("transactions", "Compare, then read and write, all or nothing, over all shards."),
     ("cluster", "The cluster itself, its probes, its metrics and this document."),
 ];

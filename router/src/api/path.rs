@@ -66,6 +66,12 @@ pub fn route(method: &Method, path: &str) -> Result<Route, Unroutable> {
     }
 }
 
+/// Finds the call for an item of a batch or of a socket's message, and splits off its query. [`PREFIX`] is optional.
+pub(crate) fn with_query<'a>(method: &Method, target: &'a str) -> Result<(Route, &'a str), Unroutable> {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    Ok((below_prefix(method, path.strip_prefix(PREFIX).unwrap_or(path))?, query))
+}
+
 /// Like [`route`], for a path without [`PREFIX`].
 pub(super) fn below_prefix(method: &Method, path: &str) -> Result<Route, Unroutable> {
     // Proxies send the method of the request that they guard, and Envoy appends its path.

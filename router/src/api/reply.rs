@@ -57,6 +57,18 @@ impl Reply {
         }
     }
 
+    /// Appends the fields that the reply has as an item of a batch or of a socket's message. The body must be JSON.
+    pub(crate) fn write_fields(&self, to: &mut Vec<u8>) {
+        to.extend_from_slice(br#""status":"#);
+        to.extend_from_slice(self.status.as_str().as_bytes());
+        if let Some(age) = self.age.json() {
+            to.extend_from_slice(br#","ageMs":"#);
+            to.extend_from_slice(age.as_bytes());
+        }
+        to.extend_from_slice(br#","body":"#);
+        to.extend_from_slice(&self.body);
+    }
+
     fn new(status: StatusCode, content: Content, body: Vec<u8>) -> Reply {
         Reply { status, body, content, location: None, etag: None, age: Age::Current }
     }
@@ -95,6 +107,11 @@ impl Reply {
     /// 200 with a stream of server-sent events.
     pub(crate) fn events(first: String, rest: BoxStream<'static, Bytes>) -> Reply {
         Reply::new(StatusCode::OK, Content::Events(rest), first.into_bytes())
+    }
+
+    /// 101: the connection becomes a socket.
+    pub(crate) fn switching() -> Reply {
+        Reply::new(StatusCode::SWITCHING_PROTOCOLS, Content::Json, Vec::new())
     }
 
     /// 304: the client has this version.

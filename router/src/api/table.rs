@@ -15,7 +15,7 @@ use super::{
     Api, Backend, Call, CallResult, Problem,
     handlers::{
         batch, cluster, config, deadlocks, elections, fence, history, locks, members, probes, services, sessions, sets,
-        trees, txn, watch, webhooks,
+        socket, trees, txn, watch, webhooks,
     },
     input::{self, EmptyRequest},
     openapi::Operation,
@@ -202,6 +202,8 @@ calls! {
     "batch" {
         POST "/batch" as "batch"
             => Batch, batch::run_batch(body: batch::BatchRequest);
+        GET "/socket" as "socket"
+            => Socket, socket::open_socket(query: EmptyRequest);
     }
     "transactions" {
         POST "/txn" as "txn"
@@ -270,8 +272,18 @@ impl Route {
         match self {
             Route::Config(_) => Some("a batch cannot read values: use a transaction, or list the paths with ?prefix="),
             Route::Txn => Some("a transaction is not allowed in a batch: send it alone"),
-            Route::Batch | Route::Observe(_) | Route::Watch | Route::FenceAuth | Route::Metrics | Route::OpenApi => {
-                Some("this call is not allowed in a batch")
+            Route::Watch => Some("this call is not allowed in a batch"),
+            _ => self.not_on_socket().map(|_| "this call is not allowed in a batch"),
+        }
+    }
+
+    /// The reason why a socket cannot carry the call, if there is one.
+    pub(crate) fn not_on_socket(&self) -> Option<&'static str> {
+        match self {
+            Route::Observe(_) => Some("a socket has no streams: read pages of /watch?election=…&wait=…"),
+            Route::Batch => Some("a socket takes no batches: put the calls into the message itself"),
+            Route::Socket | Route::FenceAuth | Route::Metrics | Route::OpenApi => {
+                Some("this call is not available on a socket: send it as an HTTP request")
             }
             _ => None,
         }

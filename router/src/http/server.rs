@@ -10,7 +10,7 @@
 //! 3. There are at most [`ServerConfig::connections`]. Some are a reserve for calls that do not wait, so that waits,
 //!    streams and slow clients cannot shut out keep-alives, releases and probes: see `slots`.
 //! 4. A connection is closed if its client has read nothing of a response for a minute.
-//! 5. At shutdown it accepts no more connections, ends the event streams, lets requests finish for
+//! 5. At shutdown it accepts no more connections, ends the event streams and the sockets, lets requests finish for
 //!    [`ServerConfig::drain`], then closes the rest.
 
 mod read_timer;
@@ -31,30 +31,34 @@ use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use http::{
     HeaderValue, Request, Version,
-    header::{CONNECTION, HOST},
+    header::{CONNECTION, HOST, UPGRADE},
 };
 use hyper::{
     body::{Body, Incoming},
     server::conn::http1,
     service::service_fn,
 };
-use hyper_util::{
-    rt::TokioIo,
-    server::graceful::{GracefulShutdown, Watcher},
-};
+use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
 };
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
-use wardlock_wire::access::Proof;
+use tokio_util::sync::CancellationToken;
+use wardlock_wire::access::{Credential, Proof};
 
 use self::{read_timer::ReadTimer, slots::Slots, stall::Measured};
 use crate::{
     LogThrottle,
-    api::{Backend, Code, Problem, capacity::Capacity},
-    http::{Gateway, Sites, Visitor},
+    api::{Backend, Caller, Code, Problem, capacity::Capacity},
+    http::{
+        Gateway, Sites, Visitor,
+        socket::{
+            self, Budget,
+            handshake::{Accepted, Upgradable},
+        },
+    },
     tls::{Fresh, Identity, PeerCertificate, TlsError, client_identity},
     webhook::Origin,
 };
@@ -185,6 +189,17 @@ pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
         request: Request<impl Body<Data = Bytes, Error: Send> + Send>,
     ) -> impl Future<Output = Response> + Send;
 
+    /// Serves a connection after a response that is marked as [`Accepted`]. `early` has the bytes that followed the
+    /// request.
+    fn upgraded(
+        &self,
+        _credential: Credential,
+        _stream: impl AsyncRead + AsyncWrite + Unpin + Send,
+        _early: Bytes,
+    ) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+
     /// Whether clients may connect without a certificate.
     fn takes_tokens(&self) -> impl Future<Output = bool> + Send;
 
@@ -196,11 +211,14 @@ pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
 pub(super) struct GatewayHandler<B> {
     gateway: Gateway<B>,
     sites: Sites,
+    sockets: Arc<Budget>,
 }
 
 impl<B: Backend> GatewayHandler<B> {
     pub(super) fn new(gateway: Gateway<B>, config: &ServerConfig) -> Arc<GatewayHandler<B>> {
-        Arc::new(GatewayHandler { gateway, sites: Sites::new(&config.origins, config.tls.is_some()) })
+        socket::start_metrics();
+        let sites = Sites::new(&config.origins, config.tls.is_some());
+        Arc::new(GatewayHandler { gateway, sites, sockets: Budget::new() })
     }
 }
 
@@ -211,12 +229,20 @@ impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
     async fn answer(
         &self,
         visitor: &Visitor,
-        request: Request<impl Body<Data = Bytes, Error: Send> + Send>,
+        mut request: Request<impl Body<Data = Bytes, Error: Send> + Send>,
     ) -> Response {
+        if request.headers().contains_key(UPGRADE) {
+            request.extensions_mut().insert(Upgradable);
+        }
         match check_host(&request) {
             Ok(()) => self.gateway.handle_for(&self.sites, visitor, request).await,
             Err(problem) => self.gateway.refuse(problem),
         }
+    }
+
+    async fn upgraded(&self, credential: Credential, stream: impl AsyncRead + AsyncWrite + Unpin + Send, early: Bytes) {
+        // The box keeps the state of a socket out of every HTTP connection.
+        Box::pin(socket::serve(stream, early, Caller::new(self.gateway.api(), credential), &self.sockets)).await;
     }
 
     async fn takes_tokens(&self) -> bool {
@@ -269,7 +295,7 @@ pub(crate) async fn listen<A: RequestHandler>(
     }
     regular.set_max(slots::regular(config.connections));
     let mut slots = Slots::new(config.connections);
-    let graceful = GracefulShutdown::new();
+    let draining = CancellationToken::new();
     let warnings = LogThrottle::new();
     let mut shutdown = std::pin::pin!(shutdown);
     let used = metrics::gauge!("wardlock_limit_used_ratio", "limit" => A::LIMIT);
@@ -298,13 +324,14 @@ pub(crate) async fn listen<A: RequestHandler>(
             () = slots.make_room() => {}
         }
         let terms =
-            Terms { regular: Arc::clone(&regular), watcher: graceful.watcher(), timer: ReadTimer::new(&config) };
+            Terms { regular: Arc::clone(&regular), draining: draining.child_token(), timer: ReadTimer::new(&config) };
         let stall = Arc::clone(&terms.timer.stall);
         slots.spawn(stall, connection(stream, from, config.tls.clone(), handler.clone(), terms));
     }
     drop(listener);
     handler.stop();
-    if tokio::time::timeout(config.drain, graceful.shutdown()).await.is_err() {
+    draining.cancel();
+    if tokio::time::timeout(config.drain, async { while slots.next_end().await.is_some() {} }).await.is_err() {
         tracing::warn!(left = slots.used(), "connections are closed with requests in them");
     }
     slots.close().await;
@@ -317,9 +344,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let handler = GatewayHandler::new(gateway, config);
-    // Dropping this would shut the connection down.
-    let graceful = GracefulShutdown::new();
-    let terms = Terms { regular: Capacity::new(1), watcher: graceful.watcher(), timer: ReadTimer::new(config) };
+    let terms = Terms { regular: Capacity::new(1), draining: CancellationToken::new(), timer: ReadTimer::new(config) };
     exchange(stream, Visitor::default(), None, handler, terms).await;
 }
 
@@ -327,7 +352,8 @@ where
 struct Terms {
     /// The listener's regular slots.
     regular: Arc<Capacity>,
-    watcher: Watcher,
+    /// Cancelled when the shutdown begins.
+    draining: CancellationToken,
     timer: ReadTimer,
 }
 
@@ -363,13 +389,14 @@ where
     A: RequestHandler,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let Terms { regular, watcher, timer: read_timer } = terms;
+    let Terms { regular, draining, timer: read_timer } = terms;
     let (header_timeout, stall) = (read_timer.first, Arc::clone(&read_timer.stall));
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(A::UNREAD));
     let stream = Measured(Box::pin(stream), Arc::clone(&stall));
     let (handler, visitor) = (&handler, &visitor);
-    let slot = OnceLock::new();
+    // A socket keeps the slot of its handshake.
+    let (slot, accepted) = (&OnceLock::new(), &OnceLock::new());
     let answer = service_fn(move |mut request: Request<Incoming>| {
         stall.has_request();
         let in_reserve = slot.get_or_init(|| regular.take()).is_none();
@@ -379,20 +406,35 @@ where
         let request = request.map(|body| Measured(body, Arc::clone(&stall)));
         async move {
             let mut response = handler.answer(visitor, request).await;
-            if in_reserve || certificate.is_some_and(PeerCertificate::expires_soon) {
+            if let Some(Accepted(credential)) = response.extensions_mut().remove() {
+                accepted.get_or_init(|| credential);
+            } else if in_reserve || certificate.is_some_and(PeerCertificate::expires_soon) {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
         }
     });
-    let served = http1::Builder::new()
+    let mut served = http1::Builder::new()
         .timer(read_timer)
         .header_read_timeout(header_timeout)
         .max_buf_size(HEAD_BYTES)
         // Responses are small: one copy costs the kernel less than two pieces.
         .writev(false)
         .serve_connection(TokioIo::new(stream), answer);
-    if let Err(error) = watcher.watch(served).await {
-        tracing::debug!(%error, "a connection ended badly");
+    let ended = tokio::select! {
+        biased;
+        () = draining.cancelled() => {
+            std::pin::Pin::new(&mut served).graceful_shutdown();
+            (&mut served).await
+        }
+        ended = &mut served => ended,
+    };
+    match (ended, accepted.get()) {
+        (Err(error), _) => tracing::debug!(%error, "a connection ended badly"),
+        (Ok(()), Some(credential)) => {
+            let http1::Parts { io, read_buf, .. } = served.into_parts();
+            handler.upgraded(credential.clone(), io.into_inner(), read_buf).await;
+        }
+        (Ok(()), None) => {}
     }
 }

@@ -11,8 +11,7 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::api::{
-    Api, Backend, Call, CallResult, Problem, Reply, input,
-    path::{self, PREFIX},
+    Api, Backend, Call, CallResult, Problem, Reply, input, path,
     types::{self, rules::list},
 };
 
@@ -41,11 +40,22 @@ pub(crate) struct BatchItem {
 /// The method of a call in a batch.
 #[derive(Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
-enum BatchMethod {
+pub(crate) enum BatchMethod {
     Get,
     Post,
     Put,
     Delete,
+}
+
+impl From<BatchMethod> for Method {
+    fn from(method: BatchMethod) -> Method {
+        match method {
+            BatchMethod::Get => Method::GET,
+            BatchMethod::Post => Method::POST,
+            BatchMethod::Put => Method::PUT,
+            BatchMethod::Delete => Method::DELETE,
+        }
+    }
 }
 
 types::lists! {
@@ -66,14 +76,8 @@ impl<B: Backend> Api<B> {
             if index > 0 {
                 body.push(b',');
             }
-            body.extend_from_slice(br#"{"status":"#);
-            body.extend_from_slice(answer.status.as_str().as_bytes());
-            if let Some(age) = answer.age.json() {
-                body.extend_from_slice(br#","ageMs":"#);
-                body.extend_from_slice(age.as_bytes());
-            }
-            body.extend_from_slice(br#","body":"#);
-            body.extend_from_slice(&answer.body);
+            body.push(b'{');
+            answer.write_fields(&mut body);
             body.push(b'}');
         }
         body.extend_from_slice(b"]}");
@@ -82,15 +86,8 @@ impl<B: Backend> Api<B> {
 
     async fn answer_item(&self, batch: &Call<'_>, index: u32, item: &BatchItem) -> Reply {
         let started = Instant::now();
-        let (path, query) = item.path.split_once('?').unwrap_or((&item.path, ""));
-        let method = match item.method {
-            BatchMethod::Get => Method::GET,
-            BatchMethod::Post => Method::POST,
-            BatchMethod::Put => Method::PUT,
-            BatchMethod::Delete => Method::DELETE,
-        };
-        let route = match path::below_prefix(&method, path.strip_prefix(PREFIX).unwrap_or(path)) {
-            Ok(route) => route,
+        let (route, query) = match path::with_query(&item.method.into(), &item.path) {
+            Ok(found) => found,
             Err(why) => return self.refuse(why.into()),
         };
         if let Some(why) = route.not_in_batch() {

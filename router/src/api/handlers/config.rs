@@ -117,6 +117,9 @@ impl<B: Backend> Api<B> {
     pub(crate) async fn get_config(&self, path: Name, request: GetConfigRequest, call: &Call<'_>) -> CallResult {
         let (raw, version) = (request.raw == Some(true), request.version.value());
         let consistency = Consistency::of(request.consistency, request.max_age)?;
+        if raw && call.on_socket {
+            return Err(Problem::field("raw", "a socket returns values in documents only: leave out raw"));
+        }
         if request.versions == Some(true) {
             if raw || version.is_some() {
                 return Err(Problem::field("versions", "versions cannot be combined with raw or version"));
@@ -155,7 +158,7 @@ impl<B: Backend> Api<B> {
     pub(crate) async fn put_config(&self, path: Name, options: PutConfigOptions, call: &Call<'_>) -> CallResult {
         let raw = options.raw == Some(true);
         if raw && call.is_json {
-            return Err(Problem::field("raw", "a batch takes values in documents only: {\"value\": …}"));
+            return Err(Problem::field("raw", "batches and sockets take values in documents only: {\"value\": …}"));
         }
         let mut condition = Condition::of(call, options.expected_version.value())?;
         let content = match (call.is_json, call.headers.get(header::CONTENT_TYPE)) {

@@ -75,6 +75,9 @@ impl<B: Backend> Api<B> {
                 .because("limit needs wait: a stream has no pages")
                 .with("field", "limit"));
         }
+        if wait.is_none() && call.on_socket {
+            return Err(Problem::field("wait", "a socket has no streams: add wait, and read the events in pages"));
+        }
         let reconnects = last.is_some();
         // A browser that reconnects repeats the whole address, and its header has the latest token.
         let since = last.or(since);

@@ -61,12 +61,12 @@ impl<'a> Object<'a> {
     }
 
     /// Takes the first field of this name, unless it is null.
-    pub(super) fn take(&mut self, name: &str) -> Option<Input<'a>> {
+    pub(crate) fn take(&mut self, name: &str) -> Option<Input<'a>> {
         let at = self.fields.iter().position(|(known, _)| known == name)?;
         Some(self.fields.remove(at).1).filter(|input| !input.is_null())
     }
 
-    pub(super) fn read<T: DeserializeOwned>(self) -> Result<T, Problem> {
+    pub(crate) fn read<T: DeserializeOwned>(self) -> Result<T, Problem> {
         T::deserialize(self).map_err(|error| match error {
             Error::Refused(problem) => problem,
             other => Code::InvalidJson.because(other.to_string()),

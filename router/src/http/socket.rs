@@ -1,0 +1,247 @@
+//! `GET /api/v1/socket`: the calls of the API over a WebSocket. SOCKET.md has the protocol.
+//!
+//! The task of the connection runs all its calls. In each turn it reads the messages that have arrived, polls the calls
+//! that can go on, and writes the answers that are ready as one message. So the busier a socket is, the more calls share
+//! a system call, and a call has no task or timer here.
+//!
+//! # Guarantees
+//! 1. A call has the effect and the answer that it has over HTTP with the credential of the upgrade.
+//! 2. Each call gets one answer, unless it is abandoned or the socket closes. Both drop it, as HTTP does when its
+//!    connection closes.
+//! 3. Memory is reserved before it is used: see `budget`.
+//! 4. Calls go on while the client does not read, so they never keep a permit that other clients need.
+
+mod budget;
+mod calls;
+mod frames;
+pub(super) mod handshake;
+mod message;
+
+use std::{
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::{Interval, MissedTickBehavior, Sleep},
+};
+use tungstenite::protocol::frame::coding::CloseCode;
+
+pub(super) use self::budget::Budget;
+use self::{calls::Calls, frames::Frames};
+use crate::api::{Backend, Caller};
+
+/// The interval at which a socket checks its client and its credential.
+const TICK: Duration = Duration::from_secs(10);
+/// The ticks in a row without a byte from the client after which it gets a ping, and after which the socket is closed.
+const PING_TICKS: u32 = 2;
+const SILENT_TICKS: u32 = 6;
+/// The time that calls in flight get when the gateway closes a socket for no fault of theirs.
+const GRACE: Duration = Duration::from_secs(1);
+/// The number of messages and calls after which a socket lets other tasks run.
+const TURN: usize = 1_024;
+
+/// The reason why a socket closes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    /// The client has sent a close frame.
+    Closed,
+    /// The connection has ended or failed.
+    Broken,
+    Unread,
+    Shutdown,
+    Credential,
+    Silent,
+    Slow,
+    TooLarge,
+    Protocol,
+    NotUtf8,
+}
+
+impl End {
+    /// The values of [`End::label`].
+    const LABELS: [&str; 5] = ["client", "shutdown", "credential", "timeout", "protocol"];
+
+    /// The `reason` in the metrics.
+    fn label(self) -> &'static str {
+        match self {
+            End::Closed | End::Broken => "client",
+            End::Shutdown => "shutdown",
+            End::Credential => "credential",
+            End::Unread | End::Silent | End::Slow => "timeout",
+            End::TooLarge | End::Protocol | End::NotUtf8 => "protocol",
+        }
+    }
+
+    /// The code and the reason of the close frame, if the gateway is the first to send one.
+    fn frame(self) -> Option<(CloseCode, &'static str)> {
+        Some(match self {
+            End::Closed | End::Broken | End::Unread => return None,
+            End::Shutdown => (CloseCode::Away, "the gateway is shutting down: connect to another"),
+            End::Credential => (CloseCode::Policy, "the credential is not valid any more: connect with a new one"),
+            End::Silent => (CloseCode::Policy, "the client has sent nothing for 60 s, not even a pong"),
+            End::Slow => (CloseCode::Policy, "a message took more than 10 s to arrive"),
+            End::TooLarge => (CloseCode::Size, "a message may have at most 5 MiB"),
+            End::Protocol => (CloseCode::Protocol, "a frame violates RFC 6455"),
+            End::NotUtf8 => (CloseCode::Invalid, "a text message is not UTF-8"),
+        })
+    }
+}
+
+/// Starts the metrics of sockets at zero.
+pub(super) fn start_metrics() {
+    metrics::gauge!("wardlock_sockets").increment(0);
+    for reason in End::LABELS {
+        metrics::counter!("wardlock_socket_closes_total", "reason" => reason).increment(0);
+    }
+}
+
+/// Counts a socket in the metrics, also if its task is aborted.
+struct Counted(End);
+
+impl Counted {
+    fn new() -> Counted {
+        metrics::gauge!("wardlock_sockets").increment(1);
+        // The server drops a socket without notice when the client's certificate ends.
+        Counted(End::Credential)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        metrics::gauge!("wardlock_sockets").decrement(1);
+        metrics::counter!("wardlock_socket_closes_total", "reason" => self.0.label()).increment(1);
+    }
+}
+
+/// Serves a socket until it closes. `early` has the bytes that were read together with the handshake.
+pub(super) async fn serve<B, S>(stream: S, early: Bytes, caller: Caller<B>, budget: &Arc<Budget>)
+where
+    B: Backend,
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let mut counted = Counted::new();
+    let caller = Arc::new(caller);
+    let stopping = caller.gateway().stopping().clone();
+    let mut stopping = pin!(stopping.cancelled());
+    let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + TICK, TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut socket = Socket {
+        frames: Frames::new(stream, &early, budget),
+        calls: Calls::new(Arc::clone(&caller), budget),
+        caller,
+        ticks,
+        silent_ticks: 0,
+        credential_check: None,
+        closing: None,
+    };
+    drop(early);
+    let Err(end) = poll_fn(|cx| {
+        if socket.closing.is_none() && stopping.as_mut().poll(cx).is_ready() {
+            socket.close_soon(End::Shutdown);
+        }
+        socket.poll(cx)
+    })
+    .await;
+    tracing::debug!(?end, "closing a socket");
+    counted.0 = end;
+    // The calls are dropped first, so that their waits are withdrawn at once.
+    let Socket { frames, calls, .. } = socket;
+    drop(calls);
+    frames.close(end).await;
+}
+
+struct Socket<B, S> {
+    frames: Frames<S>,
+    calls: Calls<B>,
+    caller: Arc<Caller<B>>,
+    ticks: Interval,
+    silent_ticks: u32,
+    /// Finds out whether the credential has ended, so that a socket without calls is closed, too.
+    credential_check: Option<BoxFuture<'static, bool>>,
+    /// The reason to close, and the end of the grace period.
+    closing: Option<(End, Pin<Box<Sleep>>)>,
+}
+
+impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
+    /// Takes one turn.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<std::convert::Infallible, End>> {
+        let is_paused = self.read(cx)?;
+        self.calls.poll(cx);
+        self.check_client(cx)?;
+        if self.calls.is_unauthenticated() {
+            self.close_soon(End::Credential);
+        }
+        let is_written = self.write(cx)?.is_ready();
+        match &mut self.closing {
+            Some((end, _)) if is_written && self.calls.is_idle() => Poll::Ready(Err(*end)),
+            Some((end, grace)) => grace.as_mut().poll(cx).map(|()| Err(*end)),
+            None => {
+                if is_paused && self.may_read() {
+                    cx.waker().wake_by_ref();
+                }
+                Poll::Pending
+            }
+        }
+    }
+
+    fn may_read(&self) -> bool {
+        self.closing.is_none() && self.calls.has_room() && self.frames.has_room()
+    }
+
+    /// Starts the calls that have arrived. Returns whether it has stopped before the stream was empty.
+    fn read(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
+        let mut work = 0;
+        while work < TURN && self.may_read() {
+            match self.frames.poll_read(cx)? {
+                Poll::Ready(message) => work += 1 + message.map_or(0, |message| self.calls.start(&message)),
+                Poll::Pending => return Ok(false),
+            }
+        }
+        // The client is not silent while the gateway does not listen.
+        self.silent_ticks = 0;
+        Ok(true)
+    }
+
+    /// Writes until no answer is left. Answers that become ready during a write go into the next message.
+    fn write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
+        loop {
+            ready!(self.frames.poll_flush(cx))?;
+            match self.calls.next_message() {
+                Some(message) => self.frames.send(&message),
+                None => return Poll::Ready(Ok(())),
+            }
+        }
+    }
+
+    fn check_client(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
+        while self.ticks.poll_tick(cx).is_ready() {
+            self.silent_ticks = if self.frames.take_heard() { 0 } else { self.silent_ticks + 1 };
+            match self.silent_ticks {
+                SILENT_TICKS.. => return Err(End::Silent),
+                PING_TICKS => self.frames.ping(),
+                _ => {}
+            }
+            let caller = Arc::clone(&self.caller);
+            self.credential_check.get_or_insert_with(|| async move { caller.has_ended().await }.boxed());
+        }
+        if let Some(Poll::Ready(has_ended)) = self.credential_check.as_mut().map(|check| check.poll_unpin(cx)) {
+            self.credential_check = None;
+            if has_ended {
+                self.close_soon(End::Credential);
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops reading, and closes when the calls in flight are answered or the grace period is over.
+    fn close_soon(&mut self, end: End) {
+        self.closing.get_or_insert_with(|| (end, Box::pin(tokio::time::sleep(GRACE))));
+    }
+}

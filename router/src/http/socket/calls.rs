@@ -1,0 +1,225 @@
+//! The calls of a socket, from their arrival until their answers are written.
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{AbortHandle, Abortable, BoxFuture},
+    stream::FuturesUnordered,
+};
+use http::StatusCode;
+use tokio::task::coop;
+
+use super::{
+    Budget, TURN,
+    budget::{Account, Charge},
+    message::{self, Item, Request},
+};
+use crate::{
+    api::{Backend, Caller, Code, Problem, Reply, Route},
+    random,
+};
+
+/// The charge for a call beyond its input: its state, and an answer of up to [`SMALL_ANSWER_BYTES`].
+const CALL_BYTES: usize = 4 << 10;
+const SMALL_ANSWER_BYTES: usize = 2 << 10;
+/// The maximum size of a message with several answers.
+const MESSAGE_BYTES: usize = 1 << 20;
+/// The maximum size of an answer without its body.
+const ENVELOPE_BYTES: usize = 128;
+
+const OVERLOADED: &str =
+    "this socket or its gateway has too many calls in flight or unread answers; retry later, or use another gateway";
+
+pub(super) struct Calls<B> {
+    caller: Arc<Caller<B>>,
+    account: Account,
+    running: FuturesUnordered<Abortable<BoxFuture<'static, (u64, Reply)>>>,
+    in_flight: random::Map<u64, InFlight>,
+    answers: VecDeque<Answer>,
+    /// The charge for the answers in the message that is being written.
+    writing: Charge,
+    is_unauthenticated: bool,
+}
+
+struct InFlight {
+    abort: AbortHandle,
+    charge: Charge,
+    kind: Kind,
+}
+
+/// Decides what happens to an answer for which there is no memory.
+#[derive(Clone, Copy)]
+enum Kind {
+    Read,
+    Transaction,
+    /// The answer to any other change is small.
+    Change,
+}
+
+struct Answer {
+    id: Option<u64>,
+    reply: Reply,
+    charge: Charge,
+}
+
+impl<B: Backend> Calls<B> {
+    pub(super) fn new(caller: Arc<Caller<B>>, budget: &Arc<Budget>) -> Calls<B> {
+        Calls {
+            caller,
+            account: Account::new(budget),
+            running: FuturesUnordered::new(),
+            in_flight: random::Map::default(),
+            answers: VecDeque::new(),
+            writing: Charge::default(),
+            is_unauthenticated: false,
+        }
+    }
+
+    /// Whether another message may be read.
+    pub(super) fn has_room(&self) -> bool {
+        !self.account.is_overdrawn()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight.is_empty() && self.answers.is_empty()
+    }
+
+    /// Whether a call has failed because the credential is not valid.
+    pub(super) fn is_unauthenticated(&self) -> bool {
+        self.is_unauthenticated
+    }
+
+    /// Starts or refuses the calls of a message, and returns their number.
+    pub(super) fn start(&mut self, message: &[u8]) -> usize {
+        let items = message::split(message).unwrap_or_else(|problem| {
+            self.refuse(None, problem);
+            Vec::new()
+        });
+        for item in &items {
+            match message::read(item) {
+                Err(problem) => self.refuse(None, problem),
+                Ok((id, Ok(Item::Abandon))) => self.abandon(id),
+                Ok((id, _)) if self.in_flight.contains_key(&id) => {
+                    self.refuse(None, Problem::field("id", format!("id: call {id} is still in flight")));
+                }
+                Ok((id, Ok(Item::Call(request)))) => self.start_call(id, request),
+                Ok((id, Err(problem))) => self.refuse(Some(id), problem),
+            }
+        }
+        items.len()
+    }
+
+    fn start_call(&mut self, id: u64, request: Request<&str>) {
+        let bytes = CALL_BYTES + request.size();
+        let Some(charge) =
+            self.account.charge(bytes).or_else(|| request.is_urgent().then(|| self.account.force(bytes)))
+        else {
+            return self.refuse(Some(id), Code::Overloaded.because(OVERLOADED));
+        };
+        let Request { route, input } = request.into_owned();
+        let kind = match route {
+            Route::Txn => Kind::Transaction,
+            _ if route.method().is_safe() => Kind::Read,
+            _ => Kind::Change,
+        };
+        let caller = Arc::clone(&self.caller);
+        let run = async move {
+            match input.call() {
+                Ok(call) => (id, caller.call(route, call).await),
+                Err(problem) => (id, caller.gateway().refuse(problem)),
+            }
+        };
+        let (abort, registration) = AbortHandle::new_pair();
+        self.running.push(Abortable::new(run.boxed(), registration));
+        self.in_flight.insert(id, InFlight { abort, charge, kind });
+    }
+
+    fn abandon(&mut self, id: u64) {
+        if let Some(call) = self.in_flight.remove(&id) {
+            call.abort.abort();
+            self.account.refund(call.charge);
+        }
+    }
+
+    fn refuse(&mut self, id: Option<u64>, problem: Problem) {
+        let reply = self.caller.gateway().refuse(problem);
+        let charge = self.account.force(CALL_BYTES + reply.body.len());
+        self.answers.push_back(Answer { id, reply, charge });
+    }
+
+    /// Runs the calls that can go on.
+    ///
+    /// tokio's budget of 128 operations for each poll of a task is switched off here. Once it is used up, every other
+    /// call would be polled in vain, and the answers could not be written. [`TURN`] takes its place.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) {
+        let turn = poll_fn(|cx| {
+            for _ in 0..TURN {
+                match self.running.poll_next_unpin(cx) {
+                    Poll::Ready(Some(Ok((id, reply)))) => self.finish(id, reply),
+                    Poll::Ready(Some(Err(_abandoned))) => {}
+                    Poll::Ready(None) | Poll::Pending => return Poll::Ready(()),
+                }
+            }
+            Poll::Pending
+        });
+        if coop::unconstrained(turn).poll_unpin(cx).is_pending() {
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    fn finish(&mut self, id: u64, mut reply: Reply) {
+        let Some(InFlight { mut charge, kind, .. }) = self.in_flight.remove(&id) else { return };
+        self.is_unauthenticated |= reply.status == StatusCode::UNAUTHORIZED;
+        let bytes = reply.body.len();
+        if bytes > SMALL_ANSWER_BYTES {
+            match (self.account.charge(bytes), kind) {
+                (Some(more), _) => charge += more,
+                (None, Kind::Change) => charge += self.account.force(bytes),
+                (None, Kind::Read) => reply = Code::Overloaded.because(OVERLOADED).into(),
+                (None, Kind::Transaction) => {
+                    let detail = "there was no memory for the answer; retry with the same key";
+                    reply = Problem::outcome_unknown(detail).into();
+                }
+            }
+        }
+        self.answers.push_back(Answer { id: Some(id), reply, charge });
+    }
+
+    /// Takes the answers that fit into one message. Call it when the previous message is written.
+    pub(super) fn next_message(&mut self) -> Option<Vec<u8>> {
+        self.account.refund(std::mem::take(&mut self.writing));
+        let mut size = 0;
+        let fitting = self.answers.iter().take_while(|answer| {
+            size += ENVELOPE_BYTES + answer.reply.body.len();
+            size <= MESSAGE_BYTES
+        });
+        let count = fitting.count().max(1).min(self.answers.len());
+        if count == 0 {
+            self.shrink();
+            return None;
+        }
+        let mut message = Vec::with_capacity(size);
+        for Answer { id, reply, charge } in self.answers.drain(..count) {
+            message.push(if message.is_empty() { b'[' } else { b',' });
+            message::write_answer(&mut message, id, &reply);
+            self.writing += charge;
+        }
+        message.push(b']');
+        Some(message)
+    }
+
+    /// Frees the tables after a burst, because they are not charged.
+    fn shrink(&mut self) {
+        const KEPT: usize = 256;
+        self.answers.shrink_to(KEPT);
+        if self.in_flight.capacity() > 8 * self.in_flight.len().max(KEPT) {
+            self.in_flight.shrink_to(KEPT);
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The JSON of messages: calls from the client, and answers to it.
+
+use std::{fmt, io::Write, time::Duration};
+
+use serde::{
+    Deserialize, Deserializer,
+    de::{self, SeqAccess, Visitor},
+};
+use serde_json::value::RawValue;
+
+use crate::api::{
+    Call, Code, Problem, Reply, Route,
+    handlers::batch::BatchMethod,
+    input::{Input, Object},
+    path,
+    types::{self, Optional},
+};
+
+/// The maximum number of items in a message from the client.
+const ITEMS: usize = 1_000;
+/// The maximum length of a path with its query, like that of an HTTP request's head.
+const PATH_BYTES: usize = 16 << 10;
+
+/// Splits a message into its items.
+pub(super) fn split(message: &[u8]) -> Result<Vec<&RawValue>, Problem> {
+    let mut json = serde_json::Deserializer::from_slice(message);
+    let items = json.deserialize_seq(Splitter).and_then(|items| json.end().map(|()| items));
+    items.map_err(|error| {
+        let code = if error.is_data() { Code::InvalidJson } else { Code::MalformedJson };
+        code.because(format!("no call of this message was run: {error}"))
+    })
+}
+
+struct Splitter;
+
+impl<'a> Visitor<'a> for Splitter {
+    type Value = Vec<&'a RawValue>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON array of calls")
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, mut array: A) -> Result<Self::Value, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = array.next_element()? {
+            if items.len() == ITEMS {
+                return Err(de::Error::custom(format_args!("a message may have at most {ITEMS} calls")));
+            }
+            items.push(item);
+        }
+        Ok(items)
+    }
+}
+
+/// An item of a message, after its `id`.
+pub(super) enum Item<'a> {
+    Call(Request<&'a str>),
+    Abandon,
+}
+
+/// A call whose route is known. Its body is borrowed from the message until its memory is reserved.
+pub(super) struct Request<T> {
+    pub(super) route: Route,
+    pub(super) input: Arguments<T>,
+}
+
+/// The input of a call.
+pub(super) struct Arguments<T> {
+    query: String,
+    body: T,
+    key: Option<String>,
+    timeout: Option<Duration>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CallFields {
+    method: BatchMethod,
+    path: String,
+    key: Option<types::IdempotencyKey>,
+    timeout: Option<types::Timeout>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AbandonFields {
+    abandon: bool,
+}
+
+/// Reads an item. The outer error is that of an item without an `id`.
+pub(super) fn read(item: &RawValue) -> Result<(u64, Result<Item<'_>, Problem>), Problem> {
+    const ID: &str = "each item must be an object whose id is a whole number, 0 or higher";
+    if !item.get().starts_with('{') {
+        return Err(Problem::field("id", ID));
+    }
+    let mut fields = Object::json(item.get().as_bytes())?;
+    let id = take_json(&mut fields, "id").and_then(|id| id.parse().ok()).ok_or_else(|| Problem::field("id", ID))?;
+    Ok((id, if fields.has("abandon") { read_abandon(fields) } else { read_call(fields).map(Item::Call) }))
+}
+
+fn take_json<'a>(fields: &mut Object<'a>, name: &str) -> Option<&'a str> {
+    match fields.take(name)? {
+        Input::Json(json) => Some(json.get()),
+        Input::Text(_) => None,
+    }
+}
+
+fn read_abandon(fields: Object<'_>) -> Result<Item<'_>, Problem> {
+    match fields.read()? {
+        AbandonFields { abandon: true } => Ok(Item::Abandon),
+        AbandonFields { abandon: false } => Err(Problem::field("abandon", "abandon: must be true, or absent")),
+    }
+}
+
+fn read_call(mut fields: Object<'_>) -> Result<Request<&str>, Problem> {
+    let body = take_json(&mut fields, "body");
+    fields.take("abandon");
+    let CallFields { method, path, key, timeout } = fields.read()?;
+    if path.len() > PATH_BYTES {
+        return Err(Problem::too_large("path", PATH_BYTES));
+    }
+    let (route, query) = path::with_query(&method.into(), &path)?;
+    if let Some(why) = route.not_on_socket() {
+        return Err(Problem::field("path", why));
+    }
+    match (body, route.body_limit()) {
+        (Some(body), _) if !body.starts_with('{') => return Err(Problem::field("body", "body: must be an object")),
+        (Some(body), Some(limit)) if body.len() > limit => return Err(Problem::too_large("body", limit)),
+        // A condition in it would be ignored.
+        (Some(body), None) if !body[1..].trim_start().starts_with('}') => {
+            return Err(Problem::field("body", "body: this call has none; its fields belong in the query"));
+        }
+        _ => {}
+    }
+    let timeout = timeout.value().map(|timeout| Duration::from_millis(timeout.0));
+    let input = Arguments { query: query.to_owned(), body: body.unwrap_or_default(), key: key.value(), timeout };
+    Ok(Request { route, input })
+}
+
+impl Request<&str> {
+    /// The bytes of the input.
+    pub(super) fn size(&self) -> usize {
+        self.input.query.len() + self.input.body.len()
+    }
+
+    /// Whether the call keeps a session alive or frees something. Refusing it would only make an overload worse.
+    pub(super) fn is_urgent(&self) -> bool {
+        use Route::{Acquire, AcquireSet, CloseSession, Convert, Elect, KeepAlive, Release, ReleaseSet, Resign};
+        match self.route {
+            KeepAlive(_) | CloseSession(_) | Release(_) | ReleaseSet | Resign(_) => true,
+            Acquire(_) | AcquireSet | Convert(_) | Elect(_) => Object::json(self.input.body.as_bytes())
+                .is_ok_and(|mut body| take_json(&mut body, "cancel") == Some("true")),
+            _ => false,
+        }
+    }
+
+    /// Copies the body. A share of the message would be cheaper, but one long wait would keep all of it in memory.
+    pub(super) fn into_owned(self) -> Request<Box<str>> {
+        let Arguments { query, body, key, timeout } = self.input;
+        Request { route: self.route, input: Arguments { query, body: body.into(), key, timeout } }
+    }
+}
+
+impl Arguments<Box<str>> {
+    pub(super) fn call(&self) -> Result<Call<'_>, Problem> {
+        let mut call = Call::new(&self.query, self.body.as_bytes());
+        call.on_socket = true;
+        let call = self.timeout.map_or(call, |timeout| call.with_timeout(timeout));
+        self.key.as_ref().map_or(Ok(call), |key| call.with_key(key.as_bytes()))
+    }
+}
+
+/// Appends an answer to a message.
+pub(super) fn write_answer(message: &mut Vec<u8>, id: Option<u64>, reply: &Reply) {
+    // Writes to memory cannot fail.
+    message.extend_from_slice(br#"{"id":"#);
+    let _ = serde_json::to_writer(&mut *message, &id);
+    if let Some(after) = reply.problem().and_then(Problem::retry_after) {
+        let _ = write!(message, r#","retryAfterMs":{}"#, after.as_millis());
+    }
+    message.push(b',');
+    reply.write_fields(message);
+    message.push(b'}');
+}
