@@ -74,6 +74,8 @@ pub(super) fn describe() {
         "wardlock_service_instances",
         "Instances of services in the shards that this node leads, by health"
     );
+    describe_gauge!("wardlock_sockets", "Open WebSockets at this gateway");
+    describe_counter!("wardlock_socket_closes_total", "WebSockets that have closed, by reason");
     describe_gauge!("wardlock_watchers", "Open watches at this gateway");
     describe_histogram!("wardlock_watch_lag_seconds", "Time from a change to its delivery to a watch, by wall clocks");
     describe_counter!("wardlock_watch_resets_total", "Watches that restarted because events were missing, by reason");
