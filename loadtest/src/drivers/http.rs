@@ -1,7 +1,9 @@
-//! Wardlock over HTTP and JSON, through a gateway, like applications without a client library.
+//! Wardlock over HTTP and JSON, through a gateway: with a request for each call, like applications without a client
+//! library, or over WebSockets, like the clients for other languages.
 
 mod connections;
 pub(crate) mod response;
+pub(crate) mod socket;
 
 use std::time::Duration;
 
@@ -10,25 +12,48 @@ use serde::Deserialize;
 use serde_json::json;
 use wardlock_protocol::SessionId;
 
-use self::connections::Connections;
+use self::{connections::Connections, socket::Sockets};
 use super::{
-    AcquireOptions, Acquired, Failure, Grant, TIMEOUT, TargetArgs, TargetInfo,
+    AcquireOptions, Acquired, Failure, Grant, Protocol, TIMEOUT, TargetArgs, TargetInfo,
     keys::{NAME_BYTES, held, name_of},
     session_table::SessionTable,
 };
 use crate::proc;
 
-/// The default of `--connections`.
+/// The defaults of `--connections`.
 const CONNECTIONS: u32 = 256;
+const SOCKETS: u32 = 1;
 
 /// A gateway under load.
 pub(crate) struct Http {
-    connections: Connections,
+    connections: Channel,
     sessions: SessionTable,
     gateway: String,
     /// The QUIC addresses of the nodes.
     nodes: Vec<String>,
     shards: u32,
+}
+
+/// The connections that carry the calls.
+enum Channel {
+    Requests(Connections),
+    Sockets(Sockets),
+}
+
+impl Channel {
+    async fn send<T>(
+        &self,
+        method: Method,
+        path: &str,
+        body: &str,
+        timeout: Duration,
+        decode: fn(&[u8]) -> T,
+    ) -> Result<(StatusCode, T), Failure> {
+        match self {
+            Channel::Requests(connections) => connections.send(method, path, body, timeout, decode).await,
+            Channel::Sockets(sockets) => sockets.send(method, path, body, timeout, decode).await,
+        }
+    }
 }
 
 /// The relevant fields of all answers.
@@ -60,9 +85,15 @@ impl Http {
         let address = args.target.strip_prefix("http://").map(|rest| rest.trim_end_matches('/'));
         let gateway = address.filter(|address| wardlock_client::internal::split_host_port(address).is_ok());
         let gateway = gateway.ok_or_else(|| {
-            anyhow::anyhow!("{:?} is no gateway's address: --protocol http needs http://HOST:PORT", args.target)
+            anyhow::anyhow!(
+                "{:?} is no gateway's address: --protocol http and socket need http://HOST:PORT",
+                args.target
+            )
         })?;
-        let connections = Connections::new(gateway, args.connections.unwrap_or(CONNECTIONS));
+        let connections = match args.protocol {
+            Protocol::Socket => Channel::Sockets(Sockets::new(gateway, args.connections.unwrap_or(SOCKETS))),
+            _ => Channel::Requests(Connections::new(gateway, args.connections.unwrap_or(CONNECTIONS))),
+        };
         let unreachable = |why: String| {
             anyhow::anyhow!("cannot reach {}: {why} (is it running? `wardlock dev` starts a cluster)", args.target)
         };
@@ -149,12 +180,16 @@ impl Http {
     }
 
     pub(crate) fn about(&self) -> TargetInfo {
+        let (protocol, connections) = match &self.connections {
+            Channel::Requests(connections) => ("http", connections.count()),
+            Channel::Sockets(sockets) => ("socket", sockets.count()),
+        };
         TargetInfo {
             system: "wardlock".to_owned(),
-            protocol: "http".to_owned(),
+            protocol: protocol.to_owned(),
             nodes: u32::try_from(self.nodes.len()).unwrap_or(u32::MAX),
             shards: self.shards,
-            connections: self.connections.count(),
+            connections,
             consistency: "linearizable".to_owned(),
         }
     }

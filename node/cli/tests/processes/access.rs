@@ -16,7 +16,7 @@ use std::{
 use serde_json::Value;
 use wardlock_router::Client;
 
-use crate::support::{Answer, Dev, Place, place, wardlock};
+use crate::support::{Answer, Dev, Place, Socket, place, wardlock};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

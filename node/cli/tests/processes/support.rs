@@ -21,8 +21,10 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub mod fleet;
 pub mod http;
+mod socket;
 
 pub use http::{Answer, exchange};
+pub use socket::Socket;
 
 /// How many clusters run at a time. Most tests mostly wait; more clusters would starve each other.
 const PLACES: usize = 2;

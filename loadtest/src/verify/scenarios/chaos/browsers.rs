@@ -29,12 +29,7 @@ pub(super) const BROWSERS: usize = 2;
 
 /// Opens all streams before the clients begin. They run until the set is dropped.
 pub(super) async fn watch(context: &Arc<ChaosContext>, seed: u64, watching: &mut JoinSet<()>) -> anyhow::Result<()> {
-    let (prefix, trees) = {
-        let history = context.history();
-        (history.prefix().to_owned(), history.tree_prefix())
-    };
-    // The second prefix is that of the locks in hierarchies.
-    let path = format!("/api/v1/watch?kind=lock&kind=election&kind=config&prefix={prefix}&prefix={}", escaped(&trees));
+    let path = watch_path(context);
     for watcher in WATCHES..WATCHES + BROWSERS {
         let mut rng = FastRng::new(seed ^ (watcher as u64 + 1).wrapping_mul(0x51_7cc1));
         let gateway = start(context.pool.any(&mut rng)).await?;
@@ -43,6 +38,14 @@ pub(super) async fn watch(context: &Arc<ChaosContext>, seed: u64, watching: &mut
         watching.spawn(keep(watcher, Arc::clone(context), rng, gateway, browser));
     }
     Ok(())
+}
+
+/// The path and the query of a watch of all names of the run.
+pub(super) fn watch_path(context: &ChaosContext) -> String {
+    let history = context.history();
+    // The second prefix is that of the locks in hierarchies.
+    let (prefix, trees) = (history.prefix(), escaped(&history.tree_prefix()));
+    format!("/api/v1/watch?kind=lock&kind=election&kind=config&prefix={prefix}&prefix={trees}")
 }
 
 /// Escapes the brace that begins a hash tag.
@@ -88,12 +91,12 @@ async fn keep(
 }
 
 /// A gateway. Dropping it ends the gateway and all its connections.
-struct Running {
-    at: String,
+pub(super) struct Running {
+    pub(super) at: String,
     _serving: JoinSet<()>,
 }
 
-async fn start(client: &Client) -> anyhow::Result<Running> {
+pub(super) async fn start(client: &Client) -> anyhow::Result<Running> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("no port for a gateway")?;
     let at = listener.local_addr()?.to_string();
     let info = GatewayInfo {

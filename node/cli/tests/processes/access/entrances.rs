@@ -20,8 +20,7 @@ use wardlock_router::{
 use super::*;
 use crate::support::{exchange, free_port, wait_until};
 
-/// The response to a request over TLS. `None` if the server refuses the handshake.
-fn https(port: u16, certs: &std::path::Path, shows_certificate: bool, head: &str) -> Option<String> {
+fn tls(port: u16, certs: &std::path::Path, shows_certificate: bool) -> impl Read + Write + use<> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(certs.join("ca.pem")).unwrap()).unwrap();
     let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
@@ -35,8 +34,13 @@ fn https(port: u16, certs: &std::path::Path, shows_certificate: bool, head: &str
     };
     let connection = rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(8))).unwrap();
-    let (mut stream, mut response) = (rustls::StreamOwned::new(connection, socket), String::new());
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    rustls::StreamOwned::new(connection, socket)
+}
+
+/// The response to a request over TLS. `None` if the server refuses the handshake.
+fn https(port: u16, certs: &std::path::Path, shows_certificate: bool, head: &str) -> Option<String> {
+    let (mut stream, mut response) = (tls(port, certs, shows_certificate), String::new());
     write!(stream, "{head}\r\nHost: localhost\r\nConnection: close\r\n\r\n").ok()?;
     let _ = stream.read_to_string(&mut response);
     Some(response).filter(|response| !response.is_empty())
@@ -80,7 +84,23 @@ fn https_takes_a_certificate_or_a_token_and_refuses_others_before_their_bodies()
     }
     let unsent = "PUT /api/v1/config/x HTTP/1.1\r\nContent-Length: 1000\r\nAuthorization: Bearer wlt_1_2";
     assert!(https(port, &a, false, unsent).unwrap().starts_with("HTTP/1.1 401"));
+
+    let open = |shows_certificate, token| Socket::over(tls(port, &a, shows_certificate), token);
+    assert_eq!([open(false, None).err(), open(true, Some("wlt_1_2")).err()], [Some(401); 2]);
+    let mut sockets = [open(true, None).unwrap(), open(false, Some(&token)).unwrap()];
+    for socket in &mut sockets {
+        assert_eq!(["GET /locks/a/x", "GET /locks/b/x"].map(|call| socket.call(call, &Value::Null).0), [404, 403]);
+        assert!(!socket.call("GET /cluster", &Value::Null).1.to_string().contains("/hint"));
+    }
+    let revoked = guarded.token("revoked");
+    let (remote, on_loopback) =
+        (open(false, Some(&revoked)).unwrap(), Socket::open(guarded.dev.port, Some(&revoked)).unwrap());
+    guarded.ok(&["access", "token", "revoke", "revoked"]);
+    assert_eq!([on_loopback.close_code(), remote.close_code()], [1008; 2]);
+
     guarded.ok(&["access", "off"]);
+    let [_, with_token_only] = sockets;
+    assert_eq!(with_token_only.close_code(), 1008);
     let with_token = format!("GET /api/v1/locks/a/x HTTP/1.1{bearer}");
     wait_until("the handshake needs a certificate", TIMEOUT, || https(port, &a, false, &with_token).is_none());
 }

@@ -21,17 +21,19 @@ type Right = (&'static str, &'static str);
 enum Entrance {
     Http,
     Batch,
+    Socket,
     Quic,
     CommandLine,
     Transaction,
     HttpWatch,
+    SocketWatch,
     QuicWatch,
     Webhook,
 }
 
-const ENTRANCES: [Entrance; 8] = {
+const ENTRANCES: [Entrance; 10] = {
     use Entrance::*;
-    [Http, Batch, Quic, CommandLine, Transaction, HttpWatch, QuicWatch, Webhook]
+    [Http, Batch, Socket, Quic, CommandLine, Transaction, HttpWatch, SocketWatch, QuicWatch, Webhook]
 };
 
 fn rights() -> Vec<Right> {
@@ -87,7 +89,7 @@ impl Tester<'_> {
                     self.runtime.block_on(self.client.raw().write(Command::OpenSession { session, holder }, TIMEOUT));
                 session.to_string()
             }
-            Entrance::Http | Entrance::Batch if right.0 == "write" => {
+            Entrance::Http | Entrance::Batch | Entrance::Socket if right.0 == "write" => {
                 let opened = self.guarded.http(&self.token, "POST /sessions", &session).json();
                 opened["sessionId"].as_str().map_or("0001".repeat(8), str::to_owned)
             }
@@ -95,7 +97,14 @@ impl Tester<'_> {
         };
         let make = |call: &str, body: Value, field| self.guarded.http(victim, call, &body).text(field);
         let foreign = match (right, entrance) {
-            (_, Entrance::Transaction | Entrance::HttpWatch | Entrance::QuicWatch | Entrance::Webhook) => String::new(),
+            (
+                _,
+                Entrance::Transaction
+                | Entrance::HttpWatch
+                | Entrance::SocketWatch
+                | Entrance::QuicWatch
+                | Entrance::Webhook,
+            ) => String::new(),
             (("read" | "break", "session"), _) => make("POST /sessions", session, "sessionId"),
             (("read" | "break", "webhook"), _) => {
                 make("POST /webhooks", json!({"url": self.guarded.target, "lock": "quiet"}), "webhookId")
@@ -118,6 +127,9 @@ impl Tester<'_> {
         };
         let http =
             |token: &str, call: &str, body: Value| by_status(self.guarded.http(token, call, &body).status.into());
+        let socket = |call: &str, body: Value| {
+            by_status(Socket::open(self.guarded.dev.port, Some(&self.token)).unwrap().call(call, &body).0)
+        };
         let is_watched = right.0 == "read" && ["lock", "election", "config", "service"].contains(&right.1);
         let passes = match entrance {
             Entrance::Http => {
@@ -133,6 +145,10 @@ impl Tester<'_> {
                     self.guarded.http(&self.token, "POST /batch", &batch).json()["responses"][0]["status"].as_u64()?,
                 )
             }
+            Entrance::Socket => {
+                let (call, body) = self.http_call(right, attempt);
+                socket(&call, body)
+            }
             Entrance::Quic => self.runtime.block_on(self.quic(right, attempt)),
             Entrance::CommandLine => self.command_line(right, attempt),
             Entrance::Transaction => {
@@ -146,6 +162,7 @@ impl Tester<'_> {
             }
             _ if !is_watched => return None,
             Entrance::HttpWatch => http(&self.token, &format!("GET /watch?{}={name}&wait=0", right.1), Value::Null),
+            Entrance::SocketWatch => socket(&format!("GET /watch?{}={name}&wait=0", right.1), Value::Null),
             Entrance::QuicWatch => match self.runtime.block_on(self.client.watch().name(kind(right), name).open()) {
                 Err(WatchError::Cluster(Error::Denied(_))) => false,
                 opened => opened.map(|_| true).unwrap(),
