@@ -94,6 +94,8 @@ pub(crate) enum Protocol {
     Quic,
     /// JSON over HTTP, through a gateway.
     Http,
+    /// The same calls over WebSockets, with many in flight on each.
+    Socket,
 }
 
 /// The options of the target.
@@ -108,7 +110,7 @@ pub(crate) struct TargetArgs {
     /// Protocol.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) protocol: Protocol,
-    /// Number of connections: to every node over QUIC, in total over HTTP. [default: 1 over QUIC, 256 over HTTP]
+    /// Number of connections: to every node over QUIC, otherwise in total. [default: 256 over HTTP, otherwise 1]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) connections: Option<u32>,
     /// Directory with `ca.pem`, `client.pem` and `client.key`. A gateway on this machine may provide it.
@@ -212,7 +214,7 @@ impl Target {
             }
             _ => Ok(match args.protocol {
                 Protocol::Quic => Target::Quic(quic::Quic::connect(args, sessions).await?),
-                Protocol::Http => Target::Http(http::Http::connect(args, sessions).await?),
+                Protocol::Http | Protocol::Socket => Target::Http(http::Http::connect(args, sessions).await?),
             }),
         }
     }

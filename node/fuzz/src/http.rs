@@ -1,6 +1,6 @@
 //! The HTTP gateway: paths, whole calls, and connections.
 
-mod backend;
+pub(crate) mod backend;
 
 use std::time::Duration;
 
@@ -191,7 +191,7 @@ pub fn calls(data: &[u8]) {
         image::run(async { read(gateway.handle(request).await).await })
     });
     let known =
-        [200, 201, 202, 304, 400, 401, 403, 404, 405, 408, 409, 410, 412, 413, 415, 422, 429, 500, 501, 503, 504];
+        [200, 201, 202, 304, 400, 401, 403, 404, 405, 408, 409, 410, 412, 413, 415, 422, 426, 429, 500, 501, 503, 504];
     assert!(known.contains(&status), "{status}");
     match kind.as_str() {
         "application/json" | "application/problem+json" => {

@@ -32,6 +32,7 @@ pub mod placement;
 pub mod random;
 pub mod seeds;
 pub mod snapshot;
+pub mod socket;
 pub mod wire;
 
 /// A function that is fuzzed.
@@ -67,6 +68,7 @@ targets! {
     machine_snapshots: snapshot::snapshots, seeds::machine_snapshots;
     changes: placement::changes, seeds::changes;
     maps: placement::maps, seeds::maps;
+    sockets: socket::connections, socket::seeds;
     http_paths: http::paths, seeds::http_paths;
     http_calls: http::calls, seeds::http_calls;
     http_streams: http::streams, seeds::http_streams;

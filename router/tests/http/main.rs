@@ -23,6 +23,7 @@ mod server;
 mod services;
 mod sessions;
 mod sets;
+mod socket;
 mod stale;
 mod trees;
 mod txn;

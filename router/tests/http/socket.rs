@@ -128,7 +128,8 @@ async fn key_and_timeout_stand_for_their_headers() {
     let fake = Fake::new();
     fake.will(Outcome::Granted(grant(1))).will(Outcome::Granted(grant(1)));
     let body = json!({"sessionId": SID});
-    let call = json!({"id": 1, "method": "POST", "path": "/locks/a/acquire", "body": body, "key": "k", "timeout": "2s"});
+    let call =
+        json!({"id": 1, "method": "POST", "path": "/locks/a/acquire", "body": body, "key": "k", "timeout": "2s"});
     open(&fake).await.call(call).await;
     let mut request = request("POST", "/api/v1/locks/a/acquire", body.to_string());
     request.headers_mut().insert("idempotency-key", "k".parse().unwrap());
@@ -251,7 +252,8 @@ async fn a_full_socket_refuses_new_work_but_no_keep_alive_release_or_cancellatio
     socket.answers().await;
     fake.will(Outcome::Released);
     let body = json!({"lockId": LockId::new(SESSION, Token(1), &Key::lock(name("a"))).to_string()});
-    let released = socket.call(json!({"id": sent + 2, "method": "POST", "path": "/locks/a/release", "body": body})).await;
+    let released =
+        socket.call(json!({"id": sent + 2, "method": "POST", "path": "/locks/a/release", "body": body})).await;
     assert_eq!(brief(&released).1, 200, "{released}");
     let mut cancel = wait(sent + 2);
     (cancel["body"]["seq"], cancel["body"]["cancel"]) = (json!(1), json!(true));

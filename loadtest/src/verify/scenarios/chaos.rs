@@ -6,8 +6,8 @@
 //! data; two releases serve together. All answers are recorded by lock, election and configuration path. A checker
 //! searches each complete history for an order in which one correct lock or path would have given these answers
 //! ([`linearizability`](crate::verify::checks::linearizability)). Watches over all shards must deliver every event once and in
-//! order, though some of them disconnect and resume elsewhere all the time, with the Rust client and over HTTP
-//! ([`watches`](crate::verify::checks::watches)).
+//! order, though some of them disconnect and resume elsewhere all the time, with the Rust client, over HTTP and over a
+//! WebSocket ([`watches`](crate::verify::checks::watches)).
 //!
 //! # A run fails if
 //! 1. a history is not linearizable, or the search ended without a verdict;
@@ -37,6 +37,7 @@ mod outcome;
 mod pool;
 mod probe;
 mod schedule;
+mod sockets;
 mod verdict;
 mod watchers;
 
@@ -216,8 +217,7 @@ async fn chaos(
 ) -> anyhow::Result<Outcome> {
     let began = Instant::now();
     let pool = Pool::connect(cluster.server(), &cluster.certs(), CLIENTS, options.shards).await?;
-    let history =
-        HistoryRecorder::new(options.names as usize, options.clients, watchers::WATCHES + browsers::BROWSERS, seed);
+    let history = HistoryRecorder::new(options.names as usize, options.clients, sockets::WATCHER + 1, seed);
     let think = Duration::from_secs_f64(f64::from(options.clients) / options.rate);
     let context = Arc::new(ChaosContext::new(pool, history, options.ttl, think));
     let checker = Checker::start()?;
@@ -225,6 +225,7 @@ async fn chaos(
     let mut reads = JoinSet::new();
     let mut watching = watchers::watch(&context, seed).await.context("the watches cannot be opened")?;
     browsers::watch(&context, seed, &mut watching).await.context("the watches over HTTP cannot be opened")?;
+    sockets::watch(&context, seed, &mut watching).await.context("the watch over a socket cannot be opened")?;
     let mut clients = JoinSet::new();
     for number in 0..options.clients {
         clients.spawn(ChaosClient::new(number, Arc::clone(&context), seed).run());

@@ -77,7 +77,7 @@ struct Received {
 }
 
 pub(crate) async fn command(options: &WatchArgs) -> anyhow::Result<ExitCode> {
-    if options.target_args.protocol == Protocol::Http {
+    if options.target_args.protocol != Protocol::Quic {
         bail!("watches are measured over QUIC: leave --protocol out");
     }
     if let Some(file) = &options.json {

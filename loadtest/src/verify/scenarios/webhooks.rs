@@ -116,7 +116,7 @@ impl Arrived {
 }
 
 pub(crate) async fn command(options: &WebhooksArgs) -> anyhow::Result<ExitCode> {
-    if options.target_args.protocol == Protocol::Http {
+    if options.target_args.protocol != Protocol::Quic {
         bail!("webhooks are measured over QUIC: leave --protocol out");
     }
     if let Some(file) = &options.json {

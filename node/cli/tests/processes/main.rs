@@ -31,6 +31,7 @@ mod released;
 mod renewal;
 mod restart;
 mod services;
+mod socket;
 mod support;
 mod trail;
 mod trees;

@@ -34,7 +34,8 @@ fn a_numbered_wait_outlives_its_socket_and_a_plain_one_does_not() {
     assert_eq!(socket.call(acquire, &cancel).1["cancelled"], true);
     queue_has(1);
     let (_, empty) = socket.call("GET /watch?lock=a&wait=0", &Value::Null);
-    let page = socket.start(&format!("GET /watch?lock=a&wait=60&since={}", empty["next"].as_str().unwrap()), &json!({}));
+    let page =
+        socket.start(&format!("GET /watch?lock=a&wait=60&since={}", empty["next"].as_str().unwrap()), &json!({}));
     assert_eq!(socket.call(&format!("POST /sessions/{numbered}/keepalive"), &Value::Null).0, 200);
     assert_eq!(socket.call("POST /locks/a/release", &json!({"lockId": held})).0, 200);
     assert_eq!(socket.answer(retry).0, 200);

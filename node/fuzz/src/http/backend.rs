@@ -22,12 +22,12 @@ use wardlock_wire::{Heat, HotLock, Hottest, KeptAlive, Pulse, Status, Tight, Vit
 use crate::machine;
 
 /// A cluster with one answer after the other. It checks each request.
-pub(super) struct Fake {
+pub(crate) struct Fake {
     turn: AtomicUsize,
 }
 
 impl Fake {
-    pub(super) fn gateway(turn: usize) -> Gateway<Fake> {
+    pub(crate) fn gateway(turn: usize) -> Gateway<Fake> {
         // Created once in a process, so it must not count for a call.
         openapi::document();
         let info = GatewayInfo {
@@ -120,7 +120,7 @@ fn may_answer(command: &Command, outcome: &Outcome) -> bool {
 }
 
 /// The same events again and again.
-pub(super) struct Events(u64);
+pub(crate) struct Events(u64);
 
 impl EventSource for Events {
     async fn next(&mut self) -> Result<WatchEvent, WatchError> {

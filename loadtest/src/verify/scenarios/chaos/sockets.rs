@@ -67,7 +67,8 @@ async fn keep(
     loop {
         let gateway = start(context.pool.any(&mut rng)).await?;
         let socket = Socket::open(&gateway.at).await?;
-        if let Ok(failed) = timeout(time_connected(context, &mut rng), listen(context, &socket, path, &mut token)).await {
+        if let Ok(failed) = timeout(time_connected(context, &mut rng), listen(context, &socket, path, &mut token)).await
+        {
             return failed;
         }
         drop(gateway);
