@@ -216,6 +216,11 @@ impl<B: Backend> Api<B> {
         self.shared.connections.used() >= self.shared.connections.max()
     }
 
+    /// Takes a regular slot of the listener, if one is left.
+    pub(crate) fn take_connection(&self) -> Option<capacity::Permit> {
+        self.shared.connections.take()
+    }
+
     /// Lets each of this many connections have a watch. Returns the counter for the listener's regular slots.
     pub(crate) fn size_for(&self, connections: usize) -> Arc<Capacity> {
         self.shared.watches.set_max(connections.max(watch::WATCHES));

@@ -27,7 +27,11 @@ use wardlock_wire::access::Proof;
 #[doc(hidden)]
 pub use self::compat::{input, path, problem};
 pub use self::server::{MutualTls, ServeError, ServerConfig, check, serve};
-use self::{sites::Sites, visitor::Visitor};
+use self::{
+    sites::Sites,
+    socket::handshake::{self, Accepted},
+    visitor::Visitor,
+};
 pub use crate::api::{Backend, EventSource, GatewayInfo, backend, documents, documents::moves::MovesDoc, openapi};
 use crate::{
     api::{self, Api, Call, NO_OP, Problem, Reply, Route},
@@ -92,7 +96,9 @@ impl<B: Backend> Gateway<B> {
             }
         };
         if op == Route::Socket.op() {
-            socket::handshake::complete(&head, visitor.credential(&head.headers), &mut response);
+            handshake::complete(&head, Accepted::Socket(visitor.credential(&head.headers)), &mut response);
+        } else if op == Route::Tunnel.op() {
+            handshake::complete(&head, Accepted::Tunnel, &mut response);
         }
         if op != Route::FenceAuth.op() {
             sites.show(&head.headers, &mut response);
@@ -146,7 +152,7 @@ async fn run<B: Backend>(
     let mut call = Call::new(head.uri.query().unwrap_or_default(), &[]).with_headers(&head.headers);
     call.is_remote = visitor.proof != Proof::Local;
     call.in_reserve = head.extensions.get::<server::InReserve>().is_some();
-    call.is_handshake = route == Route::Socket && socket::handshake::is_valid(head);
+    call.is_handshake = matches!(route, Route::Socket | Route::Tunnel) && handshake::is_valid(head);
     // A proxy sends the headers of the request that it guards, which are not meant for the gateway.
     if route != Route::FenceAuth {
         sites.check(head)?;

@@ -33,6 +33,7 @@ mod settings;
 #[cfg(target_os = "linux")]
 mod socket;
 mod table;
+mod tunnel;
 
 use std::{
     collections::BTreeMap,
@@ -63,6 +64,7 @@ use crate::{
 };
 pub use error::{BindError, DialError};
 pub use settings::LinkConfig;
+pub use tunnel::Tunnel;
 
 /// How long a closing endpoint waits until its queues are sent, and then until the closing frames have arrived.
 const FLUSH: Duration = Duration::from_secs(1);
@@ -72,6 +74,12 @@ const PROBE: Duration = Duration::from_secs(2);
 /// A socket and its connections. Dropping it closes them at once; [`Endpoint::close`] first sends what is queued.
 pub struct Endpoint(Arc<Shared>);
 
+/// The way of an endpoint's datagrams.
+enum Carrier {
+    Udp(SocketAddr),
+    Tunnel(Arc<dyn quinn::AsyncUdpSocket>),
+}
+
 /// The state that the tasks of an endpoint share.
 struct Shared {
     hello: Hello,
@@ -80,6 +88,8 @@ struct Shared {
     service: Arc<dyn CallHandler>,
     config: LinkConfig,
     quic: quinn::Endpoint,
+    /// Whether the datagrams go through a [`Tunnel`].
+    is_tunneled: bool,
     dialing: Fresh<quinn::ClientConfig>,
     runtime: Handle,
     table: PeerTable,
@@ -129,12 +139,13 @@ impl Endpoint {
         service: Arc<dyn CallHandler>,
         config: LinkConfig,
     ) -> Result<Endpoint, BindError> {
-        Endpoint::new(address, identity, cluster, Some(node), service, config)
+        Endpoint::new(Carrier::Udp(address), identity, cluster, Some(node), service, config)
     }
 
     /// Opens an endpoint that only dials, from any port.
     pub fn client(identity: &Identity, cluster: &str, config: LinkConfig) -> Result<Endpoint, BindError> {
-        let any = |ip6| if ip6 { (Ipv6Addr::UNSPECIFIED, 0).into() } else { (Ipv4Addr::UNSPECIFIED, 0).into() };
+        let any =
+            |ip6| Carrier::Udp(if ip6 { (Ipv6Addr::UNSPECIFIED, 0).into() } else { (Ipv4Addr::UNSPECIFIED, 0).into() });
         match Endpoint::new(any(true), identity, cluster, None, Arc::new(NoService), config.clone()) {
             // The machine has no IPv6.
             Err(BindError::Bind { .. }) => {
@@ -144,8 +155,15 @@ impl Endpoint {
         }
     }
 
+    /// Opens an endpoint that only dials, and has no UDP socket: the caller carries its datagrams. Its seeds are those
+    /// of [`Tunnel::seed`].
+    pub fn tunneled(identity: &Identity, cluster: &str, config: LinkConfig) -> Result<(Endpoint, Tunnel), BindError> {
+        let (socket, tunnel) = tunnel::pair();
+        Ok((Endpoint::new(Carrier::Tunnel(socket), identity, cluster, None, Arc::new(NoService), config)?, tunnel))
+    }
+
     fn new(
-        address: SocketAddr,
+        carrier: Carrier,
         identity: &Identity,
         cluster: &str,
         node: Option<NodeId>,
@@ -166,16 +184,26 @@ impl Endpoint {
             Fresh::new(identity, move |identity| settings::with_certificates(&server, identity).map(Arc::new))
         });
         let accepting = accepting.transpose()?;
+        let (address, is_tunneled) = match carrier {
+            Carrier::Udp(address) => (address, false),
+            Carrier::Tunnel(_) => ((Ipv4Addr::UNSPECIFIED, 0).into(), true),
+        };
         let bind = |source: io::Error| match source.kind() {
             io::ErrorKind::AddrInUse => BindError::InUse(address),
             _ => BindError::Bind { address, source },
         };
-        let socket = settings::socket(address).map_err(bind)?;
         #[cfg(target_os = "linux")]
         let runtime = Arc::new(socket::LinkRuntime);
         #[cfg(not(target_os = "linux"))]
         let runtime = Arc::new(quinn::TokioRuntime);
-        let quic = quinn::Endpoint::new(settings::endpoint(identity), server, socket, runtime).map_err(bind)?;
+        let socket = match carrier {
+            Carrier::Udp(address) => settings::socket(address)
+                .and_then(|udp| quinn::Runtime::wrap_udp_socket(&*runtime, udp))
+                .map_err(bind)?,
+            Carrier::Tunnel(socket) => socket,
+        };
+        let quic = quinn::Endpoint::new_with_abstract_socket(settings::endpoint(identity), server, socket, runtime);
+        let quic = quic.map_err(bind)?;
         let hello = Hello { version: VERSION, cluster: cluster.to_owned(), node, boot: rand::random() };
         let shared = Arc::new(Shared {
             hello,
@@ -184,6 +212,7 @@ impl Endpoint {
             clients: AddressShares::new(config.clients),
             config,
             quic,
+            is_tunneled,
             dialing,
             runtime: Handle::current(),
             table: PeerTable::new(node),
@@ -213,6 +242,11 @@ impl Endpoint {
         let mut refusals = self.0.duplicates.refusal.subscribe();
         // The endpoint has the sender, so the wait does not fail.
         refusals.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default()
+    }
+
+    /// Returns the certificates that this endpoint shows.
+    pub fn identity(&self) -> &Identity {
+        self.0.dialing.identity()
     }
 
     /// Returns the address that this endpoint listens at or dials from.

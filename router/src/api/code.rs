@@ -196,7 +196,7 @@ codes! {
     UnknownParameter = "unknown-parameter", UNPROCESSABLE_ENTITY, No, "The request is not valid",
         "The call has no query parameter named `field`.";
     UpgradeRequired = "upgrade-required", UPGRADE_REQUIRED, No, "The request is not a WebSocket handshake",
-        "`/socket` needs a WebSocket client, and proxies that pass on `Upgrade`.";
+        "This path needs a WebSocket client, and proxies that pass on `Upgrade`.";
     OverQuota = "over-quota", TOO_MANY_REQUESTS, Later, "Quota exceeded",
         "The caller or the name has exceeded a quota of access control.";
     Quota = "quota", TOO_MANY_REQUESTS, No, "Limit reached",

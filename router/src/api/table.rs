@@ -230,6 +230,8 @@ calls! {
             => RemoveNode(node: NodeId), members::remove_node(body: members::RemoveNodeRequest);
         POST "/cluster/replicas" as "set_replicas"
             => SetReplicas, members::set_replica_count(body: members::SetReplicaCountRequest);
+        GET "/tunnel" as "tunnel"
+            => Tunnel, socket::open_tunnel(query: EmptyRequest);
         GET "/livez" as "livez"
             => Livez, probes::get_liveness();
         GET "/readyz" as "readyz"
@@ -282,7 +284,7 @@ impl Route {
         match self {
             Route::Observe(_) => Some("a socket has no streams: read pages of /watch?election=…&wait=…"),
             Route::Batch => Some("a socket takes no batches: put the calls into the message itself"),
-            Route::Socket | Route::FenceAuth | Route::Metrics | Route::OpenApi => {
+            Route::Socket | Route::Tunnel | Route::FenceAuth | Route::Metrics | Route::OpenApi => {
                 Some("this call is not available on a socket: send it as an HTTP request")
             }
             _ => None,

@@ -46,7 +46,7 @@ use tokio::{
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
-use wardlock_wire::access::{Credential, Proof};
+use wardlock_wire::access::Proof;
 
 use self::{read_timer::ReadTimer, slots::Slots, stall::Measured};
 use crate::{
@@ -193,7 +193,7 @@ pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
     /// request.
     fn upgraded(
         &self,
-        _credential: Credential,
+        _accepted: Accepted,
         _stream: impl AsyncRead + AsyncWrite + Unpin + Send,
         _early: Bytes,
     ) -> impl Future<Output = ()> + Send {
@@ -240,9 +240,15 @@ impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
         }
     }
 
-    async fn upgraded(&self, credential: Credential, stream: impl AsyncRead + AsyncWrite + Unpin + Send, early: Bytes) {
-        // The box keeps the state of a socket out of every HTTP connection.
-        Box::pin(socket::serve(stream, early, Caller::new(self.gateway.api(), credential), &self.sockets)).await;
+    async fn upgraded(&self, accepted: Accepted, stream: impl AsyncRead + AsyncWrite + Unpin + Send, early: Bytes) {
+        let (api, budget) = (self.gateway.api(), &self.sockets);
+        // The boxes keep the state of a WebSocket out of every HTTP connection.
+        match accepted {
+            Accepted::Socket(credential) => {
+                Box::pin(socket::serve(stream, early, Caller::new(api, credential), budget)).await
+            }
+            Accepted::Tunnel => Box::pin(socket::tunnel::serve(stream, early, api, budget)).await,
+        }
     }
 
     async fn takes_tokens(&self) -> bool {
@@ -406,8 +412,8 @@ where
         let request = request.map(|body| Measured(body, Arc::clone(&stall)));
         async move {
             let mut response = handler.answer(visitor, request).await;
-            if let Some(Accepted(credential)) = response.extensions_mut().remove() {
-                accepted.get_or_init(|| credential);
+            if let Some(upgrade) = response.extensions_mut().remove::<Accepted>() {
+                accepted.get_or_init(|| upgrade);
             } else if in_reserve || certificate.is_some_and(PeerCertificate::expires_soon) {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
@@ -431,9 +437,9 @@ where
     };
     match (ended, accepted.get()) {
         (Err(error), _) => tracing::debug!(%error, "a connection ended badly"),
-        (Ok(()), Some(credential)) => {
+        (Ok(()), Some(upgrade)) => {
             let http1::Parts { io, read_buf, .. } = served.into_parts();
-            handler.upgraded(credential.clone(), io.into_inner(), read_buf).await;
+            handler.upgraded(upgrade.clone(), io.into_inner(), read_buf).await;
         }
         (Ok(()), None) => {}
     }

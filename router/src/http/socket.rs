@@ -16,6 +16,7 @@ mod calls;
 mod frames;
 pub(super) mod handshake;
 mod message;
+pub(super) mod tunnel;
 
 use std::{
     future::poll_fn,
@@ -31,7 +32,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Interval, MissedTickBehavior, Sleep},
 };
-use tungstenite::protocol::frame::coding::CloseCode;
+use tungstenite::protocol::frame::coding::{CloseCode, Data};
 
 pub(super) use self::budget::Budget;
 use self::{calls::Calls, frames::Frames};
@@ -62,11 +63,15 @@ enum End {
     TooLarge,
     Protocol,
     NotUtf8,
+    /// A message of a tunnel is not a packet.
+    NoPacket,
+    /// The gateway has no room for a tunnel.
+    Full,
 }
 
 impl End {
     /// The values of [`End::label`].
-    const LABELS: [&str; 5] = ["client", "shutdown", "credential", "timeout", "protocol"];
+    const LABELS: [&str; 6] = ["client", "shutdown", "full", "credential", "timeout", "protocol"];
 
     /// The `reason` in the metrics.
     fn label(self) -> &'static str {
@@ -75,7 +80,8 @@ impl End {
             End::Shutdown => "shutdown",
             End::Credential => "credential",
             End::Unread | End::Silent | End::Slow => "timeout",
-            End::TooLarge | End::Protocol | End::NotUtf8 => "protocol",
+            End::TooLarge | End::Protocol | End::NotUtf8 | End::NoPacket => "protocol",
+            End::Full => "full",
         }
     }
 
@@ -90,6 +96,8 @@ impl End {
             End::TooLarge => (CloseCode::Size, "a message may have at most 5 MiB"),
             End::Protocol => (CloseCode::Protocol, "a frame violates RFC 6455"),
             End::NotUtf8 => (CloseCode::Invalid, "a text message is not UTF-8"),
+            End::NoPacket => (CloseCode::Invalid, "a message must be a node's number and one datagram"),
+            End::Full => (CloseCode::Again, "the gateway has reached its limit of connections"),
         })
     }
 }
@@ -214,7 +222,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
         loop {
             ready!(self.frames.poll_flush(cx))?;
             match self.calls.next_message() {
-                Some(message) => self.frames.send(&message),
+                Some(message) => self.frames.send(Data::Text, &message),
                 None => return Poll::Ready(Ok(())),
             }
         }

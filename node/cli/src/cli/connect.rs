@@ -27,8 +27,9 @@ const HEADING: &str = "Global options";
 /// The cluster, and the output format.
 #[derive(Args, Clone, Debug)]
 pub struct Server {
-    /// URL of a gateway (`http://HOST:PORT`), QUIC addresses of one or more nodes (`HOST:PORT,HOST:PORT`), or the admin
-    /// socket in a node's data directory (`unix:DIR`, once access control is set up).
+    /// URL of a gateway (`http://HOST:PORT` or `https://HOST:PORT`), QUIC addresses of one or more nodes
+    /// (`HOST:PORT,HOST:PORT`), or the admin socket in a node's data directory (`unix:DIR`, once access control is set
+    /// up). Where UDP is blocked, give a gateway: commands then reach the nodes through it, over TCP.
     #[arg(long, env = "WARDLOCK_SERVER", value_name = "ADDRESS", default_value = "http://127.0.0.1:7400",
           global = true, help_heading = HEADING)]
     server: String,

@@ -39,6 +39,7 @@ mod txn;
 mod watch;
 mod webhooks;
 mod wiped;
+mod without_udp;
 
 use std::time::{Duration, SystemTime};
 

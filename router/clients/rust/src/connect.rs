@@ -2,6 +2,8 @@
 
 pub(crate) mod address;
 pub(crate) mod discover;
+mod fallback;
+mod gateway;
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
@@ -100,13 +102,17 @@ impl ClientBuilder {
         self
     }
 
-    /// Connects to the cluster. Must be called within a tokio runtime, which runs the client's tasks.
+    fn load_identity(&self) -> Result<Identity, ConnectError> {
+        match (&self.identity, &self.certs) {
+            (Some(identity), _) => Ok(identity.clone()),
+            (None, Some(certs)) => Ok(Identity::from_dir(certs, "client")?),
+            (None, None) => Err(ConnectError::NoCertificates),
+        }
+    }
+
+    /// Connects to the cluster over UDP. Must be called within a tokio runtime, which runs the client's tasks.
     pub async fn connect(self, seeds: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ConnectError> {
-        let identity = match (self.identity, self.certs) {
-            (Some(identity), _) => identity,
-            (None, Some(certs)) => Identity::from_dir(&certs, "client")?,
-            (None, None) => return Err(ConnectError::NoCertificates),
-        };
+        let identity = self.load_identity()?;
         let endpoint = Endpoint::client(&identity, &self.cluster, LinkConfig::default())?;
         let client = Client::with_dialer(Arc::new(endpoint), seeds);
         client.connected(self.timeout).await?;
@@ -133,9 +139,9 @@ impl Dialer for Endpoint {
         self.dial_seed(address).map_err(|error| CallError::NotSent(error.to_string())).boxed()
     }
 
-    /// The address can also be that of a gateway, `http://host:port`, which names the nodes.
+    /// The address can also be the URL of a gateway, which names the nodes.
     fn dial_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, DialError>> {
-        match address.starts_with("http://") {
+        match address.contains("://") {
             true => connect_through(self, address).boxed(),
             false => Endpoint::connect_seed(self, address).boxed(),
         }
@@ -157,7 +163,8 @@ async fn connect_through(endpoint: &Endpoint, gateway: &str) -> Result<NodeId, D
         tokio::select! {
             Some(connected) = dialed.next() => if let Ok(node) = connected { return Ok(node) },
             _ = again.tick() => {
-                let found = discover::find(gateway).await.map_err(|error| DialError::Unreachable(error.to_string()))?;
+                let found = discover::find(gateway, Some(endpoint.identity())).await;
+                let found = found.map_err(|error| DialError::Unreachable(error.to_string()))?;
                 let new = found.seeds.into_iter().filter(|seed| named.insert(seed.clone()));
                 dialed.extend(new.map(|seed| async move { endpoint.connect_seed(&seed).await }));
             }

@@ -11,6 +11,7 @@ use super::{
     connection::Connection,
     hello,
     renewal::{Certificates, Renewal},
+    tunnel,
 };
 use crate::{
     Peer,
@@ -101,6 +102,11 @@ pub(super) async fn dial(
     timeout: Duration,
     mode: Dial,
 ) -> Result<NodeId, DialError> {
+    if shared.is_tunneled {
+        let silent = || DialError::Unreachable(format!("{address} does not answer through the tunnel"));
+        let connecting = connect(shared, tunnel::address(node, address).ok_or_else(silent)?, node, mode);
+        return tokio::time::timeout(timeout, connecting).await.map_err(|_| silent())?;
+    }
     // A probe is about this name, so the address of the node's last connection must not stand in for it.
     let resolved = shared.resolver.resolve(address, node.filter(|_| mode != Dial::Probe)).await;
     let resolved = resolved.map_err(|source| DialError::Resolve { address: address.to_owned(), source })?;

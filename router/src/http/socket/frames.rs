@@ -152,13 +152,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
         std::mem::take(&mut self.heard)
     }
 
-    /// Queues a text message.
-    pub(super) fn send(&mut self, text: &[u8]) {
-        let header = FrameHeader { opcode: OpCode::Data(Data::Text), ..FrameHeader::default() };
+    /// Queues a message.
+    pub(super) fn send(&mut self, kind: Data, message: &[u8]) {
+        let header = FrameHeader { opcode: OpCode::Data(kind), ..FrameHeader::default() };
         let output = &mut self.buffers.output;
-        output.reserve(header.len(text.len() as u64) + text.len());
-        header.format(text.len() as u64, &mut output.writer()).expect("a write to memory succeeds");
-        output.extend_from_slice(text);
+        output.reserve(header.len(message.len() as u64) + message.len());
+        header.format(message.len() as u64, &mut output.writer()).expect("a write to memory succeeds");
+        output.extend_from_slice(message);
     }
 
     /// Queues a ping.

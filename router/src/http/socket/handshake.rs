@@ -17,9 +17,13 @@ const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 #[derive(Clone, Copy)]
 pub(crate) struct Upgradable;
 
-/// Marks a response after which the connection is a socket for this credential.
+/// Marks a response after which the connection is a WebSocket.
 #[derive(Clone)]
-pub(crate) struct Accepted(pub(crate) Credential);
+pub(crate) enum Accepted {
+    /// A socket whose calls have this credential.
+    Socket(Credential),
+    Tunnel,
+}
 
 /// Whether a request is a valid handshake on a connection that can be upgraded.
 pub(crate) fn is_valid(head: &Parts) -> bool {
@@ -37,7 +41,7 @@ pub(crate) fn is_valid(head: &Parts) -> bool {
 }
 
 /// Adds the headers of the handshake to the API's response.
-pub(crate) fn complete(head: &Parts, credential: Credential, response: &mut Response) {
+pub(crate) fn complete(head: &Parts, accepted: Accepted, response: &mut Response) {
     match (response.status(), head.headers.get(SEC_WEBSOCKET_KEY)) {
         (StatusCode::SWITCHING_PROTOCOLS, Some(key)) => {
             let hash = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), KEY_SUFFIX].concat());
@@ -45,7 +49,7 @@ pub(crate) fn complete(head: &Parts, credential: Credential, response: &mut Resp
             *response.body_mut() = Body::empty();
             response.headers_mut().clear();
             response.headers_mut().insert(SEC_WEBSOCKET_ACCEPT, accept);
-            response.extensions_mut().insert(Accepted(credential));
+            response.extensions_mut().insert(accepted);
         }
         (StatusCode::UPGRADE_REQUIRED, _) => {
             response.headers_mut().insert(SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));

@@ -85,6 +85,24 @@ fn https_takes_a_certificate_or_a_token_and_refuses_others_before_their_bodies()
     let unsent = "PUT /api/v1/config/x HTTP/1.1\r\nContent-Length: 1000\r\nAuthorization: Bearer wlt_1_2";
     assert!(https(port, &a, false, unsent).unwrap().starts_with("HTTP/1.1 401"));
 
+    let by_url = |scheme: &str, host: &str| {
+        let words = [
+            "lock",
+            "run",
+            "a/x",
+            "--server",
+            &format!("{scheme}://{host}:{port}"),
+            "--certs",
+            "certs/a",
+            "--",
+            "true",
+        ];
+        String::from_utf8(guarded.run(&words).stderr).unwrap()
+    };
+    assert_eq!(by_url("https", "localhost"), "");
+    assert!(by_url("https", "127.0.0.1").contains("must have this host's name"));
+    assert!(by_url("http", "localhost").contains("try https://"));
+
     let open = |shows_certificate, token| Socket::over(tls(port, &a, shows_certificate), token);
     assert_eq!([open(false, None).err(), open(true, Some("wlt_1_2")).err()], [Some(401); 2]);
     let mut sockets = [open(true, None).unwrap(), open(false, Some(&token)).unwrap()];

@@ -1,27 +1,17 @@
 //! Connecting to a server by the address that a user gives.
 //!
-//! `http://host:port` is a gateway. It names the nodes and, if it listens on loopback, the directory of the client's
-//! certificates, so that `wardlock dev` needs no setup. `host:port,host:port` are QUIC addresses of nodes; the
-//! certificates must then be given.
+//! `http://host:port` or `https://host:port` is a gateway. It names the nodes and, if it listens on loopback, the
+//! directory of the client's certificates, so that `wardlock dev` needs no setup. It is also the [`fallback`] where UDP
+//! is blocked. `host:port,host:port` are QUIC addresses of nodes; the certificates must then be given.
 
-use std::{
-    net::IpAddr,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
 
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use wardlock_link::tls::Identity;
+use wardlock_placement::NodeId;
 
-use crate::{Client, ClientBuilder, ConnectError, connect::address::split_host_port};
-
-/// The timeout of the request to a gateway.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// The gateway's path that names the nodes.
-const CLUSTER: &str = "/api/v1/cluster";
-/// The maximum size in bytes of its answer that are read.
-const CLUSTER_BYTES: usize = 1 << 20;
+use super::{address::split_host_port, fallback, gateway::Gateway};
+use crate::{Client, ClientBuilder, ConnectError};
 
 /// The reason why no client could be made from an address.
 #[derive(Debug, thiserror::Error)]
@@ -57,12 +47,14 @@ pub enum DiscoverError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClusterLocation {
     pub(crate) seeds: Vec<String>,
+    /// The numbers of the nodes, if a gateway has named them.
+    nodes: Vec<NodeId>,
     cluster: Option<String>,
     certs: Option<PathBuf>,
 }
 
 impl Client {
-    /// Connects to the cluster at `server`: `http://host:port` of a gateway, or `host:port,…` of nodes. The
+    /// Connects to the cluster at `server`: the URL of a gateway, or `host:port,…` of nodes. The
     /// certificates are in `certs`, or else in the directory that `WARDLOCK_CERTS` or the gateway names.
     pub async fn at(server: &str, certs: Option<&Path>) -> Result<Client, DiscoverError> {
         let builder = Client::builder();
@@ -74,39 +66,41 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// Connects to the cluster at `server`: `http://host:port` of a gateway, or `host:port,…` of nodes. A gateway fills
+    /// Connects to the cluster at `server`: the URL of a gateway, or `host:port,…` of nodes. A gateway fills
     /// in the cluster's name and the certificates if the builder has none. Must be called within a tokio runtime, which
     /// runs the client's tasks.
+    ///
+    /// If no node answers over UDP, the client reaches the nodes over TCP through the gateway, as long as it lives.
     pub async fn connect_at(self, server: &str) -> Result<Client, DiscoverError> {
-        let ClusterLocation { seeds, cluster, certs } = find(server).await?;
-        let builder = self.or_else(cluster, certs);
-        let nodes = seeds.join(", ");
+        let Some(gateway) = parse(server)? else {
+            let seeds = find(server, None).await?.seeds;
+            let nodes = seeds.join(", ");
+            return self.connect(seeds).await.map_err(|source| DiscoverError::Nodes { seeds: nodes, source });
+        };
+        let identity = gateway.is_tls.then(|| self.load_identity()).transpose();
+        let identity = identity.map_err(|source| DiscoverError::Nodes { seeds: server.to_owned(), source })?;
+        let ClusterLocation { mut seeds, nodes, cluster, certs } = find(server, identity.as_ref()).await?;
+        let named = seeds.join(", ");
         // The nodes may move while the client lives, so the gateway stays among the seeds.
-        let gateway = server.starts_with("http://").then(|| server.to_owned());
-        builder
-            .connect(seeds.into_iter().chain(gateway))
-            .await
-            .map_err(|source| DiscoverError::Nodes { seeds: nodes, source })
+        seeds.push(server.to_owned());
+        let connected = Box::pin(fallback::connect(self.or_else(cluster, certs), seeds, &gateway, &nodes)).await;
+        connected.map_err(|source| DiscoverError::Nodes { seeds: named, source })
     }
 }
 
-/// Finds the cluster behind a server's address.
-pub(crate) async fn find(server: &str) -> Result<ClusterLocation, DiscoverError> {
-    let wrong = |why| DiscoverError::Address { address: server.to_owned(), why };
-    if let Some(rest) = server.strip_prefix("http://") {
-        let gateway = rest.trim_end_matches('/');
-        split_host_port(gateway).map_err(wrong)?;
+fn parse(server: &str) -> Result<Option<Gateway>, DiscoverError> {
+    Gateway::parse(server).map_err(|why| DiscoverError::Address { address: server.to_owned(), why })
+}
+
+/// Finds the cluster behind a server's address. HTTPS needs the identity.
+pub(crate) async fn find(server: &str, identity: Option<&Identity>) -> Result<ClusterLocation, DiscoverError> {
+    if let Some(gateway) = parse(server)? {
         let failed = |why: String| DiscoverError::Gateway { address: server.to_owned(), why };
-        let document = match tokio::time::timeout(TIMEOUT, cluster_of(gateway)).await {
-            Ok(document) => document.map_err(failed)?,
-            Err(_) => return Err(failed(format!("no answer within {} s", TIMEOUT.as_secs()))),
-        };
-        let found = ClusterLocation::from_document(&document, is_loopback(gateway));
+        let document = gateway.cluster(identity).await.map_err(failed)?;
+        let found = ClusterLocation::from_document(&document, gateway.is_loopback());
         return if found.seeds.is_empty() { Err(failed("it names no nodes".to_owned())) } else { Ok(found) };
     }
-    if server.contains("://") {
-        return Err(wrong(format!("{server:?} is neither http://HOST:PORT nor HOST:PORT of a node's QUIC address")));
-    }
+    let wrong = |why| DiscoverError::Address { address: server.to_owned(), why };
     let seeds: Vec<String> = server.split(',').map(|seed| seed.trim().to_owned()).collect();
     seeds.iter().try_for_each(|seed| split_host_port(seed).map(|_| ())).map_err(wrong)?;
     Ok(ClusterLocation { seeds, ..ClusterLocation::default() })
@@ -118,53 +112,15 @@ impl ClusterLocation {
     fn from_document(document: &Value, is_local: bool) -> ClusterLocation {
         let text = |field| document.get(field).and_then(Value::as_str);
         let nodes = document.get("nodes").and_then(Value::as_array).into_iter().flatten();
+        let ids = nodes.clone().filter_map(|node| u32::try_from(node.get("id")?.as_u64()?).ok());
         let seeds = nodes.filter_map(|node| node.get("quic")?.as_str()).filter(|at| split_host_port(at).is_ok());
         ClusterLocation {
             seeds: seeds.map(str::to_owned).collect(),
+            nodes: ids.map(NodeId).collect(),
             cluster: text("cluster").map(str::to_owned),
             certs: text("certs").filter(|_| is_local).map(PathBuf::from),
         }
     }
-}
-
-fn is_loopback(gateway: &str) -> bool {
-    let Ok((host, _)) = split_host_port(gateway) else { return false };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
-/// Fetches the gateway's `/cluster` document.
-async fn cluster_of(gateway: &str) -> Result<Value, String> {
-    let text = |error: &hyper::Error| match error.is_parse() {
-        true => "it does not speak plain HTTP; name the nodes' QUIC addresses instead".to_owned(),
-        false => error.to_string(),
-    };
-    let stream = tokio::net::TcpStream::connect(gateway).await;
-    let stream = stream.map_err(|e| format!("{e} (is it running? `wardlock dev` starts a cluster)"))?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|e| text(&e))?;
-    let request = http::Request::get(CLUSTER)
-        .header(http::header::HOST, gateway)
-        .body(Empty::<bytes::Bytes>::new())
-        .map_err(|e| e.to_string())?;
-    let ask = async {
-        let response = sender.send_request(request).await.map_err(|e| text(&e))?;
-        let status = response.status();
-        if !status.is_success() {
-            return Err(format!("it answers {status} to {CLUSTER}"));
-        }
-        Limited::new(response.into_body(), CLUSTER_BYTES).collect().await.map_err(|e| e.to_string())
-    };
-    // The connection is driven beside the exchange, and ends with it or just before.
-    tokio::pin!(ask);
-    let body = tokio::select! {
-        body = &mut ask => body?,
-        ended = connection => match ended {
-            Ok(()) => ask.await?,
-            Err(error) => return Err(text(&error)),
-        },
-    };
-    serde_json::from_slice(&body.to_bytes()).map_err(|e| format!("its answer is not JSON: {e}"))
 }
 
 #[cfg(test)]
@@ -175,11 +131,12 @@ mod tests {
 
     #[tokio::test]
     async fn addresses_are_checked_before_anything_is_asked() {
-        for wrong in ["https://h:1", "h", "h:0", "h:port", ":7401", "http://:80", "a:1,b", "http://h:1/path"] {
-            let error = find(wrong).await.expect_err(wrong);
+        for wrong in ["ftp://h:1", "https://", "h", "h:0", "h:port", ":7401", "http://:80", "a:1,b", "http://h:1/path"]
+        {
+            let error = find(wrong, None).await.expect_err(wrong);
             assert!(matches!(error, DiscoverError::Address { .. }), "{wrong}: {error}");
         }
-        let found = find("a:1, b:2").await.expect("two seeds");
+        let found = find("a:1, b:2", None).await.expect("two seeds");
         assert_eq!(
             found,
             ClusterLocation { seeds: vec!["a:1".to_owned(), "b:2".to_owned()], ..ClusterLocation::default() }
@@ -188,12 +145,6 @@ mod tests {
 
     #[test]
     fn only_loopback_may_say_where_certificates_are() {
-        for is_local in ["127.0.0.1:7400", "127.9.9.9:1", "[::1]:7400", "localhost:7400"] {
-            assert!(is_loopback(is_local), "{is_local}");
-        }
-        for elsewhere in ["10.0.0.1:7400", "localhost.example.net:7400", "0.0.0.0:7400"] {
-            assert!(!is_loopback(elsewhere), "{elsewhere}");
-        }
         let document = json!({"cluster": "dev", "certs": "/d/certs", "nodes": [{"id": 1, "quic": "127.0.0.1:7401"}]});
         assert_eq!(ClusterLocation::from_document(&document, true).certs, Some(PathBuf::from("/d/certs")));
         assert_eq!(ClusterLocation::from_document(&document, false).certs, None);
@@ -204,7 +155,11 @@ mod tests {
         let document = json!({"cluster": 7, "nodes": [{"quic": "127.0.0.1:7401"}, {"quic": "nonsense"}, {"id": 3}, 4]});
         assert_eq!(
             ClusterLocation::from_document(&document, true),
-            ClusterLocation { seeds: vec!["127.0.0.1:7401".to_owned()], ..ClusterLocation::default() }
+            ClusterLocation {
+                seeds: vec!["127.0.0.1:7401".to_owned()],
+                nodes: vec![NodeId(3)],
+                ..ClusterLocation::default()
+            }
         );
         assert_eq!(ClusterLocation::from_document(&json!({"nodes": 3}), true), ClusterLocation::default());
     }

@@ -1,4 +1,4 @@
-//! The OpenAPI description of the socket's handshake.
+//! The OpenAPI descriptions of the WebSocket handshakes.
 
 use crate::api::{Code, openapi::Operation};
 
@@ -11,5 +11,12 @@ pub(crate) fn open_socket(op: Operation) -> Operation {
         )
         .guarded()
         .refuses(&[Code::TooManyConnections, Code::Unavailable, Code::UpgradeRequired])
+        .answers_nothing(101, "The connection is a WebSocket now.")
+}
+
+pub(crate) fn open_tunnel(op: Operation) -> Operation {
+    op.summary("Opens a WebSocket that relays QUIC to the nodes")
+        .about("The Rust client and the command line use it where UDP is blocked. Other clients use `/socket`.")
+        .refuses(&[Code::TooManyConnections, Code::UpgradeRequired])
         .answers_nothing(101, "The connection is a WebSocket now.")
 }
