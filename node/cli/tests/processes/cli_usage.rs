@@ -71,7 +71,7 @@ fn a_command_line_that_makes_no_sense_is_exit_code_two() {
         &["lock", "run", "a", "--also", "a", "--", "true"],
         &["lock", "acquire", "{a}", "--also", "{a}/b", "--tree"],
         &["txn", "--put", "a=1", "--request", "soon"],
-        &["lock", "who", "a", "--server", "https://h:1"],
+        &["lock", "who", "a", "--server", "ftp://h:1"],
         &["router"],
         &["certs", "--dir", "d"],
     ];

@@ -90,7 +90,10 @@ impl Error {
     /// [`Error::Unreachable`], with the advice that fits the cause.
     pub(crate) fn not_connected(why: impl Display, rejection: Option<Rejection>) -> Error {
         let why = match rejection {
-            None => format!("no node answers: {why}; check the addresses, and that UDP reaches the nodes"),
+            None => format!(
+                "no node answers: {why}; check the addresses, and that UDP reaches the nodes (with the URL of a \
+                 gateway, TCP is enough)"
+            ),
             Some(Rejection::Certificate) => {
                 format!(
                     "the TLS handshake failed: {why}; check that the certificate and ca.pem are valid for this cluster"
