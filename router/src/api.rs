@@ -168,7 +168,8 @@ impl<B: Backend> Api<B> {
     async fn run(&self, route: Route, mut call: Call<'_>) -> Reply {
         let op = route.op();
         let reply = async {
-            if let Some(limit) = route.body_limit().filter(|limit| call.body.len() > *limit) {
+            // A socket has applied its own limits.
+            if let Some(limit) = route.body_limit().filter(|limit| !call.on_socket && call.body.len() > *limit) {
                 return Err(Problem::too_large("body", limit));
             }
             let _permit = self.admit(&route, &mut call).await?;

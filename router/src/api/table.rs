@@ -254,6 +254,12 @@ impl Route {
         }
     }
 
+    /// Whether the call carries configuration values. On a socket they cannot be sent raw, and base64 or escapes make
+    /// them longer, so there only the size of a message limits the body.
+    pub(crate) fn has_values(&self) -> bool {
+        self.value_permits() > 0
+    }
+
     /// The number of configuration values that the call may have in memory.
     pub(super) fn value_permits(&self) -> u32 {
         match self {

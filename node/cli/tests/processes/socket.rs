@@ -44,6 +44,8 @@ fn a_numbered_wait_outlives_its_socket_and_a_plain_one_does_not() {
 
     let value = "x".repeat(1 << 20);
     assert_eq!(socket.call("PUT /config/large", &json!({"value": value})).0, 201);
+    let zeros = json!({"value": "A".repeat((1 << 20) / 3 * 4) + "AA==", "encoding": "base64"});
+    assert_eq!(socket.call("PUT /config/bytes", &zeros).0, 201);
     let (_, read) = socket.call("POST /txn", &json!({"success": [{"op": "get", "path": "large"}]}));
     assert!(read.to_string().contains(&value));
     let metrics = dev.get("/metrics").body;

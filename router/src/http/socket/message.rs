@@ -125,7 +125,9 @@ fn read_call(mut fields: Object<'_>) -> Result<Request<&str>, Problem> {
     }
     match (body, route.body_limit()) {
         (Some(body), _) if !body.starts_with('{') => return Err(Problem::field("body", "body: must be an object")),
-        (Some(body), Some(limit)) if body.len() > limit => return Err(Problem::too_large("body", limit)),
+        (Some(body), Some(limit)) if body.len() > limit && !route.has_values() => {
+            return Err(Problem::too_large("body", limit));
+        }
         // A condition in it would be ignored.
         (Some(body), None) if !body[1..].trim_start().starts_with('}') => {
             return Err(Problem::field("body", "body: this call has none; its fields belong in the query"));
