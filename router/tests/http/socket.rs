@@ -90,20 +90,6 @@ fn brief(answer: &Value) -> (Option<u64>, u64, &str) {
     (answer["id"].as_u64(), answer["status"].as_u64().unwrap(), answer["body"]["code"].as_str().unwrap_or_default())
 }
 
-fn with_session(fake: &Fake) -> &Fake {
-    let session = SessionView {
-        session: SESSION,
-        client_id: "worker-7".into(),
-        ttl: Millis(10_000),
-        created: WallMs(0),
-        metadata: Metadata::new(),
-        shards: Vec::new(),
-        closing: false,
-    };
-    fake.views.lock().unwrap().push_back(Ok((Answer::Session(Ok(session)), None)));
-    fake
-}
-
 #[tokio::test(start_paused = true)]
 async fn calls_are_answered_as_over_http_in_one_message_while_another_waits() {
     let fake = Fake::new();
@@ -233,7 +219,7 @@ async fn abandoning_and_closing_withdraw_waits_unless_they_can_be_retried() {
 #[tokio::test(start_paused = true)]
 async fn a_full_socket_refuses_new_work_but_no_keep_alive_release_or_cancellation() {
     let fake = Fake::new();
-    let mut socket = open(with_session(&fake)).await;
+    let mut socket = open(&fake).await;
     let mut sent = 0;
     let refusal = loop {
         socket.send(Value::from_iter((sent..sent + 999).map(wait).chain([keep_alive(u64::MAX)]))).await;
