@@ -93,6 +93,7 @@ fn all_messages() -> Vec<Message> {
     bodies.push(shard(Op::Backup(BackupCall::Read(BackupId(7), 1))));
     bodies.push(shard(Op::Recall(LeaderQuery::Hottest { by: Heat::Waited, limit: 10 })));
     bodies.push(shard(Op::Recall(LeaderQuery::Tightest { limit: 10 })));
+    bodies.push(shard(Op::Recall(LeaderQuery::Load)));
     bodies.push(shard(Op::Recall(LeaderQuery::Outstanding { hook: machine::key(0).name })));
     bodies.extend(all_queries().into_iter().filter(Query::is_list).map(|query| shard(Op::Marked(query))));
     bodies.push(shard(Op::KeepAlive { session }));

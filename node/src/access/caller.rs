@@ -114,6 +114,11 @@ impl Caller {
         self.is_enforced
     }
 
+    /// Its rights as rules, if they are enforced.
+    pub fn enforced_rules(&self) -> Option<Vec<String>> {
+        self.is_enforced.then(|| self.rights.rules().map(|rule| rule.to_string()).collect())
+    }
+
     /// Whether a rule meets the need. Nothing is recorded.
     pub fn has(&self, need: &Need<'_>) -> bool {
         self.rights.find(need).is_some()

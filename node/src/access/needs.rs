@@ -54,6 +54,7 @@ pub fn of(op: &Op) -> Demand<'_> {
         Op::Recall(LeaderQuery::Tightest { .. }) => Demand::Either(SESSIONS, Need::any(Read, Session, "")),
         Op::Recall(LeaderQuery::Outstanding { .. }) => Demand::Either(WEBHOOKS, Need::any(Read, Webhook, "")),
         Op::Backup(_) => Demand::One(ADMINISTER),
+        Op::Recall(LeaderQuery::Load) => Demand::One(READ_CLUSTER),
         Op::ReadIndex => Demand::Nodes,
     }
 }

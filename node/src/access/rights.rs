@@ -40,6 +40,16 @@ impl Rights {
         Rights { heads, names: all.into_iter().map(|(_, names)| names).collect(), starts }
     }
 
+    /// The entries as rules.
+    pub fn rules(&self) -> impl Iterator<Item = Rule> {
+        let lists = KINDS.into_iter().flat_map(|(kind, _)| VERBS.map(|(verb, _)| (verb, kind)));
+        lists.flat_map(|(verb, kind)| {
+            let number = list(verb, kind);
+            let names = &self.names[self.starts[number]..self.starts[number + 1]];
+            names.iter().map(move |names| Rule { verb, kind, names: names.clone() })
+        })
+    }
+
     /// The number of entries, below which those of [`Rights::find`] are.
     pub fn entries(&self) -> usize {
         self.names.len()

@@ -26,7 +26,7 @@ use wardlock_machine::{
 };
 use wardlock_placement::{GroupId, Level, MapVersion};
 use wardlock_router::link::Replier;
-use wardlock_wire::{KeptAlive, Refusal, Response};
+use wardlock_wire::{Commits, KeptAlive, Refusal, Response};
 
 pub use self::reads::Read;
 use super::{
@@ -107,6 +107,8 @@ pub struct Leader {
     pub term: Term,
     /// The level that all replicas are known to read.
     pub level: Level,
+    /// Its commits since it took over.
+    pub commits: Commits,
     /// The last applied stamp when the leader began.
     base: Stamp,
     began: Duration,
@@ -142,6 +144,7 @@ impl Leader {
         let mut leader = Leader {
             term,
             level: Level::FIRST,
+            commits: Commits::default(),
             base: machine.now(),
             began: now,
             queue: VecDeque::new(),

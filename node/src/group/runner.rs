@@ -348,7 +348,9 @@ impl Runner {
                 state.proposals.retain(|(other, _)| *other != proposal);
                 match result {
                     Ok(outcomes) => {
-                        self.metrics.committed(&outcomes, self.clock.now().saturating_sub(since));
+                        let latency = self.clock.now().saturating_sub(since);
+                        self.metrics.committed(&outcomes, latency);
+                        leader.commits.record(outcomes.len(), latency);
                         leader.outcomes(recipients, outcomes);
                     }
                     Err(refusal) => {

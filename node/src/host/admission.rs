@@ -39,7 +39,9 @@ impl Context {
                 caller.check(&READ_CLUSTER)?;
             }
             // A change of the policy gets its line in the audit where it is made.
-            Body::Access(call) if **call != AccessCall::Introduce => caller.require(&ADMINISTER)?,
+            Body::Access(call) if !matches!(**call, AccessCall::Introduce | AccessCall::Rights) => {
+                caller.require(&ADMINISTER)?
+            }
             // No client finds a node without the map.
             Body::Access(_) | Body::Map { .. } => {}
             Body::Raft { .. }

@@ -131,6 +131,8 @@ pub enum AccessCall {
         /// The longest wait for a record, in milliseconds.
         wait_ms: u32,
     },
+    /// Asks for the caller's own rights.
+    Rights,
 }
 
 /// The answer to an [`AccessCall`] of the same name.
@@ -144,6 +146,8 @@ pub enum AccessAnswer {
     Seen(SeenPage),
     /// The records.
     Audit(AuditPage),
+    /// The rights as rules, such as `read lock payments/*`, with all that they imply. `None` if no call is refused.
+    Rights(Option<Vec<String>>),
 }
 
 /// A caller, as a node sees it. The default is that of a cluster without access control.

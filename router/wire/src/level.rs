@@ -4,7 +4,11 @@
 use wardlock_placement::Level;
 use wardlock_protocol::{Command, Outcome};
 
-use crate::{Body, LeaderQuery, Op, Refusal, Response, access::ClientCall, raft::RaftRequest};
+use crate::{
+    Body, LeaderQuery, Op, Refusal, Response,
+    access::{AccessCall, ClientCall},
+    raft::RaftRequest,
+};
 
 impl Body {
     /// The lowest level that reads this call.
@@ -18,8 +22,13 @@ impl Body {
             | Body::Members(_) => Level::ELASTIC,
             Body::Health | Body::Findings(_) | Body::DialBack(_) => Level::HEALTH,
             Body::For(_, call) if matches!(**call, ClientCall::Health) => Level::HEALTH,
-            Body::For(_, call) if matches!(**call, ClientCall::Shard(.., Op::Backup(_))) => Level::HEALTH,
-            Body::For(..) | Body::Access(_) | Body::PolicySync(_) => Level::ACCESS,
+            Body::For(_, call) => match &**call {
+                ClientCall::Shard(.., op) => op.level().max(Level::ACCESS),
+                ClientCall::Access(call) => call.level(),
+                _ => Level::ACCESS,
+            },
+            Body::Access(call) => call.level(),
+            Body::PolicySync(_) => Level::ACCESS,
             Body::Raft { .. }
             | Body::Map { .. }
             | Body::Report(_)
@@ -27,6 +36,12 @@ impl Body {
             | Body::Status
             | Body::Confirm(_) => Level::FIRST,
         }
+    }
+}
+
+impl AccessCall {
+    fn level(&self) -> Level {
+        if matches!(self, AccessCall::Rights) { Level::HEALTH } else { Level::ACCESS }
     }
 }
 
@@ -40,6 +55,7 @@ impl Op {
                 Command::OpenOwnedSession { .. } | Command::AdmitOwnedSession { .. } | Command::SetOwnedHook { .. },
             ) => Level::ACCESS,
             Op::Backup(_) => Level::HEALTH,
+            Op::Recall(LeaderQuery::Load) => Level::HEALTH,
             _ => Level::FIRST,
         }
     }
@@ -69,5 +85,26 @@ impl Refusal {
             Refusal::PolicyUnconfirmed => Refusal::NoQuorum,
             other => other,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use wardlock_placement::GroupId;
+    use wardlock_protocol::RangeEpoch;
+
+    use super::*;
+
+    #[test]
+    fn a_node_of_version_0_1_is_not_asked_for_load_or_rights() {
+        let shard = |op| Body::Shard { group: GroupId(1), epoch: RangeEpoch(1), timeout_ms: 1, op };
+        let access = |call| Body::Access(Box::new(call));
+        let levels = |body: Body| (body.level(), body.on_behalf_of(&Arc::default()).level());
+        assert_eq!(levels(shard(Op::Recall(LeaderQuery::Load))), (Level::HEALTH, Level::HEALTH));
+        assert_eq!(levels(access(AccessCall::Rights)), (Level::HEALTH, Level::HEALTH));
+        assert_eq!(levels(shard(Op::ReadIndex)), (Level::FIRST, Level::ACCESS));
+        assert_eq!(levels(access(AccessCall::Introduce)), (Level::ACCESS, Level::ACCESS));
     }
 }

@@ -1,8 +1,10 @@
 //! Statistics in the memory of a shard's leader: hot locks, and sessions that come close to their end. They are lost
 //! with the leadership and decide nothing.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
-use wardlock_protocol::{Millis, Name, SessionView, WallMs};
+use wardlock_protocol::{Millis, Name, SessionView, Term, WallMs};
 
 /// Asks for a part of the leader's statistics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +26,8 @@ pub enum LeaderQuery {
         /// The webhook.
         hook: Name,
     },
+    /// The contents of the shard in numbers, and the leader's commits.
+    Load,
 }
 
 /// The measure of a hot lock.
@@ -61,6 +65,45 @@ pub enum LeaderAnswer {
     Tightest(Vec<Tight>),
     /// `None` if this node does not deliver for the webhook.
     Outstanding(Option<Outstanding>),
+    /// The load.
+    Load(ShardLoad),
+}
+
+/// The load of a shard. Two answers of the same term give its rates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardLoad {
+    /// The leader's term.
+    pub term: Term,
+    /// The time since the leader took over.
+    pub led_for: Millis,
+    /// The number of current grants of locks and elections.
+    pub grants: u64,
+    /// The number of requests in their queues.
+    pub waiters: u64,
+    /// The number of open sessions whose home is this shard.
+    pub sessions: u64,
+    /// The leader's commits since it took over.
+    pub commits: Commits,
+}
+
+/// Totals of committed log entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commits {
+    /// The number of entries.
+    pub entries: u64,
+    /// The number of commands in them.
+    pub commands: u64,
+    /// The sum of their latencies, each from the arrival of the entry's first write until it was applied.
+    pub time: Duration,
+}
+
+impl Commits {
+    /// Adds an entry.
+    pub fn record(&mut self, commands: usize, latency: Duration) {
+        self.entries += 1;
+        self.commands += commands as u64;
+        self.time += latency;
+    }
 }
 
 /// The hottest locks of one or several shards.

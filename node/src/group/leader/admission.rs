@@ -7,7 +7,7 @@ use wardlock_machine::{
     WallMs,
 };
 use wardlock_router::link::Replier;
-use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Refusal, Response, Tight};
+use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Refusal, Response, ShardLoad, Tight};
 
 use super::{
     super::{GroupRequest, sessions::Heard, txn_waiters::BlockedRequest, unattached::Stage, weight},
@@ -135,6 +135,17 @@ impl Leader {
             }
             // The host hands these to the webhook's deliverer.
             LeaderQuery::Outstanding { .. } => LeaderAnswer::Outstanding(None),
+            LeaderQuery::Load => {
+                let counts = machine.counts();
+                LeaderAnswer::Load(ShardLoad {
+                    term: self.term,
+                    led_for: Millis(now.saturating_sub(self.began).as_millis() as u64),
+                    grants: counts.exclusive + counts.shared + counts.semaphore + counts.tree,
+                    waiters: counts.waiters,
+                    sessions: counts.sessions,
+                    commits: self.commits,
+                })
+            }
         }
     }
 

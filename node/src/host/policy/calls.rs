@@ -41,6 +41,10 @@ impl Policies {
                 let introduction = Caller::of(&reply).map(|caller| self.introduce(caller)).unwrap_or_default();
                 answer(reply, Ok(AccessAnswer::Introduced(introduction)));
             }
+            AccessCall::Rights => {
+                let rules = Caller::of(&reply).and_then(Caller::enforced_rules);
+                answer(reply, Ok(AccessAnswer::Rights(rules)));
+            }
             AccessCall::Seen => answer(reply, Ok(AccessAnswer::Seen(self.cx.gate.records.seen()))),
             AccessCall::Audit { from, wait_ms } => self.cx.answer_later(reply, async move |reply| {
                 let (audit, wait) =

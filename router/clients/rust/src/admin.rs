@@ -22,8 +22,8 @@ mod stats;
 pub use wardlock_placement::{Order as MembershipChange, Progress as Membership};
 pub use wardlock_protocol::{HookView as WebhookView, SessionView, Wait};
 pub use wardlock_wire::{
-    ClientCertificate, Heat as Contention, HotLock, Hottest as HotLocks, NodeHealth, Outstanding as WebhookBacklog,
-    Status as NodeStatus, Tight as SessionNearExpiry,
+    ClientCertificate, Commits, Heat as Contention, HotLock, Hottest as HotLocks, NodeHealth,
+    Outstanding as WebhookBacklog, ShardLoad, Status as NodeStatus, Tight as SessionNearExpiry,
     access::{AuditPage, Introduction as Caller, PolicyState, SeenPage as RecentRequests},
     policy::{AccessMode, Edit as PolicyEdit, Policy},
 };

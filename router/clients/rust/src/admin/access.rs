@@ -28,6 +28,11 @@ impl Admin<'_> {
         unpack!(AccessAnswer::Introduced, self.ask_placement(AccessCall::Introduce, timeout).await?)
     }
 
+    /// Returns the caller's rights as rules, such as `read lock payments/*`, or `None` if access control refuses it nothing.
+    pub async fn rights(self, timeout: Duration) -> Result<Option<Vec<String>>, Error> {
+        unpack!(AccessAnswer::Rights, self.ask_placement(AccessCall::Rights, timeout).await?)
+    }
+
     /// Returns the policy, and the nodes that have not confirmed it.
     pub async fn policy(self, timeout: Duration) -> Result<PolicyState, Error> {
         let answer = self.ask_placement(AccessCall::Policy(None), timeout).await?;

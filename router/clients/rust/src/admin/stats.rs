@@ -2,10 +2,11 @@
 
 use std::{cmp::Reverse, time::Duration};
 
+use wardlock_placement::GroupId;
 use wardlock_protocol::{Answer, Key, Name, Query, SessionId, SessionView, limits};
 use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Response};
 
-use super::{Admin, Contention, HotLocks, SessionNearExpiry, WebhookBacklog, WebhookView};
+use super::{Admin, Contention, HotLocks, SessionNearExpiry, ShardLoad, WebhookBacklog, WebhookView};
 use crate::{
     Error,
     routing::{
@@ -71,6 +72,14 @@ impl Admin<'_> {
         let recall = Op::Recall(LeaderQuery::Outstanding { hook: key.name });
         match self.client.raw().call(group, recall, timeout).await? {
             Response::Recalled(LeaderAnswer::Outstanding(outstanding)) => Ok(outstanding),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns the number of grants, waiters and sessions in a shard, and its leader's commits.
+    pub async fn shard_load(self, shard: GroupId, timeout: Duration) -> Result<ShardLoad, Error> {
+        match self.client.raw().call(shard, Op::Recall(LeaderQuery::Load), timeout).await? {
+            Response::Recalled(LeaderAnswer::Load(load)) => Ok(load),
             other => Err(unexpected(&other)),
         }
     }
