@@ -8,6 +8,7 @@
 
 mod body;
 mod compat;
+pub mod console;
 pub mod probes;
 mod response;
 pub mod server;

@@ -1,0 +1,77 @@
+// Configuration values as text. They are read and written raw, so that no digit, key order or byte changes on the way.
+
+import { pathOf, read } from "./api.js";
+
+const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
+/** Deeper JSON is not indented further, which bounds the size of the result. */
+const MAX_INDENT = 16;
+
+/**
+ * The path that reads one version.
+ * @param {string} path
+ * @param {number} version
+ */
+export function versionPath(path, version) {
+  return `${pathOf("config", path)}?raw&version=${version}`;
+}
+
+/**
+ * Reads a value for display and editing. The text is null if the value is not UTF-8.
+ * @param {string} rawPath A result of `versionPath`.
+ * @returns {Promise<{data: {text: string | null}}>}
+ */
+export async function readValue(rawPath) {
+  const { response } = await read(rawPath);
+  const text = decode(await response.arrayBuffer());
+  const isCompactJson = isJson(response.headers.get("content-type")) && text !== null && !text.trim().includes("\n");
+  return { data: { text: isCompactJson && jsonError(text) === null ? indent(text) : text } };
+}
+
+/** @param {string | null | undefined} contentType */
+export function isJson(contentType) {
+  return /^application\/(.+\+)?json\b/i.test(contentType ?? "");
+}
+
+/**
+ * The reason why a text is not JSON, or null.
+ * @param {string} text
+ */
+export function jsonError(text) {
+  try {
+    JSON.parse(text.replace(/^\ufeff/, ""));
+    return null;
+  } catch (error) {
+    return error instanceof Error ? error.message : String(error);
+  }
+}
+
+/** @param {ArrayBuffer} bytes */
+function decode(bytes) {
+  try {
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * Puts each member of valid JSON on its own line. `JSON.stringify` would round large numbers and reorder keys.
+ * @param {string} json
+ */
+function indent(json) {
+  let depth = 0;
+  const newline = () => `\n${"  ".repeat(Math.min(depth, MAX_INDENT))}`;
+  const spaced = (json.match(JSON_TOKEN) ?? []).map((token) => {
+    if (token === "{" || token === "[") {
+      depth++;
+      return token + newline();
+    }
+    if (token === "}" || token === "]") {
+      depth--;
+      return newline() + token;
+    }
+    if (token === ",") return token + newline();
+    return token === ":" ? ": " : token;
+  });
+  return spaced.join("");
+}

@@ -1,0 +1,129 @@
+// The list of configuration paths, and one path with its versions and their differences.
+
+import { editValue, rollBack } from "../actions/config.js";
+import { may } from "../lib/access.js";
+import { pathOf } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { size } from "../lib/format.js";
+import { href, query } from "../lib/routes.js";
+import { poll } from "../lib/store.js";
+import { readValue, versionPath } from "../lib/values.js";
+import { action, empty, heading, loaded, panel, pending, sheet, table } from "../parts/layout.js";
+import { emptyList, filter, pager } from "../parts/lists.js";
+import { link, name, quiet, relative, status } from "../parts/text.js";
+import { diffView, valueView } from "../parts/value.js";
+
+/** @param {Route} route */
+export function configsPage({ params }) {
+  /** @type {Resource<Api.Configs>} */
+  const list = poll(`/config${query({ prefix: params.get("prefix"), after: params.get("after") })}`);
+  const nothing = () => emptyList("paths", "wardlock config set limits/web 100");
+  return [
+    heading("Configuration", null, filter("prefix", "Filter by prefix")),
+    sheet(loaded(list, (page) => [page.configs.length > 0 ? configsTable(page.configs) : nothing(), pager(page)])),
+  ];
+}
+
+/** @param {Api.Configs["configs"]} configs */
+export function configsTable(configs) {
+  return table("Paths", configs, (config) => config.path, [
+    { title: "Path", cell: (config) => link("config", config.path) },
+    { title: "Type", kind: "minor", cell: (config) => quiet(name(config.contentType ?? "")) },
+    { title: "Size", kind: "number minor", cell: (config) => size(config.size) },
+    { title: "Version", kind: "number", cell: (config) => config.version },
+    { title: "Changed", kind: "number", cell: (config) => relative(config.updatedAt) },
+  ]);
+}
+
+/**
+ * @param {string} path
+ * @param {Route} route
+ */
+export function configPage(path, { params }) {
+  /** @type {Resource<Api.Versions>} */
+  const list = poll(`${pathOf("config", path)}?versions`);
+  const title = name(path, Infinity);
+  const mayWrite = may("write", "config", path);
+  if (list.error?.code === "no-such-path") {
+    const create = mayWrite && action("Set a value", () => editValue(path, 0), "e");
+    return [heading(title, null, create), sheet(empty("This path has no value."))];
+  }
+  const versions = list.data?.versions ?? [];
+  const [latest] = versions;
+  if (!latest) return [heading(title), sheet(pending(list))];
+
+  const wanted = params.get("version");
+  const shown = wanted ? versions.find(({ version }) => String(version) === wanted) : latest;
+  const summary = latest.deleted
+    ? status("warn", "Deleted ", relative(latest.updatedAt))
+    : quiet(`Version ${latest.version}, changed `, relative(latest.updatedAt));
+  const details = shown
+    ? versionPanels(path, shown, versions, mayWrite)
+    : sheet(empty(["Version ", name(wanted ?? ""), " is not stored."]));
+  return [
+    heading(title, summary, mayWrite && action("Edit", () => editValue(path, latest.version), "e")),
+    h(
+      "div",
+      { class: "with-aside", "data-key": "versions" },
+      h("div", {}, details),
+      panel(
+        "Versions",
+        loaded(list, () => versionsTable(path, versions, shown)),
+      ),
+    ),
+  ];
+}
+
+/**
+ * @param {string} path
+ * @param {Api.Version} shown
+ * @param {Api.Version[]} versions The newest comes first.
+ * @param {boolean} mayWrite
+ */
+function versionPanels(path, shown, versions, mayWrite) {
+  const latest = versions[0] ?? shown;
+  const previous = versions[versions.indexOf(shown) + 1];
+  const value = valueAt(path, shown);
+  const canRollBack = mayWrite && shown !== latest && !shown.deleted;
+  const aside = [
+    name(shown.contentType ?? ""),
+    canRollBack && action("Roll back to it", () => rollBack(path, shown.version, latest.version)),
+  ];
+  const content = shown.deleted ? empty("This version is a deletion.") : loaded(value, ({ text }) => valueView(text));
+  return [
+    panel(`Version ${shown.version}${shown === latest ? " (current)" : ""}`, content, aside),
+    previous &&
+      panel(
+        `Difference from version ${previous.version}`,
+        loaded(valueAt(path, previous), (before) => loaded(value, (after) => diffView(before.text, after.text))),
+      ),
+  ];
+}
+
+/**
+ * A version never changes, so it is read once.
+ * @param {string} path
+ * @param {Api.Version} version
+ * @returns {Resource<{text: string | null}>}
+ */
+function valueAt(path, { version, deleted }) {
+  return deleted ? { data: { text: "" } } : poll(versionPath(path, version), { everyMs: Infinity, load: readValue });
+}
+
+/**
+ * @param {string} path
+ * @param {Api.Version[]} versions
+ * @param {Api.Version | undefined} shown
+ */
+function versionsTable(path, versions, shown) {
+  /** @param {Api.Version} entry */
+  const versionLink = (entry) => {
+    const target = href("config", path, { version: entry.version });
+    return h("a", { href: target, "aria-current": entry === shown && "true" }, `Version ${entry.version}`);
+  };
+  return table("Versions", versions, (entry) => entry.version, [
+    { title: "Version", cell: versionLink },
+    { title: "Size", kind: "number", cell: (entry) => (entry.deleted ? quiet("deleted") : size(entry.size)) },
+    { title: "Changed", kind: "number", cell: (entry) => relative(entry.updatedAt) },
+  ]);
+}

@@ -1,0 +1,162 @@
+// The list of locks, and one lock with its holders, its queue and its history.
+
+import { breakLock } from "../actions/locks.js";
+import { may } from "../lib/access.js";
+import { pathOf } from "../lib/api.js";
+import { count, duration, number } from "../lib/format.js";
+import { query } from "../lib/routes.js";
+import { poll } from "../lib/store.js";
+import { historyView, queueTable } from "../parts/holders.js";
+import { action, empty, facts, footnote, heading, loaded, panel, pending, sheet, table } from "../parts/layout.js";
+import { choice, emptyList, filter, pager } from "../parts/lists.js";
+import { client, expected, link, metadata, name, none, quiet, relative, since, status, tally } from "../parts/text.js";
+
+/** Maximum number of holders that are listed. */
+const HOLDER_ROWS = 100;
+
+/** @param {Route} route */
+export function locksPage({ params }) {
+  const onlyContended = params.get("show") === "contended";
+  const filters = { prefix: params.get("prefix"), after: params.get("after"), held: onlyContended ? "false" : null };
+  /** @type {Resource<Api.Locks>} */
+  const list = poll(`/locks${query(filters)}`);
+  const nothing = () =>
+    onlyContended ? emptyList("locks with waiters") : emptyList("locks", "wardlock lock run orders/42 -- sleep 60");
+  const tools = [
+    choice("show", [
+      ["", "All"],
+      ["contended", "With waiters"],
+    ]),
+    filter("prefix", "Filter by prefix"),
+  ];
+  return [
+    heading("Locks", null, tools),
+    sheet(loaded(list, (page) => [page.locks.length > 0 ? locksTable(page.locks) : nothing(), pager(page)])),
+  ];
+}
+
+/** @param {Api.Lock[]} locks */
+export function locksTable(locks) {
+  /** @type {(cell: (holder: Api.Holder) => Child) => (lock: Api.Lock) => Child} */
+  const ofHolder = (cell) => (lock) => (lock.holders[0] ? cell(lock.holders[0]) : none());
+  return table("Locks", locks, (lock) => lock.lockName, [
+    { title: "Lock", cell: (lock) => link("locks", lock.lockName) },
+    { title: "Held by", cell: holderOf },
+    { title: "Mode", kind: "minor", cell: ofHolder((holder) => quiet(mode(holder))) },
+    { title: "Held for", kind: "number minor", cell: ofHolder((holder) => since(holder.acquiredAt)) },
+    { title: "Expires", kind: "number minor", cell: ofHolder(expiry) },
+    { title: "Waiting", kind: "number", cell: (lock) => tally(lock.queueLength) },
+  ]);
+}
+
+/**
+ * The first holder, and the number of the others.
+ * @param {Api.Lock} lock
+ */
+export function holderOf({ holders: [first], holderCount }) {
+  return first ? [client(first), holderCount > 1 && quiet(` +${number(holderCount - 1)}`)] : none();
+}
+
+/** @param {string} lockName */
+export function lockPage(lockName) {
+  const path = pathOf("locks", lockName);
+  /** @type {Resource<Api.Lock>} */
+  const lock = poll(path);
+  /** @type {Resource<Api.History>} */
+  const history = poll(`${path}?history`);
+  const title = name(lockName, Infinity);
+  const historyPanel = () => panel("History", loaded(history, historyView), "Newest first");
+  if (lock.error?.code === "lock-free") {
+    return [heading(title, status("quiet", "Free: nobody holds it or waits for it")), historyPanel()];
+  }
+  if (!lock.data) return [heading(title), sheet(pending(lock))];
+
+  const { holders, holderCount, queue, queueLength, intents } = lock.data;
+  const only = holderCount === 1 ? holders[0] : undefined;
+  const mayBreak = may("break", "lock", lockName);
+  return [
+    heading(
+      title,
+      summary(lock.data),
+      only && mayBreak && action("Break the lock", () => breakLock(lockName, only.lockId), "b"),
+    ),
+    loaded(lock, (data) => only && sheet(holderFacts(only, data))),
+    holderCount > 1 && panel("Holders", holdersTable(lock.data, mayBreak), number(holderCount)),
+    intents && panel("Held below it", intentsTable(intents), count(intents.shared + intents.exclusive, "lock")),
+    panel("Queue", queueTable(queue, queueLength), queueLength > 0 && `${number(queueLength)} waiting`),
+    historyPanel(),
+  ];
+}
+
+/** @param {Api.Lock} lock */
+function summary({ holders: [first], holderCount, lockDelayUntil }) {
+  if (first && holderCount === 1) return status("good", "Held by ", client(first), " for ", since(first.acquiredAt));
+  if (first) return status("good", `Held by ${count(holderCount, "session")}`);
+  if (lockDelayUntil) return status("warn", "Its holder lost it. The lock delay expires ", relative(lockDelayUntil));
+  return status("quiet", "Nobody holds this lock itself");
+}
+
+/**
+ * @param {Api.Holder} holder
+ * @param {Api.Lock} lock
+ */
+function holderFacts(holder, { expectedFreeAt, expectedFreeBy }) {
+  return facts([
+    ["Mode", mode(holder)],
+    ["Fencing token", holder.fencingToken],
+    [
+      "Expires",
+      holder.expiresAt ? relative(holder.expiresAt) : `with its session (TTL ${duration(holder.sessionTtl)})`,
+    ],
+    !!expectedFreeAt &&
+      !!expectedFreeBy && [
+        "Expected release",
+        [expected(expectedFreeAt), quiet(" (90th percentile: ", expected(expectedFreeBy), ")")],
+      ],
+    Object.keys(holder.metadata).length > 0 && ["Details", metadata(holder.metadata, 256)],
+  ]);
+}
+
+/**
+ * @param {Api.Lock} lock
+ * @param {boolean} mayBreak
+ */
+function holdersTable({ lockName, holders, holderCount }, mayBreak) {
+  const shown = holders.slice(0, HOLDER_ROWS);
+  return [
+    table("Holders", shown, (holder) => holder.lockId, [
+      { title: "Client", cell: client },
+      { title: "Mode", kind: "minor", cell: mode },
+      { title: "Details", kind: "minor", cell: (holder) => metadata(holder.metadata) },
+      { title: "Held for", kind: "number", cell: (holder) => since(holder.acquiredAt) },
+      { title: "Expires", kind: "number minor", cell: expiry },
+      { title: "Fencing token", kind: "number minor", cell: (holder) => holder.fencingToken },
+      mayBreak && {
+        title: "Action",
+        kind: "action",
+        cell: (it) => action("Break", () => breakLock(lockName, it.lockId)),
+      },
+    ]),
+    holderCount > shown.length && footnote(`${number(holderCount - shown.length)} more hold it.`),
+  ];
+}
+
+/** @param {NonNullable<Api.Lock["intents"]>} intents */
+function intentsTable({ first = [] }) {
+  if (first.length === 0) return empty("None of them can be shown.");
+  return table("Locks below", first, (below) => below.lockName, [
+    { title: "Lock", cell: (below) => link("locks", below.lockName) },
+    { title: "Held by", cell: (below) => name(below.holder) },
+    { title: "Mode", cell: (below) => below.mode },
+  ]);
+}
+
+/** @param {Api.Holder} holder */
+function mode({ mode, permits }) {
+  return permits === undefined ? mode : `${mode} of ${number(permits)}`;
+}
+
+/** @param {Api.Holder} holder */
+function expiry({ expiresAt }) {
+  return expiresAt ? relative(expiresAt) : quiet("with session");
+}

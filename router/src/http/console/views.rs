@@ -1,0 +1,124 @@
+//! The documents that only the console needs. `ui/types.d.ts` describes them for the pages.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use wardlock_placement::GroupId;
+use wardlock_wire::{ShardLoad, Vitals, access::Credential, policy::AccessMode};
+
+use super::{Console, ConsoleMode, PREFIX};
+use crate::{
+    Client, Error,
+    api::{Api, CallResult, Code, Reply},
+};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one shard or node may take to report. One that is down must not hold up the others for long.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The `op` label of all views in the metrics.
+const OP: &str = "console";
+
+/// A document below `/console/`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum View {
+    /// The caller's identity and rights.
+    Caller,
+    /// The contents and the commits of each shard whose leader answers.
+    Load,
+    /// The disk and the certificate of each node that answers.
+    Vitals,
+    /// The report of `wardlock doctor`.
+    Findings,
+}
+
+impl View {
+    /// The view at a path of the API, if there is one.
+    pub(super) fn at(path: &str) -> Option<View> {
+        match path.strip_prefix(PREFIX)? {
+            "/console/caller" => Some(View::Caller),
+            "/console/load" => Some(View::Load),
+            "/console/vitals" => Some(View::Vitals),
+            "/console/findings" => Some(View::Findings),
+            _ => None,
+        }
+    }
+
+    /// Reads the document for the caller with this credential, and counts that in the metrics.
+    pub(super) async fn answer(self, console: &Console, api: &Api<Client>, credential: Credential) -> Reply {
+        let started = Instant::now();
+        let reply = self.read(console, api, credential).await.unwrap_or_else(Reply::from);
+        api.record(OP, reply.status(), started);
+        reply
+    }
+
+    async fn read(self, console: &Console, api: &Api<Client>, credential: Credential) -> CallResult {
+        let client = api.caller(credential).await?.backend().clone();
+        let document = match (self, console.doctor) {
+            (View::Caller, _) => caller(console.mode, &client).await,
+            (View::Load, _) => load(&client).await,
+            (View::Vitals, _) => vitals(&client).await,
+            (View::Findings, Some(doctor)) => doctor(client).await,
+            (View::Findings, None) => {
+                return Err(Code::UnknownPath.because("this gateway makes no findings: run `wardlock doctor`"));
+            }
+        };
+        Reply::ok(&document?)
+    }
+}
+
+async fn caller(mode: ConsoleMode, client: &Client) -> Result<Value, Error> {
+    let introduction = client.admin().whoami(TIMEOUT).await?;
+    let rules = match introduction.mode {
+        AccessMode::Off => None,
+        _ => match client.admin().rights(TIMEOUT).await {
+            // A node of version 0.1.0 cannot list them. The pages then offer everything, and the nodes decide.
+            Err(Error::NotAllowed(_)) => None,
+            rules => rules?,
+        },
+    };
+    Ok(json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "readOnly": mode == ConsoleMode::ReadOnly,
+        "identity": introduction.identity,
+        "rules": rules,
+    }))
+}
+
+async fn load(client: &Client) -> Result<Value, Error> {
+    let map = client.raw().shard_map();
+    let ids: Vec<GroupId> = map.shards().map(|(id, ..)| id).collect();
+    let read = |id| async move { Ok(shard(id, &client.admin().shard_load(id, REPORT_TIMEOUT).await?)) };
+    let shards = join_all(ids.into_iter().map(read)).await;
+    Ok(json!({ "shardCount": shards.len(), "shards": answered(shards)? }))
+}
+
+async fn vitals(client: &Client) -> Result<Value, Error> {
+    let map = client.raw().shard_map();
+    let nodes = map.nodes.keys().map(|&id| async move {
+        let Vitals { disk_free, disk_low, certificate_ends, .. } =
+            client.admin().node_status(id, REPORT_TIMEOUT).await?.vitals;
+        Ok(json!({ "id": id, "diskFree": disk_free, "diskLow": disk_low, "certificateExpires": certificate_ends }))
+    });
+    Ok(json!({ "nodes": answered(join_all(nodes).await)? }))
+}
+
+/// The reports that have arrived. Fails only if the caller is refused.
+fn answered(reports: Vec<Result<Value, Error>>) -> Result<Vec<Value>, Error> {
+    reports.into_iter().filter(|report| report.as_ref().err().is_none_or(Error::is_access_error)).collect()
+}
+
+fn shard(id: GroupId, load: &ShardLoad) -> Value {
+    json!({
+        "id": id,
+        "term": load.term,
+        "ledMs": load.led_for,
+        "grants": load.grants,
+        "waiters": load.waiters,
+        "sessions": load.sessions,
+        "writes": load.commits.commands,
+        "commits": load.commits.entries,
+        "commitMs": load.commits.time.as_secs_f64() * 1e3,
+    })
+}
