@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use wardlock_placement::{Goal, GoalError, Level, NodeId, ShardMap};
 use wardlock_router::{
     Client, findings,
-    http::{Gateway, GatewayInfo, MutualTls, ServeError, ServerConfig, probes::serve_probes, serve},
+    http::{Gateway, GatewayInfo, MutualTls, ServeError, ServerConfig, console::Console, probes::serve_probes},
     link::{
         Transport,
         quic::{BindError, Endpoint, LinkConfig},
@@ -258,8 +258,10 @@ impl Node {
                 let (limit, watched) = (ConnectionLimit::new(settings.http_connections, beside), http.clone());
                 findings.push(host.findings().add_source(move || watched.is_full().then(|| limit.reached())));
                 let config = ServerConfig { tls, origins, connections: limit.max, ..ServerConfig::default() };
-                let serve =
-                    move |listener, stop: CancellationToken| serve(listener, http, stop.cancelled_owned(), config);
+                let web_console = Console::new(settings.console, settings.doctor);
+                let serve = move |listener, stop: CancellationToken| {
+                    web_console.serve(listener, http, stop.cancelled_owned(), config)
+                };
                 Some(HttpThread::start("http", address, serve)?)
             }
             None => None,

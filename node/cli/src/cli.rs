@@ -17,6 +17,7 @@ mod cluster;
 mod completions;
 mod config;
 pub mod connect;
+mod console;
 mod doctor;
 mod elect;
 mod events;
@@ -89,6 +90,7 @@ enum Command {
     Access(access::AccessArgs),
     Audit(audit::AuditArgs),
     Doctor(doctor::DoctorArgs),
+    Console(console::ConsoleArgs),
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
 }
@@ -100,7 +102,7 @@ pub fn main() -> ExitCode {
 
 fn run() -> Result<ExitCode, Failure> {
     match Cli::parse().command {
-        Command::Dev(args) => crate::dev::run(&args),
+        Command::Dev(args) => crate::dev::run(&args, doctor::report),
         Command::Node(args) => node::run(*args),
         Command::Router(args) => router::run(args),
         Command::Certs(args) => certs::run(&args),
@@ -117,6 +119,7 @@ fn run() -> Result<ExitCode, Failure> {
         Command::Access(args) => block_on(access::run(args)),
         Command::Audit(args) => block_on(reader::while_read(audit::run(args))),
         Command::Doctor(args) => block_on(doctor::run(args)),
+        Command::Console(args) => block_on(console::run(args)),
         Command::Completions(args) => completions::run(&args, Cli::command()),
         Command::Man(args) => man::run(&args, Cli::command()),
     }

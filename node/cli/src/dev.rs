@@ -35,7 +35,10 @@ use wardlock_node::{
 };
 use wardlock_router::{
     Client,
-    http::server::CONNECTIONS,
+    http::{
+        console::{Console, ConsoleMode, Doctor},
+        server::CONNECTIONS,
+    },
     open_files::{self, Beside},
     tls::Identity,
     webhook::{Origin, Targets},
@@ -88,12 +91,16 @@ pub struct DevArgs {
     shards: Option<u32>,
 
     /// Listen address of the gateway. The nodes use the UDP ports that follow it; port 0 picks free ports for all.
-    #[arg(long, value_name = "IP:PORT", default_value_t = HTTP, value_parser = loopback)]
+    #[arg(long, value_name = "IP:PORT", default_value_t = HTTP, value_parser = gateway::loopback)]
     http: SocketAddr,
 
     /// Maximum number of connections to the gateway. A low hard limit on open files (`ulimit -Hn`) reduces it.
     #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
     http_connections: usize,
+
+    /// The gateway's web console at `/ui/`: `on`, `read-only` or `off`.
+    #[arg(long, env = "WARDLOCK_CONSOLE", value_name = "MODE", default_value = "on")]
+    console: ConsoleMode,
 
     /// Additional web origin allowed to call the gateway from a browser (CORS), such as `http://localhost:3000`. May be
     /// repeated. [default: none]
@@ -101,7 +108,7 @@ pub struct DevArgs {
     http_origin: Vec<Origin>,
 
     /// Listen address for DNS service discovery, UDP and TCP. [default: 127.0.0.1:7453, unless --http is given]
-    #[arg(long, value_name = "IP:PORT", value_parser = loopback)]
+    #[arg(long, value_name = "IP:PORT", value_parser = gateway::loopback)]
     dns_listen: Option<SocketAddr>,
 
     /// Directory for data and certificates. [default: a temporary directory, removed on exit]
@@ -128,14 +135,6 @@ pub struct DevArgs {
     /// Stop when stdin ends. In this way a cluster ends with the program that started it, even if that is killed.
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
-}
-
-fn loopback(text: &str) -> Result<SocketAddr, String> {
-    let address: SocketAddr = text.parse().map_err(|_| format!("{text:?} is not IP:PORT"))?;
-    match address.ip().is_loopback() {
-        true => Ok(address),
-        false => Err(format!("{} is not a loopback address; use `wardlock router` for other addresses", address.ip())),
-    }
 }
 
 /// The directory of the cluster.
@@ -182,11 +181,11 @@ impl Directory {
     }
 }
 
-/// Runs the command.
+/// Runs the command. `doctor` makes the findings of the web console.
 ///
 /// # Errors
 /// A message about the cause.
-pub fn run(args: &DevArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: &DevArgs, doctor: Doctor) -> Result<ExitCode, Failure> {
     if !args.processes || std::env::var_os("WARDLOCK_LOG").is_some() {
         log_quietly();
     }
@@ -194,7 +193,7 @@ pub fn run(args: &DevArgs) -> Result<ExitCode, Failure> {
     // First, because the parts of the gateway get their handles of metrics when they start.
     wardlock_node::metrics::install();
     let mut directory = Directory::new(args.data_dir.as_ref())?;
-    runtime::block_on(cluster(args, &mut directory))
+    runtime::block_on(cluster(args, doctor, &mut directory))
 }
 
 /// Logs only errors of our own code, because the lines on stdout matter here, and the consensus library reports a
@@ -203,7 +202,7 @@ fn log_quietly() {
     runtime::log_with("error,openraft=off");
 }
 
-async fn cluster(args: &DevArgs, directory: &mut Directory) -> Result<ExitCode, Failure> {
+async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> Result<ExitCode, Failure> {
     let mut signals = Signals::to_stop()?;
     let parent_ended = shutdown::stdin_ended(args.exit_with_stdin);
     tokio::pin!(parent_ended);
@@ -272,13 +271,18 @@ async fn cluster(args: &DevArgs, directory: &mut Directory) -> Result<ExitCode, 
     let targets = Targets::new(args.webhook_target.iter().cloned(), []);
     let beside = Beside { nodes: if args.processes { 0 } else { plan.nodes.len() }, webhooks: !targets.is_empty() };
     let limit = ConnectionLimit::new(args.http_connections, beside);
-    let listeners = Listeners { http: listener, limit, tls: None, origins: args.http_origin.clone(), probes: None };
+    let console = Console::new(args.console, Some(doctor));
+    let listeners =
+        Listeners { http: listener, limit, tls: None, origins: args.http_origin.clone(), probes: None, console };
     let serving = gateway::run(listeners, client, CLUSTER.to_owned(), Some(plan.certs()), targets, stopping.clone());
     tokio::pin!(serving);
     let at = dns.as_ref().map(DnsThread::address);
     let mut observers = Observers::default();
     let running = async {
-        let lines = if args.observe { observers.start(&plan, args.http, http).await? } else { String::new() };
+        let mut lines = if args.observe { observers.start(&plan, args.http, http).await? } else { String::new() };
+        if args.console != ConsoleMode::Off {
+            lines += &format!("Console: http://{http}/ui/\n");
+        }
         let greeting = greeting(&plan, &size, &http.to_string(), at, &program, directory.temporary.is_some(), &lines);
         reader::read_or_not(output::print(&greeting))?;
         nodes.print_processes()?;

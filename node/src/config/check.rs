@@ -173,6 +173,8 @@ impl Fields {
             listen_http: fields.listen_http,
             advertise_http,
             http_connections,
+            console: fields.console.unwrap_or_default(),
+            doctor: None,
             listen_probes: fields.listen_probes,
             http_origins,
             seeds,

@@ -7,7 +7,7 @@ use std::{
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use wardlock_router::http::server::CONNECTIONS;
+use wardlock_router::http::{console::ConsoleMode, server::CONNECTIONS};
 
 use super::{duration, peers::Peers};
 
@@ -60,6 +60,11 @@ pub struct Fields {
     #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_connections: Option<usize>,
+
+    /// The gateway's web console at `/ui/`: `on`, `read-only` or `off`. [default: on]
+    #[arg(long, env = "WARDLOCK_CONSOLE", value_name = "MODE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub console: Option<ConsoleMode>,
 
     /// Listen address for `/livez`, `/readyz` and `/metrics` over plain HTTP, for kubelets, load balancers and
     /// Prometheus servers without a certificate. It need not be loopback: callers can read metrics but change nothing.
@@ -230,6 +235,7 @@ impl Fields {
             cluster: Some("wardlock".to_owned()),
             listen_quic: Some(SocketAddr::from(([127, 0, 0, 1], 7401))),
             http_connections: Some(CONNECTIONS),
+            console: Some(ConsoleMode::default()),
             shards: Some(16),
             replace_after_s: Some(wardlock_placement::REPLACE_AFTER.as_secs()),
             heartbeat_ms: Some(150),

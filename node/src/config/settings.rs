@@ -8,7 +8,11 @@ use std::{
 };
 
 use wardlock_placement::NodeId;
-use wardlock_router::{tls::Identity, webhook::Origin};
+use wardlock_router::{
+    http::console::{ConsoleMode, Doctor},
+    tls::Identity,
+    webhook::Origin,
+};
 
 /// The settings of a node. Only [`Fields::check`](super::Fields::check) makes them.
 #[derive(Clone, Debug)]
@@ -29,6 +33,10 @@ pub struct Settings {
     pub advertise_http: Option<String>,
     /// The maximum number of connections to the gateway.
     pub http_connections: usize,
+    /// The mode of the gateway's web console.
+    pub console: ConsoleMode,
+    /// The source of the console's findings. The command line sets it, because the checks are part of `wardlock doctor`.
+    pub doctor: Option<Doctor>,
     /// The address of its listener for probes and metrics without certificates, if it has one.
     pub listen_probes: Option<SocketAddr>,
     /// Other origins whose pages may call the gateway from a browser.

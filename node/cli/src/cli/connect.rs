@@ -67,6 +67,11 @@ impl Server {
         Ok(token.map_or_else(|| client.clone(), |source| client.with_token_source(source)))
     }
 
+    /// The cluster's name if it was given, or else its address.
+    pub(super) fn label(&self) -> String {
+        self.cluster.clone().unwrap_or_else(|| self.server.trim_start_matches("http://").to_owned())
+    }
+
     async fn connect_by_certificate(&self) -> Result<Client, Failure> {
         let mut builder = Client::builder();
         if let Some(cluster) = &self.cluster {

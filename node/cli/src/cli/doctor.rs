@@ -9,7 +9,7 @@ mod diagnosis;
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
 use wardlock_machine::{Key, Object, limits};
 use wardlock_router::{Client, Error};
@@ -56,11 +56,7 @@ pub(super) struct DoctorArgs {
 pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
     let unknown = |failure: Failure| Failure::new(Code::Usage, failure.message);
     let client = args.server.connect().await.map_err(unknown)?;
-    let mut diagnosis = diagnose::diagnose(&look(&client).await.map_err(unknown)?);
-    if !diagnosis.findings.is_empty() {
-        tokio::time::sleep(AGAIN).await;
-        diagnosis = diagnose::diagnose(&look(&client).await.map_err(unknown)?);
-    }
+    let diagnosis = examine(&client).await.map_err(Failure::error).map_err(unknown)?;
     output::show(args.server.output, || document(&diagnosis), || text(&diagnosis)).map_err(unknown)?;
     Ok(match diagnosis {
         Diagnosis { findings, .. } if !findings.is_empty() => Code::Error.into(),
@@ -69,9 +65,23 @@ pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
     })
 }
 
-async fn look(client: &Client) -> Result<Observations, Failure> {
+/// Makes the document of `--output json`, for the web console.
+pub(super) fn report(client: Client) -> BoxFuture<'static, Result<Value, Error>> {
+    Box::pin(async move { Ok(document(&examine(&client).await?)) })
+}
+
+async fn examine(client: &Client) -> Result<Diagnosis, Error> {
+    let first = diagnose::diagnose(&look(client).await?);
+    if first.findings.is_empty() {
+        return Ok(first);
+    }
+    tokio::time::sleep(AGAIN).await;
+    Ok(diagnose::diagnose(&look(client).await?))
+}
+
+async fn look(client: &Client) -> Result<Observations, Error> {
     let (survey, progress) = tokio::join!(Survey::read(client), client.admin().membership(STATUS));
-    let survey = survey.map_err(Failure::error)?;
+    let survey = survey?;
     let earlier = survey.looks().filter(|(_, look)| look.health().is_none());
     let clients = join_all(earlier.map(|(node, _)| client.admin().connected_clients(node, STATUS))).await;
     let clients = clients.into_iter().flatten().flatten().collect();

@@ -73,6 +73,7 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     }
     let mut settings = fields.check_start(args.bootstrap).map_err(usage)?;
+    settings.doctor = Some(super::doctor::report);
     if args.exit_with_stdin {
         // No member of such a cluster outlives the process that has started its founders.
         settings.bootstrap_delay = Duration::ZERO;

@@ -13,7 +13,11 @@ use wardlock_node::{
 use wardlock_router::{
     Client,
     findings::Findings,
-    http::{MutualTls, server::CONNECTIONS},
+    http::{
+        MutualTls,
+        console::{Console, ConsoleMode},
+        server::CONNECTIONS,
+    },
     open_files::{self, Beside},
     split_host_port,
     tls::Identity,
@@ -52,6 +56,10 @@ pub(super) struct RouterArgs {
     /// reduces it.
     #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
     http_connections: usize,
+
+    /// The gateway's web console at `/ui/`: `on`, `read-only` or `off`.
+    #[arg(long, env = "WARDLOCK_CONSOLE", value_name = "MODE", default_value = "on")]
+    console: ConsoleMode,
 
     /// Listen address for `/livez`, `/readyz` and `/metrics` over plain HTTP, for kubelets, load balancers and
     /// Prometheus servers without a certificate. It need not be loopback. [default: none]
@@ -141,7 +149,8 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let stopping = CancellationToken::new();
     let targets = Targets::new(args.webhook_target, []);
     let limit = ConnectionLimit::new(args.http_connections, Beside::default());
-    let listeners = Listeners { http, limit, tls, origins: args.http_origin, probes };
+    let console = Console::new(args.console, Some(super::doctor::report));
+    let listeners = Listeners { http, limit, tls, origins: args.http_origin, probes, console };
     let serving = gateway::run(listeners, client, args.cluster, None, targets, stopping.clone());
     tokio::pin!(serving);
     tracing::info!(http = %args.http, "ready");

@@ -1,4 +1,4 @@
-//! Runs the HTTP gateway over a client, for `wardlock router` and `wardlock dev`.
+//! Runs the HTTP gateway over a client, for `wardlock router`, `wardlock dev` and `wardlock console`.
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -8,11 +8,20 @@ use wardlock_node::{connections::ConnectionLimit, metrics};
 use wardlock_router::{
     Client,
     findings::Findings,
-    http::{Gateway, GatewayInfo, MutualTls, ServerConfig, probes::serve_probes, serve},
+    http::{Gateway, GatewayInfo, MutualTls, ServerConfig, console::Console, probes::serve_probes},
     webhook::{Origin, Targets},
 };
 
 use super::failure::{Failure, chain};
+
+/// Parses a listen address that must be loopback.
+pub(crate) fn loopback(text: &str) -> Result<SocketAddr, String> {
+    let address: SocketAddr = text.parse().map_err(|_| format!("{text:?} is not IP:PORT"))?;
+    match address.ip().is_loopback() {
+        true => Ok(address),
+        false => Err(format!("{} is not a loopback address; use `wardlock router` for other addresses", address.ip())),
+    }
+}
 
 /// Listens for HTTP.
 ///
@@ -37,6 +46,8 @@ pub struct Listeners {
     pub origins: Vec<Origin>,
     /// For health checks and metrics, without certificates.
     pub probes: Option<TcpListener>,
+    /// The web console, which shares the socket for API calls.
+    pub console: Console,
 }
 
 /// Serves until `stop`.
@@ -61,7 +72,7 @@ pub async fn run(
     let info = GatewayInfo { cluster, certs_hint, ready: Arc::new(ready), metrics };
     let _reports = AbortOnDropHandle::new(tokio::spawn(Findings::process().report(client.clone())));
     let gateway = Gateway::with_webhooks(client, info, targets);
-    let Listeners { http, limit, tls, origins, probes } = listeners;
+    let Listeners { http, limit, tls, origins, probes, console } = listeners;
     let watched = gateway.clone();
     let _findings = Findings::process().add_source(move || watched.is_full().then(|| limit.reached()));
     if let Some(probes) = probes {
@@ -70,5 +81,5 @@ pub async fn run(
     }
     let config =
         ServerConfig { tls, origins, connections: limit.max, drain: Duration::from_secs(5), ..ServerConfig::default() };
-    serve(http, gateway, stop.cancelled_owned(), config).await.map_err(|e| Failure::error(chain(&e)))
+    console.serve(http, gateway, stop.cancelled_owned(), config).await.map_err(|e| Failure::error(chain(&e)))
 }
