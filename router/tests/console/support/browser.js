@@ -1,0 +1,96 @@
+// Drives the Chromium that is installed, and watches every page for what must never happen.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { chromium } from "playwright-core";
+import { TIMEOUT_MS } from "./gateway.js";
+
+/** @typedef {import("playwright-core").Page} Page */
+
+export class Browser {
+  #browser;
+  /** @type {string[]} */
+  #incidents = [];
+
+  /** @param {import("playwright-core").Browser} browser */
+  constructor(browser) {
+    this.#browser = browser;
+  }
+
+  static async launch() {
+    const executablePath = process.env.CHROMIUM ?? execFileSync("sh", ["-c", "command -v chromium"]).toString().trim();
+    return new Browser(await chromium.launch({ executablePath, args: ["--disable-gpu"] }));
+  }
+
+  /**
+   * Opens a page in a new profile.
+   * @param {string} address
+   * @param {import("playwright-core").BrowserContextOptions} [options]
+   */
+  async open(address, options = {}) {
+    const context = await this.#browser.newContext({ viewport: { width: 1280, height: 800 }, ...options });
+    context.setDefaultTimeout(TIMEOUT_MS);
+    context.on("weberror", (error) => this.#incidents.push(String(error.error().stack)));
+    context.on("console", (message) => {
+      // The browser logs each refusal of the API, too.
+      if (message.type() === "error" && !message.text().startsWith("Failed to load"))
+        this.#incidents.push(message.text());
+    });
+    context.on("request", (request) => {
+      const isForeign =
+        !request.isNavigationRequest() && new URL(request.url()).origin !== new URL(request.frame().url()).origin;
+      if (isForeign) this.#incidents.push(`a request to ${request.url()}`);
+    });
+    const page = await context.newPage();
+    await page.goto(address);
+    return page;
+  }
+
+  /** Closes all pages. Fails if a script has thrown, broken the content policy, or called another origin. */
+  async closePages() {
+    await Promise.all(this.#browser.contexts().map((context) => context.close()));
+    assert.deepEqual(this.#incidents.splice(0), []);
+  }
+
+  close() {
+    return this.#browser.close();
+  }
+}
+
+/**
+ * Waits until the page, or a part of it, shows a text.
+ * @param {Page | import("playwright-core").Locator} scope
+ * @param {string | RegExp} text
+ */
+export function sees(scope, text) {
+  return scope.getByText(text).filter({ visible: true }).first().waitFor();
+}
+
+/**
+ * @param {Page} page
+ * @param {string | RegExp} name
+ */
+export function button(page, name) {
+  return page.getByRole("button", { name });
+}
+
+/**
+ * Waits until every part of the page has its data.
+ * @param {Page} page
+ */
+export async function settled(page) {
+  await page.locator("main h1").waitFor();
+  await page.locator("main:not(:has(.placeholder))").waitFor();
+}
+
+/**
+ * Lets the page believe that its tab is hidden or visible. All tabs of a headless browser are visible.
+ * @param {Page} page
+ * @param {boolean} isHidden
+ */
+export function setHidden(page, isHidden) {
+  return page.evaluate((value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  }, isHidden);
+}
