@@ -1,4 +1,4 @@
-//! The gateway of Wardlock: the [`api`] with its [`http`] front, and a [`dns`] server. They call the cluster through the
+//! The gateway of Wardlock: the [`api`] with its [`http`] and [`redis`] fronts, and a [`dns`] server. They call the cluster through the
 //! Rust client, which this crate re-exports. A program that needs only the client depends on
 //! [`wardlock_client`].
 
@@ -11,6 +11,7 @@ pub mod forecast;
 pub mod http;
 pub mod link;
 pub mod open_files;
+pub mod redis;
 pub mod webhook;
 
 #[doc(no_inline)]

@@ -19,6 +19,7 @@ mod locks;
 mod openapi;
 mod paths;
 mod probes;
+mod redis;
 mod server;
 mod services;
 mod sessions;

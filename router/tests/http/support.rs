@@ -78,6 +78,8 @@ pub(crate) struct FakeState {
     pub(crate) ages: Mutex<VecDeque<Option<Duration>>>,
     /// The events that a webhook has not delivered yet.
     pub(crate) outstanding: Mutex<Option<Outstanding>>,
+    /// The ids of the next sessions; [`SESSION`] if there are none.
+    pub(crate) session_ids: Mutex<VecDeque<SessionId>>,
 }
 
 impl std::ops::Deref for Fake {
@@ -105,6 +107,7 @@ impl Fake {
             bounds: Mutex::default(),
             ages: Mutex::default(),
             outstanding: Mutex::default(),
+            session_ids: Mutex::default(),
         }))
     }
 
@@ -361,7 +364,7 @@ impl Backend for Fake {
     }
 
     fn new_session_id(&self) -> SessionId {
-        SESSION
+        self.session_ids.lock().unwrap().pop_front().unwrap_or(SESSION)
     }
 
     fn random_key(&self) -> u128 {

@@ -1,0 +1,152 @@
+//! The Redis front: the commands and scripts that lock libraries send, and nothing else.
+//!
+//! A key is the lock with the same name, its expiry is the lease, and its value is in the grant's metadata. All state is
+//! in the cluster, so any gateway can serve any key. `router/REDIS.md` describes the front for users.
+//!
+//! # Guarantees
+//! 1. A reply that reports a change is sent only after the change is committed. An unknown outcome is an error.
+//! 2. A lock never ends before its expiry, even if its gateway dies: see `sessions`.
+//! 3. A lock is released only by a command. In particular, an acquire with an unknown outcome is not cancelled: its
+//!    client may retry, find its own value in the key, and rely on the lock.
+//! 4. Replies are in the order of the commands, and a connection's commands on one key take effect in that order.
+//! 5. As with HTTP, a client beyond loopback needs TLS, and a certificate or a token that the nodes accept.
+
+mod command;
+mod connection;
+mod locks;
+pub mod resp;
+mod scripts;
+mod sessions;
+
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
+
+use futures_util::{TryFutureExt, future::OptionFuture};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task::JoinSet,
+    time::timeout,
+};
+use tokio_util::sync::CancellationToken;
+use wardlock_wire::access::Proof;
+
+use self::{connection::Connection, scripts::Scripts, sessions::Sessions};
+use crate::{
+    LogThrottle,
+    api::{Api, Backend, capacity::Capacity},
+    http::{
+        ServeError, ServerConfig,
+        server::{self, BACKLOG, slots},
+    },
+    tls::PeerCertificate,
+};
+
+/// Maximum number of connections that have not authenticated yet. They take none of the gateway's slots, so strangers
+/// cannot shut out HTTP clients. Further connections wait in the backlog.
+const UNAUTHENTICATED: usize = 256;
+/// Connection pools expect idle connections to stay open, so only TCP keep-alives remove those of dead machines.
+const TCP_KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60));
+
+/// A Redis endpoint. It shares the limit of connections with the HTTP listener of the same [`Api`].
+pub struct Server<B> {
+    api: Api<B>,
+    config: ServerConfig,
+    slots: Arc<Capacity>,
+    sessions: Sessions<B>,
+    scripts: Scripts,
+    last_client_id: AtomicU64,
+    stopping: CancellationToken,
+}
+
+impl<B: Backend> Server<B> {
+    /// An endpoint for `api`. The idle timeout and the origins of `config` do not apply to it.
+    pub fn new(api: Api<B>, config: ServerConfig) -> Arc<Server<B>> {
+        let slots = api.size_for(config.connections);
+        slots.set_max(slots::regular(config.connections));
+        Arc::new(Server {
+            api,
+            config,
+            slots,
+            sessions: Sessions::new(),
+            scripts: Scripts::default(),
+            last_client_id: AtomicU64::new(0),
+            stopping: CancellationToken::new(),
+        })
+    }
+
+    /// Serves until `shutdown` completes, then finishes the commands in flight. Held locks stay held.
+    ///
+    /// # Errors
+    /// The listener is beyond loopback, and the configuration has no TLS; or its socket fails.
+    pub async fn serve(
+        self: Arc<Self>,
+        listener: TcpListener,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<(), ServeError> {
+        server::check(listener.local_addr()?, self.config.tls.as_ref())?;
+        SockRef::from(&listener).listen(BACKLOG)?;
+        let mut connections = JoinSet::new();
+        tokio::select! {
+            () = shutdown => {}
+            () = self.accept(listener, &mut connections) => {}
+            () = self.sessions.keep_all_alive() => {}
+        }
+        self.stopping.cancel();
+        let drained = async { while connections.join_next().await.is_some() {} };
+        if timeout(self.config.drain, drained).await.is_err() {
+            tracing::warn!(left = connections.len(), "Redis connections are closed with commands in flight");
+        }
+        Ok(())
+    }
+
+    /// Serves one open connection of a local client until it ends or fails.
+    pub async fn serve_stream(&self, stream: impl AsyncRead + AsyncWrite) -> io::Result<()> {
+        Connection::new(self, Proof::Local, None).run(stream).await
+    }
+
+    async fn accept(self: &Arc<Self>, listener: TcpListener, connections: &mut JoinSet<()>) {
+        let (unauthenticated, warnings) = (Arc::new(Semaphore::new(UNAUTHENTICATED)), LogThrottle::new());
+        while let Ok(permit) = Arc::clone(&unauthenticated).acquire_owned().await {
+            match listener.accept().await {
+                Ok((stream, from)) => {
+                    let served = Arc::clone(self).connect(stream, from, permit);
+                    connections
+                        .spawn(served.unwrap_or_else(|error| tracing::debug!(%error, "a connection ended badly")));
+                }
+                Err(error) => {
+                    // The connection failed, or the process has no file descriptors left. Both pass.
+                    if let Some(suppressed) = warnings.allow(&error.to_string()) {
+                        tracing::warn!(%error, suppressed, "a Redis connection could not be accepted");
+                    }
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            }
+            while connections.try_join_next().is_some() {}
+        }
+    }
+
+    async fn connect(
+        self: Arc<Self>,
+        tcp: TcpStream,
+        from: SocketAddr,
+        permit: OwnedSemaphorePermit,
+    ) -> io::Result<()> {
+        tcp.set_nodelay(true)?;
+        SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
+        let connection = |proof| Connection::new(&self, proof, Some((from, permit)));
+        let Some(tls) = &self.config.tls else { return connection(Proof::Local).run(tcp).await };
+        let handshake = async { tls.accept(tcp, from, self.api.takes_tokens().await).await };
+        let (stream, proof, certificate) = timeout(self.config.header_timeout, handshake).await??;
+        tokio::select! {
+            served = connection(proof).run(stream) => served,
+            Some(why) = OptionFuture::from(certificate.as_ref().map(PeerCertificate::ended)) => Err(io::Error::other(why)),
+        }
+    }
+}

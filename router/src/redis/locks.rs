@@ -1,0 +1,326 @@
+//! Runs the commands on keys.
+//!
+//! A command that depends on a key's value reads the grant, and then acts on its lock id. A grant never changes its
+//! value and lock ids are never reused, so the two steps cannot hit a later holder. A new value would take a release
+//! and an acquire, and a failure between them would free the lock early, so it is refused.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, SystemTime},
+};
+
+use bytes::Bytes;
+use futures_util::future::{TryFutureExt, join_all, try_join_all};
+use tokio::time::Instant;
+use wardlock_protocol::{Acquire, Command, Grant, Key, Limit, Metadata, Millis, Name, Outcome, RequestId, limits};
+use wardlock_wire::KeptAlive;
+
+use super::{
+    command::lease,
+    resp::Reply,
+    sessions::{Sessions, no_session},
+};
+use crate::{
+    Error,
+    api::{Api, Backend, Code, Problem, outcome},
+};
+
+/// Maximum size of a value. Each byte may take two in the metadata of a grant.
+pub(super) const VALUE_BYTES: usize = 1_024;
+
+/// The metadata of a grant: its value as Latin-1, which has a character for every byte; and the client that has set it.
+const VALUE: &str = "redis/value";
+const CLIENT: &str = "redis/client";
+
+/// The value that a lock shows if no Redis client holds it. It never counts as equal to a caller's value.
+const NATIVE: Bytes = Bytes::from_static(b"wardlock:native");
+
+/// Maximum number of attempts of an acquire. Each session that is full or has ended takes one.
+const ATTEMPTS: usize = 64;
+
+/// A command on at least one key.
+pub(super) struct LockCommand {
+    pub(super) keys: Vec<Name>,
+    pub(super) action: Action,
+    pub(super) format: Format,
+}
+
+/// The operations on keys. An optional value is the one that the key must have.
+pub(super) enum Action {
+    Get,
+    Exists(Option<Bytes>),
+    /// The rest of the lease, in units of this many milliseconds.
+    Ttl(i64),
+    Token(Option<Bytes>),
+    /// Acquires all keys or none.
+    Acquire(Bytes, Option<Millis>),
+    AcquireOrRenew(Bytes, Millis),
+    Release(Option<Bytes>),
+    /// Renews all keys or none.
+    Renew(Option<Bytes>, Millis),
+    /// Like a renewal, but another value is an error: Redis would overwrite it.
+    SetIfHeld(Bytes, Millis),
+    /// Replaces an expiry or adds to it, if the result is positive.
+    Extend {
+        value: Bytes,
+        millis: i64,
+        adds: bool,
+    },
+}
+
+/// The form in which a command reports how many keys it has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    Count,
+    /// The count, or -1 if the key is free.
+    CountOrFree,
+    /// OK or null.
+    Status,
+    /// Lua's true or false, which Redis sends as 1 or null.
+    Boolean,
+}
+
+impl Action {
+    /// The label `op` in the metrics.
+    pub(super) fn op(&self) -> &'static str {
+        match self {
+            Action::Acquire(..) | Action::AcquireOrRenew(..) => "redis_acquire",
+            Action::Release(_) => "redis_release",
+            Action::Renew(..) | Action::SetIfHeld(..) | Action::Extend { .. } => "redis_renew",
+            Action::Get | Action::Exists(_) | Action::Ttl(_) | Action::Token(_) => "redis_read",
+        }
+    }
+}
+
+/// The surroundings of one command.
+pub(super) struct Locks<'a, B> {
+    pub(super) caller: &'a Api<B>,
+    pub(super) sessions: &'a Sessions<B>,
+    /// The connection, for people who look at a lock.
+    pub(super) client: &'a str,
+    pub(super) deadline: Instant,
+}
+
+/// The result of an acquire.
+enum Attempt {
+    Granted(Grant),
+    /// A lock can be closed without a holder, such as during a lock-delay.
+    Held(Option<Grant>),
+}
+
+impl<B: Backend> Locks<'_, B> {
+    pub(super) async fn run(&self, command: &LockCommand) -> Result<Reply, Problem> {
+        let LockCommand { keys, action, format } = command;
+        let key = &keys[0];
+        let changed = |count: usize| match (format, count) {
+            (Format::Status | Format::Boolean, 0) => Reply::Null,
+            (Format::Status, _) => Reply::OK,
+            _ => Reply::Integer(count as i64),
+        };
+        let all = |done: bool| changed(if done { keys.len() } else { 0 });
+        Ok(match action {
+            Action::Get => {
+                self.holder(key).await?.map_or(Reply::Null, |grant| Reply::Bulk(value_of(&grant).unwrap_or(NATIVE)))
+            }
+            Action::Exists(expected) => changed(self.holders(keys, expected.as_ref()).await?.len()),
+            Action::Ttl(unit_ms) => Reply::Integer(match self.holder(key).await? {
+                Some(grant) => remaining_ms(&grant).map_or(-1, |left| (left + unit_ms / 2) / unit_ms),
+                None => -2,
+            }),
+            Action::Token(expected) => {
+                let held = self.holders(keys, expected.as_ref()).await?;
+                held.first().map_or(Reply::Null, |(_, grant)| Reply::Integer(grant.lock_id.token.0 as i64))
+            }
+            Action::Acquire(value, lease) => all(self.acquire_all(keys, value, *lease).await?),
+            Action::AcquireOrRenew(value, lease) => all(match self.acquire(key, value, Some(*lease)).await? {
+                Attempt::Granted(_) => true,
+                Attempt::Held(Some(grant)) if has_value(&grant, value) => {
+                    self.renew(key, &grant, *lease).await?.is_some()
+                        || self.acquire_all(keys, value, Some(*lease)).await?
+                }
+                Attempt::Held(_) => false,
+            }),
+            Action::Release(expected) => {
+                let mut held = self.holders(&distinct(keys), None).await?;
+                if held.is_empty() && *format == Format::CountOrFree {
+                    return Ok(Reply::Integer(-1));
+                }
+                held.retain(|(_, grant)| expected.as_ref().is_none_or(|value| has_value(grant, value)));
+                held.iter().try_for_each(|(key, grant)| check_not_native(key, grant))?;
+                changed(count(join_all(held.iter().map(|(key, grant)| self.release(key, grant))).await)?)
+            }
+            Action::Renew(expected, lease) => {
+                let held = self.holders(keys, expected.as_ref()).await?;
+                let renew = |key, grant| self.renew(key, grant, *lease).map_ok(|renewed| renewed.is_some());
+                let renewals = join_all(held.iter().map(|(key, grant)| renew(key, grant)));
+                all(held.len() == keys.len() && count(renewals.await)? == keys.len())
+            }
+            Action::SetIfHeld(value, lease) => all(match self.holder(key).await? {
+                Some(grant) if has_value(&grant, value) => self.renew(key, &grant, *lease).await?.is_some(),
+                Some(_) => return Err(Code::Held.because("the key has another value, which SET XX cannot change")),
+                None => false,
+            }),
+            Action::Extend { value, millis, adds } => all(match self.holder(key).await? {
+                Some(grant) if has_value(&grant, value) => self.extend(key, &grant, *millis, *adds).await?,
+                _ => false,
+            }),
+        })
+    }
+
+    async fn holder(&self, key: &Name) -> Result<Option<Grant>, Problem> {
+        let lock = self.caller.object(Key::lock(key.clone()), self.left()).await?;
+        Ok(lock.and_then(|lock| lock.holders.into_iter().next()))
+    }
+
+    /// The keys that are held, with the expected value if there is one, and their grants.
+    async fn holders(&self, keys: &[Name], expected: Option<&Bytes>) -> Result<Vec<(Name, Grant)>, Problem> {
+        let grants = try_join_all(keys.iter().map(|key| self.holder(key))).await?;
+        let held = keys.iter().zip(grants).filter_map(|(key, grant)| Some((key.clone(), grant?)));
+        Ok(held.filter(|(_, grant)| expected.is_none_or(|value| has_value(grant, value))).collect())
+    }
+
+    /// Takes the keys in the order of their names, so that of two clients with the same keys one gets them all.
+    async fn acquire_all(&self, keys: &[Name], value: &Bytes, lease: Option<Millis>) -> Result<bool, Problem> {
+        let mut taken = Vec::new();
+        for key in distinct(keys) {
+            match self.acquire(&key, value, lease).await {
+                Ok(Attempt::Granted(grant)) => taken.push((key, grant)),
+                failed => {
+                    let released = join_all(taken.iter().map(|(key, grant)| self.release(key, grant))).await;
+                    return count(released).map_err(|_| unknown()).and(failed).map(|_| false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    async fn acquire(&self, key: &Name, value: &Bytes, lease: Option<Millis>) -> Result<Attempt, Problem> {
+        let (value, mut tried) = (String::from_iter(value.iter().copied().map(char::from)), Vec::new());
+        let metadata = || Metadata::from([(VALUE.into(), value.clone()), (CLIENT.into(), self.client.into())]);
+        for _ in 0..ATTEMPTS {
+            let session = self.sessions.pick(self.caller, &tried, self.deadline).await?;
+            if !session.cover(self.caller, lease.unwrap_or(Millis(0)), self.left()).await? {
+                tried.push(session.id);
+                continue;
+            }
+            let (request, metadata) = (session.begin_request(), metadata());
+            let acquire = Acquire { lease, metadata, ..Acquire::new(session.id, request.id(), Key::lock(key.clone())) };
+            match self.write(Command::Acquire(acquire)).await? {
+                Outcome::Granted(grant) => return Ok(Attempt::Granted(grant)),
+                // The session is shared, so this grant belongs to any of the gateway's clients.
+                Outcome::AlreadyHeld(grant) => return Ok(Attempt::Held(Some(grant))),
+                Outcome::Held(by) => return Ok(Attempt::Held(by.holders.into_iter().next())),
+                Outcome::Mismatch { .. } => return Ok(Attempt::Held(None)),
+                Outcome::Limit(Limit::GrantsPerSession) => tried.push(session.id),
+                Outcome::Closing | Outcome::Ended | Outcome::UnknownSession => tried.push(session.id),
+                // The answer was lost and is no longer stored, or its grant has ended. The request holds nothing.
+                Outcome::Expired | Outcome::TooOld => {}
+                other => return Err(outcome::refusal(other)),
+            }
+        }
+        Err(no_session())
+    }
+
+    /// Returns false if the grant had already ended.
+    async fn release(&self, key: &Name, grant: &Grant) -> Result<bool, Problem> {
+        let (request, key) = (self.random_request(), Key::lock(key.clone()));
+        match self.write(Command::Release { request, key, lock_id: grant.lock_id }).await? {
+            Outcome::Released => Ok(true),
+            Outcome::Expired => Ok(false),
+            other => Err(outcome::refusal(other)),
+        }
+    }
+
+    async fn extend(&self, key: &Name, grant: &Grant, millis: i64, adds: bool) -> Result<bool, Problem> {
+        let Some((whole, expires)) = grant.lease.zip(grant.expires) else { return Ok(false) };
+        let lease = |millis| lease(millis).map_err(|why| Code::Invalid.because(why));
+        if !adds {
+            return Ok(millis <= 0 || self.renew(key, grant, lease(millis)?).await?.is_some());
+        }
+        // Only the leader's clock tells how much of the lease is left. So the first renewal is too long rather than too
+        // short, and its answer shows that clock.
+        let longest = lease(millis.max(0).saturating_add(whole.0 as i64))?;
+        let Some(renewed) = self.renew(key, grant, longest).await? else { return Ok(false) };
+        let left = (expires.0 + longest.0).saturating_sub(renewed.expires.unwrap_or(expires).0);
+        let exact = left.checked_add_signed(millis).filter(|sum| *sum > 0).unwrap_or(left);
+        let exact = Millis(exact).clamp(limits::LEASE_MIN, longest);
+        Ok(self.renew(key, grant, exact).await.map_err(|_| unknown())?.is_some())
+    }
+
+    /// Returns `None` if the grant had already ended.
+    async fn renew(&self, key: &Name, grant: &Grant, lease: Millis) -> Result<Option<Grant>, Problem> {
+        check_not_native(key, grant)?;
+        let (request, key, lock_id) = (self.random_request(), Key::lock(key.clone()), grant.lock_id);
+        // The session must outlast the new lease, and the gateway that opened it may be gone.
+        let is_alive = self.caller.backend().keep_alive(lock_id.session, self.left()).await? == KeptAlive::Alive;
+        // Another identity's session seems not to exist. The renewal is sent anyway, because its refusal says why.
+        match self.write(Command::Renew { request, key, lock_id, lease: Some(lease) }).await? {
+            Outcome::Renewed(grant) => Ok(is_alive.then_some(grant)),
+            Outcome::Expired => Ok(None),
+            other => Err(outcome::refusal(other)),
+        }
+    }
+
+    async fn write(&self, command: Command) -> Result<Outcome, Problem> {
+        match self.caller.backend().write(command, self.left()).await {
+            Err(Error::OutcomeUnknown) => Err(unknown()),
+            written => Ok(written?),
+        }
+    }
+
+    /// A grant may be in the session of another gateway, and only that one can number the session's requests.
+    fn random_request(&self) -> RequestId {
+        RequestId::Keyed { key: self.caller.backend().random_key() }
+    }
+
+    fn left(&self) -> Duration {
+        self.deadline - Instant::now()
+    }
+}
+
+/// The keys in the order of their names, each once.
+fn distinct(keys: &[Name]) -> Vec<Name> {
+    BTreeSet::from_iter(keys).into_iter().cloned().collect()
+}
+
+/// Counts the keys that a command has changed.
+fn count(results: Vec<Result<bool, Problem>>) -> Result<usize, Problem> {
+    let has_failed_only = results.iter().all(|result| result.as_ref().is_err_and(|it| it.status().is_client_error()));
+    match results.iter().find_map(|result| result.as_ref().err()) {
+        Some(problem) if results.len() == 1 || has_failed_only => Err(problem.clone()),
+        Some(_) => Err(unknown()),
+        None => Ok(results.iter().filter(|result| matches!(result, Ok(true))).count()),
+    }
+}
+
+/// The error for a command that may have been applied, also in part.
+fn unknown() -> Problem {
+    Problem::outcome_unknown("outcome unknown: the command may have been applied, or only to some of its keys")
+}
+
+/// A native client would go on working without its lock, so a careless `DEL` must not end it.
+fn check_not_native(key: &Name, grant: &Grant) -> Result<(), Problem> {
+    if grant.metadata.contains_key(VALUE) {
+        return Ok(());
+    }
+    let (key, holder) = (key.as_str(), &grant.holder);
+    Err(Code::Held.because(format!("lock {key:?} is held by the native client {holder:?}; see `wardlock lock break`")))
+}
+
+fn value_of(grant: &Grant) -> Option<Bytes> {
+    grant.metadata.get(VALUE).map(|text| text.chars().map(|character| character as u8).collect())
+}
+
+fn has_value(grant: &Grant, value: &Bytes) -> bool {
+    value_of(grant).as_ref() == Some(value)
+}
+
+/// The rest of a lease. It compares this machine's clock with the leader's, so it is an estimate.
+fn remaining_ms(grant: &Grant) -> Option<i64> {
+    Some(grant.expires?.0.saturating_sub(now_ms() as u64).min(grant.lease?.0) as i64)
+}
+
+/// The Unix time in milliseconds.
+pub(super) fn now_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+}
