@@ -30,6 +30,7 @@ pub mod log;
 pub mod machine;
 pub mod placement;
 pub mod random;
+pub mod redis;
 pub mod seeds;
 pub mod snapshot;
 pub mod socket;
@@ -72,6 +73,7 @@ targets! {
     http_paths: http::paths, seeds::http_paths;
     http_calls: http::calls, seeds::http_calls;
     http_streams: http::streams, seeds::http_streams;
+    redis: redis::connections, redis::seeds;
     names: edge::names, seeds::names;
     config: edge::config, seeds::config;
     certificates: edge::certificates, seeds::certificates;

@@ -1,0 +1,99 @@
+//! The Redis front: its parser, and whole connections.
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use wardlock_router::{
+    http::ServerConfig,
+    redis::{Server, resp},
+};
+
+use crate::{http::backend::Fake, image, within};
+
+/// Serves a connection, `turn · size of the pieces · bytes`.
+///
+/// A command is incomplete until its last byte, and means the same when it is encoded again. Each command up to `QUIT`
+/// gets exactly one reply, whatever its arguments contain, and so does a protocol error. The cluster is asked only for
+/// things within its bounds.
+pub fn connections(data: &[u8]) {
+    let [turn, piece, bytes @ ..] = data else { return };
+    let expected = within(64 * bytes.len() + (16 << 10), "parsing commands", || count_commands(bytes));
+    let server = Server::new(Fake::gateway((*turn).into()).api().clone(), ServerConfig::default());
+    let mut replies = Vec::new();
+    image::run(async {
+        let (client, stream) = tokio::io::duplex(1 + usize::from(*piece));
+        let (mut reader, mut writer) = tokio::io::split(client);
+        let write = async { writer.write_all(bytes).await.and(writer.shutdown().await) };
+        // The server may close the connection before it has read everything.
+        let _ = tokio::join!(server.serve_stream(stream), write, reader.read_to_end(&mut replies));
+    });
+    let mut rest = &replies[..];
+    for _ in 0..expected {
+        rest = skip_reply(rest);
+    }
+    assert_eq!(rest, b"", "there are more replies than commands");
+}
+
+fn count_commands(mut bytes: &[u8]) -> usize {
+    let mut count = 0;
+    loop {
+        let (arguments, length) = match resp::parse(bytes) {
+            Ok(Some(parsed)) => parsed,
+            Ok(None) => return count,
+            Err(_) => return count + 1,
+        };
+        assert!(length <= resp::COMMAND_BYTES && arguments.len() <= resp::ARGUMENTS);
+        for cut in [length / 2, length - 1] {
+            assert_eq!(resp::parse(&bytes[..cut]), Ok(None), "a part of a command is not just incomplete");
+        }
+        let encoded = encode(&arguments);
+        if encoded.len() <= resp::COMMAND_BYTES {
+            assert_eq!(resp::parse(&encoded), Ok(Some((arguments.clone(), encoded.len()))));
+        }
+        count += usize::from(!arguments.is_empty());
+        if arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(b"quit")) {
+            return count;
+        }
+        bytes = &bytes[length..];
+    }
+}
+
+fn encode(arguments: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", arguments.len()).into_bytes();
+    for argument in arguments {
+        bytes.extend([format!("${}\r\n", argument.len()).as_bytes(), argument, b"\r\n"].concat());
+    }
+    bytes
+}
+
+/// The bytes after the first reply.
+fn skip_reply(bytes: &[u8]) -> &[u8] {
+    let end = bytes.iter().position(|byte| b"\r\n".contains(byte)).expect("a command has no reply");
+    let rest = bytes[end..].strip_prefix(b"\r\n").expect("a line of a reply ends with CRLF");
+    let number = || str::from_utf8(&bytes[1..end]).expect("ASCII").parse::<isize>().expect("a number");
+    match bytes[0] {
+        b'+' | b'-' | b':' | b'_' => rest,
+        b'$' => usize::try_from(number()).map_or(rest, |length| rest[length..].strip_prefix(b"\r\n").expect("CRLF")),
+        b'*' => (0..number()).fold(rest, |rest, _| skip_reply(rest)),
+        b'%' => (0..2 * number()).fold(rest, |rest, _| skip_reply(rest)),
+        other => panic!("a reply starts with {other}"),
+    }
+}
+
+/// Commands of every kind, as arrays and inline.
+pub fn seeds() -> Vec<Vec<u8>> {
+    let script = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call(\"del\",KEYS[1]) else return 0 end --x";
+    let lines = [
+        "HELLO 3 AUTH default token SETNAME me,CLIENT SETINFO LIB-NAME x,CLIENT INFO,SELECT 0,INFO,AUTH token",
+        "SET a v NX PX 1000,GET a,PTTL a,PEXPIRE a 5,WARDLOCK.TOKEN a v,DEL a b",
+        "SET a v XX EX 86400,SET a v IFEQ v PX 9,SET a v NX PXAT 9,DELEX a IFEQ v,EXISTS a b,EXPIREAT a 1",
+        "EVALSHA 96da70f7716f27d278a5218544df37fd8b0a5e4c 2 a b v 100",
+        "EVALSHA f335028e570b0f7f958d558097d9857b8dd9b09b 1 a v 100 0",
+        "MULTI,SETNX a v,EXEC,SCRIPT EXISTS x,PING x,QUIT,PING",
+    ];
+    let mut seeds = vec![[&[0, 9][..], &encode(&[b"EVAL", script.as_bytes(), b"1", b"a", b"\xff\r\n"])].concat()];
+    for line in lines {
+        let arrays = line.split(',').map(|command| encode(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>()));
+        seeds.push([vec![0, 255], arrays.flatten().collect()].concat());
+        seeds.push([&[7, 3], line.replace(',', "\r\n").as_bytes(), b"\n"].concat());
+    }
+    seeds
+}
