@@ -10,6 +10,7 @@
 mod arrival;
 
 use std::{
+    cell::LazyCell,
     collections::BTreeSet,
     net::SocketAddr,
     path::PathBuf,
@@ -18,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use tokio::{
     net::TcpListener,
     sync::{oneshot, watch},
@@ -33,6 +35,7 @@ use wardlock_router::{
         unix,
     },
     open_files::Beside,
+    redis,
     tls::TlsError,
 };
 use wardlock_wire::{Vitals, access::Credential};
@@ -66,9 +69,10 @@ pub struct Node {
     endpoint: Arc<Endpoint>,
     log: SharedLog,
     writer: JoinHandle<()>,
-    gateway: Option<HttpThread>,
+    gateway: Option<ListenerThread>,
+    redis: Option<ListenerThread>,
     /// Answers until the end, so that probes see the node drain.
-    probes: Option<HttpThread>,
+    probes: Option<ListenerThread>,
     dns: Option<DnsThread>,
     backups: Option<BackupThread>,
     /// Cancelled when the node begins to drain.
@@ -249,20 +253,31 @@ impl Node {
         })];
         let identity = settings.identity.clone();
         findings.push(host.findings().add_source(move || identity.findings()));
+        let beside = Beside { nodes: 1, webhooks: !settings.webhooks.targets.is_empty() };
+        let limit = LazyCell::new(|| ConnectionLimit::new(settings.http_connections, beside));
         let gateway = match settings.listen_http {
             Some(address) => {
                 let tls = settings.http_identity.as_ref().map(MutualTls::new).transpose()?;
                 wardlock_router::http::check(address, tls.as_ref())?;
                 let (http, origins) = (http.clone(), settings.http_origins.clone());
-                let beside = Beside { nodes: 1, webhooks: !settings.webhooks.targets.is_empty() };
-                let (limit, watched) = (ConnectionLimit::new(settings.http_connections, beside), http.clone());
+                let (limit, watched) = (*limit, http.clone());
                 findings.push(host.findings().add_source(move || watched.is_full().then(|| limit.reached())));
                 let config = ServerConfig { tls, origins, connections: limit.max, ..ServerConfig::default() };
                 let web_console = Console::new(settings.console, settings.doctor);
                 let serve = move |listener, stop: CancellationToken| {
                     web_console.serve(listener, http, stop.cancelled_owned(), config)
                 };
-                Some(HttpThread::start("http", address, serve)?)
+                Some(ListenerThread::start("http", address, serve)?)
+            }
+            None => None,
+        };
+        let redis = match settings.redis_listen {
+            Some(address) => {
+                let tls = (!address.ip().is_loopback()).then(|| MutualTls::new(&settings.identity)).transpose()?;
+                let config = ServerConfig { tls, connections: limit.max, ..ServerConfig::default() };
+                let server = redis::Server::new(http.api().clone(), config);
+                let serve = move |listener, stop: CancellationToken| server.serve(listener, stop.cancelled_owned());
+                Some(ListenerThread::start("redis", address, serve)?)
             }
             None => None,
         };
@@ -270,7 +285,8 @@ impl Node {
             serve_probes(listener, http, stop.cancelled_owned()).await;
             Ok(())
         };
-        let probes = settings.listen_probes.map(|address| HttpThread::start("probes", address, serve)).transpose()?;
+        let probes =
+            settings.listen_probes.map(|address| ListenerThread::start("probes", address, serve)).transpose()?;
         let backups = settings.backup.clone().map(|schedule| {
             BackupThread::start(schedule, settings.cluster.clone(), settings.node, client.clone(), exporter)
         });
@@ -290,6 +306,7 @@ impl Node {
             log,
             writer,
             gateway,
+            redis,
             probes,
             dns,
             backups,
@@ -335,9 +352,7 @@ impl Node {
     pub async fn shutdown(self) {
         self.draining.cancel();
         drop(self.backups);
-        if let Some(gateway) = self.gateway {
-            gateway.stop().await;
-        }
+        join_all([self.gateway, self.redis].into_iter().flatten().map(ListenerThread::stop)).await;
         drop(self.dns);
         self.host.shutdown().await;
         self.stop.cancel();
@@ -428,14 +443,14 @@ async fn watch_space(space: SpaceWatch) {
     }
 }
 
-/// An HTTP listener on a thread of its own.
-struct HttpThread {
+/// A TCP listener on a thread of its own.
+struct ListenerThread {
     address: SocketAddr,
     stop: CancellationToken,
     ended: oneshot::Receiver<()>,
 }
 
-impl HttpThread {
+impl ListenerThread {
     /// Listens at `address`, and runs `serve` until the thread is to stop.
     fn start<F>(
         name: &'static str,
@@ -445,7 +460,8 @@ impl HttpThread {
     where
         F: Future<Output = Result<(), ServeError>>,
     {
-        let failed = |source| StartError::Io { what: format!("cannot listen for HTTP at {address}"), source };
+        let protocol = if name == "redis" { "Redis" } else { "HTTP" };
+        let failed = |source| StartError::Io { what: format!("cannot listen for {protocol} at {address}"), source };
         let listener = std::net::TcpListener::bind(address).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
@@ -456,13 +472,13 @@ impl HttpThread {
         let run = move || {
             let served = runtime.block_on(async { serve(TcpListener::from_std(listener)?, stopped).await });
             if let Err(error) = served {
-                tracing::error!("HTTP at {address} ended: {error}");
+                tracing::error!("{protocol} at {address} ended: {error}");
             }
             // Fails only if the handle is gone.
             let _ = end.send(());
         };
         std::thread::Builder::new().name(name.to_owned()).spawn(run).map_err(failed)?;
-        Ok(HttpThread { address, stop, ended })
+        Ok(ListenerThread { address, stop, ended })
     }
 
     async fn stop(self) {

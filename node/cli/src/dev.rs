@@ -111,6 +111,10 @@ pub struct DevArgs {
     #[arg(long, value_name = "IP:PORT", value_parser = gateway::loopback)]
     dns_listen: Option<SocketAddr>,
 
+    /// Listen address for Redis lock clients, such as 127.0.0.1:6379. [default: none]
+    #[arg(long, value_name = "IP:PORT", value_parser = gateway::loopback)]
+    redis_listen: Option<SocketAddr>,
+
     /// Directory for data and certificates. [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -210,6 +214,12 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     // Bind the gateway first, because its port is the one that people type.
     let listener = gateway::listen(args.http).await?;
     let http = listener.local_addr().map_err(Failure::error)?;
+    let (mut redis, mut redis_line) = (None, String::new());
+    if let Some(address) = args.redis_listen {
+        let listener = gateway::listen(address).await?;
+        redis_line = format!("Redis locks: redis://{}\n", listener.local_addr().map_err(Failure::error)?);
+        redis = Some((listener, None));
+    }
     let size = Size::of(args.nodes, args.shards, plan::founded(&directory.path)?);
     let quic = plan::addresses(args.http, size.nodes)?;
     let mut plan = Plan::new(&directory.path, &quic, size.shards);
@@ -273,7 +283,7 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     let limit = ConnectionLimit::new(args.http_connections, beside);
     let console = Console::new(args.console, Some(doctor));
     let listeners =
-        Listeners { http: listener, limit, tls: None, origins: args.http_origin.clone(), probes: None, console };
+        Listeners { http: listener, limit, tls: None, origins: args.http_origin.clone(), probes: None, console, redis };
     let serving = gateway::run(listeners, client, CLUSTER.to_owned(), Some(plan.certs()), targets, stopping.clone());
     tokio::pin!(serving);
     let at = dns.as_ref().map(DnsThread::address);
@@ -283,6 +293,7 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
         if args.console != ConsoleMode::Off {
             lines += &format!("Console: http://{http}/ui/\n");
         }
+        lines += &redis_line;
         let greeting = greeting(&plan, &size, &http.to_string(), at, &program, directory.temporary.is_some(), &lines);
         reader::read_or_not(output::print(&greeting))?;
         nodes.print_processes()?;

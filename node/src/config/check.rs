@@ -192,6 +192,7 @@ impl Fields {
             backup,
             certs_hint: fields.certs_hint,
             webhooks,
+            redis_listen: fields.redis_listen,
             dns,
         })
     }

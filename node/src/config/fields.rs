@@ -198,6 +198,12 @@ pub struct Fields {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "duration::deserialize_seconds")]
     pub webhook_retry_s: Option<u64>,
 
+    /// Listen address for Redis lock clients. A non-loopback address serves TLS, and requires a client certificate or a
+    /// token. [default: none]
+    #[arg(long, env = "WARDLOCK_REDIS_LISTEN", value_name = "IP:PORT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redis_listen: Option<SocketAddr>,
+
     /// Listen address for DNS service discovery, UDP and TCP: `dig @IP -p PORT SRV NAME.service.wardlock`. [default:
     /// none]
     #[arg(long, env = "WARDLOCK_DNS_LISTEN", value_name = "IP:PORT")]

@@ -71,6 +71,8 @@ pub struct Settings {
     pub certs_hint: Option<PathBuf>,
     /// The settings for webhooks.
     pub webhooks: crate::hooks::Settings,
+    /// The address for Redis clients, if it serves them.
+    pub redis_listen: Option<SocketAddr>,
     /// The settings of its DNS listener, if it has one.
     pub dns: Option<crate::dns::Settings>,
 }

@@ -86,6 +86,11 @@ pub(super) struct RouterArgs {
     #[arg(long, env = "WARDLOCK_WEBHOOK_TARGETS", value_name = "URL", value_delimiter = ',')]
     webhook_target: Vec<Origin>,
 
+    /// Listen address for Redis lock clients. A non-loopback address serves TLS, and requires a client certificate or a
+    /// token. [default: none]
+    #[arg(long, env = "WARDLOCK_REDIS_LISTEN", value_name = "IP:PORT")]
+    redis_listen: Option<SocketAddr>,
+
     /// Listen address for DNS service discovery, UDP and TCP. [default: none]
     #[arg(long, env = "WARDLOCK_DNS_LISTEN", value_name = "IP:PORT")]
     dns_listen: Option<SocketAddr>,
@@ -124,10 +129,11 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let _gauges = wardlock_node::metrics::install().add_source(move |sample| sample.certificate(&own));
     let own = identity.clone();
     let _findings = Findings::process().add_source(move || own.findings());
-    let tls = match args.http.ip().is_loopback() {
-        true => None,
-        false => Some(MutualTls::new(&identity).map_err(unusable)?),
+    let tls_at = |address: SocketAddr| match address.ip().is_loopback() {
+        true => Ok(None),
+        false => MutualTls::new(&identity).map(Some).map_err(unusable),
     };
+    let tls = tls_at(args.http)?;
     let dns = args.dns_listen.map(|listen| {
         let settings = dns::Settings::new(listen, &args.dns_zone, args.dns_ttl, args.dns_beyond_loopback);
         settings.map_err(|e| Failure::usage(format!("--{}: {e}", e.field().replace('_', "-"))))
@@ -136,6 +142,10 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let http = gateway::listen(args.http).await?;
     let probes = match args.listen_probes {
         Some(address) => Some(gateway::listen(address).await?),
+        None => None,
+    };
+    let redis = match args.redis_listen {
+        Some(address) => Some((gateway::listen(address).await?, tls_at(address)?)),
         None => None,
     };
     let connecting = Client::builder().cluster(&args.cluster).identity(identity);
@@ -150,7 +160,7 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let targets = Targets::new(args.webhook_target, []);
     let limit = ConnectionLimit::new(args.http_connections, Beside::default());
     let console = Console::new(args.console, Some(super::doctor::report));
-    let listeners = Listeners { http, limit, tls, origins: args.http_origin, probes, console };
+    let listeners = Listeners { http, limit, tls, origins: args.http_origin, probes, console, redis };
     let serving = gateway::run(listeners, client, args.cluster, None, targets, stopping.clone());
     tokio::pin!(serving);
     tracing::info!(http = %args.http, "ready");

@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use futures_util::future::OptionFuture;
 use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use wardlock_node::{connections::ConnectionLimit, metrics};
@@ -9,6 +10,7 @@ use wardlock_router::{
     Client,
     findings::Findings,
     http::{Gateway, GatewayInfo, MutualTls, ServerConfig, console::Console, probes::serve_probes},
+    redis,
     webhook::{Origin, Targets},
 };
 
@@ -23,7 +25,7 @@ pub(crate) fn loopback(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
-/// Listens for HTTP.
+/// Listens on a TCP port.
 ///
 /// # Errors
 /// If the address cannot be used. The message names the port.
@@ -48,6 +50,8 @@ pub struct Listeners {
     pub probes: Option<TcpListener>,
     /// The web console, which shares the socket for API calls.
     pub console: Console,
+    /// For Redis clients, with the certificates that it requires beyond loopback.
+    pub redis: Option<(TcpListener, Option<MutualTls>)>,
 }
 
 /// Serves until `stop`.
@@ -72,7 +76,7 @@ pub async fn run(
     let info = GatewayInfo { cluster, certs_hint, ready: Arc::new(ready), metrics };
     let _reports = AbortOnDropHandle::new(tokio::spawn(Findings::process().report(client.clone())));
     let gateway = Gateway::with_webhooks(client, info, targets);
-    let Listeners { http, limit, tls, origins, probes, console } = listeners;
+    let Listeners { http, limit, tls, origins, probes, console, redis } = listeners;
     let watched = gateway.clone();
     let _findings = Findings::process().add_source(move || watched.is_full().then(|| limit.reached()));
     if let Some(probes) = probes {
@@ -81,5 +85,11 @@ pub async fn run(
     }
     let config =
         ServerConfig { tls, origins, connections: limit.max, drain: Duration::from_secs(5), ..ServerConfig::default() };
-    console.serve(http, gateway, stop.cancelled_owned(), config).await.map_err(|e| Failure::error(chain(&e)))
+    let redis = redis.map(|(listener, tls)| {
+        let server = redis::Server::new(gateway.api().clone(), ServerConfig { tls, ..config.clone() });
+        server.serve(listener, stop.cancelled())
+    });
+    let redis = async { OptionFuture::from(redis).await.unwrap_or(Ok(())) };
+    let served = tokio::try_join!(console.serve(http, gateway, stop.cancelled(), config), redis);
+    served.map(drop).map_err(|e| Failure::error(chain(&e)))
 }

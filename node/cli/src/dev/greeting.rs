@@ -6,7 +6,7 @@ use super::plan::{Plan, Size};
 use crate::common::output;
 
 /// The text. `http` is the `host:port` of the gateway, `dns` the address of the DNS server, `program` this binary.
-/// `observers` has the lines about Prometheus, Grafana and the console.
+/// `observers` has the lines about Prometheus, Grafana, the console and Redis clients.
 pub fn greeting(
     plan: &Plan,
     size: &Size,

@@ -2,6 +2,7 @@
 
 mod entrances;
 mod matrix;
+mod redis;
 
 use std::{
     fs,

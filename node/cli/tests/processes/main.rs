@@ -27,6 +27,7 @@ mod manual;
 mod members;
 mod metrics;
 mod pipes;
+mod redis;
 mod released;
 mod renewal;
 mod restart;

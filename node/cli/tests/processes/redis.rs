@@ -1,0 +1,206 @@
+//! The Redis front with a real cluster. `.ci/redis` runs the real libraries against it.
+
+use std::{
+    io::{BufRead, BufReader, Read, Write},
+    net::TcpStream,
+};
+
+use serde_json::json;
+
+use crate::support::{
+    Dev,
+    fleet::{Fleet, TIMEOUT},
+    place, wait_until,
+};
+
+/// A connection that shows each reply as one line.
+pub(crate) struct Redis<S = TcpStream>(pub(crate) BufReader<S>);
+
+impl Redis {
+    pub(crate) fn connect(address: &str) -> Redis {
+        wait_until("the Redis port is open", TIMEOUT, || TcpStream::connect(address).is_ok());
+        let stream = TcpStream::connect(address).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        Redis(BufReader::new(stream))
+    }
+}
+
+impl<S: Read + Write> Redis<S> {
+    fn call(&mut self, arguments: &[&[u8]]) -> String {
+        let mut bytes = format!("*{}\r\n", arguments.len()).into_bytes();
+        for argument in arguments {
+            bytes.extend([format!("${}\r\n", argument.len()).as_bytes(), argument, b"\r\n"].concat());
+        }
+        self.0.get_mut().write_all(&bytes).unwrap();
+        self.reply()
+    }
+
+    pub(crate) fn ask(&mut self, command: &str) -> String {
+        self.call(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+    }
+
+    /// Checks lines of the form `COMMAND => REPLY`. A reply that ends in `…` is a prefix.
+    pub(crate) fn check(&mut self, script: &str) {
+        for (command, expected) in script.lines().filter_map(|line| line.trim().split_once(" => ")) {
+            let reply = self.ask(command);
+            let fits = expected.strip_suffix('…').map_or(reply == expected, |prefix| reply.starts_with(prefix));
+            assert!(fits, "{command}: expected {expected}, got {reply}");
+        }
+    }
+
+    fn reply(&mut self) -> String {
+        let mut line = String::new();
+        self.0.read_line(&mut line).unwrap();
+        let line = line.trim_end();
+        match (&line[..1], line[1..].parse::<usize>()) {
+            ("$", Ok(length)) => {
+                let mut bytes = vec![0; length + 2];
+                self.0.read_exact(&mut bytes).unwrap();
+                bytes[..length].escape_ascii().to_string()
+            }
+            ("*", Ok(length)) => (0..length).map(|_| self.reply()).collect::<Vec<_>>().join(" "),
+            ("%", Ok(length)) => format!("%{}", (0..2 * length).map(|_| self.reply()).collect::<Vec<_>>().join(" ")),
+            _ => line.to_owned(),
+        }
+    }
+}
+
+#[test]
+fn redis_commands_and_scripts_work_on_native_locks() {
+    let (_place, dev) = (place(), Dev::anywhere(&["--nodes", "1", "--shards", "2", "--redis-listen", "127.0.0.1:0"]));
+    let mut redis = Redis::connect(dev.said.iter().find_map(|line| line.split_once("redis://")).unwrap().1);
+    commands(&mut redis);
+    scripts(&mut redis);
+    pipelines(&mut redis);
+    native_clients(&mut redis, &dev);
+    redis.check(
+        "HELLO 4 => -NOPROTO…
+        HELLO 3 SETNAME me => %server wardlock version 7.0.0 proto :3 …
+        CLIENT GETNAME => me
+        GET free => _
+        QUIT => +OK",
+    );
+}
+
+fn commands(redis: &mut Redis) {
+    redis.check(
+        "SET a v NX EX 1000 => +OK
+        set a w px 1000 nx => $-1
+        SET a w NX GET => -ERR syntax error…
+        EXISTS a a free => :2
+        TTL free => :-2
+        EXPIRE a 10 GT => -ERR an expiry takes no options…
+        EXPIRE a 86401 => -ERR invalid expire time…
+        EXPIRE a 86400 => :1
+        TTL a => :86…
+        SET free v XX EX 10 => $-1
+        SET a w IFEQ w EX 10 => $-1
+        SET a w XX EX 10 => -ERR the key has another value…
+        SET a v XX EX 5900 => +OK
+        TTL a => :5…
+        SET a v IFEQ v EX 4900 => +OK
+        TTL a => :4…
+        GET a => v
+        WARDLOCK.TOKEN a w => $-1
+        DELEX a IFEQ w => :0
+        DEL a a free => :1
+        SETNX a v => :1
+        PTTL a => :-1
+        PEXPIREAT a 1 => :1
+        SET a v => -ERR SET needs NX, XX or IFEQ; this is Wardlock…
+        SET a v NX XX => -ERR syntax error…
+        SET a v NX PX 0 => -ERR invalid expire time…
+        SET a v NX EX 9223372036854775807 => -ERR invalid expire time…
+        SET a v NX PX 1.5 => -ERR value is not an integer…
+        SETEX a 1 v => -ERR unknown command 'setex'; this is Wardlock…
+        GET => -ERR wrong number of arguments for 'get' command
+        SELECT 1 => -ERR there is only database 0…
+        AUTH secret => -ERR AUTH <password> called without any password…
+        MULTI => -ERR transactions are not supported…
+        SET a v NX => -ERR transactions are not supported…
+        EXEC => -EXECABORT…
+        EXISTS a => :0
+        SET short v NX PX 1 => +OK",
+    );
+    wait_until("the lock expires", TIMEOUT, || redis.ask("GET short") == "$-1");
+    assert_eq!(redis.call(&[b"SETNX", "\u{e4} \r\n".as_bytes(), b"\xff\0%41\r\n"]), ":1");
+    assert_eq!(redis.call(&[b"GET", "\u{e4} \r\n".as_bytes()]), r"\xff\x00%41\r\n");
+    assert_eq!(redis.call(&[b"SETNX", b"largest", &[0xff; 1_024]]), ":1");
+    assert!(redis.call(&[b"SETNX", b"a", &[0xff; 1_025]]).starts_with("-ERR the value of a lock"));
+    assert!(redis.call(&[b"SETNX", b"\xff", b"v"]).starts_with("-ERR a key is the name of a lock"));
+}
+
+fn scripts(redis: &mut Redis) {
+    let source = "-- Unlock.\r\nif redis.call ( 'GET', KEYS[ 1 ] )==ARGV[1]\tthen\nreturn redis.call(\"Del\",KEYS[1]);
+        else return 0 end";
+    let sha = redis.call(&[b"SCRIPT", b"LOAD", source.as_bytes()]);
+    for changed in [source.replace("==", "~="), source.replace("\r\n", " "), format!("--[[\n{source}\n--]]")] {
+        assert!(redis.call(&[b"EVAL", changed.as_bytes(), b"1", b"s", b"v"]).starts_with("-ERR unknown script"));
+    }
+    // The scripts of node-redlock 5 and Spring Integration, which need no loading.
+    let (all, renew_all) = ("96da70f7716f27d278a5218544df37fd8b0a5e4c", "aed6f382e410db8ba7926d4e5e9aab410bf2a78a");
+    let obtain = "175897a4e379e99e79a54937be09226f76cdcfe5";
+    redis.check(&format!(
+        "EVALSHA {obtain} 1 s v 600000 => :1
+        EVALSHA {obtain} 1 s v 600000 => :1
+        EVALSHA {obtain} 1 s w 600000 => $-1
+        EVALSHA {all} 3 r s t w 600000 => :0
+        EXISTS r t => :0
+        EVALSHA {sha} 1 s w => :0
+        EVALSHA {sha} 1 s v => :1
+        EVALSHA {all} 3 r s t w 600000 => :3
+        EVALSHA {renew_all} 3 r s t w 600000 => :3
+        EVALSHA {renew_all} 2 r free w 600000 => :0
+        EVALSHA {sha} 2 s => -ERR the number of keys…
+        EVALSHA {sha} 1 s => -ERR the script lacks an argument
+        SCRIPT EXISTS {sha} 00 => :1 :0
+        EVALSHA 00 0 => -NOSCRIPT…"
+    ));
+}
+
+fn pipelines(redis: &mut Redis) {
+    let round = |n: usize| format!("SETNX p{0} {n}\r\nSETNX p{0} x\r\nECHO {n}\r\nGET p{0}\r\nDEL p{0}\r\n", n % 30);
+    redis.0.get_mut().write_all((0..120).map(round).collect::<String>().as_bytes()).unwrap();
+    for n in 0..120 {
+        assert_eq!([(); 5].map(|()| redis.reply()).join(" "), format!(":1 :0 {n} {n} :1"));
+    }
+}
+
+fn native_clients(redis: &mut Redis, dev: &Dev) {
+    let session = dev.open("worker", 600.0);
+    assert_eq!(redis.ask("SET n v NX EX 600"), "+OK");
+    assert_eq!(dev.acquire("n", &session).status, 409);
+    let token: u64 = redis.ask("WARDLOCK.TOKEN n v")[1..].parse().unwrap();
+    std::thread::scope(|scope| {
+        let waiter = scope.spawn(|| dev.post("/locks/n/acquire", &json!({"sessionId": session, "wait": 100})));
+        dev.until("/locks?held=false", TIMEOUT, |answer| answer.body.contains("worker"));
+        redis.check("EXPIRE n 600 => :1\nDEL n => :1");
+        assert!(waiter.join().unwrap().number("fencingToken") > token);
+    });
+    redis.check(
+        "SET n v NX => $-1
+        GET n => wardlock:native
+        DELEX n IFEQ wardlock:native => :0
+        DEL n => -ERR lock \"n\" is held by the native client \"worker\"…
+        PEXPIRE n 100 => -ERR lock…
+        SET n v XX EX 9 => -ERR the key has another value…",
+    );
+    assert!(dev.get("/metrics").body.contains(r#"op="redis_acquire""#));
+}
+
+#[test]
+fn a_redis_lock_outlives_its_gateway_and_any_other_serves_it() {
+    let mut fleet = Fleet::unstarted();
+    let [of_node, of_router, http] = [5, 6, 7].map(|offset| fleet.address(offset));
+    fleet.start(1, &format!("--bootstrap --data-dir d1 --redis-listen {of_node}"));
+    fleet.settle(1, 1);
+    let router = format!("router --seed {} --certs certs --http {http} --redis-listen {of_router}", fleet.address(1));
+    fleet.spawn(2, &router);
+    Redis::connect(&of_router).check("SET a v NX EX 600 => +OK\nSET b v NX => +OK");
+    fleet.kill(2);
+    Redis::connect(&of_node).check("SET a w NX => $-1\nGET a => v\nEXPIRE a 5900 => :1\nDEL b => :1");
+    fleet.spawn(2, &router);
+    Redis::connect(&of_router).check("TTL a => :5…\nDELEX a IFEQ v => :1\nSET a w NX => +OK");
+    let taken = fleet.fails(&router.replace(&http, &fleet.address(8)));
+    assert!(taken.contains(&format!("TCP port {}", fleet.base + 6)), "{taken}");
+}
