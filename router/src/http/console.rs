@@ -33,13 +33,17 @@ use http_body_util::{BodyExt, Empty};
 use hyper::body::Body;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpListener,
+};
 use wardlock_wire::access::{Credential, Proof};
 
 use self::{shared::SharedReads, views::View};
 use super::{
     Gateway, ServeError, ServerConfig, Sites, Visitor,
     server::{self, GatewayHandler, RequestHandler},
+    socket::handshake::Accepted,
 };
 use crate::{
     Client, Error,
@@ -101,8 +105,8 @@ impl Console {
     }
 
     /// Makes the listener private: it serves the console without the API, and only to callers that send `key` in the
-    /// header `Wardlock-Console-Key`. They act with the identity of the gateway's client. This keeps the other users of a machine from an
-    /// operator's own console.
+    /// header `Wardlock-Console-Key`. They act with the identity of the gateway's client. This keeps the other users of
+    /// a machine from an operator's own console.
     pub fn with_key(self, key: String) -> Console {
         Console { key: Some(key), ..self }
     }
@@ -172,6 +176,10 @@ impl RequestHandler for Arc<ConsoleHandler> {
         answered.unwrap_or_else(|problem| close_for_stranger(visitor, self.gateway.refuse(problem)))
     }
 
+    async fn upgraded(&self, accepted: Accepted, stream: impl AsyncRead + AsyncWrite + Unpin + Send, early: Bytes) {
+        self.api.upgraded(accepted, stream, early).await;
+    }
+
     async fn takes_tokens(&self) -> bool {
         self.api.takes_tokens().await
     }
@@ -189,6 +197,8 @@ impl ConsoleHandler {
     ) -> Result<Response, Problem> {
         let (mut head, body) = request.into_parts();
         self.sites.check(&head)?;
+        // A socket would carry changes past a read-only console.
+        head.headers.remove(header::UPGRADE);
         if self.console.mode == ConsoleMode::Off {
             return Err(Code::UnknownPath.because("this gateway has no console, because its setting `console` is off"));
         }

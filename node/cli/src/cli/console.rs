@@ -77,7 +77,7 @@ pub(super) async fn run(args: ConsoleArgs) -> Result<ExitCode, Failure> {
     let mode = if args.read_only { ConsoleMode::ReadOnly } else { ConsoleMode::On };
     let console = Console::new(mode, Some(doctor::report)).with_key(key);
     let limit = ConnectionLimit::new(CONNECTIONS, Beside::default());
-    let listeners = Listeners { http, limit, tls: None, origins: Vec::new(), probes: None, console };
+    let listeners = Listeners { http, limit, tls: None, origins: Vec::new(), probes: None, console, redis: None };
     let serving =
         gateway::run(listeners, client, args.server.label(), None, Targets::default(), CancellationToken::new());
     tokio::select! {
