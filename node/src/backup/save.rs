@@ -167,7 +167,7 @@ impl Attempt<'_> {
         let Some(BackupAnswer::Described(described)) = self.call(PLACEMENT, BackupCall::Describe).await? else {
             return Err(unexpected(PLACEMENT));
         };
-        let Description { cluster, map, policy, now } = described;
+        let Description { cluster, map, policy, now } = *described;
         let map = ShardMap::from(map);
         let has_same_shards = map.shards().map(|(id, ..)| id).eq(self.shards());
         let lineage = map.lineage().filter(|_| has_same_shards && map.lineage() == self.map.lineage());

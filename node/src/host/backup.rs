@@ -18,6 +18,6 @@ impl Host {
             policy: self.cx.gate.present().map(|present| present.rules.policy.clone()),
             now: self.cx.parts.clock.wall(),
         };
-        Ok(Response::Backup(Box::new(BackupAnswer::Described(description))))
+        Ok(Response::Backup(Box::new(BackupAnswer::Described(Box::new(description)))))
     }
 }

@@ -54,7 +54,7 @@ pub enum BackupCall {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupAnswer {
     /// The parts of a backup that belong to no shard.
-    Described(Description),
+    Described(Box<Description>),
     /// The shard's configuration is at rest.
     Held(HoldId),
     /// The content is fixed.

@@ -79,9 +79,11 @@ struct Relay<'a, B> {
     udp: UdpSocket,
     is_ipv6: bool,
     routes: BTreeMap<NodeId, Route>,
-    /// Each lookup has the datagram that caused it.
-    lookups: FuturesUnordered<BoxFuture<'static, (NodeId, Vec<SocketAddr>, Vec<u8>)>>,
+    lookups: FuturesUnordered<Lookup>,
 }
+
+/// Yields a node, its addresses, and the datagram that caused the lookup.
+type Lookup = BoxFuture<'static, (NodeId, Vec<SocketAddr>, Vec<u8>)>;
 
 /// The way to a node.
 struct Route {
