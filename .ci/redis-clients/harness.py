@@ -1,0 +1,116 @@
+"""The checks and measurements of `.ci/redis`, which prepares the programs and describes the arguments."""
+
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import tarfile
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+import redis
+
+import faults
+import lockers
+from servers import HOST, Redis, RedisServer, Wardlock, connect, free_port
+
+RATE_ROUNDS = 3
+PIPELINES = (1, 16)
+
+
+def run_redis_py_tests(built: Path, place: Path, server: Redis | Wardlock) -> None:
+    tests = place / server.name / "tests"
+    tests.mkdir(parents=True)
+    (tests / "__init__.py").touch()
+    (tests / "conftest.py").write_text((lockers.SOURCES / "python/conftest.py").read_text())
+    release = f"redis-{redis.__version__}"
+    with tarfile.open(built / f"{release}.tar.gz") as package:
+        for name in ("test_lock.py", "test_asyncio/test_lock.py"):
+            source = package.extractfile(f"{release}/tests/{name}")
+            assert source
+            (tests / name.replace("/", "_")).write_bytes(source.read())
+    pytest = [sys.executable, "-m", "pytest", "-q", "--asyncio-mode=auto", "--disable-warnings", str(tests)]
+    pytest += ["-o", "asyncio_default_fixture_loop_scope=function"]
+    for protocol in ("2", "3"):
+        env = os.environ | {"REDIS_PORT": str(server.front.port), "REDIS_PROTOCOL": protocol}
+        # Some tests allow only half a second between two commands, so those that fail get two more attempts.
+        for selection in ("--cache-clear", "--last-failed", "--last-failed"):
+            result = subprocess.run([*pytest, selection], env=env, cwd=tests.parent, stdout=subprocess.PIPE, text=True)
+            print(f"{server.name}, redis-py's lock tests, RESP{protocol}: {result.stdout.splitlines()[-1]}")
+            if result.returncode == 0:
+                break
+        assert result.returncode == 0, result.stdout
+
+
+def check(binary: str, built: Path, place: Path, only_faults: bool, seconds: float) -> None:
+    totals: dict[str, dict[str, faults.Totals]] = {}
+    with ExitStack() as stack:
+        baseline, wardlock = Redis(stack, place), Wardlock(stack, place, binary)
+        # Libraries remember what a server supports, so each server gets its own programs.
+        programs = {}
+        for server in (baseline, wardlock):
+            started = lockers.start_all(stack, built, server.front.port)
+            if not only_faults:
+                run_redis_py_tests(built, place, server)
+                for locker in started:
+                    lockers.check(locker, connect(server.front.port))
+                print(f"{server.name}, programs that pass: {', '.join(locker.name for locker in started)}")
+            programs[server.name] = [locker for locker in started if locker.name != lockers.CARELESS]
+        totals[wardlock.name] = faults.run(wardlock.faults, programs[wardlock.name], 1, seconds)
+        repeats = max(total.rounds for total in totals[wardlock.name].values())
+        totals[baseline.name] = faults.run(baseline.faults, programs[baseline.name], repeats, 0)
+
+    print("\n| Server | Fault | Rounds | Grants | Rounds with two holders | Rounds with a lost lock |")
+    print("|---|---|---|---|---|---|")
+    for name, by_fault in totals.items():
+        for fault, total in by_fault.items():
+            print(f"| {name} | {fault} | {total.rounds} | {total.holds} | {len(total.overlaps)} | {total.lost} |")
+    for fault, total in totals[wardlock.name].items():
+        assert not total.overlaps and not total.lost, f"Wardlock, {fault}: {total}"
+    overlaps = [overlap for total in totals[baseline.name].values() for overlap in total.overlaps]
+    assert overlaps, "a replica without the lock was promoted, so the check must find two holders on Redis"
+    print(f"\nOn Redis, {overlaps[0]}.")
+
+
+def measure_rates(binary: str, built: Path, place: Path, seconds: float) -> None:
+    runs: dict[tuple[str, int], list[list[float]]] = {}
+    with ExitStack() as stack:
+        durable = ["--appendonly", "yes", "--appendfsync", "always"]
+        ports = {
+            "Wardlock: three nodes with fsync, and a router": Wardlock(stack, place, binary).ports[0],
+            "Redis: one server with fsync": RedisServer(stack, place, free_port(), *durable).port,
+            "Redis: one server, in memory": RedisServer(stack, place, free_port()).port,
+        }
+        for depth in PIPELINES * RATE_ROUNDS:
+            for name, port in ports.items():
+                options = f"-address {HOST}:{port} -pipeline {depth} -duration {seconds}s".split()
+                figures = subprocess.check_output([built / "rates", *options], text=True).split()
+                runs.setdefault((name, depth), []).append([float(figure) for figure in figures])
+
+    print("| Server | Pipeline | Locks taken and released per second | Round trip, p99 |\n|---|---|---|---|")
+    for (name, depth), rounds in runs.items():
+        rates, p99s = zip(*rounds, strict=True)
+        rate = f"{statistics.median(rates):,.0f} ({min(rates):,.0f} to {max(rates):,.0f})"
+        print(f"| {name} | {depth if depth > 1 else 'none'} | {rate} | {statistics.median(p99s):.1f} ms |")
+
+
+def main(binary: str, built: str, part: str, seconds: str = "0") -> None:
+    # The servers are killed as the stack unwinds.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    with tempfile.TemporaryDirectory(prefix="wardlock-redis-") as directory:
+        place = Path(directory)
+        try:
+            if part == "rates":
+                measure_rates(binary, Path(built), place, float(seconds) or 2)
+            else:
+                check(binary, Path(built), place, part == "faults", float(seconds))
+        except Exception:
+            for log in sorted(place.glob("*.log")):
+                print(f"== {log.name}", *log.read_text().splitlines()[-10:], sep="\n", file=sys.stderr)
+            raise
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,88 @@
+"""The programs that take locks with the libraries, and the check that each one passes on both servers.
+
+A program gets the server's port as its first argument. It reads lines `lock|extend|unlock KEY MILLISECONDS`, calls its
+library once for each, and prints `yes`, or `no` and a reason. It holds one lock at a time.
+"""
+
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+import redis
+
+SOURCES = Path(__file__).resolve().parent
+# The Java libraries build their keys from this prefix.
+PREFIX = "ci:lock:"
+# Its unlock is a plain DEL and its extension a SET XX, so it ends or overwrites another client's lock on Redis, too.
+CARELESS = "ShedLock"
+
+
+class Locker:
+    def __init__(self, stack: ExitStack, name: str, command: list[str]) -> None:
+        self.name, self.answer = name, ""
+        self.child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        stack.callback(self.child.wait)
+        stack.callback(self.child.kill)
+
+    def call(self, verb: str, key: str, millis: int = 60_000) -> bool:
+        assert self.child.stdin and self.child.stdout
+        print(verb, key, millis, file=self.child.stdin, flush=True)
+        self.answer = self.child.stdout.readline().strip()
+        assert self.answer.startswith(("yes", "no")), f"{self.name} has ended, or printed {self.answer!r}"
+        return self.answer == "yes"
+
+    def warm_up(self) -> None:
+        """Starting takes so much CPU that commands may time out meanwhile, so the results do not count."""
+        for verb in ("lock", "unlock"):
+            self.call(verb, f"{PREFIX}warm-up-{self.child.pid}")
+
+    def expect(self, done: bool, verb: str, key: str) -> None:
+        assert self.call(verb, key) == done, f"{self.name}: {verb} {key}: {self.answer}"
+
+
+def start_all(stack: ExitStack, built: Path, port: int) -> list[Locker]:
+    node = ["node", f"{SOURCES}/node/locker.js", str(port)]
+    classpath = f"{built}:{(built / 'classpath').read_text().strip()}"
+    quick = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    quiet = ["-Dslf4j.internal.verbosity=ERROR", "-Djava.util.logging.config.file=/dev/null"]
+    java = ["java", *quick, *quiet, "-cp", classpath, "Locker", str(port)]
+    commands = {
+        "redis-py": [sys.executable, f"{SOURCES}/python/locker.py", str(port)],
+        "redsync": [f"{built}/locker", str(port)],
+        "node-redlock 4": [*node, "4"],
+        "node-redlock 5": [*node, "5"],
+        "Spring": [*java, "spring"],
+        "ShedLock with safeUpdate": [*java, "shedlock-safe"],
+        CARELESS: [*java, "shedlock"],
+    }
+    lockers = [Locker(stack, name, command) for name, command in commands.items()]
+    with ThreadPoolExecutor(len(lockers)) as pool:
+        list(pool.map(Locker.warm_up, lockers))
+    return lockers
+
+
+def check(locker: Locker, rival: redis.Redis) -> None:
+    """Takes, extends and releases a lock, and leaves a rival's lock alone."""
+    key = PREFIX + locker.name.replace(" ", "-")
+    locker.expect(True, "lock", key)
+    assert not rival.set(key, "rival", nx=True), f"{locker.name}: a rival gets the lock"
+    assert rival.pexpire(key, 20_000)
+    locker.expect(True, "extend", key)
+    assert 20_000 < rival.pttl(key) <= 60_000, f"{locker.name}: the lock is not extended"
+    locker.expect(True, "unlock", key)
+    assert rival.set(key, "rival", nx=True), f"{locker.name}: the lock is not released"
+    locker.expect(False, "lock", key)
+    assert rival.delete(key)
+    if locker.name == CARELESS:
+        return
+    for extends in (True, False):
+        locker.expect(True, "lock", key)
+        assert rival.delete(key) and rival.set(key, "rival", nx=True)
+        if extends:
+            locker.expect(False, "extend", key)
+        # Only some libraries report that there was nothing to release.
+        locker.call("unlock", key)
+        assert (rival.get(key), rival.pttl(key)) == ("rival", -1), f"{locker.name} has changed a rival's lock"
+        rival.delete(key)
