@@ -1,5 +1,5 @@
-//! The gateway of Wardlock: the [`api`] with its [`http`] and [`redis`] fronts, and a [`dns`] server. They call the cluster through the
-//! Rust client, which this crate re-exports. A program that needs only the client depends on
+//! The gateway of Wardlock: the [`api`] with its [`http`] and [`redis`] fronts, and a [`dns`] server. They call the
+//! cluster through the Rust client, which this crate re-exports. A program that needs only the client depends on
 //! [`wardlock_client`].
 
 #![forbid(unsafe_code)]
