@@ -75,12 +75,12 @@ export function button(page, name) {
 }
 
 /**
- * Waits until every part of the page has its data.
+ * Waits until every part of the page has its data, or an error that will not pass.
  * @param {Page} page
  */
 export async function settled(page) {
   await page.locator("main h1").waitFor();
-  await page.locator("main:not(:has(.placeholder))").waitFor();
+  await page.locator("main:not(:has(.placeholder, [data-key=problem] .warn))").waitFor();
 }
 
 /**

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
-import { Gateway, until } from "./gateway.js";
+import { Gateway, TIMEOUT_MS, until } from "./gateway.js";
 
 const BINARY = process.env.WARDLOCK_BINARY ?? "wardlock";
 /** Below the ports that Linux gives to outgoing connections. */
@@ -109,11 +109,18 @@ export class Cluster {
   }
 
   /**
-   * Runs a command, and returns its output.
+   * Runs a command, and returns its output. Retries while the cluster is unavailable.
    * @param {string[]} args
    */
   async run(...args) {
-    return (await promisify(execFile)(BINARY, args, this.#options())).stdout.trim();
+    const deadline = Date.now() + TIMEOUT_MS;
+    for (;;) {
+      try {
+        return (await promisify(execFile)(BINARY, args, this.#options())).stdout.trim();
+      } catch (error) {
+        if (!String(error).includes("unavailable") || Date.now() > deadline) throw error;
+      }
+    }
   }
 
   stop() {

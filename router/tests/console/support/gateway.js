@@ -39,13 +39,30 @@ export class Gateway {
   }
 
   /**
-   * Sends the path as it is. `fetch` would resolve a name `..` in it.
+   * Sends a request, and retries while the cluster is unavailable, as it can be on a busy test machine.
    * @param {string} method
    * @param {string} path
    * @param {string | Uint8Array} [body]
    * @param {Record<string, string>} [headers]
    */
   async send(method, path, body, headers = {}) {
+    const keyed = { ...headers, "idempotency-key": randomUUID() };
+    const deadline = Date.now() + TIMEOUT_MS;
+    for (;;) {
+      const response = await this.#sendOnce(method, path, body, keyed);
+      if (response.status < 503 || Date.now() > deadline) return response;
+      await sleep(100);
+    }
+  }
+
+  /**
+   * Sends the path as it is. `fetch` would resolve a name `..` in it.
+   * @param {string} method
+   * @param {string} path
+   * @param {string | Uint8Array | undefined} body
+   * @param {Record<string, string>} headers
+   */
+  async #sendOnce(method, path, body, headers) {
     const credential = this.token ? { authorization: `Bearer ${this.token}` } : {};
     /** @type {import("node:http").IncomingMessage} */
     const response = await new Promise((resolve, reject) => {
@@ -67,21 +84,15 @@ export class Gateway {
   }
 
   /**
-   * Retries while the cluster is unavailable, as it can be on a busy test machine.
    * @param {string} method
    * @param {string} path
    * @param {string | Uint8Array} [body]
    * @param {Record<string, string>} [headers]
    */
-  async #succeed(method, path, body, headers = {}) {
-    const keyed = { ...headers, "idempotency-key": randomUUID() };
-    const deadline = Date.now() + TIMEOUT_MS;
-    for (;;) {
-      const response = await this.send(method, `/api/v1${path}`, body, keyed);
-      if (response.status < 300) return response.body;
-      if (response.status < 503 || Date.now() > deadline) throw new Error(`${method} ${path}: ${response.body}`);
-      await sleep(100);
-    }
+  async #succeed(method, path, body, headers) {
+    const response = await this.send(method, `/api/v1${path}`, body, headers);
+    if (response.status >= 300) throw new Error(`${method} ${path}: ${response.body}`);
+    return response.body;
   }
 
   /** @param {string} path */
