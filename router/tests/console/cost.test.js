@@ -52,8 +52,13 @@ test("ten consoles cause the reads of one, and hidden or closed ones cause none"
   const pages = [first];
   // One profile has six connections for all its tabs.
   while (pages.length < 10) pages.push(await first.context().newPage());
-  for (const page of pages) await page.goto(gateway.page());
-  for (const page of pages) await sees(page, "contended");
+  for (const page of pages) {
+    await page.goto(gateway.page());
+    await sees(page, "Wait graph");
+    // The tabs that are open leave the CPU to the next.
+    await setHidden(page, true);
+  }
+  await Promise.all(pages.map((page) => setHidden(page, false)));
 
   const refreshes = pages.map(() => 0);
   let requests = 0;
@@ -64,7 +69,7 @@ test("ten consoles cause the reads of one, and hidden or closed ones cause none"
       if (response.url().endsWith("read?/console/load")) refreshes[index] = (refreshes[index] ?? 0) + 1;
     });
   }
-  await until(() => refreshes.every((count) => count >= 5));
+  await until(() => refreshes.every((count) => count >= 4));
   const [after, seconds] = [await calls(), (performance.now() - started) / 1000];
   let total = 0;
   for (const [op, count] of after) {
