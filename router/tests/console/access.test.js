@@ -82,6 +82,16 @@ test("a read-only console offers no change and passes none on", async () => {
     const { status } = await router.send("POST", `/ui/${route}?/locks/payments/1/break`, '{"reason": "no"}');
     assert.equal(status, route === "call" ? 403 : 404);
   }
+  // A WebSocket would carry changes past the console.
+  const handshake = {
+    connection: "Upgrade",
+    upgrade: "websocket",
+    "sec-websocket-version": "13",
+    "sec-websocket-key": Buffer.alloc(16).toString("base64"),
+  };
+  for (const path of ["/ui/call?/socket", "/ui/read?/socket"]) {
+    assert.ok((await router.send("GET", path, "", handshake)).status >= 400, path);
+  }
   assert.equal((await router.lock("payments/1")).holderCount, 1);
 });
 
@@ -116,7 +126,8 @@ test("with access control", async (t) => {
       assert.equal(
         await page
           .getByRole("main")
-          .getByRole("button", { name: /…|Try again/ })
+          .getByRole("button", { name: "…" })
+          .or(page.locator("[data-key=problem] .bad"))
           .count(),
         0,
         route,

@@ -32,7 +32,7 @@ test("every page is accessible in light and dark, and fits a phone", async () =>
   for (const route of routes) {
     await page.goto(gateway.page(route));
     await settled(page);
-    assert.equal(await button(page, "Try again").count(), 0, route);
+    assert.deepEqual(await page.locator("[data-key=problem] .bad").allTextContents(), [], route);
     assert.deepEqual(await barriers(page), [], route);
     await page.emulateMedia({ colorScheme: "dark" });
     assert.deepEqual(await barriers(page, ["color-contrast"]), [], route);

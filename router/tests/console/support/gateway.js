@@ -68,6 +68,10 @@ export class Gateway {
     const response = await new Promise((resolve, reject) => {
       request(this.origin, { method, path, headers: { ...credential, ...headers } }, resolve)
         .on("error", reject)
+        .on("upgrade", (_, socket) => {
+          socket.destroy();
+          reject(new Error(`${path} has switched protocols`));
+        })
         .end(body);
     });
     return { status: response.statusCode ?? 0, headers: response.headers, body: await text(response) };
