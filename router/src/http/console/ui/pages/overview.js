@@ -62,8 +62,8 @@ function findings() {
  * @param {Api.Finding} finding
  */
 function findingView(tone, finding) {
-  // The statement of a finding may be followed by its cause, which is too long for a heading.
-  const [, what = "", cause] = /^(.*?)(?:: (.*))?$/s.exec(finding.what) ?? [];
+  // The statement of a finding may be followed by a cause that is too long for a heading.
+  const [, what = "", cause] = /^(.*?)(?:: (.{60,}))?$/s.exec(finding.what) ?? [];
   return h(
     "article",
     {},
