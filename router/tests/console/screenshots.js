@@ -53,7 +53,8 @@ await cluster.kill(2);
 await sees(page, "replicas that may be behind");
 for (const route of ["", "shards", "nodes", "locks/orders/42"]) {
   await page.goto(gateway.page(route));
-  await settled(page);
+  // Some parts of these pages get no data, and the others only after a timeout.
+  await sleep(5000);
   await shoot(page, `no-majority-${route.split("/")[0] || "overview"}`);
 }
 await cluster.kill(1);
