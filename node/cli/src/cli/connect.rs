@@ -16,6 +16,7 @@ use super::{status_line::with_status_line, text_file};
 use crate::common::{
     failure::{Failure, chain},
     output::Format,
+    runtime,
 };
 
 /// How long one call to the cluster may take.
@@ -73,6 +74,8 @@ impl Server {
     }
 
     async fn connect_by_certificate(&self) -> Result<Client, Failure> {
+        // The client reports its fallback to TCP. A command logs nothing else, unless `WARDLOCK_LOG` asks for it.
+        runtime::log_with("wardlock_client::connect=info");
         let mut builder = Client::builder();
         if let Some(cluster) = &self.cluster {
             builder = builder.cluster(cluster);

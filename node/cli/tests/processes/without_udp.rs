@@ -65,7 +65,7 @@ fn pipe(from: &TcpStream, to: &TcpStream, [old, new]: [String; 2]) {
 
 fn command(server: &str, words: &str) -> std::process::Command {
     let mut command = wardlock();
-    command.args(words.split(' ')).env("WARDLOCK_SERVER", server).env("WARDLOCK_LOG", "info");
+    command.args(words.split(' ')).env("WARDLOCK_SERVER", server);
     command
 }
 
@@ -90,7 +90,8 @@ fn commands_fall_back_to_the_gateway_and_keep_their_lock_when_the_tunnel_breaks(
     let value = "x".repeat(1 << 20);
     assert_eq!(dev.call("PUT", "/config/large", &value, &[("content-type", "text/plain")]).status, 201);
     let read = command(&firewall.url, "config get large").output().unwrap();
-    assert!(fallbacks(&read) == 1 && read.stdout.starts_with(value.as_bytes()));
+    assert_eq!(fallbacks(&read), 1);
+    assert!(read.stdout.starts_with(value.as_bytes()));
 
     let mut run = command(&firewall.url, "lock run a -- cat");
     let mut holder = run.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

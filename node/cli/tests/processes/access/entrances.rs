@@ -113,7 +113,7 @@ fn https_takes_a_certificate_or_a_token_and_refuses_others_before_their_bodies()
     let revoked = guarded.token("revoked");
     let (remote, on_loopback) =
         (open(false, Some(&revoked)).unwrap(), Socket::open(guarded.dev.port, Some(&revoked)).unwrap());
-    guarded.ok(&["access", "token", "revoke", "revoked"]);
+    guarded.ok(&["access", "token", "revoke", revoked.split('_').nth(1).unwrap()]);
     assert_eq!([on_loopback.close_code(), remote.close_code()], [1008; 2]);
 
     guarded.ok(&["access", "off"]);
