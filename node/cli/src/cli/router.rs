@@ -140,6 +140,7 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     });
     let dns = dns.transpose()?;
     let http = gateway::listen(args.http).await?;
+    let address = http.local_addr().unwrap_or(args.http);
     let probes = match args.listen_probes {
         Some(address) => Some(gateway::listen(address).await?),
         None => None,
@@ -163,7 +164,7 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let listeners = Listeners { http, limit, tls, origins: args.http_origin, probes, console, redis };
     let serving = gateway::run(listeners, client, args.cluster, None, targets, stopping.clone());
     tokio::pin!(serving);
-    tracing::info!(http = %args.http, "ready");
+    tracing::info!(http = %address, "ready");
     notify::ready();
     tokio::select! {
         served = &mut serving => served?,

@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use tungstenite::Message;
+
 use crate::support::{Dev, place, wait_until, wardlock};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -106,4 +108,29 @@ fn commands_fall_back_to_the_gateway_and_keep_their_lock_when_the_tunnel_breaks(
     let refused = refused.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && said.contains("UDP") && said.contains("it has no tunnel"), "{said}");
+}
+
+#[test]
+fn the_tunnel_reaches_only_nodes_and_closes_on_a_message_that_is_no_packet() {
+    let (_place, dev) = (place(), Dev::anywhere(&["--nodes", "1", "--shards", "1"]));
+    // A QUIC server answers a first datagram of an unknown version with the versions that it has.
+    let probe = |node: u32| {
+        let mut packet = [&node.to_be_bytes()[..], &[0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 8], &[7; 8], &[0]].concat();
+        packet.resize(4 + 1_200, 0);
+        Message::binary(packet)
+    };
+    for wrong in [vec![0; 3], [&1u32.to_be_bytes()[..], &[0; 2_049]].concat()] {
+        let stream = TcpStream::connect(("127.0.0.1", dev.port)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let (mut tunnel, _) =
+            tungstenite::client(format!("ws://127.0.0.1:{}/api/v1/tunnel", dev.port), stream).unwrap();
+        tunnel.send(probe(9)).unwrap();
+        tunnel.send(probe(1)).unwrap();
+        assert_eq!(tunnel.read().unwrap().into_data()[..4], 1u32.to_be_bytes());
+
+        tunnel.send(Message::binary(wrong)).unwrap();
+        let closed = tunnel.read().unwrap();
+        assert!(matches!(&closed, Message::Close(Some(frame)) if u16::from(frame.code) == 1007), "{closed:?}");
+    }
+    assert!(dev.stop().success());
 }

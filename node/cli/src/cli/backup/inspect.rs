@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use wardlock_machine::{HolderTimes, SessionId};
 use wardlock_node::backup::{Backup, Summary};
 
-use super::{Input, count, length, restore::default_wait, size};
+use super::{Input, count, length, size};
 use crate::{
     cli::{connect::Server, view},
     common::{
@@ -15,6 +15,9 @@ use crate::{
         output::{self, printable},
     },
 };
+
+/// The shortest default wait. It covers the usual TTLs of sessions that were opened after the backup.
+const MIN_WAIT: Duration = Duration::from_secs(60);
 
 /// Check a backup, and show what it holds.
 ///
@@ -85,4 +88,9 @@ pub(super) fn longest(HolderTimes { ttl, session, lock_delay }: &HolderTimes) ->
         |(id, client)| format!("the longest TTL was {ttl}, of session {id} ({client})"),
     );
     if lock_delay.0 > 0 { format!("{session}, and the longest lock-delay {delay}") } else { session }
+}
+
+/// The time for which clients of the old cluster may rely on their locks, as far as the backup shows.
+pub(super) fn default_wait(holders: &HolderTimes) -> Duration {
+    Duration::from_millis(holders.ttl.0.saturating_add(holders.lock_delay.0)).max(MIN_WAIT)
 }

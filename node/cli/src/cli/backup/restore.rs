@@ -23,9 +23,6 @@ use crate::{
     },
 };
 
-/// The shortest default wait. It covers the usual TTLs of sessions that were opened after the backup.
-const MIN_WAIT: Duration = Duration::from_secs(60);
-
 /// Make a new cluster from a backup, with any number of shards.
 ///
 /// Works offline, and writes the data directory of a cluster of one node, which other nodes then join. Stop all nodes of
@@ -100,11 +97,6 @@ fn stop_time(text: &str) -> Result<WallMs, String> {
     })
 }
 
-/// The time for which clients of the old cluster may rely on their locks, as far as the backup shows.
-pub(super) fn default_wait(holders: &HolderTimes) -> Duration {
-    Duration::from_millis(holders.ttl.0.saturating_add(holders.lock_delay.0)).max(MIN_WAIT)
-}
-
 pub(super) async fn run(args: &RestoreArgs, server: &Server) -> Result<ExitCode, Failure> {
     let input = &args.input;
     Draft::check_empty(&args.data_dir).map_err(Failure::error)?;
@@ -163,7 +155,7 @@ fn safe_at(stopped: WallMs, wait: Option<Duration>, summary: &Summary) -> Result
     if stopped.0 + skew < taken.0 {
         return wrong("the cluster still ran when the backup was taken, at", taken);
     }
-    let wait = wait.unwrap_or_else(|| default_wait(&summary.holders));
+    let wait = wait.unwrap_or_else(|| inspect::default_wait(&summary.holders));
     Ok(WallMs(stopped.max(taken).0.saturating_add(wait.as_millis() as u64)))
 }
 
