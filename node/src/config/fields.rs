@@ -199,7 +199,7 @@ pub struct Fields {
     pub webhook_retry_s: Option<u64>,
 
     /// Listen address for Redis lock clients. A non-loopback address serves TLS, and requires a client certificate or a
-    /// token. [default: none]
+    /// bearer token. [default: none]
     #[arg(long, env = "WARDLOCK_REDIS_LISTEN", value_name = "IP:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redis_listen: Option<SocketAddr>,

@@ -16,7 +16,9 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
-use http::{Method, StatusCode};
+use http::{Method, Request, StatusCode, header};
+use http_body_util::Empty;
+use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::{
@@ -24,8 +26,11 @@ use tokio::{
     sync::{Notify, RwLock, oneshot},
 };
 use tokio_tungstenite::{
-    WebSocketStream, client_async_with_config,
-    tungstenite::{Message, protocol::WebSocketConfig},
+    WebSocketStream,
+    tungstenite::{
+        Message,
+        protocol::{Role, WebSocketConfig},
+    },
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -112,6 +117,31 @@ struct Answer<'a> {
     body: &'a RawValue,
 }
 
+/// Makes the handshake, and returns the stream with the bytes that followed the response.
+///
+/// tungstenite's own handshake is a feature that the server does not use, so a build of both would compile it twice.
+async fn upgrade(
+    gateway: &str,
+    stream: TcpStream,
+) -> Result<(TcpStream, Bytes), Box<dyn std::error::Error + Send + Sync>> {
+    let request = Request::get("/api/v1/socket")
+        .header(header::HOST, gateway)
+        .header(header::CONNECTION, "upgrade")
+        .header(header::UPGRADE, "websocket")
+        .header(header::SEC_WEBSOCKET_VERSION, "13")
+        .header(header::SEC_WEBSOCKET_KEY, "AAAAAAAAAAAAAAAAAAAAAA==")
+        .body(Empty::<Bytes>::new())?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let _connection = AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades()));
+    let response = sender.send_request(request).await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(format!("status {}", response.status()).into());
+    }
+    let upgraded = hyper::upgrade::on(response).await?;
+    let parts = upgraded.downcast::<TokioIo<TcpStream>>().expect("the connection was made from this type");
+    Ok((parts.io.into_inner(), parts.read_buf))
+}
+
 impl Socket {
     /// Connects to the gateway at `host:port`.
     pub(crate) async fn open(gateway: &str) -> Result<Socket, Failure> {
@@ -120,8 +150,8 @@ impl Socket {
         stream.set_nodelay(true).map_err(failed)?;
         // tungstenite clears its whole buffer before each read.
         let config = WebSocketConfig::default().read_buffer_size(16 << 10);
-        let opened = client_async_with_config(format!("ws://{gateway}/api/v1/socket"), stream, Some(config)).await;
-        let (stream, _) = opened.map_err(|error| Failure(format!("no socket: {error}")))?;
+        let (stream, early) = upgrade(gateway, stream).await.map_err(|error| Failure(format!("no socket: {error}")))?;
+        let stream = WebSocketStream::from_partially_read(stream, early.into(), Role::Client, Some(config)).await;
         let shared = Arc::<Shared>::default();
         Ok(Socket { _task: AbortOnDropHandle::new(tokio::spawn(run(stream, Arc::clone(&shared)))), shared })
     }

@@ -87,7 +87,7 @@ pub(super) struct RouterArgs {
     webhook_target: Vec<Origin>,
 
     /// Listen address for Redis lock clients. A non-loopback address serves TLS, and requires a client certificate or a
-    /// token. [default: none]
+    /// bearer token. [default: none]
     #[arg(long, env = "WARDLOCK_REDIS_LISTEN", value_name = "IP:PORT")]
     redis_listen: Option<SocketAddr>,
 
