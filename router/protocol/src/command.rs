@@ -1,7 +1,7 @@
 //! The commands of a shard, and their outcomes.
 //!
 //! A leader packs many commands into one [`Batch`] with one stamp; the batch is one entry of the shard's log.
-//! [`Machine::apply`](crate::Machine::apply) returns one [`Outcome`] for each command, in order.
+//! `Machine::apply` returns one [`Outcome`] for each command, in order.
 
 mod config;
 mod conflicts;

@@ -1,5 +1,5 @@
 //! The bounds of fields. A leader checks them before it proposes a command, and `apply` checks them again, so that
-//! every replica answers a mistake with [`Limit::Field`](crate::Limit::Field). Each function returns whether its
+//! every replica answers a mistake with [`Limit::Field`]. Each function returns whether its
 //! arguments are within the bounds.
 
 use crate::{
