@@ -26,7 +26,7 @@ const ATTEMPTS: u32 = 8;
 /// The backoff after the first interrupted attempt. It grows with each, so that held changes go on in between.
 const BACKOFF: Duration = Duration::from_millis(250);
 /// Maximum rate at which pages are read, so that a backup does not delay locks.
-const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
+const BYTES_PER_SECOND: f64 = (8 << 20) as f64;
 /// The number of shards whose pages are in flight at a time.
 const PARALLEL: usize = 2;
 
