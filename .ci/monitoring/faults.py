@@ -5,7 +5,7 @@ import socket
 import subprocess
 import time
 
-from servers import request
+from servers import request, until
 
 FAULTS = []
 
@@ -87,6 +87,17 @@ def slow_disk(cluster):
 @fault("DiskFull")
 def little_space(cluster):
     cluster.restart(1, "--disk-low-mark-mib", str(shutil.disk_usage(cluster.folder).free // 3 >> 20))
+
+
+@fault("BackupOld")
+def lost_backup_directory(cluster):
+    directory = cluster.folder / "backups"
+    cluster.restart(1, "--backup-dir", directory, "--backup-every-s", "2")
+    until("a backup is saved", lambda: any(directory.glob("*.backup")))
+    directory.rename(cluster.folder / "unmounted")
+    directory.touch()
+    yield
+    directory.unlink()
 
 
 @fault("CertificateEnds")
