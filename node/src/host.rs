@@ -1,8 +1,9 @@
 //! The replicas of one node, and the tasks that keep them going.
 //!
 //! A [`Host`] gets all its parts from outside: a clock, a transport, an opened log, opened snapshots. It opens no
-//! socket and starts no thread, and its tasks run on the runtime that started it. A process passes real parts
-//! ([`crate::node`]). A test passes them to three hosts on one thread with a paused clock.
+//! socket and starts no thread, and its tasks run on the runtime that started it, or on the [`workers`] that it is
+//! given. A process passes real parts ([`crate::node`]). A test passes them to three hosts on one thread with a paused
+//! clock.
 //!
 //! It consists of parts that own their state. Each uses only those before it in this list:
 //!
@@ -45,10 +46,14 @@ mod stale;
 mod status;
 mod succession;
 mod trouble;
+mod workers;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use tokio::sync::{Semaphore, watch};
+use tokio::{
+    runtime::Handle,
+    sync::{Semaphore, watch},
+};
 use wardlock_placement::{Goal, GroupId, NodeId, ShardMap};
 use wardlock_router::{Client, findings::Findings, link::Transport};
 use wardlock_wire::Vitals;
@@ -107,6 +112,8 @@ pub struct Parts {
     pub webhooks: hooks::Settings,
     /// The state of the machine, for the node's status. The host adds the clock.
     pub vitals: Arc<dyn Fn() -> Vitals + Send + Sync>,
+    /// Current-thread runtimes for the shards. If there are none, the shards run on the host's own runtime.
+    pub workers: Vec<Handle>,
 }
 
 /// The replicas of one node.

@@ -21,3 +21,4 @@ pub mod notify;
 pub mod pacer;
 pub mod raft;
 pub mod recover;
+pub mod threads;

@@ -5,9 +5,11 @@
 //!
 //! A node runs on the runtime that starts it, best a current-thread one of its own: a saturated multi-threaded runtime
 //! adds tens of milliseconds at the 99th percentile. The log's writer and the HTTP gateway have threads of their own,
-//! because neither the disk nor the parsing of requests may delay heartbeats.
+//! because neither the disk nor the parsing of requests may delay heartbeats. On a larger machine the shards get
+//! [threads](crate::threads), too.
 
 mod arrival;
+mod listener;
 
 use std::{
     cell::LazyCell,
@@ -20,10 +22,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use tokio::{
-    net::TcpListener,
-    sync::{oneshot, watch},
-};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wardlock_placement::{Goal, GoalError, Level, NodeId, ShardMap};
 use wardlock_router::{
@@ -40,6 +39,7 @@ use wardlock_router::{
 };
 use wardlock_wire::{Vitals, access::Credential};
 
+use self::listener::ListenerThread;
 pub use crate::config::Settings;
 use crate::{
     backup::BackupThread,
@@ -56,6 +56,7 @@ use crate::{
     dns::DnsThread,
     host::{Host, HostError, HostService, Parts, Start},
     metrics,
+    threads::Workers,
 };
 
 /// The page cache of the snapshots' file.
@@ -78,6 +79,7 @@ pub struct Node {
     /// Cancelled when the node begins to drain.
     draining: CancellationToken,
     stop: CancellationToken,
+    _workers: Workers,
     _gauges: metrics::Source,
     _findings: Vec<findings::Source>,
     // Dropped last, because it holds the lock on the directory.
@@ -179,6 +181,8 @@ impl Node {
         let dir = Arc::new(Mutex::new(dir));
         tokio::spawn(stop.clone().run_until_cancelled_owned(note_level(Arc::downgrade(&dir), maps.subscribe())));
         let levels = maps.subscribe();
+        let workers = Workers::start(settings.threads)
+            .map_err(|source| StartError::Io { what: "the threads of the shards".to_owned(), source })?;
         let host = Host::start(Parts {
             cluster: settings.cluster.clone(),
             node: settings.node,
@@ -210,6 +214,7 @@ impl Node {
                     Vitals { disk_free: Some(free), disk_low: Some(low), certificate_ends, ..Vitals::default() }
                 })
             },
+            workers: workers.handles().to_vec(),
         })
         .await?;
         service.open(Arc::clone(&host));
@@ -267,7 +272,7 @@ impl Node {
                 let serve = move |listener, stop: CancellationToken| {
                     web_console.serve(listener, http, stop.cancelled_owned(), config)
                 };
-                Some(ListenerThread::start("http", address, serve)?)
+                Some(ListenerThread::start("http", address, settings.http_threads, serve)?)
             }
             None => None,
         };
@@ -277,7 +282,7 @@ impl Node {
                 let config = ServerConfig { tls, connections: limit.max, ..ServerConfig::default() };
                 let server = redis::Server::new(http.api().clone(), config);
                 let serve = move |listener, stop: CancellationToken| server.serve(listener, stop.cancelled_owned());
-                Some(ListenerThread::start("redis", address, serve)?)
+                Some(ListenerThread::start("redis", address, settings.http_threads, serve)?)
             }
             None => None,
         };
@@ -286,7 +291,7 @@ impl Node {
             Ok(())
         };
         let probes =
-            settings.listen_probes.map(|address| ListenerThread::start("probes", address, serve)).transpose()?;
+            settings.listen_probes.map(|address| ListenerThread::start("probes", address, 1, serve)).transpose()?;
         let backups = settings.backup.clone().map(|schedule| {
             BackupThread::start(schedule, settings.cluster.clone(), settings.node, client.clone(), exporter)
         });
@@ -312,6 +317,7 @@ impl Node {
             backups,
             draining,
             stop,
+            _workers: workers,
             _gauges: gauges,
             _findings: findings,
             _dir: dir,
@@ -440,49 +446,5 @@ async fn watch_space(space: SpaceWatch) {
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || space.check()).await {
             tracing::warn!("the free space cannot be read: {error}");
         }
-    }
-}
-
-/// A TCP listener on a thread of its own.
-struct ListenerThread {
-    address: SocketAddr,
-    stop: CancellationToken,
-    ended: oneshot::Receiver<()>,
-}
-
-impl ListenerThread {
-    /// Listens at `address`, and runs `serve` until the thread is to stop.
-    fn start<F>(
-        name: &'static str,
-        address: SocketAddr,
-        serve: impl FnOnce(TcpListener, CancellationToken) -> F + Send + 'static,
-    ) -> Result<Self, StartError>
-    where
-        F: Future<Output = Result<(), ServeError>>,
-    {
-        let protocol = if name == "redis" { "Redis" } else { "HTTP" };
-        let failed = |source| StartError::Io { what: format!("cannot listen for {protocol} at {address}"), source };
-        let listener = std::net::TcpListener::bind(address).map_err(failed)?;
-        listener.set_nonblocking(true).map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-        let stop = CancellationToken::new();
-        let stopped = stop.clone();
-        let (end, ended) = oneshot::channel();
-        let run = move || {
-            let served = runtime.block_on(async { serve(TcpListener::from_std(listener)?, stopped).await });
-            if let Err(error) = served {
-                tracing::error!("{protocol} at {address} ended: {error}");
-            }
-            // Fails only if the handle is gone.
-            let _ = end.send(());
-        };
-        std::thread::Builder::new().name(name.to_owned()).spawn(run).map_err(failed)?;
-        Ok(ListenerThread { address, stop, ended })
-    }
-
-    async fn stop(self) {
-        self.stop.cancel();
-        let _ = self.ended.await;
     }
 }

@@ -32,6 +32,7 @@ use wardlock_node::{
     config::duration,
     connections::{self, ConnectionLimit},
     dns::{self, DnsThread},
+    threads::{cores, default_for_gateway},
 };
 use wardlock_router::{
     Client,
@@ -85,10 +86,14 @@ pub struct DevArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=9))]
     nodes: Option<u32>,
 
-    /// Number of shards. Each has its own log, which costs CPU time, and a node serves all its shards on one core.
-    /// [default: one per node, or that of the cluster in --data-dir]
+    /// Number of shards. Each has its own log, which costs CPU time. [default: one per node, or that of the cluster in
+    /// --data-dir]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=256))]
     shards: Option<u32>,
+
+    /// Number of worker threads for the shards of each node. [default: as for a node with its share of the cores]
+    #[arg(long, env = "WARDLOCK_THREADS", value_name = "COUNT", value_parser = runtime::thread_count(0))]
+    threads: Option<usize>,
 
     /// Listen address of the gateway. The nodes use the UDP ports that follow it; port 0 picks free ports for all.
     #[arg(long, value_name = "IP:PORT", default_value_t = HTTP, value_parser = gateway::loopback)]
@@ -97,6 +102,10 @@ pub struct DevArgs {
     /// Maximum number of connections to the gateway. A low hard limit on open files (`ulimit -Hn`) reduces it.
     #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
     http_connections: usize,
+
+    /// Number of threads of the gateway. [default: half of the cores, 1 to 8]
+    #[arg(long, env = "WARDLOCK_HTTP_THREADS", value_name = "COUNT", value_parser = runtime::thread_count(1))]
+    http_threads: Option<usize>,
 
     /// The gateway's web console at `/ui/`: `on`, `read-only` or `off`.
     #[arg(long, env = "WARDLOCK_CONSOLE", value_name = "MODE", default_value = "on")]
@@ -197,7 +206,8 @@ pub fn run(args: &DevArgs, doctor: Doctor) -> Result<ExitCode, Failure> {
     // First, because the parts of the gateway get their handles of metrics when they start.
     wardlock_node::metrics::install();
     let mut directory = Directory::new(args.data_dir.as_ref())?;
-    runtime::block_on(cluster(args, doctor, &mut directory))
+    let threads = args.http_threads.unwrap_or_else(|| default_for_gateway(cores()));
+    runtime::block_on_threads(threads, cluster(args, doctor, &mut directory))
 }
 
 /// Logs only errors of our own code, because the lines on stdout matter here, and the consensus library reports a
@@ -223,6 +233,7 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     let size = Size::of(args.nodes, args.shards, plan::founded(&directory.path)?);
     let quic = plan::addresses(args.http, size.nodes)?;
     let mut plan = Plan::new(&directory.path, &quic, size.shards);
+    plan.threads = args.threads.unwrap_or(plan.threads);
     for node in &mut plan.nodes {
         let targets = args.webhook_target.iter().map(ToString::to_string).collect::<Vec<_>>();
         node.fields.webhook_targets = Some(targets).filter(|targets| !targets.is_empty());

@@ -231,6 +231,7 @@ impl Cluster {
             maps: watch::Sender::new(Arc::new(ShardMap::default())),
             webhooks: wardlock_node::hooks::Settings::default(),
             vitals: Arc::new(wardlock_wire::Vitals::default),
+            workers: Vec::new(),
         });
         match started.await {
             Ok(host) => {

@@ -16,7 +16,7 @@ use wardlock_router::{
 };
 
 use super::{BackupSchedule, Disk, Error, Fields, Settings, Timing};
-use crate::{disk::identity::DataDir, dns, error_chain::chain, hooks};
+use crate::{disk::identity::DataDir, dns, error_chain::chain, hooks, threads};
 
 /// Maximum number of shards of a cluster. Each is a Raft group on several nodes.
 const SHARDS_MAX: u32 = 1024;
@@ -118,6 +118,14 @@ impl Fields {
         if http_connections < CONNECTIONS_MIN {
             return wrong("http_connections", format!("must be at least {CONNECTIONS_MIN}"));
         }
+        let http_threads = fields.http_threads.unwrap_or_else(|| threads::default_for_gateway(threads::cores()));
+        if !(1..=threads::MAX).contains(&http_threads) {
+            return wrong("http_threads", format!("must be between 1 and {}, not {http_threads}", threads::MAX));
+        }
+        let threads = fields.threads.unwrap_or_else(|| threads::default_workers(threads::cores()));
+        if threads > threads::MAX {
+            return wrong("threads", format!("must be between 0 and {}, not {threads}", threads::MAX));
+        }
 
         let shards = required("shards", fields.shards)?;
         if !(1..=SHARDS_MAX).contains(&shards) {
@@ -173,6 +181,7 @@ impl Fields {
             listen_http: fields.listen_http,
             advertise_http,
             http_connections,
+            http_threads,
             console: fields.console.unwrap_or_default(),
             doctor: None,
             listen_probes: fields.listen_probes,
@@ -182,6 +191,7 @@ impl Fields {
             founders,
             bootstrap_delay: BOOTSTRAP_DELAY,
             shards,
+            threads,
             replicas,
             replace_after: fields.replace_after_s.filter(|seconds| *seconds > 0).map(Duration::from_secs),
             identity,

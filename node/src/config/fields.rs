@@ -61,6 +61,11 @@ pub struct Fields {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_connections: Option<usize>,
 
+    /// Number of threads of the gateway. The Redis listener gets as many. [default: half of the cores, 1 to 8]
+    #[arg(long, env = "WARDLOCK_HTTP_THREADS", value_name = "COUNT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http_threads: Option<usize>,
+
     /// The gateway's web console at `/ui/`: `on`, `read-only` or `off`. [default: on]
     #[arg(long, env = "WARDLOCK_CONSOLE", value_name = "MODE")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,6 +104,13 @@ pub struct Fields {
     #[arg(long, env = "WARDLOCK_SHARDS", value_name = "COUNT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
+
+    /// Number of worker threads for the shards. With 0 they share the thread of the network, which is fastest on a
+    /// small machine. Each shard uses one thread at most. [default: 0 with up to 3 cores, otherwise 2 fewer than the
+    /// cores, at most 8]
+    #[arg(long, env = "WARDLOCK_THREADS", value_name = "COUNT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub threads: Option<usize>,
 
     /// Replicas per shard in a new cluster, once it has that many nodes. 3 tolerate one failed node, 5 tolerate two.
     /// Every write waits for a majority. `wardlock cluster replicas` changes it later. [default: 3]

@@ -33,6 +33,8 @@ pub struct Settings {
     pub advertise_http: Option<String>,
     /// The maximum number of connections to the gateway.
     pub http_connections: usize,
+    /// The number of threads of the gateway, and of the Redis listener.
+    pub http_threads: usize,
     /// The mode of the gateway's web console.
     pub console: ConsoleMode,
     /// The source of the console's findings. The command line sets it, because the checks are part of `wardlock doctor`.
@@ -51,6 +53,8 @@ pub struct Settings {
     pub bootstrap_delay: Duration,
     /// The number of shards of a new cluster.
     pub shards: u32,
+    /// The number of worker threads for the shards. With 0 they run on the node's own thread.
+    pub threads: usize,
     /// The number of replicas of each shard of a new cluster, once it has enough nodes.
     pub replicas: u8,
     /// The silence after which a node's replicas are replaced, if they ever are.

@@ -86,9 +86,11 @@ impl Context {
             };
             owner.is_some() && owner == caller.identity()
         };
+        // Only the leader's state is sure to have the session. This is read first, because the replica may take over on
+        // another thread.
+        let is_serving = group.is_serving();
         match group.replica.machine(owns) {
-            // Only the leader's state is sure to have the session.
-            Some(false) if !group.is_serving() => {
+            Some(false) if !is_serving => {
                 Err(Refusal::NotLeader { hint: self.leader(&group).and_then(|leader| group.raft.node_of(leader)) })
             }
             owns => Ok(owns == Some(true)),

@@ -11,7 +11,12 @@ use tokio::sync::watch;
 use wardlock_placement::{Disk, GroupId, PLACEMENT, Replica, ReplicaId, ShardMap};
 
 use self::keeper::Keeper;
-use super::{HostError, context::Context, placement::PlacementLeader};
+use super::{
+    HostError,
+    context::Context,
+    placement::PlacementLeader,
+    workers::{Worker, WorkerPool},
+};
 use crate::{
     barrier::Barrier,
     group::{Group, Inbox, runner::Runner},
@@ -33,6 +38,7 @@ pub(super) struct Replicas {
     config: Arc<raft::Config>,
     barrier: Arc<Barrier>,
     pacer: Arc<Pacer>,
+    workers: WorkerPool,
     pub(super) deliverers: Arc<hooks::Deliverers>,
     pub(super) traffic: Arc<Traffic>,
     /// Results of the calls to other nodes, for the log.
@@ -54,6 +60,7 @@ impl Replicas {
             config: Arc::new(raft::config(&parts.timing).map_err(HostError::Timing)?),
             barrier: Arc::new(Barrier::new(Arc::clone(&parts.transport), parts.timing.election_max)),
             pacer: Arc::default(),
+            workers: WorkerPool::new(&parts.workers),
             deliverers: hooks::Deliverers::new(
                 parts.webhooks.clone(),
                 parts.client.clone(),
@@ -114,11 +121,9 @@ impl Replicas {
         own: ReplicaId,
         founders: Vec<Replica>,
     ) -> Result<(), HostError> {
-        let failed = |why: String| HostError::Group { group: id, why };
         let (log, snapshots) = (self.cx.parts.log.group(id), Arc::clone(&self.cx.parts.snapshots));
         let opened =
             Store::open(log.clone(), snapshots, self.cx.parts.maps.clone(), Arc::clone(&self.cx.parts.on_fatal));
-        let (store, replica) = opened.await.map_err(|error| failed(error.to_string()))?;
         let network = Network {
             transport: Arc::clone(&self.cx.parts.transport),
             group: id,
@@ -127,7 +132,13 @@ impl Replicas {
             contacts: self.contacts.clone(),
             traffic: Arc::clone(&self.traffic),
         };
-        let raft = Raft::start(own, Arc::clone(&self.config), network, log.clone(), store).await.map_err(failed)?;
+        let (config, raft_log) = (Arc::clone(&self.config), log.clone());
+        let started = async move {
+            let (store, replica) = opened.await.map_err(|error| error.to_string())?;
+            Ok((Raft::start(own, config, network, raft_log, store).await?, replica))
+        };
+        let worker = if id == PLACEMENT { Worker::default() } else { self.workers.assign() };
+        let (raft, replica) = worker.run(started).await.map_err(|why| HostError::Group { group: id, why })?;
         let group = Group {
             id,
             replica_id: own,
@@ -142,7 +153,7 @@ impl Replicas {
         self.cx.groups.insert(id, group.clone());
         match id {
             PLACEMENT => self.run_placement(&group),
-            _ => self.run_shard(&group),
+            _ => self.run_shard(&group, worker),
         }
         // The group's first replica starts at once, so that it becomes the first leader.
         if let Some(is_first) = founders.first().map(|first| first.id == own) {
@@ -165,7 +176,7 @@ impl Replicas {
         self.placement.start(group);
     }
 
-    fn run_shard(&self, group: &Group) {
+    fn run_shard(&self, group: &Group, worker: Worker) {
         let (hooks, hook_changes) = watch::channel(None);
         self.cx.spawn_until(group.stop.clone(), hooks::run(Arc::clone(&self.deliverers), group.clone(), hook_changes));
         let runner = Runner {
@@ -183,7 +194,12 @@ impl Replicas {
             hooks,
             gate: Arc::clone(&self.cx.gate),
         };
-        self.cx.tasks.spawn(runner.run());
+        let handle = worker.handle();
+        let running = async move {
+            runner.run().await;
+            drop(worker);
+        };
+        self.cx.tasks.spawn_on(running, &handle);
     }
 
     /// Stops a replica, if it runs. Afterwards it writes nothing more.

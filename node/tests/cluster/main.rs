@@ -22,3 +22,4 @@ mod sets;
 mod stale_reads;
 mod support;
 mod transactions;
+mod workers;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use tokio::{
-    runtime::{Builder, RngSeed, Runtime},
+    runtime::{Builder, Handle, RngSeed, Runtime},
     sync::watch,
     time::Instant,
 };
@@ -121,6 +121,8 @@ pub struct Cluster {
     pub hosts: BTreeMap<NodeId, (Arc<Host>, SharedLog)>,
     /// Gets the reason why a node's process would stop.
     pub on_fatal: wardlock_node::disk::OnFatal,
+    /// The runtimes for the shards of all nodes. They need a real clock, so by default there are none.
+    pub workers: Vec<Handle>,
 }
 
 impl Cluster {
@@ -139,6 +141,7 @@ impl Cluster {
             calls: Arc::default(),
             hosts: BTreeMap::new(),
             on_fatal: log_support::never(),
+            workers: Vec::new(),
         }
     }
 
@@ -193,6 +196,7 @@ impl Cluster {
             maps: watch::Sender::new(Arc::new(ShardMap::default())),
             webhooks: wardlock_node::hooks::Settings::default(),
             vitals: Arc::new(wardlock_wire::Vitals::default),
+            workers: self.workers.clone(),
         })
         .await
         .expect("the host starts");

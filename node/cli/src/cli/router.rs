@@ -8,7 +8,7 @@ use wardlock_node::{
     config::duration,
     connections::{self, ConnectionLimit},
     dns::{self, DnsThread, ZONE},
-    notify,
+    notify, threads,
 };
 use wardlock_router::{
     Client,
@@ -56,6 +56,10 @@ pub(super) struct RouterArgs {
     /// reduces it.
     #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
     http_connections: usize,
+
+    /// Number of threads for HTTP, Redis and the connections to the nodes. [default: one fewer than the cores, 1 to 16]
+    #[arg(long, env = "WARDLOCK_HTTP_THREADS", value_name = "COUNT", value_parser = runtime::thread_count(1))]
+    http_threads: Option<usize>,
 
     /// The gateway's web console at `/ui/`: `on`, `read-only` or `off`.
     #[arg(long, env = "WARDLOCK_CONSOLE", value_name = "MODE", default_value = "on")]
@@ -117,7 +121,8 @@ fn seed(text: &str) -> Result<String, String> {
 pub(super) fn run(args: RouterArgs) -> Result<ExitCode, Failure> {
     runtime::log_to_stderr();
     open_files::raise();
-    runtime::block_on(serve(args))
+    let threads = args.http_threads.unwrap_or_else(|| threads::default_for_router(threads::cores()));
+    runtime::block_on_threads(threads, serve(args))
 }
 
 async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {

@@ -8,6 +8,7 @@ use std::{
 use wardlock_node::{
     config::{self, Fields, Peers},
     disk::identity::DataDir,
+    threads,
 };
 use wardlock_placement::{NodeId, ShardMap};
 
@@ -31,9 +32,8 @@ pub struct Size {
 }
 
 impl Size {
-    /// The size that the user requests, or that of an existing cluster. A new cluster has one shard for each node, which
-    /// is enough to use all cores: a node serves all its shards on one thread. More shards would only turn a few large
-    /// log entries into many small ones.
+    /// The size that the user requests, or that of an existing cluster. A new cluster has one shard for each node.
+    /// On one machine, more shards would mostly turn a few large log entries into many small ones.
     pub fn of(nodes: Option<u32>, shards: Option<u32>, founded: Option<(u32, u32)>) -> Size {
         let (old_nodes, old_shards) = founded.unzip();
         let nodes = nodes.or(old_nodes).unwrap_or(NODES);
@@ -59,6 +59,8 @@ pub struct Plan {
     pub nodes: Vec<PlannedNode>,
     /// The number of shards.
     pub shards: u32,
+    /// The number of worker threads of each node. It is not in the files, so that earlier releases can read them.
+    pub threads: usize,
 }
 
 /// A node of the plan.
@@ -96,7 +98,8 @@ impl Plan {
                 ..Fields::default()
             },
         };
-        Plan { dir: dir.to_owned(), nodes: numbered().map(node).collect(), shards }
+        let threads = threads::default_workers(threads::cores() / quic.len().max(1));
+        Plan { dir: dir.to_owned(), nodes: numbered().map(node).collect(), shards, threads }
     }
 
     /// Whether a map has the current address of each node.

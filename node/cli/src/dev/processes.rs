@@ -40,7 +40,7 @@ impl Processes {
         let mut processes = Processes { tasks: JoinSet::new(), order, ends, lines: Vec::new() };
         for node in &plan.nodes {
             let log = plan.dir.join(format!("node-{}.log", node.id));
-            let child = spawn(program, &plan.file(node.id), &log)?;
+            let child = spawn(program, &plan.file(node.id), plan.threads, &log)?;
             // The id is known until the child has been reaped.
             let pid = child.id().unwrap_or_default();
             let restart = restart_command(plan, node.id, program);
@@ -115,7 +115,7 @@ async fn supervise(mut child: Child, mut orders: watch::Receiver<Order>) -> Stri
     }
 }
 
-fn spawn(program: &Path, config: &Path, log: &Path) -> Result<Child, Failure> {
+fn spawn(program: &Path, config: &Path, threads: usize, log: &Path) -> Result<Child, Failure> {
     let mut command = Command::new(program);
     command.arg("node").arg("--config").arg(config).arg("--exit-with-stdin");
     // Variables that this shell sets for clients must not override the files.
@@ -124,7 +124,7 @@ fn spawn(program: &Path, config: &Path, log: &Path) -> Result<Child, Failure> {
             command.env_remove(name);
         }
     }
-    spawn_with_log(&mut command, log)
+    spawn_with_log(command.env("WARDLOCK_THREADS", threads.to_string()), log)
 }
 
 /// Starts a command with a pipe as its stdin, and appends its output to a file.

@@ -32,7 +32,7 @@ impl Threads {
             let fields = wardlock_node::config::layer(None, &node.fields).map_err(|e| Failure::error(chain(&e)))?;
             let settings = fields.check().map_err(|e| Failure::error(chain(&e)))?;
             // These founders are all the members that there are.
-            let settings = Settings { bootstrap_delay: Duration::ZERO, ..settings };
+            let settings = Settings { bootstrap_delay: Duration::ZERO, threads: plan.threads, ..settings };
             let (stop, sender, id) = (stop.clone(), sender.clone(), node.id);
             let body = move || {
                 if let Err(why) = run(settings, &stop) {

@@ -34,6 +34,7 @@ mod restart;
 mod services;
 mod socket;
 mod support;
+mod threads;
 mod trail;
 mod trees;
 mod txn;

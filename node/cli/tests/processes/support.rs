@@ -321,11 +321,13 @@ impl Drop for Dev {
     }
 }
 
-/// The program, without the Wardlock variables of the test's environment.
+/// The program, without the Wardlock variables of the test's environment. The numbers of threads pass, so that any test
+/// can run with several.
 pub fn wardlock() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_wardlock"));
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("WARDLOCK_") {
+        let text = name.to_string_lossy();
+        if text.starts_with("WARDLOCK_") && !matches!(&*text, "WARDLOCK_THREADS" | "WARDLOCK_HTTP_THREADS") {
             command.env_remove(name);
         }
     }

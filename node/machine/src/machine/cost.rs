@@ -1,4 +1,4 @@
-//! Estimates of the work of commands and queries, in visited entries. A node runs all its shards on one thread, and
+//! Estimates of the work of commands and queries, in visited entries. Shards share their threads, so a node
 //! uses these to spread expensive requests over several turns.
 
 use wardlock_protocol::*;

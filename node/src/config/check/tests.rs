@@ -26,7 +26,7 @@ fn refused(change: impl FnOnce(&mut Fields)) -> (&'static str, String) {
 #[test]
 fn wrong_values_name_their_field() {
     type Change = fn(&mut Fields);
-    let cases: [(&str, Change); 33] = [
+    let cases: [(&str, Change); 36] = [
         ("certs", |_| ()),
         ("certs", |f| f.certs = None),
         ("cluster", |f| f.cluster = Some("two words".to_owned())),
@@ -43,6 +43,9 @@ fn wrong_values_name_their_field() {
             f.listen_quic = Some(SocketAddr::from(([0, 0, 0, 0], 7401)));
         }),
         ("data_dir", |f| f.data_dir = None),
+        ("threads", |f| f.threads = Some(65)),
+        ("http_threads", |f| f.http_threads = Some(0)),
+        ("http_threads", |f| f.http_threads = Some(65)),
         ("listen_quic", |f| f.listen_quic = Some(SocketAddr::from(([0, 0, 0, 0], 0)))),
         ("advertise_quic", |f| f.advertise_quic = Some("b:7401".to_owned())),
         ("advertise_http", |f| f.advertise_http = Some("a:7400".to_owned())),

@@ -1,0 +1,89 @@
+//! The threads that run a node's shards and a gateway's connections, and their default numbers.
+//!
+//! The two kinds differ on purpose. A shard stays on one thread, because its runner relies on no entry being applied
+//! between two of its steps. A gateway's connections are independent and uneven, so its threads steal work.
+
+use std::{io, num::NonZero, thread};
+
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The maximum of the settings `threads` and `http_threads`.
+pub const MAX: usize = 64;
+/// The highest default. With more threads, the one that runs the node's QUIC socket is the limit.
+const DEFAULT_MAX: usize = 8;
+
+/// The number of cores that this process may use. It respects the CPU affinity and the quota of a container.
+pub fn cores() -> usize {
+    thread::available_parallelism().map_or(1, NonZero::get)
+}
+
+/// The default number of shard workers. It leaves a core each to the network and the log. A single worker would gain
+/// too little to pay for the wake-ups between threads.
+pub fn default_workers(cores: usize) -> usize {
+    if cores <= 3 { 0 } else { (cores - 2).min(DEFAULT_MAX) }
+}
+
+/// The default number of threads of a gateway that shares its cores with a node.
+pub fn default_for_gateway(cores: usize) -> usize {
+    (cores / 2).clamp(1, DEFAULT_MAX)
+}
+
+/// The default number of threads of a router. It leaves a core to the kernel's network stack.
+pub fn default_for_router(cores: usize) -> usize {
+    cores.saturating_sub(1).clamp(1, 2 * DEFAULT_MAX)
+}
+
+/// Builds a runtime for a gateway. With one thread, the caller of `block_on` is that thread.
+///
+/// # Errors
+/// If the process can have no more threads or files.
+pub fn gateway_runtime(name: &str, threads: usize) -> io::Result<Runtime> {
+    match threads {
+        0 | 1 => Builder::new_current_thread().enable_all().build(),
+        _ => Builder::new_multi_thread().worker_threads(threads).thread_name(name).enable_all().build(),
+    }
+}
+
+/// The threads for a node's shards, each with its own runtime. They end when this is dropped.
+pub struct Workers {
+    handles: Vec<Handle>,
+    _stop: DropGuard,
+}
+
+impl Workers {
+    /// Starts `count` threads.
+    ///
+    /// # Errors
+    /// If the process can have no more threads.
+    pub fn start(count: usize) -> io::Result<Workers> {
+        let stop = CancellationToken::new();
+        let mut workers = Workers { handles: Vec::with_capacity(count), _stop: stop.clone().drop_guard() };
+        for number in 1..=count {
+            // Shards open no sockets, so a worker needs no I/O driver and no file descriptors.
+            let runtime = Builder::new_current_thread().enable_time().build()?;
+            workers.handles.push(runtime.handle().clone());
+            let stopped = stop.clone().cancelled_owned();
+            thread::Builder::new().name(format!("shards-{number}")).spawn(move || runtime.block_on(stopped))?;
+        }
+        Ok(workers)
+    }
+
+    /// The runtimes, for [`Parts::workers`](crate::host::Parts::workers).
+    pub fn handles(&self) -> &[Handle] {
+        &self.handles
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_defaults_follow_the_cores() {
+        let cores = [1, 2, 3, 4, 8, 16, 128];
+        assert_eq!(cores.map(default_workers), [0, 0, 0, 2, 6, 8, 8]);
+        assert_eq!(cores.map(default_for_gateway), [1, 1, 1, 2, 4, 8, 8]);
+        assert_eq!(cores.map(default_for_router), [1, 1, 2, 3, 7, 15, 16]);
+    }
+}
