@@ -1,11 +1,14 @@
-//! The costs of an operation, in counts that do not depend on the machine or its load: allocations, messages between nodes,
-//! commits of the log, and bytes to the disk.
+//! The costs of an operation, in counts that do not depend on the machine or its load: allocations, wake-ups of tasks,
+//! messages between nodes, commits of the log, and bytes to the disk. System calls and context switches depend on timing, so
+//! the script `count-calls` prints them instead.
 //!
 //! A cluster of three nodes on one thread, with a paused clock, gets a fixed load: 200 clients with one operation at a time,
-//! four of five of them reads. The test fails if a count differs from `costs.json` by more than the tolerance, also if it is
-//! lower, because the record is then out of date. `WARDLOCK_WRITE_COSTS=1` writes the record. Commit it with the change that
-//! explains it.
+//! four of five of them reads. They use the Rust client, then HTTP, then sockets. The test fails if a count differs from
+//! `costs.json` by more than the tolerance, also if it is lower, because the record is then out of date.
+//! `WARDLOCK_WRITE_COSTS=1` writes the record. Commit it with the change that explains it.
 
+#[path = "costs/gateway.rs"]
+mod gateway;
 #[path = "log/support.rs"]
 mod log_support;
 #[path = "cluster/support.rs"]
@@ -25,25 +28,44 @@ const OPERATIONS: u64 = 100;
 /// The counts vary with the order of hash maps.
 const TOLERANCE: f64 = 0.10;
 
-/// Runs one client's operations, every fifth a write. Returns the number of writes.
+/// Picks the operations of one client.
+struct Picker {
+    random: u64,
+    step: u64,
+}
+
+impl Picker {
+    fn new(client: u64) -> Picker {
+        Picker { random: client.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, step: client }
+    }
+
+    /// The name for the next operation, and whether that is a write, as every fifth is.
+    fn pick(&mut self) -> (String, bool) {
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 7;
+        self.random ^= self.random << 17;
+        let is_write = self.step.is_multiple_of(5);
+        self.step += 1;
+        (format!("n/{}", self.random % NAMES), is_write)
+    }
+}
+
+/// Runs one client's operations. Returns the number of writes.
 async fn work(client: &Client, session: SessionId, number: u64, operations: u64) -> u64 {
-    let mut random = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    let mut picker = Picker::new(number);
     let mut held = None;
     let mut writes = 0;
-    for at in 0..operations {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        if !(at + number).is_multiple_of(5) {
-            let query = Query::Object { key: key(&format!("n/{}", random % NAMES)) };
-            client.raw().read(query, TIMEOUT).await.expect("a read");
+    for _ in 0..operations {
+        let (name, is_write) = picker.pick();
+        if !is_write {
+            client.raw().read(Query::Object { key: key(&name) }, TIMEOUT).await.expect("a read");
             continue;
         }
         writes += 1;
-        let request = RequestId::Keyed { key: u128::from(random) << 64 | u128::from(number) };
+        let request = RequestId::Keyed { key: u128::from(picker.random) << 64 | u128::from(number) };
         let command = match held.take() {
             Some((key, lock_id)) => Command::Release { request, key, lock_id },
-            None => Command::Acquire(Acquire::new(session, request, key(&format!("n/{}", random % NAMES)))),
+            None => Command::Acquire(Acquire::new(session, request, key(&name))),
         };
         let name = command.key().cloned();
         if let Outcome::Granted(grant) = client.raw().write(command, TIMEOUT).await.expect("a write") {
@@ -90,7 +112,7 @@ fn measure() -> BTreeMap<&'static str, f64> {
     let reads = operations - writes;
     let [appends, empty_appends, confirms] = std::array::from_fn(|n| calls[n] - calls_before[n]);
     let commits = (logs.0 - logs_before.0) as f64;
-    BTreeMap::from([
+    let mut counts = BTreeMap::from([
         ("allocations per operation, client's and three nodes'", allocated.count_total as f64 / operations),
         ("allocated bytes per operation", allocated.bytes_total as f64 / operations),
         ("appends between nodes per write, with entries or without", (appends + empty_appends) / writes),
@@ -98,7 +120,9 @@ fn measure() -> BTreeMap<&'static str, f64> {
         ("commits of all logs per write", commits / writes),
         ("entries per commit", (logs.1 - logs_before.1) as f64 / commits),
         ("bytes to all disks per write", (logs.2 - logs_before.2) as f64 / writes),
-    ])
+    ]);
+    counts.extend(gateway::measure(&runtime, &client, &sessions));
+    counts
 }
 
 #[test]
