@@ -139,8 +139,9 @@ pub(crate) struct Trails {
     /// The ended grants of all rings, and free places.
     ends: Vec<EndedGrant>,
     free: Vec<Place>,
-    /// Any entry of each lock's ring.
-    rings: Table<Key, Place>,
+    /// The places of each lock's ring, in its order, from any entry on. With this list a reader loads all entries at
+    /// once, while following the links would wait for one cache miss after the other.
+    rings: Table<Key, Vec<Place>>,
     /// One entry for each ring, with its last revision at the time of the entry. If the ring has grown since, the entry
     /// is renewed when it is found.
     oldest: BinaryHeap<Reverse<(Revision, EntryHandle<Key>)>>,
@@ -203,12 +204,14 @@ impl Trails {
         let place = self.free.pop().unwrap_or_else(|| behind(self.ends.len()));
         self.bytes += usize::from(end.bytes);
         if at.count == 0 {
-            let ring = self.rings.insert(key.clone(), place);
+            let ring = self.rings.insert(key.clone(), vec![place]);
             self.oldest.push(Reverse((end.revision, ring)));
             self.bytes += ring_bytes(key);
             at.oldest = place;
         } else {
             self.ends[at.newest as usize].next = place;
+            let ring = self.rings.find(key).expect("a lock with ended grants has a ring");
+            self.rings[ring].push(place);
         }
         end.next = at.oldest;
         match self.ends.get_mut(place as usize) {
@@ -220,23 +223,23 @@ impl Trails {
 
     /// The place of a lock's ring.
     fn find(&self, key: &Key) -> RingAt {
-        let Some(any) = self.rings.get(key) else { return RingAt::default() };
-        let revision = |place: &Place| self.ends[*place as usize].revision;
-        let newest = self.ring(*any).max_by_key(revision).unwrap_or(*any);
-        RingAt { newest, oldest: self.ends[newest as usize].next, count: self.ring(*any).count() as u16 }
+        let mut places = self.places(key);
+        let count = places.clone().count() as u16;
+        let Some(oldest) = places.next() else { return RingAt::default() };
+        RingAt { newest: places.next_back().unwrap_or(oldest), oldest, count }
     }
 
-    /// The places of a ring, once around from `first`.
-    fn ring(&self, first: Place) -> impl Iterator<Item = Place> {
-        let next = move |place: &Place| Some(self.ends[*place as usize].next).filter(|next| *next != first);
-        std::iter::successors(Some(first), next)
+    /// The places of a lock's ring, oldest first.
+    fn places(&self, key: &Key) -> impl DoubleEndedIterator<Item = Place> + Clone + use<'_> {
+        let ring = self.rings.get(key).map_or(&[][..], Vec::as_slice);
+        let oldest = (0..ring.len()).min_by_key(|at| self.ends[ring[*at] as usize].revision);
+        let (younger, older) = ring.split_at(oldest.unwrap_or(0));
+        older.iter().chain(younger).copied()
     }
 
     /// The ended grants of a lock, oldest first.
-    pub(crate) fn of(&self, key: &Key) -> Vec<&EndedGrant> {
-        let at = self.find(key);
-        let places = self.ring(at.oldest).take(if at.count == 0 { 0 } else { limits::ENDS_PER_LOCK });
-        places.map(|place| &self.ends[place as usize]).collect()
+    pub(crate) fn of(&self, key: &Key) -> impl DoubleEndedIterator<Item = &EndedGrant> + Clone + use<'_> {
+        self.places(key).map(|place| &self.ends[place as usize])
     }
 
     /// Whether a lock must lose its history.
@@ -248,13 +251,13 @@ impl Trails {
     pub(crate) fn forget_oldest(&mut self) -> Key {
         loop {
             let Reverse((seen, ring)) = self.oldest.pop().expect("a history that is too long has entries");
-            let places: Vec<Place> = self.ring(self.rings[ring]).collect();
+            let places = &self.rings[ring];
             let last = places.iter().map(|place| self.ends[*place as usize].revision).max().unwrap_or(seen);
             if last != seen {
                 self.oldest.push(Reverse((last, ring)));
                 continue;
             }
-            let (key, _) = self.rings.remove(ring);
+            let (key, places) = self.rings.remove(ring);
             self.bytes -= ring_bytes(&key);
             for place in places {
                 let end = &mut self.ends[place as usize];

@@ -10,12 +10,12 @@ impl Machine {
         let mut room = AnswerBudget::default();
         let object = self.object_in(key, viewer, &mut room);
         let trails = &self.manager.trails;
-        let past = trails.of(key);
+        let past = trails.of(key).rev();
         // Unfetched and converted grants say nothing about the time for which a lock is needed.
-        let tells = |end: &&&EndedGrant| !matches!(end.reason, EndReason::Unfetched | EndReason::Converted);
-        let holds = past.iter().rev().filter(tells);
-        let holds = holds.map(|end| (end.mode, end.length())).collect();
-        let ends = past.iter().rev().take(limit).map(|end| trails.shown(end, key));
+        let tells = |end: &&EndedGrant| !matches!(end.reason, EndReason::Unfetched | EndReason::Converted);
+        let mut holds = Vec::with_capacity(past.size_hint().0);
+        holds.extend(past.clone().filter(tells).map(|end| (end.mode, end.length())));
+        let ends = past.take(limit).map(|end| trails.shown(end, key));
         let ends = ends.take_while(|end| room.take(end.size())).collect();
         Answer::Trail(Box::new(Trail { object, holds, ends }))
     }

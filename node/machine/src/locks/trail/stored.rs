@@ -40,7 +40,7 @@ pub(crate) struct Length<Text> {
 impl Trails {
     /// All histories in the order of names, each oldest first.
     fn by_name(&self) -> Vec<(&Key, Vec<&EndedGrant>)> {
-        self.rings.sorted().iter().map(|(key, _)| (*key, self.of(key))).collect()
+        self.rings.sorted().iter().map(|(key, _)| (*key, self.of(key).collect())).collect()
     }
 
     /// The lengths of all ended grants, in the same order.
