@@ -31,7 +31,7 @@ use wardlock_router::{
     link::{
         Transport,
         quic::{BindError, Endpoint, LinkConfig},
-        unix,
+        unix, wakeups,
     },
     open_files::Beside,
     redis,
@@ -141,6 +141,7 @@ impl Node {
     pub async fn start(settings: Settings) -> Result<Node, StartError> {
         let exporter = metrics::install();
         metrics::start_at_zero();
+        wakeups::batch_this_thread();
         let (dir, log, writer, snapshots, space) = open_disk(&settings)?;
         let inventory = Inventory::load(&snapshots).map_err(HostError::from)?;
         let is_empty = log.groups().is_empty() && inventory.is_none();

@@ -7,6 +7,7 @@ use std::{io, num::NonZero, thread};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use wardlock_router::link::wakeups;
 
 /// The maximum of the settings `threads` and `http_threads`.
 pub const MAX: usize = 64;
@@ -63,8 +64,12 @@ impl Workers {
             // Shards open no sockets, so a worker needs no I/O driver and no file descriptors.
             let runtime = Builder::new_current_thread().enable_time().build()?;
             workers.handles.push(runtime.handle().clone());
-            let stopped = stop.clone().cancelled_owned();
-            thread::Builder::new().name(format!("shards-{number}")).spawn(move || runtime.block_on(stopped))?;
+            let stop = stop.clone();
+            let run = async move {
+                wakeups::batch_this_thread();
+                stop.cancelled().await;
+            };
+            thread::Builder::new().name(format!("shards-{number}")).spawn(move || runtime.block_on(run))?;
         }
         Ok(workers)
     }

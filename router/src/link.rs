@@ -4,5 +4,5 @@ pub mod unix;
 
 pub use wardlock_link::{
     Audience, CallError, CallHandler, CallResult, ClientPeer, Peer, PendingReply, Rejection, Replier, ReplySink,
-    Transport, memory, pending, quic,
+    Transport, memory, pending, quic, wakeups,
 };

@@ -9,6 +9,7 @@ use std::{
 
 use tokio::sync::watch;
 use wardlock_placement::{Disk, GroupId, PLACEMENT, Replica, ReplicaId, ShardMap};
+use wardlock_router::link::wakeups::batched;
 
 use self::keeper::Keeper;
 use super::{
@@ -196,7 +197,7 @@ impl Replicas {
         };
         let handle = worker.handle();
         let running = async move {
-            runner.run().await;
+            batched(runner.run()).await;
             drop(worker);
         };
         self.cx.tasks.spawn_on(running, &handle);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tokio::{net::TcpListener, sync::oneshot};
 use tokio_util::sync::CancellationToken;
-use wardlock_router::http::ServeError;
+use wardlock_router::{http::ServeError, link::wakeups};
 
 use super::StartError;
 use crate::threads::gateway_runtime;
@@ -37,7 +37,10 @@ impl ListenerThread {
         let stopped = stop.clone();
         let (end, ended) = oneshot::channel();
         let run = move || {
-            let served = runtime.block_on(async { serve(TcpListener::from_std(listener)?, stopped).await });
+            let served = runtime.block_on(async {
+                wakeups::batch_this_thread();
+                serve(TcpListener::from_std(listener)?, stopped).await
+            });
             if let Err(error) = served {
                 tracing::error!("{protocol} at {address} ended: {error}");
             }

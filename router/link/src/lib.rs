@@ -25,6 +25,8 @@ pub mod quic;
 pub mod random;
 pub mod tls;
 mod transport;
+#[doc(hidden)]
+pub mod wakeups;
 
 pub use log_throttle::LogThrottle;
 pub use transport::*;

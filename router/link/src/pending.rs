@@ -20,7 +20,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Poll, Waker},
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -29,7 +29,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{CallError, CallResult};
+use crate::{CallError, CallResult, wakeups::TaskWaker};
 
 /// The most waiting calls of one connection.
 const CALLS: usize = 1 << SLOT_BITS;
@@ -68,7 +68,7 @@ enum SlotState {
     #[default]
     Free,
     Waiting {
-        waker: Option<Waker>,
+        waker: Option<TaskWaker>,
         until: Option<Instant>,
     },
     /// The deadline has passed, and the caller has not polled since.
@@ -132,7 +132,7 @@ impl Pending {
         let before = mem::replace(&mut slot.state, SlotState::Answered(answered));
         drop(table);
         if let SlotState::Waiting { waker: Some(waker), .. } = before {
-            waker.wake();
+            waker.send();
         }
     }
 
@@ -157,7 +157,7 @@ impl Pending {
         table.next = None;
         drop(table);
         self.earlier.notify_one();
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(TaskWaker::send);
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -182,7 +182,7 @@ impl Pending {
         };
         let replaced = match waker {
             Some(waker) if waker.will_wake(context.waker()) => None,
-            waker => waker.replace(context.waker().clone()),
+            waker => waker.replace(TaskWaker::new(context.waker())),
         };
         *until = deadline;
         let earlier = deadline.is_some_and(|deadline| table.next.is_none_or(|next| deadline < next));
@@ -221,7 +221,7 @@ impl Pending {
         table.next = next;
         table.watched = next.is_some();
         drop(table);
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(TaskWaker::send);
         next
     }
 }
@@ -263,9 +263,9 @@ impl Drop for DeadlineTask {
             SlotState::Waiting { waker, until: Some(_) } => waker.take(),
             _ => None,
         });
-        let wakers: Vec<Waker> = waiting.collect();
+        let wakers: Vec<TaskWaker> = waiting.collect();
         drop(table);
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(TaskWaker::send);
     }
 }
 

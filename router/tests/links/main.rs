@@ -11,3 +11,4 @@ mod hostile;
 mod memory;
 mod quic;
 mod renewal;
+mod wakeups;

@@ -1,4 +1,4 @@
-use std::future::poll_fn;
+use std::{future::poll_fn, task::Waker};
 
 use super::*;
 

@@ -27,7 +27,9 @@ use super::{
     renewal::Certificates,
     settings,
 };
-use crate::{CallError, CallHandler, Peer, PendingReply, Replier, address_shares::Place, pending::Pending};
+use crate::{
+    CallError, CallHandler, Peer, PendingReply, Replier, address_shares::Place, pending::Pending, wakeups::batched,
+};
 
 /// The least free space in the buffer for each read.
 const READ_BYTES: usize = 32 << 10;
@@ -108,7 +110,8 @@ impl Connection {
         });
         shared.table.insert(shared, &connection);
         for (outgoing, stream) in writers {
-            shared.writers.spawn_on(lane::write(outgoing, stream, connection.timeout.clone()), &shared.runtime);
+            let writer = batched(lane::write(outgoing, stream, connection.timeout.clone()));
+            shared.writers.spawn_on(writer, &shared.runtime);
         }
         let running = run(shared.clone(), connection.clone(), handshake.receiving, handshake.buffer);
         shared.runtime.spawn(running);
