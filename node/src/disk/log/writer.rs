@@ -18,6 +18,7 @@ use std::{
 use redb::{Database, Durability};
 use tokio::time::Instant;
 use wardlock_placement::GroupId;
+use wardlock_router::link::wakeups::batched;
 
 use super::{
     Counters, Options,
@@ -107,7 +108,7 @@ impl LogWriter {
     /// Runs the writer on a thread of its own. It ends when the log is closed.
     pub fn spawn_thread(self) -> io::Result<thread::JoinHandle<()>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        thread::Builder::new().name("wardlock-log".into()).spawn(move || runtime.block_on(self.run()))
+        thread::Builder::new().name("wardlock-log".into()).spawn(move || runtime.block_on(batched(self.run())))
     }
 
     /// Writes until the log is closed or the disk fails.
