@@ -197,7 +197,8 @@ impl<B: Backend> Api<B> {
             call.key_space = Box::pin(self.introduction(call.left())).await?.key_space;
         }
         let permits @ 1.. = route.value_permits() else { return Ok(None) };
-        match tokio::time::timeout(call.left_to_begin(), self.shared.values.acquire_many(permits)).await {
+        // The box keeps the timer out of the futures of all other calls.
+        match Box::pin(tokio::time::timeout(call.left_to_begin(), self.shared.values.acquire_many(permits))).await {
             Ok(Ok(permit)) => Ok(Some(permit)),
             _ => Err(overloaded()),
         }

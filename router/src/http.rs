@@ -170,7 +170,7 @@ async fn run<B: Backend>(
     let _permit = match admitted.await {
         Ok(permit) => permit,
         Err(problem) => {
-            body::discard(&head.headers, body).await;
+            Box::pin(body::discard(&head.headers, body)).await;
             return Err(problem);
         }
     };

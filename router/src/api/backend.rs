@@ -229,8 +229,9 @@ fn unsupported(field: &str) -> Error {
 impl Backend for Client {
     type Watch = Watch;
 
-    async fn write(&self, command: Command, timeout: Duration) -> Result<Outcome, Error> {
-        self.raw().write(command, timeout).await
+    // The frequent calls are not `async fn`s, whose futures would store the request twice.
+    fn write(&self, command: Command, timeout: Duration) -> impl Future<Output = Result<Outcome, Error>> + Send {
+        self.raw().write(command, timeout)
     }
 
     fn cancel_acquire(&self, acquire: Acquire) {
@@ -265,8 +266,8 @@ impl Backend for Client {
         self.raw().transact(txn, request, timeout).await
     }
 
-    async fn read(&self, query: Query, timeout: Duration) -> Result<Answer, Error> {
-        self.raw().read(query, timeout).await
+    fn read(&self, query: Query, timeout: Duration) -> impl Future<Output = Result<Answer, Error>> + Send {
+        self.raw().read(query, timeout)
     }
 
     async fn read_stale(
@@ -294,8 +295,12 @@ impl Backend for Client {
         self.raw().session_view(session, timeout).await
     }
 
-    async fn keep_alive(&self, session: SessionId, timeout: Duration) -> Result<KeptAlive, Error> {
-        self.raw().keep_alive(session, timeout).await
+    fn keep_alive(
+        &self,
+        session: SessionId,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<KeptAlive, Error>> + Send {
+        self.raw().keep_alive(session, timeout)
     }
 
     async fn watch(

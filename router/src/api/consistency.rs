@@ -87,7 +87,8 @@ impl<B: Backend> Api<B> {
     ) -> Result<(Answer, Age), Problem> {
         match consistency {
             Consistency::Stale { max_age } => {
-                let (answer, age) = self.backend().read_stale(query, max_age, timeout).await?;
+                // The box keeps the future of a linearizable read small.
+                let (answer, age) = Box::pin(self.backend().read_stale(query, max_age, timeout)).await?;
                 Ok((answer, age.map_or(Age::Unknown, Age::AtMost)))
             }
             Consistency::Linearizable => Ok((self.backend().read(query, timeout).await?, Age::Current)),

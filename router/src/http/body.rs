@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::BodyExt;
 use hyper::body::Body;
@@ -21,7 +22,7 @@ pub(crate) async fn read<R: Body<Data = Bytes>>(body: R, limit: usize) -> Result
     if body.size_hint().lower() > limit as u64 {
         return Err(Problem::too_large("body", limit));
     }
-    let collect = async {
+    let mut collect = std::pin::pin!(async {
         let mut body = std::pin::pin!(body);
         let mut first = Bytes::new();
         let mut all = BytesMut::new();
@@ -41,8 +42,12 @@ pub(crate) async fn read<R: Body<Data = Bytes>>(body: R, limit: usize) -> Result
             }
         }
         Ok(if all.is_empty() { first } else { all.freeze() })
-    };
-    tokio::time::timeout(BODY_TIMEOUT, collect).await.unwrap_or_else(|_| {
+    });
+    // Nearly every body arrives with its head, and needs no timer.
+    if let Some(read) = collect.as_mut().now_or_never() {
+        return read;
+    }
+    Box::pin(tokio::time::timeout(BODY_TIMEOUT, collect)).await.unwrap_or_else(|_| {
         let detail = "the body took more than 10 s to arrive";
         Err(Code::RequestTimeout.because(detail))
     })

@@ -27,7 +27,7 @@ use std::{fmt, str::FromStr, sync::Arc, time::Duration};
 
 use axum_core::response::Response;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either};
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, header, request::Parts};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Body;
@@ -163,17 +163,19 @@ impl RequestHandler for Arc<ConsoleHandler> {
     const LIMIT: &str = ApiHandler::LIMIT;
     const UNREAD: Duration = ApiHandler::UNREAD;
 
-    async fn answer(
+    fn answer(
         &self,
         visitor: &Visitor,
         request: Request<impl Body<Data = Bytes, Error: Send> + Send>,
-    ) -> Response {
+    ) -> impl Future<Output = Response> + Send {
         if !self.console.takes(&request) {
-            return self.api.answer(visitor, request).await;
+            return Either::Left(self.api.answer(visitor, request));
         }
         // The box keeps the future of the API's requests small.
-        let answered = Box::pin(self.answer_page(visitor, request)).await;
-        answered.unwrap_or_else(|problem| close_for_stranger(visitor, self.gateway.refuse(problem)))
+        Either::Right(Box::pin(async move {
+            let answered = self.answer_page(visitor, request).await;
+            answered.unwrap_or_else(|problem| close_for_stranger(visitor, self.gateway.refuse(problem)))
+        }))
     }
 
     async fn upgraded(&self, accepted: Accepted, stream: impl AsyncRead + AsyncWrite + Unpin + Send, early: Bytes) {

@@ -28,7 +28,7 @@ use std::{
 
 use axum_core::response::Response;
 use bytes::Bytes;
-use futures_util::future::OptionFuture;
+use futures_util::future::{Either, OptionFuture};
 use http::{
     HeaderValue, Request, Version,
     header::{CONNECTION, HOST, UPGRADE},
@@ -226,17 +226,18 @@ impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
     const LIMIT: &str = "http_connections";
     const UNREAD: Duration = Duration::from_secs(60);
 
-    async fn answer(
+    // This is not an `async fn`, whose future would store the request a second time.
+    fn answer(
         &self,
         visitor: &Visitor,
         mut request: Request<impl Body<Data = Bytes, Error: Send> + Send>,
-    ) -> Response {
+    ) -> impl Future<Output = Response> + Send {
         if request.headers().contains_key(UPGRADE) {
             request.extensions_mut().insert(Upgradable);
         }
         match check_host(&request) {
-            Ok(()) => self.gateway.handle_for(&self.sites, visitor, request).await,
-            Err(problem) => self.gateway.refuse(problem),
+            Ok(()) => Either::Left(self.gateway.handle_for(&self.sites, visitor, request)),
+            Err(problem) => Either::Right(std::future::ready(self.gateway.refuse(problem))),
         }
     }
 

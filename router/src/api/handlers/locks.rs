@@ -117,7 +117,8 @@ impl<B: Backend> Api<B> {
         let key = Key::lock(name);
         let acquire = Acquire { session, request, key, mode, lease, wait, priority, lock_delay, metadata, value: None };
         if cancels {
-            return self.cancel_acquire(acquire, call.timeout).await;
+            // The box keeps the future of every other acquire small.
+            return Box::pin(self.cancel_acquire(acquire, call.timeout)).await;
         }
         match self.write_acquire(acquire, call).await? {
             Outcome::Granted(grant) => Reply::ok(&Granted::from(&grant)),
@@ -193,13 +194,17 @@ impl<B: Backend> Api<B> {
 
     /// Cancels the acquire if its client disconnects or gets `outcome-unknown`. With a `seq` or an `Idempotency-Key` it
     /// stays queued, because a retry may fetch the result from any gateway.
-    pub(crate) async fn write_acquire(&self, acquire: Acquire, call: &Call<'_>) -> Result<Outcome, Problem> {
+    pub(crate) fn write_acquire(
+        &self,
+        acquire: Acquire,
+        call: &Call<'_>,
+    ) -> impl Future<Output = Result<Outcome, Problem>> + use<'_, B> {
         let timeout = call.timeout + Duration::from_millis(acquire.wait.0);
         let cancel = (!call.may_be_retried()).then(|| {
             let acquire = acquire.clone();
             move || self.backend().cancel_acquire(acquire)
         });
-        self.write_or_cancel(Command::Acquire(acquire), timeout, cancel).await
+        self.write_or_cancel(Command::Acquire(acquire), timeout, cancel)
     }
 
     /// Takes an acquire out of the queue, or releases its grant. If it has not arrived yet, it will never be granted.
