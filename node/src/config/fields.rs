@@ -11,6 +11,9 @@ use wardlock_router::http::{console::ConsoleMode, server::CONNECTIONS};
 
 use super::{duration, peers::Peers};
 
+/// The default number of shards of a new cluster. It divides evenly among two, three or six nodes.
+const SHARDS: u32 = 6;
+
 /// The settings of a node, all of them optional. The field `data_dir` has the same name in the file and in messages.
 /// The flag is `--data-dir`, and the variable `WARDLOCK_DATA_DIR`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -98,9 +101,8 @@ pub struct Fields {
     pub peers: Option<Peers>,
 
     /// Number of shards. It is fixed at bootstrap, and must be the same on each node. Shards cannot be split, so leave
-    /// some for the nodes that you plan to add. Each shard has its own log, which costs CPU: on machines with two
-    /// cores, 16 shards serve 15 to 35 % fewer operations per second than 3, and their slowest writes take three times
-    /// as long. For a cluster that stays small, use one shard per node. [default: 16]
+    /// some for the nodes and threads that you plan to add. Each shard has its own log, which costs CPU time: on small
+    /// machines, many shards are slower than one per node. [default: 6]
     #[arg(long, env = "WARDLOCK_SHARDS", value_name = "COUNT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
@@ -254,7 +256,7 @@ impl Fields {
             listen_quic: Some(SocketAddr::from(([127, 0, 0, 1], 7401))),
             http_connections: Some(CONNECTIONS),
             console: Some(ConsoleMode::default()),
-            shards: Some(16),
+            shards: Some(SHARDS),
             replace_after_s: Some(wardlock_placement::REPLACE_AFTER.as_secs()),
             heartbeat_ms: Some(150),
             election_min_ms: Some(170),

@@ -115,3 +115,19 @@ fn a_lost_majority_is_recovered_with_higher_tokens_and_the_gaps_are_named() {
     fleet.kill(1);
     assert!(fleet.token(2, "lost-0") > tokens[0], "the old session has ended");
 }
+
+#[test]
+fn the_default_number_of_shards_applies_only_to_a_new_cluster() {
+    let mut fleet = Fleet::unstarted();
+    fleet.start(1, "--bootstrap --data-dir old");
+    fleet.settle(1, 1);
+    fleet.kill(1);
+    let at = fleet.address(1);
+    for (dir, shards) in [("old", 4), ("new", 6)] {
+        let listen = format!("--listen-quic {at} --listen-http {at}");
+        fleet.spawn(1, &format!("node --node 1 --certs certs --bootstrap --data-dir {dir} {listen}"));
+        fleet.settle(1, 1);
+        assert_eq!(fleet.http(1, "GET", "/cluster", &Value::Null).number("shards"), shards, "{dir}");
+        fleet.kill(1);
+    }
+}
