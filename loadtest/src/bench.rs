@@ -49,7 +49,7 @@ use self::{
 };
 use crate::{
     bench::{run::RunArgs, workload::ResolvedWorkload},
-    drivers::{Failure, TIMEOUT, Target},
+    drivers::{Failure, Population, TIMEOUT, Target},
     proc,
     report::Report,
 };
@@ -98,6 +98,7 @@ struct ResourceUsage {
     counts: Option<Counts>,
     lateness: Option<Lateness>,
     server_cpu: Option<Duration>,
+    server_threads: Vec<proc::Thread>,
     server_memory: Option<u64>,
     own_cpu: Duration,
     violations: (u64, Vec<String>),
@@ -106,8 +107,8 @@ struct ResourceUsage {
 impl Bench {
     /// Connects, and opens the sessions. Needs a tokio runtime.
     pub(crate) async fn connect(options: &RunArgs) -> anyhow::Result<Bench> {
-        let sessions = ResolvedWorkload::of(options).sessions;
-        Bench::over(Target::connect(&options.target_args, sessions).await?, options).await
+        let ResolvedWorkload { clients, sessions, .. } = ResolvedWorkload::of(options);
+        Bench::over(Target::connect(&options.target_args, Population { clients, sessions }).await?, options).await
     }
 
     /// Opens the sessions of a target that has space for them.
@@ -185,6 +186,7 @@ impl Bench {
             progress::wait(&self.load, "warming up", from).await;
         }
         let pids = self.server_pids();
+        let threads = proc::Threads::of(&pids);
         let before = (Instant::now(), proc::cpu(&pids), proc::own_cpu());
         tokio::select! {
             () = progress::wait(&self.load, "measuring", end) => {}
@@ -198,6 +200,7 @@ impl Bench {
         let seconds = before.0.elapsed().as_secs_f64();
         let server_cpu = proc::cpu(&pids).zip(before.1).and_then(|(after, before)| after.checked_sub(before));
         let own_cpu = proc::own_cpu().saturating_sub(before.2);
+        let server_threads = proc::Threads::of(&pids).since(&threads);
         let server_memory = proc::memory(&pids);
         self.load.set_ending(true);
         let (counts, lateness) = match pacing {
@@ -220,7 +223,8 @@ impl Bench {
             let examples = state.safety.examples().iter().skip(before_run.1).cloned().collect();
             (state.safety.violations() - before_run.0, examples)
         };
-        let usage = ResourceUsage { seconds, counts, lateness, server_cpu, server_memory, own_cpu, violations };
+        let usage =
+            ResourceUsage { seconds, counts, lateness, server_cpu, server_threads, server_memory, own_cpu, violations };
         Ok(summary::report(&self.load.target, &self.options, &workload, &self.shards, recorder, usage))
     }
 

@@ -9,6 +9,7 @@
 //! 3. A lock that a failed [`Target::acquire`] may have got is released in the background if the target allows it, and
 //!    otherwise ends with its session.
 
+mod connections;
 #[cfg(feature = "peers")]
 mod etcd;
 #[cfg(test)]
@@ -24,13 +25,19 @@ mod slots;
 #[cfg(feature = "peers")]
 mod zookeeper;
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, str::FromStr, time::Duration};
 
 use clap::Args;
+use serde::{Deserialize, Serialize};
+use wardlock_router::open_files;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The prefix of all lock names.
 pub(crate) const PREFIX: &str = "load/";
+/// The largest number that `--connections` takes.
+const MAX_CONNECTIONS: u32 = 10_000;
+/// The files that the generator needs beside its connections.
+const OWN_FILES: usize = 100;
 
 /// The options of an acquire.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -87,7 +94,8 @@ impl std::fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 /// The protocol for Wardlock.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Protocol {
     /// Native QUIC, directly to the nodes.
     #[default]
@@ -98,21 +106,63 @@ pub(crate) enum Protocol {
     Socket,
 }
 
+/// The value of `--connections`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConnectionCount {
+    /// The clients share this many.
+    Shared(u32),
+    /// Each client has its own.
+    PerClient,
+}
+
+impl ConnectionCount {
+    /// The number of connections for so many clients.
+    pub(crate) fn of(self, clients: u32) -> u32 {
+        match self {
+            ConnectionCount::Shared(count) => count,
+            ConnectionCount::PerClient => clients,
+        }
+    }
+}
+
+impl FromStr for ConnectionCount {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ConnectionCount, String> {
+        match text.parse() {
+            Ok(count @ 1..=MAX_CONNECTIONS) => Ok(ConnectionCount::Shared(count)),
+            _ if text == "per-client" => Ok(ConnectionCount::PerClient),
+            _ => Err(format!("must be a number from 1 to {MAX_CONNECTIONS}, or per-client")),
+        }
+    }
+}
+
+/// The numbers of clients and of sessions that a target serves.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Population {
+    pub(crate) clients: u32,
+    pub(crate) sessions: u32,
+}
+
 /// The options of the target.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TargetArgs {
     /// Address of the cluster: `http://HOST:PORT` of a gateway, or QUIC addresses of nodes, `HOST:PORT,HOST:PORT`.
     ///
-    /// A gateway provides the shard map and the nodes' QUIC addresses. With the feature `peers`, `etcd://`,
+    /// A gateway provides the shard map and the nodes' QUIC addresses. With several gateways, separated by commas, the
+    /// connections of --protocol http and socket are spread over all of them. With the feature `peers`, `etcd://`,
     /// `zookeeper://` and `redis://` addresses also work.
     #[arg(long, env = "WARDLOCK_SERVER", value_name = "ADDRESS", default_value = "http://127.0.0.1:7400")]
     pub(crate) target: String,
     /// Protocol.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) protocol: Protocol,
-    /// Number of connections: to every node over QUIC, otherwise in total. [default: 256 over HTTP, otherwise 1]
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    pub(crate) connections: Option<u32>,
+    /// Number of connections that the clients share, or `per-client`. [default: 256 over HTTP, otherwise 1]
+    ///
+    /// A number counts the connections to every node over QUIC and to every member of etcd and ZooKeeper, otherwise all
+    /// of them. With `per-client` each client has its own connection, and Redis gets no pipelining.
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) connections: Option<ConnectionCount>,
     /// Directory with `ca.pem`, `client.pem` and `client.key`. A gateway on this machine may provide it.
     #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR")]
     pub(crate) certs: Option<PathBuf>,
@@ -120,6 +170,22 @@ pub(crate) struct TargetArgs {
     /// ports]
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pub(crate) server_pid: Vec<u32>,
+}
+
+impl TargetArgs {
+    /// The number of connections for so many clients, or `default`.
+    pub(crate) fn connections_or(&self, clients: u32, default: u32) -> u32 {
+        self.connections.map_or(default, |count| count.of(clients))
+    }
+
+    /// The address from which a client of the library learns the cluster: the nodes, or the first gateway.
+    pub(crate) fn seeds(&self) -> &str {
+        self.target
+            .split_once(',')
+            .map(|(first, _)| first)
+            .filter(|first| first.contains("://"))
+            .unwrap_or(&self.target)
+    }
 }
 
 /// The description of a target.
@@ -197,15 +263,17 @@ macro_rules! each_waits {
 }
 
 impl Target {
-    /// Connects, with space for `sessions` sessions. Needs a tokio runtime.
-    pub(crate) async fn connect(args: &TargetArgs, sessions: u32) -> anyhow::Result<Target> {
+    /// Connects. Needs a tokio runtime.
+    pub(crate) async fn connect(args: &TargetArgs, population: Population) -> anyhow::Result<Target> {
+        open_files::raise();
+        check_open_files(args.connections_or(population.clients, 1), open_files::limit())?;
         match args.target.split_once("://").map(|(scheme, _)| scheme) {
             #[cfg(feature = "peers")]
-            Some("etcd") => Ok(Target::Etcd(etcd::Etcd::connect(args, sessions).await?)),
+            Some("etcd") => Ok(Target::Etcd(etcd::Etcd::connect(args, population).await?)),
             #[cfg(feature = "peers")]
-            Some("zookeeper") => Ok(Target::Zookeeper(zookeeper::Zookeeper::connect(args, sessions).await?)),
+            Some("zookeeper") => Ok(Target::Zookeeper(zookeeper::Zookeeper::connect(args, population).await?)),
             #[cfg(feature = "peers")]
-            Some("redis") => Ok(Target::Redis(redis::Redis::connect(args, sessions).await?)),
+            Some("redis") => Ok(Target::Redis(redis::Redis::connect(args, population).await?)),
             #[cfg(not(feature = "peers"))]
             Some(peer @ ("etcd" | "zookeeper" | "redis")) => {
                 anyhow::bail!(
@@ -213,8 +281,8 @@ impl Target {
                 )
             }
             _ => Ok(match args.protocol {
-                Protocol::Quic => Target::Quic(quic::Quic::connect(args, sessions).await?),
-                Protocol::Http | Protocol::Socket => Target::Http(http::Http::connect(args, sessions).await?),
+                Protocol::Quic => Target::Quic(quic::Quic::connect(args, population).await?),
+                Protocol::Http | Protocol::Socket => Target::Http(http::Http::connect(args, population).await?),
             }),
         }
     }
@@ -248,9 +316,9 @@ impl Target {
         each_waits!(self, target => target.release(session, name, grant))
     }
 
-    /// Returns the token of a lock's holder, if there is one.
-    pub(crate) async fn read(&self, name: u64) -> Result<Option<u64>, Failure> {
-        each_waits!(self, target => target.read(name))
+    /// Returns the token of a lock's holder, if there is one. The session only chooses the connection.
+    pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
+        each_waits!(self, target => target.read(session, name))
     }
 
     /// Returns the shard of a name and its probable leader, if the target knows them.
@@ -273,5 +341,46 @@ impl Target {
     /// Describes the target.
     pub(crate) fn about(&self) -> TargetInfo {
         each!(self, target => target.about())
+    }
+}
+
+/// Checks that so many connections fit under the limit of open files.
+fn check_open_files(connections: u32, limit: usize) -> anyhow::Result<()> {
+    let needed = connections as usize + OWN_FILES;
+    anyhow::ensure!(
+        needed <= limit,
+        "{connections} connections need {needed} open files, but the hard limit is {limit}: raise it (`ulimit -Hn`, as \
+         root), or use fewer connections"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bench::run::tests::options;
+
+    #[test]
+    fn connections_are_a_number_or_one_for_each_client() {
+        let count = |arguments: &[&str]| options(arguments).target_args.connections_or(500, 2);
+        assert_eq!((count(&[]), count(&["--connections", "7"]), count(&["--connections", "per-client"])), (2, 7, 500));
+        for wrong in ["0", "10001", "each", ""] {
+            assert!(wrong.parse::<ConnectionCount>().is_err_and(|why| why.contains("per-client")), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_library_gets_all_nodes_or_the_first_gateway() {
+        for (target, seeds) in [("a:1,b:2", "a:1,b:2"), ("http://a:1", "http://a:1"), ("http://a:1,b:2", "http://a:1")]
+        {
+            assert_eq!(options(&["--target", target]).target_args.seeds(), seeds);
+        }
+    }
+
+    #[test]
+    fn too_low_a_limit_of_open_files_is_explained() {
+        assert!(check_open_files(10_000, 20_000).is_ok());
+        let error = check_open_files(10_000, 4_096).unwrap_err().to_string();
+        assert!(error.contains("the hard limit is 4096") && error.contains("ulimit -Hn"), "{error}");
     }
 }

@@ -3,7 +3,12 @@
 //! A figure may be unknown, for example for another user's process. Then it is `None` or empty, and the results that
 //! need it are left out.
 
-use std::{collections::BTreeSet, fs, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+    time::Duration,
+};
 
 use serde::Serialize;
 
@@ -63,10 +68,48 @@ fn owns(pid: u32, inodes: &BTreeSet<u64>) -> bool {
 
 /// Returns the total CPU time of these processes, or `None` if one cannot be read or there are none.
 pub(crate) fn cpu(pids: &[u32]) -> Option<Duration> {
-    let tick = Duration::from_secs(1) / u32::try_from(rustix::param::clock_ticks_per_second()).ok()?;
     let ticks = pids.iter().map(|pid| cpu_ticks(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?));
-    let ticks = ticks.sum::<Option<u64>>().filter(|_| !pids.is_empty())?;
+    of_ticks(ticks.sum::<Option<u64>>().filter(|_| !pids.is_empty())?)
+}
+
+fn of_ticks(ticks: u64) -> Option<Duration> {
+    let tick = Duration::from_secs(1) / u32::try_from(rustix::param::clock_ticks_per_second()).ok()?;
     Some(tick.saturating_mul(u32::try_from(ticks).ok()?))
+}
+
+/// A thread, and its CPU time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Thread {
+    pub(crate) process: u32,
+    pub(crate) name: String,
+    pub(crate) cpu: Duration,
+}
+
+/// The threads of some processes at one moment, by their ids.
+#[derive(Debug)]
+pub(crate) struct Threads(BTreeMap<u32, Thread>);
+
+impl Threads {
+    pub(crate) fn of(pids: &[u32]) -> Threads {
+        let read = |process: u32, task: fs::DirEntry| {
+            let stat = fs::read_to_string(task.path().join("stat")).ok()?;
+            let (id, name) = stat.rsplit_once(')')?.0.split_once(" (")?;
+            Some((id.parse().ok()?, Thread { process, name: name.to_owned(), cpu: of_ticks(cpu_ticks(&stat)?)? }))
+        };
+        let tasks = |pid: u32| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        Threads(pids.iter().flat_map(|&pid| tasks(pid).filter_map(move |task| read(pid, task))).collect())
+    }
+
+    /// Returns the threads that have worked since an earlier moment, with the time since then, the busiest first.
+    pub(crate) fn since(self, before: &Threads) -> Vec<Thread> {
+        let since = |(id, thread): (u32, Thread)| {
+            let earlier = before.0.get(&id).map_or(Duration::ZERO, |earlier| earlier.cpu);
+            Thread { cpu: thread.cpu.saturating_sub(earlier), ..thread }
+        };
+        let mut threads: Vec<Thread> = self.0.into_iter().map(since).filter(|thread| !thread.cpu.is_zero()).collect();
+        threads.sort_by_key(|thread| std::cmp::Reverse(thread.cpu));
+        threads
+    }
 }
 
 /// Returns the user and system time of a `stat` file, in ticks. The name of the command may contain anything, but ends
@@ -188,6 +231,18 @@ mod tests {
         assert_eq!((cpu(&[]), memory(&[])), (None, None));
         assert_eq!(cpu(&[own, u32::MAX]), None, "a partial sum is unknown");
         assert!(env().cores > 0);
+    }
+
+    #[test]
+    fn threads_are_ranked_by_their_time_between_two_moments() {
+        let thread =
+            |name: &str, seconds| Thread { process: 1, name: name.to_owned(), cpu: Duration::from_secs(seconds) };
+        let before = Threads([(1, thread("old", 50)), (2, thread("idle", 9)), (3, thread("gone", 1))].into());
+        let after = Threads([(1, thread("old", 51)), (2, thread("idle", 9)), (4, thread("new", 2))].into());
+        assert_eq!(after.since(&before), [thread("new", 2), thread("old", 1)]);
+        let names = || Threads::of(&[std::process::id()]).0.into_values().map(|thread| thread.name).collect::<Vec<_>>();
+        let named = std::thread::Builder::new().name("a (b) c".to_owned()).spawn(names).expect("a thread");
+        assert!(named.join().expect("it ends").contains(&"a (b) c".to_owned()));
     }
 
     #[test]

@@ -48,6 +48,9 @@ pub(crate) struct Report {
     pub(crate) server_cpu_us_per_op: Option<f64>,
     /// The CPU usage of all server processes, in cores.
     pub(crate) server_cpu_cores: Option<f64>,
+    /// The servers' threads that have worked, the busiest first.
+    #[serde(default)]
+    pub(crate) server_threads: Vec<ThreadCpu>,
     /// The CPU time of the generator per operation, in microseconds.
     pub(crate) generator_cpu_us_per_op: Option<f64>,
     /// The largest resident memory of a server process, in bytes.
@@ -183,6 +186,15 @@ pub(crate) struct Figures {
     pub(crate) p999: Option<f64>,
     pub(crate) p9999: Option<f64>,
     pub(crate) max: Option<f64>,
+}
+
+/// The work of a server's thread.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ThreadCpu {
+    pub(crate) process: u32,
+    pub(crate) name: String,
+    /// The thread's CPU time divided by all operations, also those that other threads have served, in microseconds.
+    pub(crate) cpu_us_per_op: f64,
 }
 
 /// The figures of the generator.

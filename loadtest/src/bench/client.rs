@@ -71,7 +71,7 @@ impl LoadContext {
         let times = || Times { due, sent, done: Instant::now() };
         let operation = self.state().choose(client, due, sent);
         let (name, failure) = match operation {
-            NextOp::Read { name, before } => match self.target.read(name).await {
+            NextOp::Read { session, name, before } => match self.target.read(session, name).await {
                 Ok(token) => {
                     let times = times();
                     self.state().read(name, before, token, times);

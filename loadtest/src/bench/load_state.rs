@@ -52,7 +52,7 @@ impl Client {
 /// The next operation to send.
 #[derive(Debug)]
 pub(crate) enum NextOp {
-    Read { name: u64, before: Option<Holder> },
+    Read { session: u32, name: u64, before: Option<Holder> },
     Acquire { session: u32, name: u64, options: AcquireOptions, asked: PendingAcquire },
     Release { lock: HeldLock, holder: Option<Holder>, own: bool },
     KeepAlive { session: u32 },
@@ -116,7 +116,7 @@ impl LoadState {
         if self.reads > 0.0 && client.rng.percent(self.reads) {
             let name = self.names.draw(&mut client.rng);
             let before = if self.check_reads { self.safety.reading(name, self.at(now)) } else { None };
-            return NextOp::Read { name, before };
+            return NextOp::Read { session: client.session(self.workload.sessions), name, before };
         }
         if let Some(lock) = client.own.take().and_then(|own| self.holds.take(own)) {
             return self.releasing(lock, true, now);

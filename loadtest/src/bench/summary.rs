@@ -14,7 +14,7 @@ use crate::{
     },
     drivers::Target,
     proc,
-    report::{Buckets, Env, Figures, Generator, Latencies, Report, SCHEMA, Shard, Workload},
+    report::{Buckets, Env, Figures, Generator, Latencies, Report, SCHEMA, Shard, ThreadCpu, Workload},
 };
 
 /// The share of time from which the generator's one thread counts as fully busy.
@@ -41,6 +41,13 @@ pub(crate) fn report(
         (operations > 0).then(|| cpu.as_secs_f64() * 1e6 / share)
     };
     let cores = |cpu: std::time::Duration| cpu.as_secs_f64() / usage.seconds;
+    let thread = |thread: &proc::Thread| {
+        Some(ThreadCpu {
+            process: thread.process,
+            name: thread.name.clone(),
+            cpu_us_per_op: per_operation(thread.cpu)?,
+        })
+    };
     let (violations, examples) = usage.violations.clone();
     Report {
         schema: SCHEMA,
@@ -60,6 +67,7 @@ pub(crate) fn report(
         service_ms: service.as_ref().unwrap_or(&latency).figures(),
         server_cpu_us_per_op: usage.server_cpu.and_then(per_operation),
         server_cpu_cores: usage.server_cpu.map(cores),
+        server_threads: usage.server_threads.iter().filter_map(thread).collect(),
         generator_cpu_us_per_op: per_operation(usage.own_cpu),
         server_memory_bytes: usage.server_memory,
         generator: generator(&recorder, &usage, cores(usage.own_cpu)),

@@ -258,6 +258,7 @@ pub(crate) fn sample(throughput: f64, p99_ms: f64) -> crate::report::Report {
         service_ms: latencies,
         server_cpu_us_per_op: None,
         server_cpu_cores: None,
+        server_threads: Vec::new(),
         generator_cpu_us_per_op: None,
         server_memory_bytes: None,
         generator: Generator::default(),

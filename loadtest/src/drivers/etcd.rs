@@ -11,7 +11,7 @@
 //! | release | deletion of the key |
 //! | read | a linearizable range |
 //!
-//! Sessions and reads are spread over the connections to the members. The members forward most requests to their
+//! Sessions, with their reads, are spread over the connections to the members. The members forward most requests to their
 //! leader, as for any client that does not search for it. The assignment is fixed: while a member is down, its
 //! sessions and reads fail.
 //!
@@ -36,8 +36,8 @@ use self::{
     },
 };
 use super::{
-    AcquireOptions, Acquired, Failure, Grant, PREFIX, TargetArgs, TargetInfo,
-    slots::{Slots, addresses},
+    AcquireOptions, Acquired, ConnectionCount, Failure, Grant, PREFIX, Population, TargetArgs, TargetInfo,
+    slots::{Slots, addresses, per_member},
 };
 use crate::proc;
 
@@ -49,6 +49,9 @@ const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 
 /// The default number of connections to every member. Calls that share a connection also share packets.
 const CONNECTIONS: u32 = 1;
+/// The number of streams for the keep-alives of a shared connection. A member answers those of one stream in order, and
+/// asks the leader for each if it does not lead itself.
+const STREAMS: usize = 8;
 
 /// An etcd cluster under load.
 pub(crate) struct Etcd {
@@ -60,20 +63,24 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    pub(crate) async fn connect(args: &TargetArgs, sessions: u32) -> anyhow::Result<Self> {
+    pub(crate) async fn connect(
+        args: &TargetArgs,
+        Population { clients, sessions }: Population,
+    ) -> anyhow::Result<Self> {
         let addresses = addresses("etcd", &args.target)?;
-        let connections = args.connections.unwrap_or(CONNECTIONS);
+        let connections = per_member(args, clients, addresses.len(), CONNECTIONS);
+        let streams = if args.connections == Some(ConnectionCount::PerClient) { 1 } else { STREAMS };
         let mut links = Vec::new();
         for _ in 0..connections {
             for address in &addresses {
-                links.push(Link::connect(address).await?);
+                links.push(Link::connect(address, streams).await?);
             }
         }
         Ok(Self { links, addresses, connections, sessions: Slots::new(sessions), attempts: AtomicU64::new(0) })
     }
 
     pub(crate) async fn open(&self, session: u32, ttl: Duration) -> Result<(), Failure> {
-        let lease = grant(self.link(session.into()), ttl).await?;
+        let lease = grant(self.link(session), ttl).await?;
         self.sessions.set(session, lease).map(drop)
     }
 
@@ -81,19 +88,19 @@ impl Etcd {
         let id = self.sessions.set(session, 0)?;
         match id {
             0 => Ok(()),
-            id => revoke(self.link(session.into()), id).await.map(drop),
+            id => revoke(self.link(session), id).await.map(drop),
         }
     }
 
     pub(crate) async fn keep_alive(&self, session: u32) -> Result<bool, Failure> {
-        self.link(session.into()).keep_alive(self.sessions.of(session)?).await
+        self.link(session).keep_alive(self.sessions.of(session)?).await
     }
 
     pub(crate) async fn acquire(&self, session: u32, name: u64, options: AcquireOptions) -> Result<Acquired, Failure> {
         if options.shared {
             return Err(Failure::new("no shared mode"));
         }
-        let link = self.link(session.into());
+        let link = self.link(session);
         let of_session = self.sessions.of(session)?;
         let lease = match options.lease {
             None => of_session,
@@ -116,15 +123,15 @@ impl Etcd {
 
     pub(crate) async fn renew(&self, session: u32, name: u64, grant: Grant, _: Duration) -> Result<bool, Failure> {
         // The length of a lease is fixed. A renewal restarts it.
-        self.link(session.into()).keep_alive(Ticket::of(name, grant).lease).await
+        self.link(session).keep_alive(Ticket::of(name, grant).lease).await
     }
 
     pub(crate) async fn release(&self, session: u32, name: u64, grant: Grant) -> Result<bool, Failure> {
-        Ticket::of(name, grant).release(self.link(session.into()), self.sessions.of(session)?).await
+        Ticket::of(name, grant).release(self.link(session), self.sessions.of(session)?).await
     }
 
-    pub(crate) async fn read(&self, name: u64) -> Result<Option<u64>, Failure> {
-        let ranged: Ranged = self.link(name).call(RANGE, first_of(name)).await?;
+    pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
+        let ranged: Ranged = self.link(session).call(RANGE, first_of(name)).await?;
         Ok(ranged.kvs.first().map(|kv| token(kv.create_revision)))
     }
 
@@ -147,8 +154,8 @@ impl Etcd {
         }
     }
 
-    fn link(&self, number: u64) -> &Link {
-        &self.links[(number % self.links.len() as u64) as usize]
+    fn link(&self, session: u32) -> &Link {
+        &self.links[session as usize % self.links.len()]
     }
 }
 

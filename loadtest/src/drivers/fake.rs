@@ -130,7 +130,7 @@ impl Fake {
         Ok(held && self.bug != Bug::ForgetsLocks)
     }
 
-    pub(crate) async fn read(&self, name: u64) -> Result<Option<u64>, Failure> {
+    pub(crate) async fn read(&self, _session: u32, name: u64) -> Result<Option<u64>, Failure> {
         self.work().await;
         let state = self.state();
         let holder = state.held.range((name, 0)..=(name, u64::MAX)).next().map(|((_, token), _)| *token);

@@ -1,20 +1,21 @@
-//! Wardlock over HTTP and JSON, through a gateway: with a request for each call, like applications without a client
-//! library, or over WebSockets, like the clients for other languages.
+//! Wardlock over HTTP and JSON, through one or more gateways: with a request for each call, like applications without a
+//! client library, or over WebSockets, like the clients for other languages.
 
-mod connections;
 pub(crate) mod response;
 pub(crate) mod socket;
 
-use std::time::Duration;
+use std::{io::Write, time::Duration};
 
+use anyhow::{anyhow, ensure};
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
 use wardlock_protocol::SessionId;
 
-use self::{connections::Connections, socket::Sockets};
+use self::socket::Sockets;
 use super::{
-    AcquireOptions, Acquired, Failure, Grant, Protocol, TIMEOUT, TargetArgs, TargetInfo,
+    AcquireOptions, Acquired, Failure, Grant, Population, Protocol, TIMEOUT, TargetArgs, TargetInfo,
+    connections::{Connections, Parsed},
     keys::{NAME_BYTES, held, name_of},
     session_table::SessionTable,
 };
@@ -24,36 +25,18 @@ use crate::proc;
 const CONNECTIONS: u32 = 256;
 const SOCKETS: u32 = 1;
 
-/// A gateway under load.
+/// Gateways under load.
 pub(crate) struct Http {
-    connections: Channel,
+    channel: Channel,
     sessions: SessionTable,
-    gateway: String,
-    /// The QUIC addresses of the nodes.
-    nodes: Vec<String>,
-    shards: u32,
+    gateways: Vec<String>,
+    cluster: Cluster,
 }
 
 /// The connections that carry the calls.
 enum Channel {
     Requests(Connections),
-    Sockets(Sockets),
-}
-
-impl Channel {
-    async fn send<T>(
-        &self,
-        method: Method,
-        path: &str,
-        body: &str,
-        timeout: Duration,
-        decode: fn(&[u8]) -> T,
-    ) -> Result<(StatusCode, T), Failure> {
-        match self {
-            Channel::Requests(connections) => connections.send(method, path, body, timeout, decode).await,
-            Channel::Sockets(sockets) => sockets.send(method, path, body, timeout, decode).await,
-        }
-    }
+    Sockets(Sockets<Answer>),
 }
 
 /// The relevant fields of all answers.
@@ -68,48 +51,43 @@ struct Answer {
 }
 
 /// The gateway's description of its cluster.
-#[derive(Deserialize)]
+#[derive(Deserialize, PartialEq)]
 struct Cluster {
     shards: u32,
     nodes: Vec<Node>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, PartialEq)]
 struct Node {
     quic: String,
 }
 
 impl Http {
-    /// Connects to the gateway in `args`.
-    pub(crate) async fn connect(args: &TargetArgs, sessions: u32) -> anyhow::Result<Http> {
-        let address = args.target.strip_prefix("http://").map(|rest| rest.trim_end_matches('/'));
-        let gateway = address.filter(|address| wardlock_client::internal::split_host_port(address).is_ok());
-        let gateway = gateway.ok_or_else(|| {
-            anyhow::anyhow!(
-                "{:?} is no gateway's address: --protocol http and socket need http://HOST:PORT",
-                args.target
-            )
-        })?;
-        let connections = match args.protocol {
-            Protocol::Socket => Channel::Sockets(Sockets::new(gateway, args.connections.unwrap_or(SOCKETS))),
-            _ => Channel::Requests(Connections::new(gateway, args.connections.unwrap_or(CONNECTIONS))),
+    /// Opens all connections to the gateways in `args`.
+    pub(crate) async fn connect(args: &TargetArgs, population: Population) -> anyhow::Result<Http> {
+        let gateways = gateways(&args.target)?;
+        let cluster = describe(&gateways[0]).await?;
+        for other in &gateways[1..] {
+            ensure!(
+                describe(other).await? == cluster,
+                "{} and {other} are gateways of different clusters",
+                gateways[0]
+            );
+        }
+        let is_socket = args.protocol == Protocol::Socket;
+        let default = if is_socket { SOCKETS * gateways.len() as u32 } else { CONNECTIONS };
+        let count = args.connections_or(population.clients, default);
+        let channel = match is_socket {
+            true => Sockets::open(&gateways, count).await.map(Channel::Sockets),
+            false => open_connections(&gateways, count).await.map(Channel::Requests),
         };
-        let unreachable = |why: String| {
-            anyhow::anyhow!("cannot reach {}: {why} (is it running? `wardlock dev` starts a cluster)", args.target)
-        };
-        let (status, cluster) = connections
-            .send(Method::GET, "/api/v1/cluster", "", TIMEOUT, |body| serde_json::from_slice(body))
-            .await
-            .map_err(|failure| unreachable(failure.0))?;
-        let Cluster { shards, nodes } =
-            cluster.map_err(|_| unreachable(format!("it answers {status}, and no cluster")))?;
-        let nodes = nodes.into_iter().map(|node| node.quic).collect();
-        Ok(Http { connections, sessions: SessionTable::new(sessions), gateway: gateway.to_owned(), nodes, shards })
+        let channel = channel.map_err(|why| anyhow!("cannot open {count} connections to {}: {why}", args.target))?;
+        Ok(Http { channel, sessions: SessionTable::new(population.sessions), gateways, cluster })
     }
 
     pub(crate) async fn open(&self, session: u32, ttl: Duration) -> Result<(), Failure> {
         let body = json!({"clientId": format!("load-{session}"), "ttl": ttl.as_secs_f64()});
-        let (status, answer) = self.call(Method::POST, "/api/v1/sessions", body.to_string(), TIMEOUT).await?;
+        let (status, answer) = self.call(session, Method::POST, "/api/v1/sessions", &body.to_string(), TIMEOUT).await?;
         let id = answer.session_id.as_deref().and_then(|id| id.parse::<SessionId>().ok());
         match id.filter(|_| status.is_success()) {
             Some(id) => self.sessions.set(session, id),
@@ -119,13 +97,13 @@ impl Http {
 
     pub(crate) async fn close(&self, session: u32) -> Result<(), Failure> {
         let path = format!("/api/v1/sessions/{}", self.sessions.id(session)?);
-        let (status, answer) = self.call(Method::DELETE, &path, String::new(), TIMEOUT).await?;
+        let (status, answer) = self.call(session, Method::DELETE, &path, "", TIMEOUT).await?;
         if status.is_success() { Ok(()) } else { Err(unexpected_refusal(status, answer)) }
     }
 
     pub(crate) async fn keep_alive(&self, session: u32) -> Result<bool, Failure> {
         let path = format!("/api/v1/sessions/{}/keepalive", self.sessions.id(session)?);
-        self.still_exists(&path, String::new()).await
+        self.still_exists(session, &path, "").await
     }
 
     pub(crate) async fn acquire(&self, session: u32, name: u64, options: AcquireOptions) -> Result<Acquired, Failure> {
@@ -134,7 +112,7 @@ impl Http {
         let lease = options.lease.map(|lease| format!(r#","timeout":{}"#, lease.as_secs_f64())).unwrap_or_default();
         let body = format!(r#"{{"sessionId":"{id}","mode":"{mode}","wait":{}{lease}}}"#, options.wait.as_secs_f64());
         let timeout = TIMEOUT.saturating_add(options.wait);
-        let (status, answer) = self.call(Method::POST, &lock(name, "/acquire"), body, timeout).await?;
+        let (status, answer) = self.call(session, Method::POST, &lock(name, "/acquire"), &body, timeout).await?;
         match (answer.fencing_token, answer.code.as_deref()) {
             (Some(token), _) if status.is_success() => {
                 let grant = Grant { token, id: id.0 };
@@ -146,18 +124,18 @@ impl Http {
         }
     }
 
-    pub(crate) async fn renew(&self, _session: u32, name: u64, grant: Grant, lease: Duration) -> Result<bool, Failure> {
+    pub(crate) async fn renew(&self, session: u32, name: u64, grant: Grant, lease: Duration) -> Result<bool, Failure> {
         let body = format!(r#"{{"lockId":"{}","timeout":{}}}"#, held(name, grant).1, lease.as_secs_f64());
-        self.still_exists(&lock(name, "/renew"), body).await
+        self.still_exists(session, &lock(name, "/renew"), &body).await
     }
 
-    pub(crate) async fn release(&self, _session: u32, name: u64, grant: Grant) -> Result<bool, Failure> {
+    pub(crate) async fn release(&self, session: u32, name: u64, grant: Grant) -> Result<bool, Failure> {
         let body = format!(r#"{{"lockId":"{}"}}"#, held(name, grant).1);
-        self.still_exists(&lock(name, "/release"), body).await
+        self.still_exists(session, &lock(name, "/release"), &body).await
     }
 
-    pub(crate) async fn read(&self, name: u64) -> Result<Option<u64>, Failure> {
-        let (status, answer) = self.call(Method::GET, &lock(name, ""), String::new(), TIMEOUT).await?;
+    pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
+        let (status, answer) = self.call(session, Method::GET, &lock(name, ""), "", TIMEOUT).await?;
         match (status, answer.code.as_deref()) {
             (StatusCode::OK, _) => Ok(answer.fencing_token),
             (StatusCode::NOT_FOUND, Some("lock-free")) => Ok(None),
@@ -170,33 +148,33 @@ impl Http {
         None
     }
 
-    /// Returns the processes of the nodes and of the gateway.
+    /// Returns the processes of the nodes and of the gateways.
     pub(crate) fn server_pids(&self) -> Vec<u32> {
-        let mut pids = proc::listeners(proc::Transport::Udp, self.nodes.iter().map(String::as_str));
-        pids.extend(proc::listeners(proc::Transport::Tcp, std::iter::once(self.gateway.as_str())));
+        let mut pids = proc::listeners(proc::Transport::Udp, self.cluster.nodes.iter().map(|node| node.quic.as_str()));
+        pids.extend(proc::listeners(proc::Transport::Tcp, self.gateways.iter().map(String::as_str)));
         pids.sort_unstable();
         pids.dedup();
         pids
     }
 
     pub(crate) fn about(&self) -> TargetInfo {
-        let (protocol, connections) = match &self.connections {
+        let (protocol, connections) = match &self.channel {
             Channel::Requests(connections) => ("http", connections.count()),
             Channel::Sockets(sockets) => ("socket", sockets.count()),
         };
         TargetInfo {
             system: "wardlock".to_owned(),
             protocol: protocol.to_owned(),
-            nodes: u32::try_from(self.nodes.len()).unwrap_or(u32::MAX),
-            shards: self.shards,
+            nodes: u32::try_from(self.cluster.nodes.len()).unwrap_or(u32::MAX),
+            shards: self.cluster.shards,
             connections,
             consistency: "linearizable".to_owned(),
         }
     }
 
     /// Sends a call, and returns whether its session or grant still exists.
-    async fn still_exists(&self, path: &str, body: String) -> Result<bool, Failure> {
-        let (status, answer) = self.call(Method::POST, path, body, TIMEOUT).await?;
+    async fn still_exists(&self, session: u32, path: &str, body: &str) -> Result<bool, Failure> {
+        let (status, answer) = self.call(session, Method::POST, path, body, TIMEOUT).await?;
         match status {
             status if status.is_success() => Ok(true),
             StatusCode::GONE => Ok(false),
@@ -207,15 +185,74 @@ impl Http {
 
     async fn call(
         &self,
+        session: u32,
         method: Method,
         path: &str,
-        body: String,
+        body: &str,
         timeout: Duration,
     ) -> Result<(StatusCode, Answer), Failure> {
-        let (status, answer) =
-            self.connections.send(method, path, &body, timeout, |body| serde_json::from_slice(body)).await?;
-        Ok((status, answer.map_err(|_| Failure(format!("status {} without JSON", status.as_u16())))?))
+        match &self.channel {
+            Channel::Sockets(sockets) => sockets.call(session, &method, path, body, timeout).await,
+            Channel::Requests(connections) => {
+                let decode = |body: &[u8]| serde_json::from_slice(body);
+                let (status, answer) = send(connections, method, path, body, timeout, decode).await?;
+                Ok((status, answer.map_err(|_| Failure(format!("status {} without JSON", status.as_u16())))?))
+            }
+        }
     }
+}
+
+/// Parses `http://HOST:PORT,…`. Only the first address needs the scheme.
+fn gateways(target: &str) -> anyhow::Result<Vec<String>> {
+    let addresses = target.split(',').map(|url| url.trim().trim_start_matches("http://").trim_end_matches('/'));
+    let addresses: Vec<String> = addresses.map(str::to_owned).collect();
+    let is_complete =
+        |address: &String| !address.contains('/') && wardlock_client::internal::split_host_port(address).is_ok();
+    ensure!(
+        target.starts_with("http://") && addresses.iter().all(is_complete),
+        "{target:?} is no gateway's address: --protocol http and socket need http://HOST:PORT, with a comma between \
+         several"
+    );
+    Ok(addresses)
+}
+
+/// Asks a gateway for its cluster.
+async fn describe(gateway: &str) -> anyhow::Result<Cluster> {
+    let unreachable =
+        |why: String| anyhow!("cannot reach http://{gateway}: {why} (is it running? `wardlock dev` starts a cluster)");
+    let connection = Connections::new(vec![gateway.to_owned()], 1);
+    let sent = send(&connection, Method::GET, "/api/v1/cluster", "", TIMEOUT, |body| serde_json::from_slice(body));
+    let (status, cluster) = sent.await.map_err(|failure| unreachable(failure.0))?;
+    cluster.map_err(|_| unreachable(format!("it answers {status}, and no cluster")))
+}
+
+async fn open_connections(gateways: &[String], count: u32) -> Result<Connections, Failure> {
+    let connections = Connections::new(gateways.to_vec(), count);
+    // A gateway soon closes a connection without a first request.
+    let probe = || async { send(&connections, Method::GET, "/api/v1/livez", "", TIMEOUT, |_| ()).await.map(drop) };
+    connections.open_all(probe).await?;
+    Ok(connections)
+}
+
+/// Sends a request, and hands the body of the response to `decode`. The path needs no escapes.
+async fn send<T>(
+    connections: &Connections,
+    method: Method,
+    path: &str,
+    body: &str,
+    timeout: Duration,
+    decode: fn(&[u8]) -> T,
+) -> Result<(StatusCode, T), Failure> {
+    let write = |host: &str, buffer: &mut Vec<u8>| {
+        let length = body.len();
+        write!(buffer, "{method} {path} HTTP/1.1\r\nhost: {host}\r\ncontent-length: {length}\r\n\r\n{body}")
+            .expect("a write to memory succeeds");
+    };
+    let parse = |bytes: &[u8], closed: bool| {
+        let response = response::parse(bytes, closed).map_err(|_| Failure::new("the answer is not HTTP"))?;
+        Ok(response.map(|it| Parsed { answer: (it.status, decode(&it.body)), is_reusable: it.is_reusable }))
+    };
+    connections.exchange(timeout, write, parse).await
 }
 
 /// Returns the path of a call for a lock.

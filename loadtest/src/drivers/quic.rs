@@ -1,7 +1,7 @@
 //! Wardlock over native QUIC, with the low-level calls of the client library.
 //!
 //! Each connection is a client with its own UDP socket, and so a connection to every node. A session always uses the
-//! same one, and reads take turns by name.
+//! same one.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use wardlock_protocol::{Acquire, Answer, ClientInfo, Command, LockId, Metadata, 
 use wardlock_wire::KeptAlive;
 
 use super::{
-    AcquireOptions, Acquired, Failure, Grant, TIMEOUT, TargetArgs, TargetInfo,
+    AcquireOptions, Acquired, Failure, Grant, Population, TIMEOUT, TargetArgs, TargetInfo,
     keys::{NAME_BYTES, held, key, name_of},
     session_table::SessionTable,
 };
@@ -41,12 +41,12 @@ struct Shards {
 
 impl Quic {
     /// Connects to the nodes in `args`, or to those of its gateway.
-    pub(crate) async fn connect(args: &TargetArgs, sessions: u32) -> anyhow::Result<Quic> {
+    pub(crate) async fn connect(args: &TargetArgs, population: Population) -> anyhow::Result<Quic> {
         let mut clients = Vec::new();
-        for _ in 0..args.connections.unwrap_or(1) {
-            clients.push(Client::at(&args.target, args.certs.as_deref()).await?);
+        for _ in 0..args.connections_or(population.clients, 1) {
+            clients.push(Client::at(args.seeds(), args.certs.as_deref()).await?);
         }
-        let target = Quic { clients, sessions: SessionTable::new(sessions), shards: Mutex::default() };
+        let target = Quic { clients, sessions: SessionTable::new(population.sessions), shards: Mutex::default() };
         target.learn_leaders().await;
         Ok(target)
     }
@@ -125,9 +125,8 @@ impl Quic {
         }
     }
 
-    pub(crate) async fn read(&self, name: u64) -> Result<Option<u64>, Failure> {
-        let client = &self.clients[(name % self.clients.len() as u64) as usize];
-        match client.raw().read(Query::Object { key: key(name) }, TIMEOUT).await.map_err(failure)? {
+    pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
+        match self.of_session(session).raw().read(Query::Object { key: key(name) }, TIMEOUT).await.map_err(failure)? {
             Answer::Object(object) => Ok(object.and_then(|o| Some(o.holders.first()?.lock_id.token.0))),
             _ => Err(Failure::new("unexpected answer")),
         }

@@ -9,7 +9,7 @@
 //! | renew, release | a script that compares the value before it extends or deletes |
 //! | read | `GET` |
 //!
-//! All calls share a few connections with pipelining.
+//! All calls share a few connections with pipelining, unless each client has its own ([`connection`]).
 //!
 //! # Promises
 //! 1. There is no shared mode: a shared acquire fails instead of being exclusive.
@@ -17,9 +17,11 @@
 //!
 //! Redis cannot keep a lock if its server's disk fails, or if a replica takes over.
 
+mod connection;
+
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -29,8 +31,10 @@ use redis::{
     aio::{ConnectionManager, ConnectionManagerConfig},
 };
 
+use self::connection::Connection;
 use super::{
-    AcquireOptions, Acquired, Failure, Grant, PREFIX, TIMEOUT, TargetArgs, TargetInfo,
+    AcquireOptions, Acquired, ConnectionCount, Failure, Grant, PREFIX, Population, TIMEOUT, TargetArgs, TargetInfo,
+    connections::Connections,
     slots::{Slots, addresses},
 };
 use crate::proc;
@@ -71,7 +75,9 @@ const TOKENS: &str = "load-tokens";
 
 /// A Redis server under load.
 pub(crate) struct Redis {
-    connections: Vec<ConnectionManager>,
+    connections: Vec<Connection>,
+    /// The number of TCP connections.
+    count: u32,
     addresses: Vec<String>,
     /// The TTL of each session, in milliseconds.
     sessions: Slots,
@@ -84,21 +90,20 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    pub(crate) async fn connect(args: &TargetArgs, sessions: u32) -> anyhow::Result<Self> {
+    pub(crate) async fn connect(
+        args: &TargetArgs,
+        Population { clients, sessions }: Population,
+    ) -> anyhow::Result<Self> {
         let addresses = addresses("redis", &args.target)?;
         anyhow::ensure!(addresses.len() == 1, "the target must be one Redis server, not {}", addresses.len());
-        let client = Client::open(format!("redis://{}", addresses[0]))?;
-        let configuration = ConnectionManagerConfig::new()
-            .set_connection_timeout(Some(TIMEOUT))
-            .set_response_timeout(Some(TIMEOUT))
-            .set_pipeline_buffer_size(DEPTH);
-        let mut connections = Vec::new();
-        for _ in 0..args.connections.unwrap_or(CONNECTIONS) {
-            let connection = ConnectionManager::new_with_config(client.clone(), configuration.clone()).await;
-            connections.push(connection.with_context(|| format!("no Redis answers at {}", addresses[0]))?);
-        }
+        let count = args.connections_or(clients, CONNECTIONS);
+        let connections = match args.connections {
+            Some(ConnectionCount::PerClient) => per_client(&addresses[0], count).await,
+            _ => pipelined(&addresses[0], count).await,
+        };
         Ok(Self {
-            connections,
+            connections: connections.with_context(|| format!("cannot connect to Redis at {}", addresses[0]))?,
+            count,
             addresses,
             sessions: Slots::new(sessions),
             held: (0..sessions).map(|_| Mutex::default()).collect(),
@@ -111,7 +116,7 @@ impl Redis {
 
     pub(crate) async fn open(&self, session: u32, ttl: Duration) -> Result<(), Failure> {
         let ttl_ms = millis(ttl);
-        let set: Result<(), _> = self.of(session.into()).pset_ex(session_key(session), 1, ttl_ms).await;
+        let set: Result<(), _> = self.of(session).pset_ex(session_key(session), 1, ttl_ms).await;
         set.map_err(failure)?;
         self.held(session)?.clear();
         self.sessions.set(session, i64::try_from(ttl_ms).unwrap_or(i64::MAX)).map(drop)
@@ -123,7 +128,7 @@ impl Redis {
         for (name, random) in held {
             let _: i64 = self.invoke(session, self.give_back.key(key(name)).arg(random)).await?;
         }
-        self.of(session.into()).del(session_key(session)).await.map_err(failure)
+        self.of(session).del(session_key(session)).await.map_err(failure)
     }
 
     pub(crate) async fn keep_alive(&self, session: u32) -> Result<bool, Failure> {
@@ -184,8 +189,8 @@ impl Redis {
         self.invoke(session, self.give_back.key(key(name)).arg(grant.id as u64)).await
     }
 
-    pub(crate) async fn read(&self, name: u64) -> Result<Option<u64>, Failure> {
-        let value: Option<String> = self.of(name).get(key(name)).await.map_err(failure)?;
+    pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
+        let value: Option<String> = self.of(session).get(key(name)).await.map_err(failure)?;
         let token = |value: String| value.split_once(' ')?.0.parse().ok();
         match value {
             None => Ok(None),
@@ -207,32 +212,57 @@ impl Redis {
             protocol: "resp".to_owned(),
             nodes: 1,
             shards: 1,
-            connections: u32::try_from(self.connections.len()).unwrap_or(u32::MAX),
+            connections: self.count,
             consistency: "linearizable".to_owned(),
         }
     }
 
     async fn invoke<T: FromRedisValue>(&self, session: u32, call: &ScriptInvocation<'_>) -> Result<T, Failure> {
-        call.invoke_async(&mut self.of(session.into())).await.map_err(failure)
+        call.invoke_async(&mut self.of(session)).await.map_err(failure)
     }
 
     /// Releases a lock in the background that an acquire without an answer may have got.
     fn withdraw(&self, session: u32, name: u64, random: u64) {
-        let (mut connection, give_back) = (self.of(session.into()), self.give_back.clone());
+        let (mut connection, give_back) = (self.of(session), self.give_back.clone());
         tokio::spawn(async move {
             // If this also fails, the key expires.
             let _: Result<i64, _> = give_back.key(key(name)).arg(random).invoke_async(&mut connection).await;
         });
     }
 
-    fn of(&self, number: u64) -> ConnectionManager {
-        self.connections[(number % self.connections.len() as u64) as usize].clone()
+    fn of(&self, session: u32) -> Connection {
+        self.connections[session as usize % self.connections.len()].clone()
     }
 
     fn held(&self, session: u32) -> Result<MutexGuard<'_, HashMap<u64, u64>>, Failure> {
         let held = self.held.get(session as usize).ok_or_else(|| Failure::new("session out of range"))?;
         Ok(held.lock().unwrap_or_else(PoisonError::into_inner))
     }
+}
+
+async fn pipelined(address: &str, count: u32) -> anyhow::Result<Vec<Connection>> {
+    let client = Client::open(format!("redis://{address}"))?;
+    let configuration = ConnectionManagerConfig::new()
+        .set_connection_timeout(Some(TIMEOUT))
+        .set_response_timeout(Some(TIMEOUT))
+        .set_pipeline_buffer_size(DEPTH);
+    let mut connections = Vec::new();
+    for _ in 0..count {
+        let connection = ConnectionManager::new_with_config(client.clone(), configuration.clone()).await?;
+        connections.push(Connection::Pipelined(connection));
+    }
+    Ok(connections)
+}
+
+async fn per_client(address: &str, count: u32) -> anyhow::Result<Vec<Connection>> {
+    let (connections, ping) = (Connections::new(vec![address.to_owned()], count), redis::cmd("PING"));
+    let ping = || async {
+        // Beyond `maxclients`, Redis sends an error and closes the connection.
+        let reply = connection::send(&connections, &ping).await?;
+        reply.extract_error().map(drop).map_err(|error| Failure(error.to_string()))
+    };
+    connections.open_all(ping).await?;
+    Ok(vec![Connection::PerClient(Arc::new(connections))])
 }
 
 fn key(name: u64) -> String {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use super::Failure;
+use super::{ConnectionCount, Failure, TargetArgs};
 
 /// The numbers of all sessions; 0 for a closed one.
 pub(super) struct Slots(Box<[AtomicI64]>);
@@ -39,6 +39,15 @@ pub(super) fn addresses(scheme: &str, target: &str) -> anyhow::Result<Vec<String
          prints what runs here"
     );
     Ok(addresses)
+}
+
+/// The number of connections to each of so many members, or `default`.
+pub(super) fn per_member(args: &TargetArgs, clients: u32, members: usize, default: u32) -> u32 {
+    match args.connections {
+        None => default,
+        Some(ConnectionCount::Shared(count)) => count,
+        Some(ConnectionCount::PerClient) => clients.div_ceil(members as u32),
+    }
 }
 
 #[cfg(test)]

@@ -39,8 +39,8 @@ use tokio::{net::TcpStream, sync::OnceCell, time::timeout};
 
 use self::connection::{Answer, Connection};
 use super::{
-    AcquireOptions, Acquired, Failure, Grant, PREFIX, TIMEOUT, TargetArgs, TargetInfo,
-    slots::{Slots, addresses},
+    AcquireOptions, Acquired, Failure, Grant, PREFIX, Population, TIMEOUT, TargetArgs, TargetInfo,
+    slots::{Slots, addresses, per_member},
 };
 use crate::proc;
 
@@ -81,7 +81,10 @@ enum Form {
 
 impl Zookeeper {
     /// Checks that every member accepts connections.
-    pub(crate) async fn connect(args: &TargetArgs, sessions: u32) -> anyhow::Result<Self> {
+    pub(crate) async fn connect(
+        args: &TargetArgs,
+        Population { clients, sessions }: Population,
+    ) -> anyhow::Result<Self> {
         let addresses: Arc<[String]> = addresses("zookeeper", &args.target)?.into();
         for address in addresses.iter() {
             let connected = timeout(TIMEOUT, TcpStream::connect(address)).await;
@@ -91,8 +94,8 @@ impl Zookeeper {
                 .with_context(|| format!("no ZooKeeper answers at {address}"))?;
         }
         Ok(Self {
+            per_member: per_member(args, clients, addresses.len(), CONNECTIONS),
             addresses,
-            per_member: args.connections.unwrap_or(CONNECTIONS),
             connections: OnceLock::new(),
             sessions: Slots::new(sessions),
             form: OnceLock::new(),
@@ -184,14 +187,14 @@ impl Zookeeper {
         }
     }
 
-    pub(crate) async fn read(&self, name: u64) -> Result<Option<u64>, Failure> {
+    pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
         let form = self.form();
         let (path, kind) = match form {
             Form::Try => (format!("/{PREFIX}{name}"), wire::GET_DATA),
             Form::Queue => (queue_of(name), wire::GET_CHILDREN),
         };
         let sync = (wire::SYNC, wire::path(&path));
-        let [synced, found] = self.of(name)?.ask_both(sync, (kind, wire::look(&path, false))).await?;
+        let [synced, found] = self.of(session.into())?.ask_both(sync, (kind, wire::look(&path, false))).await?;
         if synced.error != wire::OK {
             return Err(failure(synced.error));
         }

@@ -173,6 +173,7 @@ pub(crate) fn report(case: &Case) -> Report {
         latency_ms,
         server_cpu_us_per_op: Some(7.4),
         server_cpu_cores: Some(7.4e-6 * case.throughput),
+        server_threads: Vec::new(),
         generator_cpu_us_per_op: Some(1.9),
         server_memory_bytes: Some(91_226_112),
         generator: Generator { cpu_cores: Some(1.9e-6 * case.throughput), ..Generator::default() },

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::report::{Figures, Report};
+use crate::report::{Figures, Report, ThreadCpu};
 
 /// The rows, in the order of a lock's life.
 type Rows<'a> = [(&'static str, &'a Figures, &'a Figures); 10];
@@ -61,6 +61,11 @@ fn try_write(to: &mut String, report: &Report) -> std::fmt::Result {
         or_unknown(report.server_cpu_us_per_op, "µs"),
         or_unknown(report.server_memory_bytes.map(|bytes| bytes as f64 / 1e6), "MB"),
     )?;
+    // In an open loop a thread also spends time on rounds and wake-ups that a higher load would share.
+    if let Some(ThreadCpu { process, name, cpu_us_per_op }) = report.server_threads.first().filter(|_| !open) {
+        writeln!(to, "  busiest    thread {name} of process {process} ({cpu_us_per_op:.2} µs per operation)")?;
+        writeln!(to, "             forecast: {:.0} operations/s with a core for each thread", 1e6 / cpu_us_per_op)?;
+    }
     writeln!(
         to,
         "  generator  {} ({} per operation); {} sent late, at worst by {} ms; {} dropped",
@@ -113,5 +118,21 @@ fn ms(figure: Option<f64>) -> String {
         Some(ms) if ms < 9.995 => format!("{ms:.2}"),
         Some(ms) if ms < 99.95 => format!("{ms:.1}"),
         Some(ms) => format!("{ms:.0}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::capacity::ramp::sample;
+
+    #[test]
+    fn the_busiest_thread_of_a_closed_loop_gives_a_forecast() {
+        let mut report = sample(20_000.0, 5.0);
+        report.server_threads.push(ThreadCpu { process: 7, name: "http".to_owned(), cpu_us_per_op: 12.5 });
+        let text = write(&report);
+        assert!(text.contains("http of process 7 (12.50 µs") && text.contains("forecast: 80000 op"), "{text}");
+        report.workload.rate = Some(20_000.0);
+        assert!(!write(&report).contains("forecast"));
     }
 }

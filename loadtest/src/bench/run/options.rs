@@ -100,7 +100,9 @@ Examples:
   wardlock-loadtest run --workload handoff --clients 50
   wardlock-loadtest run --workload keepalive --closed-loop --sessions 10000
   wardlock-loadtest run --rate 5000 --names 1000000 --distribution zipf:1.1 --hold exp:200ms --wait 2s
-  wardlock-loadtest run --target http://127.0.0.1:7400 --protocol http --connections 64 --rate 2000";
+  wardlock-loadtest run --target http://127.0.0.1:7400 --protocol http --connections 64 --rate 2000
+  wardlock-loadtest run --target http://a:7400,http://b:7400 --protocol http --connections per-client --clients 10000
+  wardlock-loadtest run --protocol socket --connections 100 --closed-loop --clients 10000";
 
 #[cfg(test)]
 pub(crate) mod tests {

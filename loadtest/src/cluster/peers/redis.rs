@@ -1,8 +1,9 @@
 //! Starts one Redis server without replicas, which syncs every write before its answer.
 //!
 //! The program is that of Debian's package `redis-server`. `appendonly yes` and `appendfsync always` give the best
-//! durability of one machine. Snapshots (`save`) are off, because the log has everything. Redis serves as a point of
-//! comparison only: if its disk fails, acknowledged writes are lost.
+//! durability of one machine. Snapshots (`save`) are off, because the log has everything. `maxclients` is that of a
+//! gateway, or as many as the limit of open files allows. Redis serves as a point of comparison only: if its disk
+//! fails, acknowledged writes are lost.
 
 use std::{path::Path, process::Command};
 
@@ -26,6 +27,8 @@ pub(super) fn members(dir: &Path) -> anyhow::Result<Vec<Member>> {
         "always",
         "--save",
         "",
+        "--maxclients",
+        "50000",
     ]);
     let address = format!("127.0.0.1:{PORT}");
     Ok(vec![Member { system: SYSTEM, number: 1, address, command, ready }])

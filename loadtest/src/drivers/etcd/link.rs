@@ -1,6 +1,6 @@
 //! A connection to a member, for calls, streams of keep-alives and watches.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use futures_util::{StreamExt, stream};
@@ -21,9 +21,6 @@ use super::{
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
-/// The number of streams for keep-alives. A member answers those of one stream in order, and asks the leader for each
-/// if it does not lead itself.
-const STREAMS: usize = 8;
 /// The number of keep-alives on their way in one stream.
 const DEPTH: usize = 1024;
 /// The flow-control window of a stream and of the connection.
@@ -50,15 +47,15 @@ impl From<Error> for Failure {
 #[derive(Clone)]
 pub(super) struct Link {
     channel: Channel,
-    keep_alives: [mpsc::Sender<Ask>; STREAMS],
+    keep_alives: Arc<[mpsc::Sender<Ask>]>,
 }
 
 /// A keep-alive: the lease, and the sender for whether it still exists.
 type Ask = (i64, oneshot::Sender<Result<bool, Failure>>);
 
 impl Link {
-    /// Connects, and starts the tasks for keep-alives, which end with the last clone.
-    pub(super) async fn connect(address: &str) -> anyhow::Result<Self> {
+    /// Connects, and starts a task for each stream of keep-alives, which ends with the last clone.
+    pub(super) async fn connect(address: &str, streams: usize) -> anyhow::Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .with_context(|| format!("{address:?} is no address"))?
             .connect_timeout(TIMEOUT)
@@ -66,12 +63,12 @@ impl Link {
             .initial_connection_window_size(WINDOW);
         let channel = endpoint.connect().await;
         let channel = channel.map_err(|error| anyhow::anyhow!("no etcd answers at {address}: {}", root(&error)))?;
-        let keep_alives = std::array::from_fn(|_| {
+        let keep_alives = (0..streams).map(|_| {
             let (keep_alives, asked) = mpsc::channel(DEPTH);
             tokio::spawn(keep_alive(channel.clone(), asked));
             keep_alives
         });
-        Ok(Self { channel, keep_alives })
+        Ok(Self { keep_alives: keep_alives.collect(), channel })
     }
 
     /// Sends a request and waits for its answer.
@@ -110,7 +107,7 @@ impl Link {
         let (answer, answered) = oneshot::channel();
         let asking = async {
             // etcd counts up the lower half of lease ids, which spreads them over the streams.
-            let stream = &self.keep_alives[lease as usize % STREAMS];
+            let stream = &self.keep_alives[lease as usize % self.keep_alives.len()];
             stream.send((lease, answer)).await.ok()?;
             answered.await.ok()
         };

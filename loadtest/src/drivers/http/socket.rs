@@ -1,4 +1,5 @@
 //! A client of a gateway's WebSocket, with any number of calls in flight. Calls that are ready go out in one message.
+//! Each message is parsed once, with bodies of the type `B`.
 //!
 //! # Promises
 //! 1. A call whose future is dropped is abandoned at the gateway.
@@ -7,23 +8,20 @@
 use std::{
     collections::HashMap,
     fmt::Write,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt};
+use futures_util::{SinkExt, StreamExt, TryStreamExt, stream};
 use http::{Method, Request, StatusCode, header};
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     net::TcpStream,
     sync::{Notify, RwLock, oneshot},
+    time::timeout,
 };
 use tokio_tungstenite::{
     WebSocketStream,
@@ -34,87 +32,92 @@ use tokio_tungstenite::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::drivers::Failure;
+use crate::drivers::{
+    Failure, TIMEOUT,
+    connections::{OPENING, connect},
+};
 
 /// The gateway's limit of calls in a message.
 const MESSAGE_CALLS: usize = 1_000;
 
-/// A fixed number of sockets to one gateway, which calls use in turn.
-pub(super) struct Sockets {
+/// A fixed number of sockets, spread evenly over some gateways. A session always uses the same one, as it does in the
+/// process that owns it.
+pub(super) struct Sockets<B>(Vec<Slot<B>>);
+
+struct Slot<B> {
     gateway: String,
-    sockets: Vec<RwLock<Option<Arc<Socket>>>>,
-    turn: AtomicUsize,
+    socket: RwLock<Arc<Socket<B>>>,
 }
 
-impl Sockets {
-    /// Opens sockets to `host:port` when they are needed.
-    pub(super) fn new(gateway: &str, count: u32) -> Sockets {
-        let sockets = (0..count).map(|_| RwLock::default()).collect();
-        Sockets { gateway: gateway.to_owned(), sockets, turn: AtomicUsize::new(0) }
+impl<B: DeserializeOwned + Send + 'static> Sockets<B> {
+    /// Opens `count` sockets in all to `gateways`, each `host:port`.
+    pub(super) async fn open(gateways: &[String], count: u32) -> Result<Sockets<B>, Failure> {
+        let open = |gateway: String| async move {
+            let socket = timeout(TIMEOUT, Socket::open(&gateway)).await.map_err(|_| Failure::new("timeout"))??;
+            Ok::<_, Failure>(Slot { gateway, socket: RwLock::new(Arc::new(socket)) })
+        };
+        let gateways = stream::iter(gateways.iter().cloned().cycle().take(count as usize));
+        gateways.map(open).buffered(OPENING).try_collect().await.map(Sockets)
     }
 
     pub(super) fn count(&self) -> u32 {
-        self.sockets.len() as u32
+        self.0.len() as u32
     }
 
-    /// Makes a call, and hands the body of its answer to `decode`.
-    pub(super) async fn send<T>(
+    /// Makes a call on the socket of a session.
+    pub(super) async fn call(
         &self,
-        method: Method,
+        session: u32,
+        method: &Method,
         path: &str,
         body: &str,
-        timeout: Duration,
-        decode: fn(&[u8]) -> T,
-    ) -> Result<(StatusCode, T), Failure> {
-        let exchange = async {
-            let (status, body) = self.next().await?.call(&method, path, body).await?;
-            Ok((status, decode(&body)))
-        };
-        tokio::time::timeout(timeout, exchange).await.unwrap_or_else(|_| Err(Failure::new("timeout")))
+        limit: Duration,
+    ) -> Result<(StatusCode, B), Failure> {
+        let slot = &self.0[session as usize % self.0.len()];
+        let exchange = async { slot.socket().await?.call(method, path, body).await };
+        timeout(limit, exchange).await.unwrap_or_else(|_| Err(Failure::new("timeout")))
     }
+}
 
-    async fn next(&self) -> Result<Arc<Socket>, Failure> {
-        let slot = &self.sockets[self.turn.fetch_add(1, Ordering::Relaxed) % self.sockets.len()];
-        let open = |slot: &Option<Arc<Socket>>| slot.clone().filter(|socket| socket.is_open());
-        if let Some(socket) = open(&*slot.read().await) {
+impl<B: DeserializeOwned + Send + 'static> Slot<B> {
+    async fn socket(&self) -> Result<Arc<Socket<B>>, Failure> {
+        let socket = Arc::clone(&*self.socket.read().await);
+        if socket.is_open() {
             return Ok(socket);
         }
-        let mut slot = slot.write().await;
-        match open(&slot) {
-            Some(socket) => Ok(socket),
+        let mut socket = self.socket.write().await;
+        if !socket.is_open() {
             // The box keeps the handshake out of the future of every call.
-            None => Ok(Arc::clone(slot.insert(Arc::new(Box::pin(Socket::open(&self.gateway)).await?)))),
+            *socket = Arc::new(Box::pin(Socket::open(&self.gateway)).await?);
         }
+        Ok(Arc::clone(&socket))
     }
 }
 
 /// An open socket. Dropping it closes the connection.
-pub(crate) struct Socket {
-    shared: Arc<Shared>,
+pub(crate) struct Socket<B> {
+    shared: Arc<Shared<B>>,
     _task: AbortOnDropHandle<()>,
 }
 
-#[derive(Default)]
-struct Shared {
-    state: Mutex<State>,
+struct Shared<B> {
+    state: Mutex<State<B>>,
     has_output: Notify,
 }
 
-#[derive(Default)]
-struct State {
+struct State<B> {
     is_closed: bool,
     last_id: u64,
-    in_flight: HashMap<u64, oneshot::Sender<(StatusCode, Bytes)>>,
+    in_flight: HashMap<u64, oneshot::Sender<(StatusCode, B)>>,
     /// The unsent messages without their closing brackets, and the number of items in each.
     output: Vec<(String, usize)>,
 }
 
 #[derive(Deserialize)]
-struct Answer<'a> {
+struct Answer<B> {
     id: u64,
     status: u16,
-    #[serde(borrow)]
-    body: &'a RawValue,
+    body: B,
 }
 
 /// Makes the handshake, and returns the stream with the bytes that followed the response.
@@ -134,35 +137,36 @@ async fn upgrade(
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades()));
     let response = sender.send_request(request).await?;
-    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(format!("status {}", response.status()).into());
+    match response.status() {
+        StatusCode::SWITCHING_PROTOCOLS => {}
+        StatusCode::NOT_FOUND => return Err("the gateway is older than 0.2.0".into()),
+        status => return Err(format!("status {status}").into()),
     }
     let upgraded = hyper::upgrade::on(response).await?;
     let parts = upgraded.downcast::<TokioIo<TcpStream>>().expect("the connection was made from this type");
     Ok((parts.io.into_inner(), parts.read_buf))
 }
 
-impl Socket {
+impl<B: DeserializeOwned + Send + 'static> Socket<B> {
     /// Connects to the gateway at `host:port`.
-    pub(crate) async fn open(gateway: &str) -> Result<Socket, Failure> {
-        let failed = |error: std::io::Error| Failure(error.kind().to_string());
-        let stream = TcpStream::connect(gateway).await.map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
+    pub(crate) async fn open(gateway: &str) -> Result<Socket<B>, Failure> {
+        let stream = connect(gateway).await.map_err(|error| Failure(error.kind().to_string()))?;
         // tungstenite clears its whole buffer before each read.
         let config = WebSocketConfig::default().read_buffer_size(16 << 10);
         let (stream, early) = upgrade(gateway, stream).await.map_err(|error| Failure(format!("no socket: {error}")))?;
         let stream = WebSocketStream::from_partially_read(stream, early.into(), Role::Client, Some(config)).await;
-        let shared = Arc::<Shared>::default();
+        let state = State { is_closed: false, last_id: 0, in_flight: HashMap::new(), output: Vec::new() };
+        let shared = Arc::new(Shared { state: Mutex::new(state), has_output: Notify::new() });
         Ok(Socket { _task: AbortOnDropHandle::new(tokio::spawn(run(stream, Arc::clone(&shared)))), shared })
     }
 
-    fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         !self.shared.state().is_closed
     }
 
     /// Makes a call, and returns the status and the body of its answer. The path needs no escapes in JSON, and the body
     /// is JSON or empty.
-    pub(crate) async fn call(&self, method: &Method, path: &str, body: &str) -> Result<(StatusCode, Bytes), Failure> {
+    pub(crate) async fn call(&self, method: &Method, path: &str, body: &str) -> Result<(StatusCode, B), Failure> {
         let lost = || Failure::new("connection lost");
         let (sender, answer) = oneshot::channel();
         let _call = {
@@ -182,9 +186,9 @@ impl Socket {
 }
 
 /// Abandons a call that has no answer when this is dropped.
-struct InFlight<'a>(&'a Shared, u64);
+struct InFlight<'a, B>(&'a Shared<B>, u64);
 
-impl Drop for InFlight<'_> {
+impl<B> Drop for InFlight<'_, B> {
     fn drop(&mut self) {
         let (mut state, id) = (self.0.state(), self.1);
         if state.in_flight.remove(&id).is_some() {
@@ -193,12 +197,12 @@ impl Drop for InFlight<'_> {
     }
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl<B> Shared<B> {
+    fn state(&self) -> MutexGuard<'_, State<B>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn queue(&self, mut state: MutexGuard<'_, State>, item: std::fmt::Arguments<'_>) {
+    fn queue(&self, mut state: MutexGuard<'_, State<B>>, item: std::fmt::Arguments<'_>) {
         match state.output.last_mut() {
             Some((message, items)) if *items < MESSAGE_CALLS => {
                 write!(message, ",{item}").expect("a write to memory succeeds");
@@ -212,11 +216,14 @@ impl Shared {
     }
 
     /// Hands the answers of a message to their calls. `None`: the message is not valid, or reports a mistake of ours.
-    fn deliver(&self, message: &Bytes) -> Option<()> {
-        let answers: Vec<Answer<'_>> = serde_json::from_slice(message).ok()?;
+    fn deliver(&self, message: &str) -> Option<()>
+    where
+        B: DeserializeOwned,
+    {
+        let answers: Vec<Answer<B>> = serde_json::from_str(message).ok()?;
         let mut state = self.state();
         for Answer { id, status, body } in answers {
-            let answer = (StatusCode::from_u16(status).ok()?, message.slice_ref(body.get().as_bytes()));
+            let answer = (StatusCode::from_u16(status).ok()?, body);
             if let Some(call) = state.in_flight.remove(&id) {
                 // The caller may have given up just now.
                 let _ = call.send(answer);
@@ -227,7 +234,7 @@ impl Shared {
 }
 
 /// Reads and writes until the socket fails, then fails its calls.
-async fn run(stream: WebSocketStream<TcpStream>, shared: Arc<Shared>) {
+async fn run<B: DeserializeOwned>(stream: WebSocketStream<TcpStream>, shared: Arc<Shared<B>>) {
     let (mut sink, mut messages) = stream.split();
     let write = async {
         loop {
@@ -241,7 +248,7 @@ async fn run(stream: WebSocketStream<TcpStream>, shared: Arc<Shared>) {
     let read = async {
         loop {
             if let Message::Text(text) = messages.next().await?.ok()? {
-                shared.deliver(&text.into())?;
+                shared.deliver(&text)?;
             }
         }
     };
@@ -249,5 +256,7 @@ async fn run(stream: WebSocketStream<TcpStream>, shared: Arc<Shared>) {
         ended = write => ended,
         ended = read => ended,
     };
-    *shared.state() = State { is_closed: true, ..State::default() };
+    let mut state = shared.state();
+    state.is_closed = true;
+    state.in_flight.clear();
 }

@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::drivers::Protocol;
+use crate::drivers::ConnectionCount;
 
 /// Starts a gateway that answers with the result of `respond` for each request. Returns its address and a counter of
 /// connections.
@@ -65,7 +65,8 @@ fn fixed_answers(request: &str) -> (u16, &'static str) {
     }
 }
 
-async fn connect(gateway: &str, connections: u32) -> anyhow::Result<Http> {
+/// Connects for 7 clients.
+async fn connect(gateway: &str, connections: ConnectionCount) -> anyhow::Result<Http> {
     let args = TargetArgs {
         target: format!("http://{gateway}"),
         protocol: Protocol::Http,
@@ -73,13 +74,13 @@ async fn connect(gateway: &str, connections: u32) -> anyhow::Result<Http> {
         certs: None,
         server_pid: Vec::new(),
     };
-    Http::connect(&args, 1).await
+    Http::connect(&args, Population { clients: 7, sessions: 1 }).await
 }
 
 #[tokio::test]
 async fn answers_refusals_and_failures_are_distinguished() {
     let (address, _) = gateway(fixed_answers).await;
-    let http = connect(&address, 2).await.expect("connects");
+    let http = connect(&address, ConnectionCount::Shared(2)).await.expect("connects");
     assert_eq!((http.about().nodes, http.about().shards), (1, 16));
     assert_eq!(http.acquire(0, 1, AcquireOptions::default()).await, Err(Failure::new("session not open")));
     http.open(0, Duration::from_secs(10)).await.expect("opens");
@@ -93,25 +94,41 @@ async fn answers_refusals_and_failures_are_distinguished() {
     assert_eq!(http.release(0, 1, grant).await, Ok(true));
     assert_eq!(http.release(0, 1, Grant { token: 8, id: 7 }).await, Ok(false));
     assert_eq!(http.keep_alive(0).await, Ok(false));
-    assert_eq!((http.read(1).await, http.read(2).await), (Ok(Some(9)), Ok(None)));
-    assert_eq!(http.read(3).await, Err(Failure::new("status 500 without JSON")));
+    assert_eq!((http.read(0, 1).await, http.read(0, 2).await), (Ok(Some(9)), Ok(None)));
+    assert_eq!(http.read(0, 3).await, Err(Failure::new("status 500 without JSON")));
 }
 
 #[tokio::test]
-async fn connections_are_reused_and_limited() {
-    let (address, accepted) = gateway(fixed_answers).await;
-    let http = connect(&address, 2).await.expect("connects");
-    for _ in 0..3 {
-        let reads = futures_util::future::join_all((0..20).map(|_| http.read(1))).await;
-        assert!(reads.iter().all(|read| *read == Ok(Some(9))), "{reads:?}");
-    }
-    assert_eq!(*accepted.lock().expect("not poisoned"), 2);
+async fn each_client_gets_a_connection_and_the_gateways_get_equal_shares() {
+    let ((first, at_first), (second, at_second)) = (gateway(fixed_answers).await, gateway(fixed_answers).await);
+    let http = connect(&format!("{first},http://{second}/"), ConnectionCount::PerClient).await.expect("connects");
+    // One more connection asks each gateway for its cluster.
+    let accepted = || [&at_first, &at_second].map(|count| *count.lock().expect("not poisoned") - 1);
+    assert_eq!((accepted(), http.about().connections), ([4, 3], 7));
+    let reads = futures_util::future::join_all((0..20).map(|_| http.read(0, 1))).await;
+    assert!(reads.iter().all(|read| *read == Ok(Some(9))), "{reads:?}");
+    assert_eq!(accepted(), [4, 3], "the connections are reused");
+}
+
+#[tokio::test]
+async fn gateways_of_different_clusters_are_refused() {
+    let (first, _) = gateway(fixed_answers).await;
+    let (second, _) = gateway(|_| (200, r#"{"shards":16,"nodes":[{"quic":"127.0.0.1:9401"}]}"#)).await;
+    let error = connect(&format!("{first},{second}"), ConnectionCount::PerClient).await.err().expect("refused");
+    assert!(error.to_string().contains("different clusters"), "{error}");
+}
+
+#[tokio::test]
+async fn a_gateway_without_the_socket_is_named_as_too_old() {
+    let (old, _) = gateway(|_| (404, "{}")).await;
+    let failure = Sockets::<Answer>::open(&[old], 1).await.err().expect("refused");
+    assert!(failure.0.contains("older than 0.2.0"), "{failure}");
 }
 
 /// Starts a server that reads one request from each connection, sends `answer`, and closes it.
 async fn answering_once(answer: String) -> Connections {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let connections = Connections::new(&listener.local_addr().expect("bound").to_string(), 1);
+    let connections = Connections::new(vec![listener.local_addr().expect("bound").to_string()], 1);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let _ = stream.read(&mut [0; 4096]).await;
@@ -125,7 +142,7 @@ async fn answering_once(answer: String) -> Connections {
 async fn a_connection_that_the_gateway_has_closed_is_replaced() {
     let connections = answering_once("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}".to_owned()).await;
     for _ in 0..3 {
-        assert_eq!(connections.send(Method::GET, "/", "", TIMEOUT, <[u8]>::len).await, Ok((StatusCode::OK, 2)));
+        assert_eq!(send(&connections, Method::GET, "/", "", TIMEOUT, <[u8]>::len).await, Ok((StatusCode::OK, 2)));
         // The runtime learns of the end of the connection.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -141,17 +158,17 @@ async fn a_broken_answer_is_a_failure() {
         ("-ERR unknown command\r\n".to_owned(), "the answer is not HTTP"),
     ] {
         let connections = answering_once(answer).await;
-        assert_eq!(connections.send(Method::GET, "/", "", TIMEOUT, |_| ()).await, Err(Failure::new(why)));
+        assert_eq!(send(&connections, Method::GET, "/", "", TIMEOUT, |_| ()).await, Err(Failure::new(why)));
     }
 }
 
 #[tokio::test]
 async fn a_wrong_address_is_explained() {
-    for wrong in ["h:0", "nonsense"] {
-        let error = connect(wrong, 1).await.err().expect(wrong).to_string();
+    for wrong in ["h:0", "nonsense", "h:1,", "h:1,https://h:2"] {
+        let error = connect(wrong, ConnectionCount::Shared(1)).await.err().expect(wrong).to_string();
         assert!(error.contains("http://HOST:PORT"), "{error}");
     }
     let free = TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("bound").to_string();
-    let error = connect(&free, 1).await.err().expect("no gateway listens").to_string();
+    let error = connect(&free, ConnectionCount::Shared(1)).await.err().expect("no gateway listens").to_string();
     assert!(error.contains("cannot reach") && error.contains("wardlock dev"), "{error}");
 }

@@ -34,6 +34,8 @@ struct Page {
     next: String,
     /// The token after a gap.
     resume: Option<String>,
+    /// The reason for a refusal.
+    detail: String,
 }
 
 /// Gets the first token before the clients begin. The watch runs until the set is dropped.
@@ -79,7 +81,7 @@ async fn keep(
 
 async fn listen(
     context: &Arc<ChaosContext>,
-    socket: &Socket,
+    socket: &Socket<Page>,
     path: &str,
     token: &mut String,
 ) -> anyhow::Result<std::convert::Infallible> {
@@ -102,12 +104,11 @@ async fn listen(
 }
 
 /// Asks for a page. `None`: the cluster is unavailable.
-async fn read_page(socket: &Socket, path: &str) -> anyhow::Result<Option<Page>> {
-    let (status, body) = socket.call(&Method::GET, path, "").await?;
-    let page: Page = serde_json::from_slice(&body)?;
+async fn read_page(socket: &Socket<Page>, path: &str) -> anyhow::Result<Option<Page>> {
+    let (status, page) = socket.call(&Method::GET, path, "").await?;
     match status {
         StatusCode::SERVICE_UNAVAILABLE => Ok(None),
         _ if status == StatusCode::OK || page.resume.is_some() => Ok(Some(page)),
-        _ => bail!("a page was refused: {}", String::from_utf8_lossy(&body)),
+        _ => bail!("a page was refused with {status}: {}", page.detail),
     }
 }
