@@ -1,9 +1,9 @@
-//! `plan`: finds how many nodes and shards a load needs, from a measured sweep.
+//! `plan`: finds how many nodes, shards and gateways a load needs, from a measured sweep.
 //!
 //! A small model ([`model`]) is fitted to the cells of the sweep: the CPU time of an operation and of a round,
 //! and the growth of latency towards saturation. The result is the smallest cluster that meets the objective after the
 //! loss of one node. The output also has the model's error on cells that it had not seen, its assumptions, and the
-//! values that lie outside the measured range.
+//! values that lie outside the measured range. Clients that use HTTP or sockets also need [`gateways`].
 //!
 //! # Promises
 //! 1. A sweep is refused if it is too small, varies too little or comes from different machines.
@@ -16,6 +16,7 @@
 
 mod check;
 mod choose;
+mod gateways;
 mod least_squares;
 mod model;
 mod sweep;
@@ -25,14 +26,16 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use self::{
     choose::{Candidate, Demand},
+    gateways::Gateways,
     sweep::Fitted,
 };
-use crate::{args::nonzero_duration, capacity::sweep_file::Sweep, cluster::Local, report::files};
+use crate::{args::nonzero_duration, capacity::sweep_file::Sweep, cluster::Local, drivers::Protocol, report::files};
 
 const EXAMPLES: &str = "\
 Examples:
-  wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 --json sweep.json
+  wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 --gateways --json sweep.json
   wardlock-loadtest plan --sweep sweep.json --load 100000 --reads 80 --p99 10ms
+  wardlock-loadtest plan --sweep sweep.json --load 100K --reads 80 --p99 20ms --protocol http --connections 10000
   wardlock-loadtest plan --sweep sweep.json --load 30K --reads 80 --p99 50ms --cores-per-node 0.4 --check
 
 Exit status: 0, 1 if no cluster within --nodes-max suffices or the check fails, or 2 if the sweep cannot be used.";
@@ -40,7 +43,7 @@ Exit status: 0, 1 if no cluster within --nodes-max suffices or the check fails, 
 /// Plan a cluster for a load, from a measured sweep.
 ///
 /// Prints the nodes and shards that carry the load within the objective even after the loss of one node, with the
-/// model's error and its assumptions.
+/// model's error and its assumptions. For clients that use HTTP or sockets it also prints the number of gateways.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PlanArgs {
@@ -56,7 +59,15 @@ pub(crate) struct PlanArgs {
     /// Objective for the p99 latency: 10ms, 0.5s, or seconds.
     #[arg(long, value_name = "DURATION", value_parser = nonzero_duration)]
     p99: Duration,
-    /// Cores of each node, or a part of one: 0.5. A node runs its shards on one core, and its log on another.
+    /// How the clients connect: with the shared Rust client, with an HTTP connection each, or over shared sockets. The
+    /// last two need a sweep with --gateways.
+    #[arg(long, value_enum, default_value_t)]
+    protocol: Protocol,
+    /// Number of connections or sockets that the gateways must hold. [default: too few to matter]
+    #[arg(long, value_name = "COUNT")]
+    connections: Option<u32>,
+    /// Cores of each node and gateway, or a part of one: 0.5. A node runs its shards on one core, and its log on
+    /// another.
     #[arg(long, value_name = "CORES", default_value = "2", value_parser = cores)]
     cores_per_node: f64,
     /// Largest number of nodes to consider.
@@ -79,6 +90,8 @@ struct Plan {
     fitted: Fitted,
     demand: Demand,
     candidates: Vec<Candidate>,
+    /// `None` for the Rust client, which needs none.
+    gateways: Option<Gateways>,
 }
 
 impl Plan {
@@ -87,7 +100,7 @@ impl Plan {
     }
 
     fn text(&self) -> String {
-        text::plan(&self.fitted, &self.demand, &self.candidates)
+        text::plan(&self.fitted, &self.demand, &self.candidates, self.gateways.as_ref())
     }
 }
 
@@ -130,7 +143,7 @@ pub(crate) async fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
 
 /// Returns the plan, or the reason why there is none.
 fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
-    let fitted = sweep::fit(sweep)?;
+    let mut fitted = sweep::fit(sweep)?;
     let (least, most) = fitted.ranges.reads;
     if most - least < 1.0 && (options.reads - least).abs() > 1.0 {
         return Err(format!(
@@ -146,8 +159,19 @@ fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
         cores_per_node: options.cores_per_node,
         nodes_max: options.nodes_max,
     };
+    let gateways = match (options.protocol, options.connections) {
+        (Protocol::Quic, None) => None,
+        (Protocol::Quic, Some(_)) => {
+            return Err("--connections sizes gateways: add --protocol http or socket".to_owned());
+        }
+        _ if options.check => return Err("--check measures nodes without gateways: leave out --protocol".to_owned()),
+        (protocol, count) => Some(Gateways::size(&sweep.gateways, &fitted, &demand, (protocol, count.unwrap_or(0)))?),
+    };
+    if let Some(gateways) = &gateways {
+        gateways.add_to(&mut fitted.model);
+    }
     let candidates = choose::candidates(&fitted, &demand);
-    Ok(Plan { fitted, demand, candidates })
+    Ok(Plan { fitted, demand, candidates, gateways })
 }
 
 #[cfg(test)]

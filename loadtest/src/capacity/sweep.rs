@@ -10,16 +10,20 @@
 //! 3. A file holds one workload. Measurements with another one are not added.
 //! 4. A safety violation ends the sweep, and that run is not written.
 
+mod gateway;
 mod grid;
 mod text;
 
 use std::{path::Path, process::ExitCode, time::Duration};
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use tokio::time::Instant;
 
-use self::grid::{Combination, Shape, left, median, of, shapes};
+use self::{
+    gateway::GatewayLoad,
+    grid::{Combination, Shape, left, median, of, shapes},
+};
 use crate::{
     args,
     bench::{Bench, run, workload::Kind},
@@ -28,12 +32,14 @@ use crate::{
         sweep_file::{self, Cell},
     },
     cluster::{Cluster, Local, interrupt::interruptible},
+    drivers::Protocol,
     report::{Report, files, page},
 };
 
 const EXAMPLES: &str = "\
 Examples:
   wardlock-loadtest sweep --shards 1,4,16,64 --clients 64,256,1000 --reads 80,0 --duration 10s
+  wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 --gateways
   wardlock-loadtest sweep --nodes 3,5 --shards 16 --repeat 3 --json nodes.json
   wardlock-loadtest sweep --nodes 3,5 --shards 16 --repeat 3 --json nodes.json --resume";
 
@@ -74,6 +80,10 @@ pub(crate) struct SweepArgs {
     /// Number of measurements of each combination. The run with the median throughput counts.
     #[arg(long, value_name = "COUNT", default_value_t = 1, help_heading = "Sweep", value_parser = clap::value_parser!(u32).range(1..=99))]
     repeat: u32,
+    /// Also measure a gateway, so that `plan` can size gateways: over HTTP with a connection for each client, and over
+    /// sockets.
+    #[arg(long, help_heading = "Sweep")]
+    gateways: bool,
     /// Continue the file: measure the missing combinations.
     #[arg(long, help_heading = "Sweep")]
     resume: bool,
@@ -98,6 +108,10 @@ struct Sweep<'a> {
 
 pub(crate) async fn command(options: &SweepArgs) -> anyhow::Result<ExitCode> {
     let Some(path) = options.load.json.as_deref() else { bail!("--json names the file to write") };
+    ensure!(
+        !options.gateways || options.load.target_args.protocol == Protocol::Quic,
+        "--gateways compares HTTP and sockets with the Rust client: leave out --protocol"
+    );
     let file = match (path.exists(), options.resume) {
         // A file without a combination is left by a sweep that could not begin.
         (true, false) if files::sweep(path).is_ok_and(|file| file.cells.is_empty()) => sweep_file::Sweep::new(),
@@ -114,7 +128,9 @@ pub(crate) async fn command(options: &SweepArgs) -> anyhow::Result<ExitCode> {
         }
     };
     let mixed = options.load.workload.unwrap_or_default() == Kind::Mix;
-    let of_each = of(&options.clients, if mixed { &options.reads } else { &[0.0] });
+    let reads: &[f64] = if mixed { &options.reads } else { &[0.0] };
+    let of_each = of(&options.clients, reads);
+    let through_gateway = gateway::missing(if options.gateways { reads } else { &[] }, &file.gateways);
     let mut todo = Vec::new();
     for shape in shapes(&options.nodes, &options.shards) {
         let missing = |each: &&Combination| file.cell(shape.nodes, shape.shards, each.clients, each.reads).is_none();
@@ -130,12 +146,17 @@ pub(crate) async fn command(options: &SweepArgs) -> anyhow::Result<ExitCode> {
     let mut sweep = Sweep { options, path, file, todo, each, start: Duration::from_secs(4) };
     print!("{}", text::head());
     sweep.file.cells.iter().for_each(|cell| print!("{}", text::row(cell)));
-    if !sweep.todo.is_empty() {
+    if !sweep.todo.is_empty() || !through_gateway.is_empty() {
         let mut reference = Reference::start(&options.local).await?;
-        let done = sweep.run(&mut reference).await;
+        let done = async {
+            sweep.run(&mut reference).await?;
+            sweep.run_through_gateway(&mut reference, through_gateway).await
+        };
+        let done = done.await;
         reference.end().await;
         done?;
     }
+    print!("{}", text::gateways(&sweep.file.gateways));
     if let Some(html) = &options.load.html {
         let reports: Vec<Report> = sweep.file.cells.iter().map(|cell| cell.report.clone()).collect();
         run::write(html, &page::html(&reports))?;
@@ -156,12 +177,34 @@ impl Sweep<'_> {
             self.start = began.elapsed();
             let done = interruptible(self.measure(&mut cluster, reference, shape, combinations)).await;
             cluster.end().await;
-            if let Err(error) = done {
-                let kept = self.file.cells.len();
-                bail!("{error}\n{kept} combinations are in {}; --resume continues it", self.path.display());
-            }
+            done.map_err(|error| self.resumable(&error))?;
         }
         Ok(())
+    }
+
+    /// Measures loads through the gateway, on a cluster of the first size.
+    async fn run_through_gateway(&mut self, reference: &mut Reference, loads: Vec<GatewayLoad>) -> anyhow::Result<()> {
+        if loads.is_empty() {
+            return Ok(());
+        }
+        let shape = Shape { nodes: self.options.nodes[0], shards: self.options.shards[0] };
+        let mut cluster = Cluster::start(&self.options.local, shape.nodes, shape.shards).await?;
+        let done = interruptible(async {
+            for (n, load) in loads.iter().enumerate() {
+                eprintln!("gateway, {} of {}: {shape}, {} % reads", n + 1, loads.len(), load.reads);
+                self.file.gateways.push(gateway::measure(self.options, (&mut cluster, shape), reference, *load).await?);
+                self.file.write(self.path)?;
+            }
+            Ok(())
+        })
+        .await;
+        cluster.end().await;
+        done.map_err(|error| self.resumable(&error))
+    }
+
+    /// Adds to an error how the sweep can be continued.
+    fn resumable(&self, error: &anyhow::Error) -> anyhow::Error {
+        anyhow!("{error}\n{} combinations are in {}; --resume continues it", self.file.cells.len(), self.path.display())
     }
 
     /// Measures combinations on one cluster.
@@ -174,7 +217,7 @@ impl Sweep<'_> {
     ) -> anyhow::Result<()> {
         let mut load = self.options.load.clone();
         load.closed_loop = load.rate.is_none();
-        load.clients = all.iter().map(|one| one.clients).max();
+        load.clients = self.options.clients.iter().copied().max();
         cluster.set_target(&mut load.target_args);
         let bench = Bench::connect(&load).await?;
         for (n, one) in all.iter().enumerate() {

@@ -9,7 +9,7 @@ use std::{fs, io::Write, os::unix::fs::PermissionsExt, path::Path};
 use anyhow::{anyhow, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::report::Report;
+use crate::{drivers::Protocol, report::Report};
 
 /// The version of the file format.
 pub(crate) const SCHEMA: u32 = 1;
@@ -21,6 +21,9 @@ pub(crate) struct Sweep {
     pub(crate) schema: u32,
     /// The cells in order of measurement, one for each combination.
     pub(crate) cells: Vec<Cell>,
+    /// The measurements of `--gateways`.
+    #[serde(default)]
+    pub(crate) gateways: Vec<GatewayCell>,
 }
 
 /// A run, with the values that the sweep varies.
@@ -38,10 +41,29 @@ pub(crate) struct Cell {
     pub(crate) reference_us: Option<f64>,
 }
 
+/// A closed loop through one gateway. CPU times are in microseconds per operation.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct GatewayCell {
+    /// HTTP with a connection for each client, or sockets that they share.
+    pub(crate) protocol: Protocol,
+    pub(crate) nodes: u32,
+    pub(crate) shards: u32,
+    pub(crate) clients: u32,
+    /// The percentage of reads.
+    pub(crate) reads: f64,
+    pub(crate) throughput_ops_per_s: f64,
+    /// The CPU time of all nodes, of the gateway, and of the gateway's busiest thread.
+    pub(crate) nodes_us: f64,
+    pub(crate) gateway_us: f64,
+    pub(crate) busiest_thread_us: f64,
+    /// See [`Cell::reference_us`].
+    pub(crate) reference_us: Option<f64>,
+}
+
 impl Sweep {
     /// Creates a sweep without cells.
     pub(crate) fn new() -> Sweep {
-        Sweep { schema: SCHEMA, cells: Vec::new() }
+        Sweep { schema: SCHEMA, cells: Vec::new(), gateways: Vec::new() }
     }
 
     pub(crate) fn cell(&self, nodes: u32, shards: u32, clients: u32, reads: f64) -> Option<&Cell> {

@@ -97,7 +97,7 @@ mod tests {
         let report = made(&Case { seconds: 2, ..Case::default() });
         let cell =
             Cell { nodes: 3, shards: 16, clients: 1000, reads: 80.0, report: report.clone(), reference_us: None };
-        let sweep = Sweep { schema: SCHEMA, cells: vec![cell; 3] };
+        let sweep = Sweep { cells: vec![cell; 3], ..Sweep::new() };
         let of = |text: serde_json::Result<String>| read_back(&text.expect("it is JSON")).map(|reports| reports.len());
         assert_eq!(of(serde_json::to_string(&report)), Ok(1));
         assert_eq!(of(serde_json::to_string(&[&report, &report])), Ok(2));

@@ -5,7 +5,7 @@ use super::{
     *,
 };
 use crate::{
-    capacity::sweep_file::{self, Cell},
+    capacity::sweep_file::{Cell, GatewayCell},
     report::fixture::{Case, report},
 };
 
@@ -46,7 +46,7 @@ fn sweep(noise: f64, reads: &[f64]) -> Sweep {
             }
         }
     }
-    Sweep { schema: sweep_file::SCHEMA, cells }
+    Sweep { cells, ..Sweep::new() }
 }
 
 fn options(load: f64, reads: f64, p99: f64) -> PlanArgs {
@@ -55,6 +55,8 @@ fn options(load: f64, reads: f64, p99: f64) -> PlanArgs {
         load,
         reads,
         p99: Duration::from_secs_f64(p99 / 1e3),
+        protocol: Protocol::Quic,
+        connections: None,
         cores_per_node: 2.0,
         nodes_max: 15,
         check: false,
@@ -137,6 +139,67 @@ fn more_load_needs_more_nodes_and_the_others_carry_it() {
         before = chosen.nodes;
     }
     assert!(before > 3, "4M operations/s do not fit three small nodes");
+}
+
+/// A sweep whose gateway takes 40 µs over HTTP and 8 µs over sockets, evenly on so many threads. Over HTTP the nodes
+/// take 15 µs more than from the Rust client.
+fn with_gateways(threads: f64) -> Sweep {
+    let mut sweep = sweep(0.0, &[0.0, 80.0, 100.0]);
+    let direct = sweep.cell(3, 4, 1000, 80.0).and_then(|cell| cell.report.server_cpu_us_per_op).expect("measured");
+    let cell = |protocol, reads, gateway_us: f64, extra_us: f64| GatewayCell {
+        protocol,
+        nodes: 3,
+        shards: 4,
+        clients: 1000,
+        reads,
+        throughput_ops_per_s: 2e4,
+        nodes_us: direct + extra_us,
+        gateway_us,
+        busiest_thread_us: gateway_us / threads,
+        reference_us: Some(10.0),
+    };
+    let (http, socket) = (Protocol::Http, Protocol::Socket);
+    sweep.gateways = vec![cell(http, 0.0, 90.0, 50.0), cell(http, 80.0, 40.0, 15.0), cell(socket, 80.0, 8.0, 0.0)];
+    sweep
+}
+
+#[test]
+fn gateways_are_sized_for_the_way_in_which_clients_connect() {
+    let count = |threads, protocol, connections| {
+        let options = PlanArgs { protocol, connections, ..options(90e3, 80.0, 20.0) };
+        super::plan(&with_gateways(threads), &options).expect("planned").gateways.map(|gateways| gateways.count)
+    };
+    assert_eq!(count(1.0, Protocol::Quic, None), None);
+    assert_eq!(count(1.0, Protocol::Http, None), Some(6), "20,000 operations/s each, and one may be lost");
+    assert_eq!(count(2.0, Protocol::Http, None), Some(4));
+    assert_eq!(count(8.0, Protocol::Http, None), Some(4), "a gateway has two cores");
+    assert_eq!(count(1.0, Protocol::Socket, None), Some(2));
+    assert_eq!(count(1.0, Protocol::Http, Some(390_000)), Some(11), "40,000 connections each");
+}
+
+#[test]
+fn clients_with_a_connection_each_need_more_nodes() {
+    let planned = |protocol, reads| {
+        super::plan(&with_gateways(1.0), &PlanArgs { protocol, ..options(100e3, reads, 20.0) }).expect("planned")
+    };
+    let nodes = |protocol| planned(protocol, 80.0).chosen().expect("found").nodes;
+    assert!(nodes(Protocol::Quic) == 3 && nodes(Protocol::Socket) == 3 && nodes(Protocol::Http) > 3);
+    let text = planned(Protocol::Http, 75.0).text();
+    for part in ["gateways (`wardlock router`)", "the nodes 15.0 µs more", "the gateway was measured at 80 % reads"] {
+        assert!(text.contains(part), "{part} is not in\n{text}");
+    }
+}
+
+#[test]
+fn a_plan_for_gateways_needs_their_measurement() {
+    let (sweep, plain) = (sweep(0.0, &[80.0]), || options(1e5, 80.0, 10.0));
+    for (options, reason) in [
+        (PlanArgs { protocol: Protocol::Http, ..plain() }, "--gateways --resume"),
+        (PlanArgs { protocol: Protocol::Http, check: true, ..plain() }, "leave out --protocol"),
+        (PlanArgs { connections: Some(5), ..plain() }, "add --protocol"),
+    ] {
+        assert!(plan(&sweep, &options).is_err_and(|refusal| refusal.contains(reason)), "{reason}");
+    }
 }
 
 #[test]

@@ -5,19 +5,27 @@ use std::fmt::Write;
 use super::{
     check::Checked,
     choose::{self, BUSY, Candidate, Demand},
+    gateways::Gateways,
     sweep::Fitted,
 };
+use crate::drivers::Protocol;
 
-pub(super) fn plan(fitted: &Fitted, demand: &Demand, candidates: &[Candidate]) -> String {
+pub(super) fn plan(fitted: &Fitted, demand: &Demand, candidates: &[Candidate], gateways: Option<&Gateways>) -> String {
     let mut text = String::new();
     let Some(last) = candidates.last() else { return text };
     answer(fitted, demand, last, &mut text);
+    if let Some(gateways) = gateways.filter(|_| last.suffices) {
+        gateway_answer(demand, gateways, &mut text);
+    }
     table(demand, candidates, &mut text);
     if !last.suffices {
         obstacle(fitted, demand, last, &mut text);
     }
     grounds(fitted, &mut text);
-    let beyond = choose::extrapolations(&fitted.ranges, demand, last);
+    let mut beyond = choose::extrapolations(&fitted.ranges, demand, last);
+    if let Some(reads) = gateways.map(|it| it.measured.reads).filter(|reads| (reads - demand.reads).abs() > 1.0) {
+        beyond.push(format!("the gateway was measured at {reads} % reads"));
+    }
     if beyond.is_empty() {
         text.push_str("\nAll values lie within the measured range.\n");
     } else {
@@ -73,6 +81,24 @@ fn answer(fitted: &Fitted, demand: &Demand, chosen: &Candidate, text: &mut Strin
         100.0 * degraded.busy,
         100.0 * BUSY,
         rate(chosen.most),
+    );
+}
+
+fn gateway_answer(demand: &Demand, gateways: &Gateways, text: &mut String) {
+    let Gateways { count, measured, cpu_us, cores, capacity, connections, nodes_extra_us } = *gateways;
+    let clients = if measured.protocol == Protocol::Socket { "share sockets" } else { "have a connection each" };
+    let _ = writeln!(
+        text,
+        "Add {count} gateways (`wardlock router`) with {} cores each for clients that {clients}. One may be lost.\n\n  \
+         each gateway   carries {} operations/s and {} connections when it is {:.0} % busy: an operation takes it\n                 \
+         {cpu_us:.1} µs without TLS, and it can use {cores:.1} cores, as far as the sweep shows\n  \
+         included       a request costs the nodes {nodes_extra_us:.1} µs more than one of the shared Rust client, and the\n                 \
+         gateway adds {} to the p99\n",
+        demand.cores_per_node,
+        rate(capacity),
+        rate(connections),
+        100.0 * BUSY,
+        time(gateways.delay_ms().1),
     );
 }
 

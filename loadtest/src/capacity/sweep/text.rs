@@ -1,6 +1,10 @@
 //! Describes a sweep as text: a row for each combination.
 
-use crate::{capacity::sweep_file::Cell, report::stats::or_dash};
+use crate::{
+    capacity::sweep_file::{Cell, GatewayCell},
+    drivers::Protocol,
+    report::stats::or_dash,
+};
 
 /// The headings.
 pub(super) fn head() -> String {
@@ -33,6 +37,19 @@ pub(super) fn row(cell: &Cell) -> String {
         or_dash(report.server_cpu_us_per_op, 2),
         notes.join("; "),
     )
+}
+
+/// The table of the loads through the gateway; empty if there are none.
+pub(super) fn gateways(cells: &[GatewayCell]) -> String {
+    let head = format!(
+        "\n{:<8} {:>7} {:>7} {:>10} {:>13} {:>11}\n",
+        "GATEWAY", "CLIENTS", "READS %", "OPS/S", "GATEWAY µs/OP", "NODES µs/OP"
+    );
+    let row = |&GatewayCell { protocol, clients, reads, throughput_ops_per_s: rate, gateway_us, nodes_us, .. }: &_| {
+        let protocol = if protocol == Protocol::Socket { "socket" } else { "http" };
+        format!("{protocol:<8} {clients:>7} {reads:>7} {rate:>10.0} {gateway_us:>13.2} {nodes_us:>11.2}\n")
+    };
+    if cells.is_empty() { String::new() } else { std::iter::once(head).chain(cells.iter().map(row)).collect() }
 }
 
 #[cfg(test)]
