@@ -114,6 +114,9 @@ fn a_cluster_recovers_from_chaos_without_a_violation() {
     assert!(checked["operations"].as_u64() > Some(200) && checked["histories"].as_u64() > Some(8), "{checked}");
     assert!(outcome["operations"]["grants"].as_u64() > Some(40), "{}", outcome["operations"]);
     assert!(outcome["operations"]["repeated"].as_u64() > Some(0), "{}", outcome["operations"]);
+    let operations = &outcome["operations"];
+    assert!(operations["over_sockets"].as_u64() > Some(20), "{operations}");
+    assert!(operations["gateways_killed"].as_u64() >= Some(3), "{operations}");
     assert!(outcome["network"]["dropped"].as_u64() > Some(0), "{}", outcome["network"]);
     let (paths, watched) = (&outcome["checked_paths"], &outcome["watched"]);
     assert_eq!((&paths["violations"], &paths["undecided"], &watched["broken"]), (&0.into(), &0.into(), &0.into()));
@@ -228,6 +231,20 @@ fn an_interrupted_sweep_leaves_no_process_and_can_be_resumed() {
     assert_eq!((&sweep["cells"][1]["shards"], &sweep["cells"][1]["report"]["env"]["shards"]), (&2.into(), &2.into()));
     assert!(sweep["cells"][1]["report"]["throughput_ops_per_s"].as_f64() > Some(0.0));
     nothing_stays(dir.path());
+}
+
+#[test]
+fn a_sweep_measures_the_gateway_apart_from_the_nodes() {
+    let dir = tempfile::tempdir().unwrap();
+    let sweep = ["sweep", "--shards", "1", "--clients", "20", "--reads", "80", "--warmup", "0", "--duration", "1s"];
+    let output = loadtest(dir.path(), &sweep).arg("--gateways").output().unwrap();
+    assert!(output.status.success(), "{}", text_of(&output));
+    nothing_stays(dir.path());
+    let gateways = &json(dir.path()).expect("JSON")["gateways"];
+    for (cell, protocol) in [(&gateways[0], "http"), (&gateways[1], "socket")] {
+        assert_eq!(cell["protocol"], protocol);
+        assert!(cell["gateway_us"].as_f64() > Some(0.0) && cell["nodes_us"].as_f64() > Some(0.0), "{cell}");
+    }
 }
 
 #[test]

@@ -7,7 +7,8 @@
 //! searches each complete history for an order in which one correct lock or path would have given these answers
 //! ([`linearizability`](crate::verify::checks::linearizability)). Watches over all shards must deliver every event once and in
 //! order, though some of them disconnect and resume elsewhere all the time, with the Rust client, over HTTP and over a
-//! WebSocket ([`watches`](crate::verify::checks::watches)).
+//! WebSocket ([`watches`](crate::verify::checks::watches)). A third of the clients send their calls on locks over
+//! WebSockets, through [`gateways`] that are killed every few seconds.
 //!
 //! # A run fails if
 //! 1. a history is not linearizable, or the search ended without a verdict;
@@ -31,6 +32,7 @@ mod checker;
 mod client;
 mod closing;
 mod context;
+mod gateways;
 mod history;
 mod inject;
 mod outcome;
@@ -103,8 +105,9 @@ Examples:
 ///
 /// Starts a cluster on this machine, behind a network that can fail. Clients acquire, wait, renew, release, read,
 /// campaign and change configuration values. Some fall silent for longer than their TTL, some die, and some lose
-/// answers and retry the request. Watches follow all changes, and some of them keep resuming at other nodes. Faults
-/// come one after the other, and sometimes two at once. After each fault every shard must serve again.
+/// answers and retry the request. A third of them use sockets for their locks, through gateways that keep being killed.
+/// Watches follow all changes, and some of them keep resuming at other nodes. Faults come one after the other, and
+/// sometimes two at once. After each fault every shard must serve again.
 ///
 /// Exit status: 0, or 1 if a history is not linearizable or has no verdict, a watch missed or duplicated an event, a
 /// guarantee was broken, the cluster did not recover, or too little happened.
@@ -226,6 +229,7 @@ async fn chaos(
     let mut watching = watchers::watch(&context, seed).await.context("the watches cannot be opened")?;
     browsers::watch(&context, seed, &mut watching).await.context("the watches over HTTP cannot be opened")?;
     sockets::watch(&context, seed, &mut watching).await.context("the watch over a socket cannot be opened")?;
+    gateways::run(&context, seed, &mut watching);
     let mut clients = JoinSet::new();
     for number in 0..options.clients {
         clients.spawn(ChaosClient::new(number, Arc::clone(&context), seed).run());

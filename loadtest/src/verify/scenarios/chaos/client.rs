@@ -1,11 +1,12 @@
 //! A client. It opens a session; acquires, holds, renews and releases locks, and reads those of others; campaigns and
 //! resigns; reads and changes the configuration ([`paths`]); and acquires several locks or changes several paths at
-//! once ([`several`]).
+//! once ([`several`]). Some clients send their calls on locks [`over_socket`].
 //!
 //! Now and then it misbehaves, as real clients do. It falls silent for longer than its TTL, and then continues as if
 //! it still held its lock. It dies and leaves everything behind. It loses an answer, and repeats the request with the
 //! same id and another connection. The [`HistoryRecorder`] gets only what the client itself sent and received.
 
+mod over_socket;
 mod paths;
 mod several;
 
@@ -20,7 +21,7 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep, timeout};
-use wardlock_client::Error;
+use wardlock_client::{Client, Error};
 use wardlock_protocol::{
     Acquire, ClientInfo, Command, Key, LockId, Metadata, Millis, Name as LockName, Outcome, RequestId, SessionId, Token,
 };
@@ -57,7 +58,7 @@ fn millis(length: Duration) -> Millis {
     Millis(length.as_millis() as u64)
 }
 
-/// The outcome of a request.
+/// The outcome of a request, or of one attempt.
 enum Settled {
     Answer(Outcome),
     /// The request certainly changed nothing.
@@ -166,7 +167,11 @@ impl ChaosClient {
         then
     }
 
-    fn request(&mut self) -> RequestId {
+    fn request(&mut self, name: Name) -> RequestId {
+        // A gateway derives the shard's numbers from `seq`, so a session cannot mix it with native numbers.
+        if self.uses_sockets() && HistoryRecorder::is_election(name) {
+            return RequestId::Keyed { key: wardlock_link::random::any() };
+        }
         self.seq += 1;
         RequestId::Native { seq: self.seq, low: self.seq }
     }
@@ -175,28 +180,30 @@ impl ChaosClient {
     async fn settle(&mut self, command: Command, may_lose: bool) -> Settled {
         let until = Instant::now() + PERSISTENCE;
         let context = Arc::clone(&self.context);
-        let wait = match &command {
-            Command::Acquire(acquire) => Duration::from_millis(acquire.wait.0),
-            _ => Duration::ZERO,
-        };
+        let call = self.socket_call(&command);
         let mut maybe_applied = false;
         // The cluster does not notice that the client has stopped listening.
         let mut ignore_after =
             (may_lose && self.rng.percent(10.0)).then(|| Duration::from_millis(1 + self.rng.below(60)));
         loop {
-            let write = context.pool.any(&mut self.rng).raw().write(command.clone(), ATTEMPT + wait);
-            let written = match ignore_after.take() {
-                Some(after) => timeout(after, write).await.unwrap_or(Err(Error::OutcomeUnknown)),
-                None => write.await,
+            let attempt = async {
+                match &call {
+                    Some(call) => call.attempt(&context, &mut self.rng).await,
+                    None => attempt_natively(context.pool.any(&mut self.rng), &command).await,
+                }
+            };
+            let attempted = match ignore_after.take() {
+                Some(after) => timeout(after, attempt).await.unwrap_or(Settled::Unknown),
+                None => attempt.await,
             };
             let late = Instant::now() >= until;
-            match written {
-                Ok(Outcome::Queued { .. }) if late => return Settled::Unknown,
+            match attempted {
+                Settled::Answer(Outcome::Queued { .. }) if late => return Settled::Unknown,
                 // It may be granted before the next attempt.
-                Ok(Outcome::Queued { .. }) => maybe_applied = true,
-                Ok(outcome) => return Settled::Answer(outcome),
-                Err(Error::OutcomeUnknown) if late => return Settled::Unknown,
-                Err(Error::OutcomeUnknown) => {
+                Settled::Answer(Outcome::Queued { .. }) => maybe_applied = true,
+                Settled::Answer(outcome) => return Settled::Answer(outcome),
+                Settled::Unknown if late => return Settled::Unknown,
+                Settled::Unknown => {
                     context.history().counts.repeated += 1;
                     maybe_applied = true;
                     // Some clients wait, so that a lease may end before the next attempt.
@@ -205,9 +212,9 @@ impl ChaosClient {
                     }
                     continue;
                 }
-                Err(_) if !maybe_applied => return Settled::Nothing,
-                Err(_) if late => return Settled::Unknown,
-                Err(_) => {}
+                Settled::Nothing if !maybe_applied => return Settled::Nothing,
+                Settled::Nothing if late => return Settled::Unknown,
+                Settled::Nothing => {}
             }
             sleep(PAUSE).await;
         }
@@ -229,14 +236,17 @@ impl ChaosClient {
             lease: lease.map(millis),
             wait: millis(wait),
             value: value(name, &self.client_id()),
-            ..Acquire::new(session.id, self.request(), key.clone())
+            ..Acquire::new(session.id, self.request(name), key.clone())
         };
         let (sent, asked) = {
             let history = self.context.history();
             let now = history.now();
             (now, history.safety.acquiring(self.number, HistoryRecorder::check_number(name), now))
         };
-        let settled = self.settle(Command::Acquire(acquire), true).await;
+        let settled = match self.settle_or_give_up(acquire).await {
+            Ok(settled) => settled,
+            Err(call) => return self.cancel(session, name, call, sent).await,
+        };
         let now = self.context.history().now();
         let outcome = match settled {
             Settled::Answer(outcome) => outcome,
@@ -323,7 +333,8 @@ impl ChaosClient {
         }
         if lease.is_some() && self.rng.percent(60.0) {
             let sent = self.context.history().now();
-            let renew = Command::Renew { request: self.request(), key: key.clone(), lock_id, lease: lease.map(millis) };
+            let renew =
+                Command::Renew { request: self.request(name), key: key.clone(), lock_id, lease: lease.map(millis) };
             let settled = self.settle(renew, true).await;
             let now = self.context.history().now();
             match settled {
@@ -361,7 +372,7 @@ impl ChaosClient {
             let mut history = self.context.history();
             (history.now(), history.safety.releasing(HistoryRecorder::check_number(name), token))
         };
-        let release = Command::Release { request: self.request(), key: key.clone(), lock_id };
+        let release = Command::Release { request: self.request(name), key: key.clone(), lock_id };
         let mut settled = self.settle(release.clone(), true).await;
         for _ in 0..100 {
             if !matches!(settled, Settled::Nothing) {
@@ -395,6 +406,19 @@ impl ChaosClient {
         history.counts.answered += u64::from(returned.is_some());
         history.record(name, Op { session: session.id.0, invoked: sent, returned, what });
         if returned.is_some() { AfterUse::Continue } else { AfterUse::Die }
+    }
+}
+
+/// Makes one attempt with the client library.
+async fn attempt_natively(client: &Client, command: &Command) -> Settled {
+    let wait = match command {
+        Command::Acquire(acquire) => Duration::from_millis(acquire.wait.0),
+        _ => Duration::ZERO,
+    };
+    match client.raw().write(command.clone(), ATTEMPT + wait).await {
+        Ok(outcome) => Settled::Answer(outcome),
+        Err(Error::OutcomeUnknown) => Settled::Unknown,
+        Err(_) => Settled::Nothing,
     }
 }
 

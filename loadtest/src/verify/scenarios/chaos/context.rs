@@ -12,6 +12,7 @@ use wardlock_protocol::{Answer, Query, Token};
 
 use super::{
     client::ATTEMPT,
+    gateways::Gateways,
     history::{HistoryRecorder, Name},
     pool::Pool,
 };
@@ -23,6 +24,7 @@ use crate::{
 /// The data that all clients share.
 pub(super) struct ChaosContext {
     pub(super) pool: Pool,
+    pub(super) gateways: Gateways,
     history: Mutex<HistoryRecorder>,
     /// Tells the clients to finish.
     pub(super) stop: AtomicBool,
@@ -33,7 +35,14 @@ pub(super) struct ChaosContext {
 
 impl ChaosContext {
     pub(super) fn new(pool: Pool, history: HistoryRecorder, ttl: Duration, think: Duration) -> ChaosContext {
-        ChaosContext { pool, history: Mutex::new(history), stop: AtomicBool::new(false), ttl, think }
+        ChaosContext {
+            pool,
+            gateways: Gateways::default(),
+            history: Mutex::new(history),
+            stop: AtomicBool::new(false),
+            ttl,
+            think,
+        }
     }
 
     pub(super) fn history(&self) -> MutexGuard<'_, HistoryRecorder> {

@@ -86,6 +86,12 @@ pub(super) struct Counts {
     pub(super) died: u64,
     /// Clients that fell silent for longer than their TTL.
     pub(super) paused: u64,
+    /// Calls over sockets with an answer, and those whose socket ended first.
+    pub(super) over_sockets: u64,
+    pub(super) cut_off: u64,
+    /// Waits that were given up with `cancel`.
+    pub(super) cancelled: u64,
+    pub(super) gateways_killed: u64,
 }
 
 impl HistoryRecorder {

@@ -143,6 +143,11 @@ pub(super) fn text(outcome: &Outcome) -> String {
         operations.mismatched,
         operations.transactions,
     );
+    let _ = writeln!(
+        text,
+        "over sockets {} calls answered and {} cut off, {} waits cancelled; {} gateways killed",
+        operations.over_sockets, operations.cut_off, operations.cancelled, operations.gateways_killed,
+    );
     for (of, checked) in [("locks and elections", checked), ("paths", checked_paths)] {
         let _ = writeln!(
             text,

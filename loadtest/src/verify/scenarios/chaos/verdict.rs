@@ -9,6 +9,8 @@ const ELECTED_SHARE: f64 = 0.005;
 const EVENTS_SHARE: f64 = 0.1;
 /// The least share of lock sets, and of transactions.
 const SEVERAL_SHARE: f64 = 0.002;
+/// The least share of calls over sockets.
+const SOCKETS_SHARE: f64 = 0.02;
 
 /// Returns why a run fails, by the answers of its clients.
 pub(super) fn find_failures(found: &CheckResults, violations: u64, calm_ops_per_s: f64, floor: f64) -> Vec<String> {
@@ -60,6 +62,7 @@ pub(super) fn too_little(counts: &Counts, watched: &WatchTotals, least: f64) -> 
         ("leaders elected", counts.elected as f64, ELECTED_SHARE),
         ("sets of locks", counts.sets as f64, SEVERAL_SHARE),
         ("transactions", counts.transactions as f64, SEVERAL_SHARE),
+        ("calls over sockets", counts.over_sockets as f64, SOCKETS_SHARE),
         ("events of each watch", watches, EVENTS_SHARE),
     ];
     let few = parts.into_iter().filter(|(_, count, share)| *count < least * share);
@@ -104,13 +107,21 @@ mod tests {
         ] {
             assert_eq!(find_watch_failures(&wrong).len(), 1, "{wrong:?}");
         }
-        let counts =
-            Counts { path_reads: 500, changed: 500, elected: 50, sets: 10, transactions: 10, ..Counts::default() };
+        let counts = Counts {
+            path_reads: 500,
+            changed: 500,
+            elected: 50,
+            sets: 10,
+            transactions: 10,
+            over_sockets: 100,
+            ..Counts::default()
+        };
         assert!(too_little(&counts, &right, 5_000.0).is_empty());
         assert_eq!(too_little(&Counts { elected: 0, ..counts }, &right, 5_000.0).len(), 1);
+        assert_eq!(too_little(&Counts { over_sockets: 99, ..counts }, &right, 5_000.0).len(), 1);
         assert_eq!(too_little(&Counts { changed: 0, ..counts }, &right, 5_000.0).len(), 1);
         assert_eq!(too_little(&Counts { sets: 9, transactions: 9, ..counts }, &right, 5_000.0).len(), 2);
         assert_eq!(too_little(&counts, &WatchTotals { events: 100, ..right }, 5_000.0).len(), 1);
-        assert_eq!(too_little(&Counts::default(), &WatchTotals::default(), 5_000.0).len(), 6);
+        assert_eq!(too_little(&Counts::default(), &WatchTotals::default(), 5_000.0).len(), 7);
     }
 }
