@@ -1,0 +1,1 @@
+"""The parts of `loadtest/figures` and `loadtest/ratios`."""

@@ -1,0 +1,130 @@
+"""Starts Wardlock clusters of three nodes on loopback. Each process ends with this one, because it reads its pipe."""
+
+import contextlib
+import json
+import re
+import socket
+import subprocess
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from .shell import find, output
+
+NODES = (1, 2, 3)
+# The seconds that a cluster may take to get ready.
+READY = 60
+
+
+@dataclass
+class Cluster:
+    """A running cluster."""
+
+    # The URLs of its gateways.
+    gateways: list[str]
+    # The processes of its nodes.
+    pids: list[int]
+
+    @property
+    def target(self) -> str:
+        return ",".join(self.gateways)
+
+    def has_socket(self) -> bool:
+        """Whether the build has `/api/v1/socket`, which refuses a plain request with 426."""
+        try:
+            get(f"{self.gateways[0]}/api/v1/socket")
+        except urllib.error.HTTPError as error:
+            return error.code != 404
+        return True
+
+
+@contextlib.contextmanager
+def dev(wardlock: str, shards: int) -> Iterator[Cluster]:
+    """Runs `wardlock dev --processes`, which has one gateway in a fourth process."""
+    command = [wardlock, "dev", "--processes", "--exit-with-stdin", "--http", "127.0.0.1:0", "--shards", str(shards)]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True) as process:
+        try:
+            said = ""
+            for line in process.stdout or ():
+                said += line
+                if "Ctrl-C" in said and said.count("is process") == len(NODES):
+                    break
+            else:
+                raise RuntimeError(f"`wardlock dev` did not start:\n{said}")
+            yield Cluster([find(r"ready at (\S+)", said)], [int(pid) for pid in re.findall(r"is process (\d+)", said)])
+        finally:
+            try:
+                process.communicate(timeout=30)
+            except subprocess.TimeoutExpired:
+                process.kill()
+
+
+@contextlib.contextmanager
+def nodes(wardlock: str, shards: int, certs: Path) -> Iterator[Cluster]:
+    """Runs three nodes with a gateway each."""
+    quic, http = free_addresses(socket.SOCK_DGRAM), free_addresses(socket.SOCK_STREAM)
+    peers = "".join(f'{node} = "{quic[node]}"\n' for node in NODES)
+    with contextlib.ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wardlock-nodes-")))
+        log = stack.enter_context(open(directory / "log", "a"))
+        processes = []
+        for node in NODES:
+            settings = {"cluster": "figures", "node": node, "shards": shards, "certs": str(certs)}
+            settings |= {"data_dir": str(directory / str(node)), "listen_quic": quic[node], "listen_http": http[node]}
+            config = directory / f"{node}.toml"
+            lines = "".join(f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in settings.items())
+            config.write_text(f"{lines}[peers]\n{peers}")
+            command = [wardlock, "node", "--config", str(config), "--exit-with-stdin"]
+            process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log))
+            # The data is thrown away, so draining would only cost time.
+            stack.callback(process.kill)
+            processes.append(process)
+        cluster = Cluster([f"http://{address}" for address in http.values()], [process.pid for process in processes])
+        deadline = time.monotonic() + READY
+        while not is_ready(cluster, shards):
+            if time.monotonic() > deadline or any(process.poll() is not None for process in processes):
+                raise RuntimeError(f"the nodes did not get ready:\n{Path(log.name).read_text()[-4000:]}")
+            time.sleep(0.1)
+        yield cluster
+
+
+def make_certificates(wardlock: str, directory: Path) -> None:
+    """Creates the certificates of the nodes and of a client."""
+    names = (f"--node={node}=localhost,127.0.0.1" for node in NODES)
+    output(wardlock, "certs", "--dir", str(directory), "--client", *names)
+
+
+def is_ready(cluster: Cluster, shards: int) -> bool:
+    """Whether all nodes are ready, know all shards, and lead equal shares of them."""
+    try:
+        for gateway in cluster.gateways:
+            get(f"{gateway}/readyz")
+            if json.loads(get(f"{gateway}/api/v1/cluster"))["shards"] != shards:
+                return False
+        listed = json.loads(get(f"{cluster.gateways[0]}/api/v1/cluster/shards"))
+    except OSError:
+        return False
+    led = Counter(shard["leader"] for shard in listed["shards"])
+    counts = [led[node] for node in NODES]
+    return sum(counts) == shards and max(counts) - min(counts) <= 1
+
+
+def get(url: str) -> bytes:
+    """Returns the body of a successful response. A proxy in the environment must not get requests for loopback."""
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=10) as response:
+        return bytes(response.read())
+
+
+def free_addresses(kind: socket.SocketKind) -> dict[int, str]:
+    """Finds a free port for each node."""
+    with contextlib.ExitStack() as stack:
+        sockets = {node: stack.enter_context(socket.socket(type=kind)) for node in NODES}
+        for one in sockets.values():
+            one.bind(("127.0.0.1", 0))
+        return {node: f"127.0.0.1:{one.getsockname()[1]}" for node, one in sockets.items()}

@@ -1,0 +1,46 @@
+"""The loads, as options of `wardlock-loadtest run`."""
+
+from dataclasses import dataclass, replace
+
+BRIEF = "--warmup 500ms --duration 1500ms"
+# Ten thousand sessions need longer to reach all shards.
+SHORT, LONG = "--warmup 1s --duration 3s", "--warmup 2s --duration 4s"
+PER_CLIENT = "--connections per-client"
+
+
+@dataclass(frozen=True)
+class Load:
+    """A load, and the servers that get it."""
+
+    options: str
+    # `wardlock`, or a system of `wardlock-loadtest peers`.
+    system: str = "wardlock"
+    # The remaining fields apply only to Wardlock.
+    protocol: str = "quic"
+    shards: int = 3
+    # Whether the cluster is that of `wardlock dev --processes`, not three nodes with a gateway each.
+    is_dev: bool = False
+
+    def on(self, system: str) -> "Load":
+        """The same load on another system."""
+        return Load(self.options, system)
+
+    def plus(self, options: str) -> "Load":
+        return replace(self, options=f"{self.options} {options}")
+
+
+SHARED = Load(f"--closed-loop --clients 1000 {SHORT}")
+SHARED_10K = Load(f"--closed-loop --clients 10000 {LONG}")
+PLANNED = Load(f"--profile fleet --clients 10000 {LONG}")
+EACH_1K = replace(SHARED.plus(PER_CLIENT), protocol="http")
+EACH_10K = replace(SHARED_10K.plus(PER_CLIENT), protocol="http")
+SOCKETS = replace(SHARED_10K.plus("--connections 100"), protocol="socket")
+STEADY = Load(f"--rate 10000 --clients 10000 {LONG} {PER_CLIENT}", protocol="http")
+LIGHT = Load(f"--rate 2000 --clients 3000 {SHORT} {PER_CLIENT}", protocol="http")
+MEMORY = Load(
+    "--workload locks --rate 30000 --sessions 10000 --names 100000 --hold 1h --warmup 0 --duration 15s",
+    shards=16,
+    is_dev=True,
+)
+# The numbers of shards whose costs are compared.
+SHARDS = (3, 4, 6, 8, 12, 16)

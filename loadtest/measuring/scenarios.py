@@ -1,0 +1,101 @@
+"""The measurements of FIGURES.md that are more than one load."""
+
+import os
+import statistics
+import time
+from pathlib import Path
+
+from . import clusters
+from .bench import Bench
+from .loads import BRIEF
+from .results import Figures
+from .shell import find, output
+
+SWEEP = "sweep --shards 3,16 --clients 256,1000,4000 --reads 0,80,100 --gateways --warmup 300ms --duration 1s"
+PLAN = "--load 100K --reads 80 --p99 50ms"
+FLEET = "fleet --clients 10000 --duration 5s"
+FAULTS = "faults --kills 4 --pauses 2 --cuts 2 --every 4s --reads 0"
+# A role for the generator among 100 others, and a rule for its locks among 20 others.
+OTHERS = "".join(f"[role.team-{n}]\nmembers = ['team-{n}-*']\nrules = ['write * team-{n}/*']\n" for n in range(100))
+RULES = f"""{OTHERS}
+[role.load]
+members = ["client"]
+rules = {["administer cluster", "write lock load/*", *(f"write lock job-{n}/*" for n in range(20))]}
+"""
+
+
+def access(bench: Bench, wardlock: str) -> Figures:
+    """Runs a load with access control on and off. The runs are short, because long ones differ more by drift."""
+    rules = bench.scratch / "access.toml"
+    rules.write_text(RULES)
+    by_mode = {}
+    with clusters.dev(wardlock, 3) as dev:
+        output(wardlock, "access", "apply", str(rules), "--server", dev.target)
+        for mode in ("on", "off") if bench.results.round % 2 else ("off", "on"):
+            output(wardlock, "access", mode, "--server", dev.target)
+            by_mode[mode] = bench.run(dev.target, f"--closed-loop --clients 1000 {BRIEF}")["ops/s"]
+    on, off = by_mode["on"], by_mode["off"]
+    return {"on ÷ off": on and off and on / off}
+
+
+def idle(bench: Bench, wardlock: str, shards: int) -> Figures:
+    def busy_ns(pids: list[int]) -> int:
+        tasks = (file for pid in pids for file in Path(f"/proc/{pid}/task").glob("*/schedstat"))
+        return sum(int(file.read_text().split()[0]) for file in tasks)
+
+    # The groups of a new cluster hibernate after this time, and as much time is measured then.
+    seconds = 0.3 if bench.is_trial else 3
+    with clusters.dev(wardlock, shards) as dev:
+        time.sleep(seconds)
+        before = busy_ns(dev.pids)
+        time.sleep(seconds)
+        percent = (busy_ns(dev.pids) - before) / 1e7 / seconds / len(dev.pids)
+        kib = max(int(find(r"VmRSS:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())) for pid in dev.pids)
+    return {"% of a core": percent, "MB": kib * 1024 / 1e6}
+
+
+def plan(bench: Bench) -> Figures:
+    """Runs a sweep, and returns the costs that `plan` finds in it."""
+    sweep = bench.report(SWEEP)
+    figures: Figures = {}
+    for reads in (0, 100):
+        cells = (cell for cell in sweep["cells"] if (cell["shards"], cell["reads"]) == (3, reads))
+        figures[f"ops/s at {reads} % reads"] = statistics.median(it["report"]["throughput_ops_per_s"] for it in cells)
+    for cell in sweep["gateways"]:
+        if cell["reads"] == 80:
+            figures |= {f"{cell['protocol']} {part}": cell[f"{part}_us"] for part in ("gateway", "nodes")}
+    # Status 1 only says that no cluster suffices for this load.
+    said = output(bench.loadtest, "plan", "--sweep", str(bench.scratch / "report.json"), *PLAN.split(), accept=(0, 1))
+    patterns = {
+        "request": r"a request (\S+) µs",
+        "write": r"a write (\S+) µs",
+        "entry": r"(\S+) µs for each replica that writes",
+        "round": r"(\S+) µs for a node",
+        "throughput median": r"throughput (\S+) % median",
+        "throughput worst": r"throughput \S+ % median, (\S+) % worst",
+        "p99 median": r"p99 (\S+) % median",
+        "p99 worst": r"p99 \S+ % median, (\S+) % worst",
+        "drift": r"by a factor of (\S+);",
+    }
+    return figures | {name: float(find(pattern, said)) for name, pattern in patterns.items()}
+
+
+def fleet(bench: Bench) -> Figures:
+    report = bench.report(FLEET)
+    return {"idle KiB": report["kibPerIdleConnection"], "waiting KiB": report["kibPerWait"]}
+
+
+def faults(bench: Bench) -> Figures:
+    sums = bench.report(FAULTS)["sums"]
+    return {f"{one['kind']} {rank}": one["outage_s"][rank] for one in sums for rank in ("median", "max")}
+
+
+def fsync(bench: Bench) -> Figures:
+    seconds = []
+    with open(bench.scratch / "fsync", "wb", buffering=0) as file:
+        for _ in range(100):
+            began = time.monotonic()
+            os.pwrite(file.fileno(), bytes(4096), 0)
+            os.fdatasync(file.fileno())
+            seconds.append(time.monotonic() - began)
+    return {"ms": statistics.median(seconds) * 1e3}
