@@ -66,8 +66,8 @@ pub(crate) struct PlanArgs {
     /// Number of connections or sockets that the gateways must hold. [default: too few to matter]
     #[arg(long, value_name = "COUNT")]
     connections: Option<u32>,
-    /// Cores of each node and gateway, or a part of one: 0.5. A node runs its shards on one core, and its log on
-    /// another.
+    /// Cores of each node and gateway, or a part of one: 0.5. The plan counts on one core for a node's shards, and
+    /// on another for its log.
     #[arg(long, value_name = "CORES", default_value = "2", value_parser = cores)]
     cores_per_node: f64,
     /// Largest number of nodes to consider.

@@ -71,8 +71,12 @@ pub(super) struct Layout {
 impl Layout {
     /// The shell command that starts a node.
     pub(super) fn command(&self, dir: &Path, id: u32) -> String {
-        let program = self.old.as_ref().filter(|_| self.outdated.contains(&id)).unwrap_or(&self.program);
-        format!("{} node --config {}", quoted(program), quoted(&dir.join(format!("node-{id}.toml"))))
+        let program = match self.old.as_ref().filter(|_| self.outdated.contains(&id)) {
+            // An earlier release refuses variables that it does not know.
+            Some(old) => format!("env -u {} {}", node::THREADS.join(" -u "), quoted(old)),
+            None => quoted(&self.program),
+        };
+        format!("{program} node --config {}", quoted(&dir.join(format!("node-{id}.toml"))))
     }
 
     /// Writes a node's configuration and returns the node, which does not run yet. Without `founders` it joins.
@@ -269,7 +273,7 @@ mod tests {
             operator: None,
             _claims: Vec::new(),
         };
-        assert!(layout.command(Path::new("/d"), 1).starts_with("'old' node"));
+        assert!(layout.command(Path::new("/d"), 1).contains("-u WARDLOCK_HTTP_THREADS 'old' node"));
         assert!(layout.command(Path::new("/d"), 2).starts_with("'new' node"));
         assert!(layout.configuration(Path::new("/d"), 3, 0).contains("join = [\"127.0.0.1:71\", "));
         let text = layout.configuration(Path::new("/d"), 2, 2);

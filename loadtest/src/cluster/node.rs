@@ -11,6 +11,8 @@ use tokio::{
 
 use super::clocks;
 
+/// The variables that choose the threads of a node. They reach the nodes, so that every scenario can run with workers.
+pub(super) const THREADS: [&str; 2] = ["WARDLOCK_THREADS", "WARDLOCK_HTTP_THREADS"];
 /// How long a node may take to end after a signal.
 const END: Duration = Duration::from_secs(25);
 
@@ -148,7 +150,8 @@ pub(super) fn runs(pid: u32) -> bool {
 /// nodes.
 pub(super) fn without_settings(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("WARDLOCK_") && name != "WARDLOCK_LOG" {
+        let is_for_nodes = name == "WARDLOCK_LOG" || THREADS.iter().any(|kept| name == *kept);
+        if name.to_string_lossy().starts_with("WARDLOCK_") && !is_for_nodes {
             command.env_remove(name);
         }
     }

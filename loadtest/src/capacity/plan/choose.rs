@@ -106,7 +106,7 @@ fn state(model: &Model, demand: &Demand, (nodes, alive): (u32, u32), shards: u32
     let busiest = Busiest {
         led: (shards / alive).ceil() / shards,
         hosted: (REPLICAS * shards / nodes).ceil() / shards,
-        // A node runs all its shards on one thread.
+        // Without workers a node runs all its shards on one thread. The model cannot tell how much workers gain.
         cores: demand.cores_per_node.min(1.0) * speed,
     };
     let shape = Load { nodes: alive, replicas: REPLICAS, shards, reads: demand.reads / 100.0, in_flight: 1.0 };

@@ -198,7 +198,7 @@ fn assumptions(fitted: &Fitted, demand: &Demand, text: &mut String) {
          - each node has {} cores of its own like the measured ones ({}); in the sweep all nodes and the generator shared them,\n    \
          the generator's share is fitted apart and left out;\n  \
          - each shard has 3 replicas, and replicas and leaders are spread evenly: the busiest node sets the pace;\n    \
-         a node runs its shards on one core and its log on another, so more than two do not help;\n  \
+         a node runs its shards on one core and its log on another: with workers on more cores it may carry more;\n  \
          - disks and network are as fast as the measured ones: add a round trip of your network to the latency of a read\n    \
          or a write where it is not loopback;\n  \
          - names spread the load evenly over shards, and the workload is otherwise the sweep's;\n  \
