@@ -26,7 +26,7 @@ def page(bench: Bench, wardlock: str, ticks_before: list[int]) -> str:
 
     def rows(title: str, name: str, *peers: str) -> str:
         """The rows of one load: on Wardlock, then on other systems."""
-        lines = []
+        lines: list[str] = []
         for system, of in [("**Wardlock**", name), *((PEERS[peer], f"{name}-{peer}") for peer in peers)]:
             read, cpu = (pair(of, "read p50", "read p99"), pair(of, "µs/op", "generator µs/op"))
             cells = (system, spread(of, "ops/s"), read, median(of, "write p50"), spread(of, "write p99"), cpu)
