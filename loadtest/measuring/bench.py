@@ -31,7 +31,7 @@ class Bench:
 
     def __init__(self, loadtest: str, is_trial: bool, scratch: Path) -> None:
         self.loadtest, self.is_trial, self.scratch = loadtest, is_trial, scratch
-        self.certs = scratch / "certs"
+        self.certs, self.peers_dir = scratch / "certs", str(scratch / "peers")
         self.results = Results()
         # The targets and the versions of the other systems.
         self.targets: dict[str, str] = {}
@@ -51,6 +51,8 @@ class Bench:
     def run(self, target: str, options: str, *more: str) -> Figures:
         """Runs a load against servers that run already."""
         report = self.report(f"run {options} --target {target}", *more)
+        if not report["throughput_ops_per_s"]:
+            raise RuntimeError(f"no operation was answered in {report['seconds']} s: {report['errors_by_kind']}")
         latency, memory, threads = report["latency_ms"], report["server_memory_bytes"], report["server_threads"]
         busiest = threads[0]["cpu_us_per_op"] if threads else None
         by_name: dict[str, float] = {}
@@ -100,10 +102,10 @@ class Bench:
             yield
         finally:
             if systems:
-                subprocess.run([self.loadtest, "peers", "down"], stdout=sys.stderr)
+                subprocess.run([self.loadtest, "peers", "down", "--dir", self.peers_dir], stdout=sys.stderr)
 
     def start(self, system: str) -> Figures:
-        said = output(self.loadtest, "peers", "up", system)
+        said = output(self.loadtest, "peers", "up", system, "--dir", self.peers_dir)
         self.targets[system] = target = find(rf"--target ({system}://\S+)", said)
         if system == "zookeeper":
             with socket.create_connection(("127.0.0.1", int(target.rpartition(":")[2])), timeout=10) as server:
@@ -172,7 +174,6 @@ def open_bench(options: argparse.Namespace) -> Iterator[Bench]:
     for name in [name for name in os.environ if name.startswith("WARDLOCK_")]:
         del os.environ[name]
     with tempfile.TemporaryDirectory(prefix="wardlock-figures-") as scratch:
-        os.environ |= {"WARDLOCK_BIN": options.wardlock, "WARDLOCK_PEERS": f"{scratch}/peers"}
         bench = Bench(options.loadtest, options.trial, Path(scratch))
         try:
             yield bench

@@ -54,9 +54,9 @@ def idle(bench: Bench, wardlock: str, shards: int) -> Figures:
     return {"% of a core": percent, "MB": kib * 1024 / 1e6}
 
 
-def plan(bench: Bench) -> Figures:
+def plan(bench: Bench, wardlock: str) -> Figures:
     """Runs a sweep, and returns the costs that `plan` finds in it."""
-    sweep = bench.report(SWEEP)
+    sweep = bench.report(SWEEP, "--wardlock", wardlock)
     figures: Figures = {}
     for reads in (0, 100):
         cells = (cell for cell in sweep["cells"] if (cell["shards"], cell["reads"]) == (3, reads))
@@ -80,13 +80,13 @@ def plan(bench: Bench) -> Figures:
     return figures | {name: float(find(pattern, said)) for name, pattern in patterns.items()}
 
 
-def fleet(bench: Bench) -> Figures:
-    report = bench.report(FLEET)
+def fleet(bench: Bench, wardlock: str) -> Figures:
+    report = bench.report(FLEET, "--wardlock", wardlock)
     return {"idle KiB": report["kibPerIdleConnection"], "waiting KiB": report["kibPerWait"]}
 
 
-def faults(bench: Bench) -> Figures:
-    sums = bench.report(FAULTS)["sums"]
+def faults(bench: Bench, wardlock: str) -> Figures:
+    sums = bench.report(FAULTS, "--wardlock", wardlock)["sums"]
     return {f"{one['kind']} {rank}": one["outage_s"][rank] for one in sums for rank in ("median", "max")}
 
 
