@@ -22,7 +22,7 @@ RELEASE = Path(__file__).resolve().parents[2] / "target/release"
 BUILD = "cargo build --release -p wardlock -p wardlock-loadtest --features wardlock-loadtest/peers"
 ZOOKEEPER_WARMUP = "--closed-loop --clients 1000 --warmup 0 --duration 30s"
 # The values that --trial gives to these options.
-TRIAL = {"--warmup": "0", "--duration": "300ms", "--rate": "500", "--sessions": "50", "--connections": "5"}
+TRIAL = {"--warmup": "0", "--duration": "1s", "--rate": "500", "--sessions": "50", "--connections": "5"}
 TRIAL |= {"--kills": "1", "--pauses": "1", "--cuts": "1"}
 
 
