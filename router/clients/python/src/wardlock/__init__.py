@@ -1,0 +1,80 @@
+"""The client of Wardlock: distributed locks, leader election, configuration and service discovery.
+
+```python
+client = wardlock.Client("https://wl1:7400")  # connects at first use
+
+with client.lock("orders/42", wait=5) as lock:
+    for row in rows:
+        lock.check()  # raises LockLost, as does leaving the block
+        store.write(lock.token, row)
+
+async with client.lock("orders/42") as lock:  # a loss cancels the block
+    await store.write(lock.token, order)
+```
+
+One `Client` serves threads and asyncio. Every method that waits for the cluster blocks, and has an awaitable form
+under `.aio`: `client.get(path)` and `await client.get.aio(path)`. Durations are in seconds. The client logs to the
+logger `wardlock`.
+
+Keep-alives are sent by a background thread, so a blocked event loop loses no lock. That thread needs the GIL, though:
+if an extension holds it for a long time, choose a `ttl` that is at least twice as long.
+"""
+
+from . import txn
+from ._acquire import Request
+from ._cache import Cache
+from ._client import Client, Session
+from ._errors import (
+    AuthError,
+    Closed,
+    Error,
+    Gap,
+    LockLost,
+    NoSocket,
+    NotAcquired,
+    OutcomeUnknown,
+    TLSError,
+    Unavailable,
+    VersionMismatch,
+)
+from ._grants import Leadership, Lock, LockSet, Registration
+from ._guard import Guard
+from ._runner import Operation
+from ._types import Entry, Event, Health, Holder, Instance, Kind, Leader, Mode
+from ._watch import Watch
+
+__version__ = "0.2.0"
+
+__all__ = [
+    "AuthError",
+    "Cache",
+    "Client",
+    "Closed",
+    "Entry",
+    "Error",
+    "Event",
+    "Gap",
+    "Guard",
+    "Health",
+    "Holder",
+    "Instance",
+    "Kind",
+    "Leader",
+    "Leadership",
+    "Lock",
+    "LockLost",
+    "LockSet",
+    "Mode",
+    "NoSocket",
+    "NotAcquired",
+    "Operation",
+    "OutcomeUnknown",
+    "Registration",
+    "Request",
+    "Session",
+    "TLSError",
+    "Unavailable",
+    "VersionMismatch",
+    "Watch",
+    "txn",
+]

@@ -1,0 +1,254 @@
+"""The base of all guards: their state, their release, and their use as context managers.
+
+# Invariants
+1. A guard that has once been seen as lost stays lost.
+2. A lost guard is released only when its holder says so, because the holder may still be at work.
+"""
+
+import asyncio
+import contextlib
+import math
+import sys
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Literal
+
+from ._clock import DRIFT, POLL, now, seconds
+from ._errors import Error, Json, LockLost, OutcomeUnknown
+from ._link import GIVE_UP
+from ._runner import Mailbox, Resource, log, operation, resolve
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+    from ._session import LiveSession
+
+Names = frozenset[str]
+"""The names that a guard uses in its session, each with its kind."""
+
+GONE = ("expired", "no-leader", "not-leader", "no-such-instance", "foreign-instance", "instance-ended")
+"""The codes with which the cluster says that a grant does not exist."""
+
+
+class Guard(Resource):
+    """Something that you hold until you release it or it is lost. Any thread or task may use it.
+
+    A guard is a context manager. Leaving the block releases it, and raises `LockLost` if it was lost. In `async with`,
+    a loss also cancels the block at its current `await`. A thread cannot be interrupted, so call `check` as you go.
+    """
+
+    def __init__(self, session: "LiveSession", names: Names) -> None:
+        self._session, self._names, self._runner = session, names, session.link.runner
+        self._acquired = now()
+        self._lease_end = math.inf
+        self._lease_timer: asyncio.TimerHandle | None = None
+        self._loss: str | None = None
+        self._released = False
+        self._listeners: list[Callable[[], object]] = []
+        self._block: _Block | None = None
+        session.guards.add(self)
+
+    def __repr__(self) -> str:
+        return f"<{self._describe()}: {self._loss or self.state}>"
+
+    @property
+    def state(self) -> Literal["held", "jeopardy", "lost"]:
+        """The state at this moment, without a call.
+
+        `jeopardy` means that less than half of the session's TTL is left: finish, or get ready to stop. It can turn
+        into `held` again, whereas `lost` is final. A released guard is `lost`, too.
+        """
+        if self.lost:
+            return "lost"
+        return "jeopardy" if now() >= self._jeopardy() else "held"
+
+    @property
+    def lost(self) -> bool:
+        """Whether another client may hold it by now. This reads the clock, so it is right even after a pause."""
+        if self._loss is None:
+            if reason := self._session.loss():
+                self._loss = reason
+            elif now() >= self._lease_end:
+                self._loss = "its lease has expired"
+        return self._loss is not None
+
+    def check(self) -> None:
+        """Raise `LockLost` if the guard is lost. This makes no call, so it is cheap enough for every step of a loop."""
+        if self.lost:
+            raise self._lost_error()
+
+    @operation
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait until the guard is lost or released, for at most `timeout` seconds. Return whether it is."""
+        return await self._wait_until(lambda: math.inf, timeout)
+
+    @operation
+    async def wait_jeopardy(self, timeout: float | None = None) -> bool:
+        """Wait until the state is `jeopardy` or `lost`, for at most `timeout` seconds. Return whether it is."""
+        return await self._wait_until(self._jeopardy, timeout)
+
+    @operation
+    async def release(self) -> None:
+        """Release the lock, resign, or deregister. Releasing twice does no harm.
+
+        This waits for the cluster for at most 5 seconds. After that, or after an interrupt, the release finishes in
+        the background.
+
+        Raises:
+            LockLost: The guard was lost before the release, so your work may have overlapped with the next holder's.
+        """
+        if self._released:
+            return
+        lost = self.lost
+        if task := self._discard():
+            await asyncio.wait([task], timeout=0 if lost and self._session.loss() else GIVE_UP)
+            if task.done() and not task.cancelled() and task.result() and not lost:
+                self._loss, lost = "the cluster has ended it", True
+        if lost:
+            raise self._lost_error()
+
+    def __enter__(self) -> "Self":
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        try:
+            self.release()
+        except LockLost:
+            if error is None:
+                raise
+
+    async def __aenter__(self) -> "Self":
+        self._block = _Block(self)
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        interrupted = self._block is not None and self._block.leave() and isinstance(error, asyncio.CancelledError)
+        try:
+            await self.release.aio()
+        except LockLost:
+            if error is None:
+                raise
+        if interrupted:
+            raise self._lost_error() from error
+
+    def _describe(self) -> str:
+        return ", ".join(sorted(self._names))
+
+    def _lost_error(self) -> LockLost:
+        return LockLost(f"{self._describe()} is lost: {self._loss}")
+
+    def _jeopardy(self) -> float:
+        return self._session.deadline - DRIFT * self._session.ttl / 2
+
+    def _lose(self, reason: str) -> None:
+        self._loss = self._loss or reason
+        if self._lease_timer:
+            self._lease_timer.cancel()
+        for listener in self._listeners.copy():
+            listener()
+
+    def _set_lease_end(self, end: float) -> None:
+        if not self.lost:
+            self._lease_end = end
+        self._watch_lease()
+
+    def _watch_lease(self) -> None:
+        if self._lease_timer:
+            self._lease_timer.cancel()
+        if self.lost:
+            self._lose("its lease has expired")
+        else:
+            delay = min(POLL, self._lease_end - now())
+            self._lease_timer = asyncio.get_running_loop().call_later(delay, self._watch_lease)
+
+    async def _wait_until(self, moment: Callable[[], float], timeout: float | None) -> bool:
+        end = now() + seconds("timeout", timeout)
+        if self.lost:
+            return True
+        woken = asyncio.get_running_loop().create_future()
+        self._listeners.append(listener := lambda: resolve(woken))
+        try:
+            while not self.lost and (left := moment() - now()) > 0:
+                if now() >= end:
+                    return False
+                await asyncio.wait([woken], timeout=min(left, end - now(), POLL))
+            return True
+        finally:
+            self._listeners.remove(listener)
+
+    def _discard(self) -> asyncio.Task[bool] | None:
+        """Start the release, which goes on until it is answered or the session is lost (rule 6)."""
+        self._released = True
+        if self._runner.closed:
+            return None
+        self._lose("it was released")
+        if self not in self._session.guards:
+            return None
+        self._session.guards.remove(self)
+        return self._runner.spawn(self._finish_release())
+
+    async def _finish_release(self) -> bool:
+        """Return whether the cluster had already ended the grant."""
+        try:
+            while True:
+                # A release names its grant, so it can get a new number if the cluster has forgotten the old one.
+                with contextlib.suppress(OutcomeUnknown):
+                    await self._give_back()
+                    return False
+        except Error as error:
+            if error.code in GONE:
+                return not self._session.loss()
+            self._session.retire(error)
+            return False
+        finally:
+            self._session.free(self._names)
+
+    async def _give_back(self) -> None:
+        raise NotImplementedError
+
+    async def _change(self, path: str, body: Json) -> Json:
+        try:
+            return await self._session.change(path, body)
+        except Error as error:
+            if error.code in GONE:
+                self._lose("the cluster has ended it")
+            if not self._runner.closed:
+                self.check()
+            raise
+
+    def _tokens(self) -> Mapping[str, int]:
+        """Return the locks to be verified with each keep-alive."""
+        return {}
+
+    def _ended(self, *, entirely: bool = True) -> None:
+        """Record that the cluster has ended the grant, so that nothing or only a part is left to release."""
+        if not self.lost:
+            log.warning("%s is lost: the cluster has ended it", self._describe())
+        self._lose("the cluster has ended it")
+        if entirely and self in self._session.guards:
+            self._session.guards.remove(self)
+            self._session.free(self._names)
+
+
+class _Block:
+    """Cancels the task in an `async with` block when the guard is lost, in the way of `asyncio.timeout`."""
+
+    def __init__(self, guard: Guard) -> None:
+        task, mailbox = asyncio.current_task(), Mailbox.current()
+        assert task is not None
+        self._guard, self._task = guard, task
+        self._inside, self._interrupted = True, False
+        self._cancelling = task.cancelling() if sys.version_info >= (3, 11) else 0
+        guard._listeners.append(lambda: mailbox.post(self._interrupt))
+        if guard.lost:
+            mailbox.post(self._interrupt)
+
+    def _interrupt(self) -> None:
+        if self._inside and not self._interrupted and not self._guard._released:
+            self._interrupted = self._task.cancel()
+
+    def leave(self) -> bool:
+        """Return whether the task was cancelled for the loss, and for no other reason."""
+        self._inside = False
+        if self._interrupted and sys.version_info >= (3, 11):
+            return self._task.uncancel() <= self._cancelling
+        return self._interrupted

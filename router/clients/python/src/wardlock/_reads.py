@@ -1,0 +1,44 @@
+"""The reads that the client's methods and its caches share."""
+
+from typing import Any
+
+from ._errors import Error, Json
+from ._link import Call, Link, query, segment
+from ._types import Entry, Holder, Instance, parse_entry, parse_holders, parse_instance
+
+PAGE = 1000
+
+
+async def find(link: Link, path: str, absent: str) -> Json | None:
+    """Read a document, or return `None` if the error has the code `absent`."""
+    try:
+        return await link.send(Call("GET", path))
+    except Error as error:
+        if error.code != absent:
+            raise
+        return None
+
+
+async def listing(link: Link, path: str, field: str, **parameters: Any) -> tuple[list[Json], str]:
+    """Read all pages of a list. Return its items, and the watch token of the first page."""
+    page = await link.send(Call("GET", query(path, limit=PAGE, **parameters)))
+    items, token = page[field], page["token"]
+    while page["next"] is not None:
+        page = await link.send(Call("GET", query(path, limit=PAGE, after=page["next"], **parameters)))
+        items += page[field]
+    return items, token
+
+
+async def entry(link: Link, path: str) -> Entry | None:
+    document = await find(link, f"/config/{segment(path)}", "no-such-path")
+    return parse_entry(document) if document else None
+
+
+async def holders(link: Link, name: str) -> tuple[Holder, ...]:
+    document = await find(link, f"/locks/{segment(name)}", "lock-free")
+    return parse_holders(document) if document else ()
+
+
+async def instances(link: Link, service: str, **filters: Any) -> tuple[Instance, ...]:
+    documents, _ = await listing(link, f"/services/{segment(service)}", "instances", **filters)
+    return tuple(map(parse_instance, documents))

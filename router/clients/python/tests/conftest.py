@@ -1,0 +1,55 @@
+"""The fixtures beyond those of the package's own plugin."""
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+
+import pytest
+
+import wardlock
+
+
+@pytest.fixture
+def client(wardlock_url: str) -> Iterator[wardlock.Client]:
+    """Give a client whose TTL is so long that no test passes because a session has expired."""
+    with wardlock.Client(wardlock_url, client_id="alice", ttl=600) as client:
+        yield client
+
+
+@pytest.fixture
+def rival(wardlock_client: wardlock.Client) -> wardlock.Client:
+    return wardlock_client
+
+
+@pytest.fixture
+def name(request: pytest.FixtureRequest) -> str:
+    """Give a name that no other test uses."""
+    return f"tests/{request.node.name}"
+
+
+@pytest.fixture
+def python(wardlock_url: str) -> Iterator[Callable[..., subprocess.Popen[str]]]:
+    """Give a function that starts an interpreter, with `WARDLOCK_SERVER` set and its output in a pipe."""
+    processes: list[subprocess.Popen[str]] = []
+
+    def start(*arguments: object) -> subprocess.Popen[str]:
+        # A shell ignores SIGINT in background jobs, and children would inherit that.
+        previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+        process = subprocess.Popen(
+            [sys.executable, "-u", "-W", "ignore::DeprecationWarning", *map(str, arguments)],
+            env={**os.environ, "WARDLOCK_SERVER": wardlock_url},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+        signal.signal(signal.SIGINT, previous)
+        processes.append(process)
+        return process
+
+    yield start
+    for process in processes:
+        with process:
+            process.kill()

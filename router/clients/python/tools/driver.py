@@ -1,0 +1,167 @@
+"""Drives the client for the shared test suite, through its public API. The protocol is in suite/README.md."""
+
+import asyncio
+import contextlib
+import json
+import logging
+import sys
+import traceback
+from collections.abc import Coroutine
+from typing import Any
+
+import wardlock
+from wardlock import txn
+
+Json = dict[str, Any]
+
+objects: dict[int, Any] = {}
+commands: dict[int, asyncio.Task[Json]] = {}
+background: set[asyncio.Task[None]] = set()
+
+
+def emit(id: int, **fields: object) -> None:
+    print(json.dumps({"id": id, **fields}), flush=True)
+
+
+def spawn(work: Coroutine[Any, Any, None]) -> None:
+    background.add(task := asyncio.create_task(work))
+    task.add_done_callback(background.discard)
+
+
+def seconds(command: Json, field: str) -> float | None:
+    return None if command.get(field) is None else command[field] / 1000
+
+
+async def report_loss(id: int, guard: wardlock.Guard) -> None:
+    await guard.wait_lost.aio()
+    emit(id, event="lost")
+
+
+async def report_events(id: int, watch: wardlock.Watch) -> None:
+    with contextlib.suppress(wardlock.Closed):
+        while True:
+            try:
+                event = await anext(watch)
+            except wardlock.Gap:
+                emit(id, event="gap")
+            else:
+                numbers = {"token": event.token, "version": event.version}
+                emit(id, event=event.type, name=event.name, **{k: v for k, v in numbers.items() if v is not None})
+
+
+async def hold(id: int, request: wardlock.Request[Any]) -> Any:
+    guard = objects[id] = await request.acquire.aio()
+    spawn(report_loss(id, guard))
+    return guard
+
+
+def view(kind: str, cache: wardlock.Cache[Any]) -> Json:
+    if kind == "config":
+        return {path: entry.value for path, entry in cache.items()}
+    if kind == "lock":
+        return {name: max(holder.token for holder in holders) for name, holders in cache.items()}
+    return {f"{service}/{each.id}": each.port for service, instances in cache.items() for each in instances}
+
+
+async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
+    match c["op"]:
+        case "close":
+            await client.close.aio()
+        case "lock":
+            request = client.lock(
+                c["name"],
+                wait=seconds(c, "waitMs"),
+                mode="shared" if c.get("mode") == "shared" else "exclusive",
+                permits=c.get("permits"),
+                lease=seconds(c, "leaseMs"),
+            )
+            return {"token": (await hold(id, request)).token}
+        case "lockAll":
+            locks = await hold(id, client.lock_all(c["names"], wait=seconds(c, "waitMs")))
+            return {"tokens": [locks.tokens[name] for name in c["names"]]}
+        case "campaign":
+            return {"token": (await hold(id, client.campaign(c["name"], c["candidate"]))).token}
+        case "leader":
+            leader = await client.leader.aio(c["name"])
+            return {"leader": leader and leader.id}
+        case "put":
+            return {"version": await client.put.aio(c["path"], c["value"], expected_version=c.get("expectedVersion"))}
+        case "get":
+            entry = await client.get.aio(c["path"])
+            return {"value": entry.value, "version": entry.version} if entry else {"value": None, "version": 0}
+        case "delete":
+            await client.delete.aio(c["path"])
+        case "txn":
+            compare = [txn.version(c["path"], c["version"])]
+            if c.get("guard") is not None:
+                compare.append(txn.held(objects[c["guard"]]))
+            result = await client.transact.aio(compare=compare, success=[txn.put(c["path"], c["value"])])
+            return {"succeeded": result.succeeded}
+        case "register":
+            objects[id] = await client.register(c["service"], c["instance"], c["address"], c["port"]).acquire.aio()
+        case "instances":
+            return {"instances": [instance.id for instance in await client.instances.aio(c["service"])]}
+        case "watch":
+            spawn(report_events(id, await client.watch.aio(kind=c["kind"], prefix=c["prefix"], since=c["since"])))
+        case "cache":
+            load: Any = {"config": client.cache_values, "lock": client.cache_locks, "service": client.cache_services}
+            objects[id] = c["kind"], await load[c["kind"]].aio(c["prefix"])
+        case op:
+            raise ValueError(f"unknown op {op!r}")
+    return {}
+
+
+async def run(id: int, c: Json) -> Json:
+    target: Any = objects.get(c.get("of", -1))
+    match c["op"]:
+        case "connect":
+            objects[id] = wardlock.Client(
+                c["addresses"],
+                certs=c.get("certs"),
+                token_file=c.get("tokenFile"),
+                client_id=c["clientId"],
+                ttl=c["ttlMs"] / 1000,
+                timeout=60,
+            )
+        case "cancel":
+            if command := commands.get(c["of"]):
+                command.cancel()
+        case "state":
+            return {"state": target.state}
+        case "renew":
+            await target.renew.aio(seconds(c, "leaseMs"))
+        case "proclaim":
+            await target.proclaim.aio(c["value"])
+        case "unlock":
+            await target.release.aio()
+        case "view":
+            return {"ageMs": round(target[1].age * 1000), "entries": view(*target)}
+        case _:
+            return await on_client(target, id, c)
+    return {}
+
+
+async def respond(id: int) -> None:
+    try:
+        emit(id, ok=await commands[id])
+    except asyncio.CancelledError:
+        emit(id, error="cancelled", message="the task was cancelled")
+    except wardlock.Error as error:
+        emit(id, error=error.code, message=str(error))
+    except Exception:
+        emit(id, error="driver", message=traceback.format_exc())
+    del commands[id]
+
+
+async def main() -> None:
+    logging.basicConfig(level=logging.INFO)
+    stdin = asyncio.StreamReader(limit=1 << 24)
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(stdin), sys.stdin)
+    async for line in stdin:
+        command = json.loads(line)
+        commands[command["id"]] = asyncio.create_task(run(command["id"], command))
+        spawn(respond(command["id"]))
+
+
+if __name__ == "__main__":
+    asyncio.run(main())
