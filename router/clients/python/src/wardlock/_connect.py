@@ -89,7 +89,7 @@ async def open_socket(settings: Settings, address: str, timeout: float) -> Clien
             ping_interval=PING_INTERVAL,
             ping_timeout=PING_INTERVAL,
             close_timeout=0.2,
-            max_size=32 << 20,
+            max_size=64 << 20,
         )
     except InvalidStatus as error:
         raise _refusal(address, error.response) from None
