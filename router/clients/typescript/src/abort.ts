@@ -1,0 +1,38 @@
+const listeners = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>();
+
+/**
+ * Calls `listener` when `signal` aborts, and returns a function that unsubscribes.
+ *
+ * Thousands of calls can share a signal. With an event listener for each, Node.js would warn of a leak and take
+ * quadratic time, so each signal gets only one.
+ */
+export function onAbort(signal: AbortSignal | undefined, listener: (reason: unknown) => void): () => void {
+  if (!signal) return () => {};
+  const subscribed = listeners.get(signal) ?? new Set();
+  if (!listeners.has(signal)) {
+    listeners.set(signal, subscribed);
+    signal.addEventListener("abort", notify, { once: true });
+  }
+  subscribed.add(listener);
+  return () => {
+    // Node.js keeps a signal with a timeout in memory while it has an event listener.
+    if (subscribed.delete(listener) && subscribed.size === 0) {
+      listeners.delete(signal);
+      signal.removeEventListener("abort", notify);
+    }
+  };
+}
+
+function notify(this: AbortSignal): void {
+  for (const listener of listeners.get(this) ?? []) listener(this.reason);
+}
+
+/** Settles like `promise`, or rejects as soon as `signal` aborts. */
+export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  if (!signal) return promise;
+  return new Promise((resolve, reject) => {
+    if (signal.aborted) reject(signal.reason);
+    const unsubscribe = onAbort(signal, reject);
+    promise.then(resolve, reject).finally(unsubscribe);
+  });
+}

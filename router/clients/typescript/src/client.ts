@@ -1,0 +1,183 @@
+import { abortable, onAbort } from "./abort.js";
+import { Cache, type CacheEntries } from "./cache.js";
+import { Config } from "./config.js";
+import { Elections } from "./elections.js";
+import { WardlockError } from "./errors.js";
+import { Locks } from "./locks.js";
+import { Pool } from "./pool.js";
+import { Services } from "./services.js";
+import type { LiveSession } from "./session.js";
+import { type ClientOptions, Settings } from "./settings.js";
+import { checkDuration } from "./time.js";
+import { type CallOptions, type Method, Transport } from "./transport.js";
+import { Watch, type WatchOptions } from "./watch.js";
+
+/**
+ * A client of a Wardlock cluster. Create one for each process, and share it.
+ *
+ * It connects at the first call, and opens sessions as it needs them. It keeps the process alive only while a call is
+ * open or a guard is held. All durations are in milliseconds.
+ *
+ * @example
+ * ```ts
+ * await using client = new Wardlock(["https://wl1:7400", "https://wl2:7400"], { certs: "/etc/wardlock/certs" });
+ * await client.locks.request("orders/42", (lock) => store.write(lock.token, order, { signal: lock.signal }));
+ * ```
+ */
+export class Wardlock implements AsyncDisposable {
+  readonly locks: Locks;
+  readonly elections: Elections;
+  readonly config: Config;
+  readonly services: Services;
+  readonly #settings: Settings;
+  readonly #transport: Transport;
+  readonly #pools = new Set<Pool>();
+  #closing: Promise<void> | undefined;
+
+  /**
+   * @param addresses - The URLs of gateways, of which the client uses one at a time. The default is `WARDLOCK_SERVER`,
+   * or else `http://127.0.0.1:7400`.
+   */
+  constructor(addresses?: string | readonly string[], options: ClientOptions = {}) {
+    this.#settings = new Settings(addresses, options);
+    this.#transport = new Transport(this.#settings);
+    const pool = new Pool(this.#transport, this.#settings, "shared");
+    this.#pools.add(pool);
+    this.locks = new Locks(pool);
+    this.elections = new Elections(pool);
+    this.config = new Config(this.#transport);
+    this.services = new Services(pool);
+  }
+
+  /**
+   * Follows the changes of locks, elections, values and services.
+   *
+   * @example
+   * ```ts
+   * for await (const event of client.watch({ prefix: "pay/" })) console.log(event.event, event.name);
+   * ```
+   */
+  watch(options: WatchOptions): Watch {
+    return new Watch(this.#transport, options);
+  }
+
+  /**
+   * Loads the values, locks or services under a prefix, and keeps them up to date. `options` apply to the first load.
+   *
+   * @example
+   * ```ts
+   * using limits = await client.cache("config", "limits/");
+   * const limit = limits.age < 30_000 ? limits.get("limits/web")?.value : undefined;
+   * ```
+   */
+  cache<K extends keyof CacheEntries>(
+    kind: K,
+    prefix = "",
+    options: CallOptions = {},
+  ): Promise<Cache<CacheEntries[K]>> {
+    return Cache.open(this, this.#transport, kind, prefix, options);
+  }
+
+  /** Opens a session of your own. You need one only for hierarchies, conversions and the detection of deadlocks. */
+  async openSession({ signal, ttl = this.#settings.ttl, serial, metadata }: SessionOptions = {}): Promise<Session> {
+    checkDuration("ttl", ttl, 1000);
+    const pool = new Pool(this.#transport, { clientId: this.#settings.clientId, ttl, serial, metadata }, "explicit");
+    const live = pool.explicit as LiveSession;
+    const session = new Session(pool, live);
+    this.#pools.add(pool);
+    onAbort(live.signal, () => this.#pools.delete(pool));
+    try {
+      await abortable(live.opened, signal);
+      return session;
+    } catch (error) {
+      void session.close();
+      throw error;
+    }
+  }
+
+  /**
+   * Makes any call of the HTTP API, with the same retries as all others, and returns the body of its response.
+   *
+   * @param path - The path after `/api/v1` with its query, percent-encoded.
+   */
+  async call<T = unknown>(method: Method, path: string, body?: object, options: CallOptions = {}): Promise<T> {
+    if (method === "GET") return this.#transport.get(path, options);
+    if (!/^(\/api\/v1)?\/locks\/.+\/break$/.test(path)) return this.#transport.change(method, path, body, options);
+    // The API cannot recognize a repeated break, which might hit the next holder.
+    return (await this.#transport.send<T>({ ...options, method, path, body, retry: "once" })).body;
+  }
+
+  /**
+   * Marks all guards as lost, fails all open and later calls with `closed`, and then ends the sessions, which frees
+   * their locks. It never fails: after 5 seconds without a response, it leaves the sessions to expire.
+   */
+  close(): Promise<void> {
+    if (this.#closing) return this.#closing;
+    let finish = () => {};
+    // This is set first, because a listener of a guard's signal may call this method again.
+    this.#closing = new Promise((resolve) => {
+      finish = resolve;
+    });
+    const reason = new WardlockError("closed", "the client is closed");
+    const endings = [...this.#pools].flatMap((pool) => pool.close(reason));
+    void this.#transport.close(reason, endings).then(finish);
+    return this.#closing;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}
+
+/** The options of an explicit {@link Session}. */
+export interface SessionOptions {
+  /** The time to live in milliseconds, by default that of the client. */
+  ttl?: number;
+  /** You promise to do one thing at a time, so the cluster can end a cycle of waits with the error `deadlock`. */
+  serial?: boolean;
+  metadata?: Record<string, string>;
+  /** Ends the wait for the session to open. */
+  signal?: AbortSignal;
+}
+
+/**
+ * A session that you open and close yourself. It is not replaced when it is lost: its calls then fail with
+ * `session-ended`. A request for a name that the session already uses waits until that name is released.
+ */
+export class Session implements AsyncDisposable {
+  readonly locks: Locks;
+  readonly elections: Elections;
+  readonly services: Services;
+  readonly #pool: Pool;
+  readonly #live: LiveSession;
+
+  /** @internal */
+  constructor(pool: Pool, live: LiveSession) {
+    this.#pool = pool;
+    this.#live = live;
+    this.locks = new Locks(pool);
+    this.elections = new Elections(pool);
+    this.services = new Services(pool);
+  }
+
+  /** The `sessionId` of the API. */
+  get id(): string {
+    return this.#live.id;
+  }
+
+  /** Aborts when the session is lost or closed. */
+  get signal(): AbortSignal {
+    this.#live.state();
+    return this.#live.signal;
+  }
+
+  /** Marks the session's guards as lost, then ends it. If the cluster does not respond, the session expires. */
+  async close(): Promise<void> {
+    const endings = this.#pool.close(new WardlockError("closed", "the session is closed"));
+    await Promise.allSettled(endings.map((request) => this.#pool.transport.send(request)));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

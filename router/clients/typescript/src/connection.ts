@@ -1,0 +1,108 @@
+import type WebSocket from "ws";
+
+const MAX_CALLS = 1000;
+/** At three bytes for each UTF-16 code unit, this stays below the gateway's limit of 5 MiB for a message. */
+const MAX_LENGTH = 2 ** 20;
+const HEARTBEAT_INTERVAL = 2000;
+/** The connection is given up after this many heartbeats without a sign of life. */
+const MAX_SILENT_BEATS = 4;
+
+/** The gateway's response to one call. */
+export interface Answer {
+  id: number | null;
+  status: number;
+  body: unknown;
+  retryAfterMs?: number;
+}
+
+/** One open socket. It sends the calls that are ready in one message, and matches each answer to its call. */
+export class Connection<Call> {
+  readonly #socket: WebSocket;
+  readonly #inFlight = new Map<number, Call>();
+  readonly #onBreak: (inFlight: Call[]) => void;
+  readonly #heartbeat: NodeJS.Timeout;
+  #outbox: string[] = [];
+  #outboxLength = 0;
+  #lastId = 0;
+  #silentBeats = 0;
+  #broken = false;
+
+  constructor(socket: WebSocket, onAnswer: (call: Call, answer: Answer) => void, onBreak: (inFlight: Call[]) => void) {
+    this.#socket = socket;
+    this.#onBreak = onBreak;
+    this.#heartbeat = setInterval(() => this.#beat(), HEARTBEAT_INTERVAL).unref();
+    socket.on("close", () => this.drop());
+    socket.on("pong", () => {
+      this.#silentBeats = 0;
+    });
+    socket.on("message", (data) => {
+      this.#silentBeats = 0;
+      const answers = parseAnswers(data.toString());
+      if (!answers) return this.drop();
+      for (const answer of answers) {
+        const call = this.#take(answer.id ?? 0);
+        if (call) onAnswer(call, answer);
+      }
+    });
+  }
+
+  /** Sends a call, given as a JSON object without `id`, and returns the id that it gets. */
+  send(call: Call, json: string): number {
+    const id = ++this.#lastId;
+    this.#inFlight.set(id, call);
+    this.#write(`{"id":${id},${json.slice(1)}`);
+    return id;
+  }
+
+  /** Tells the gateway that the answer to a call is not needed. */
+  abandon(id: number): void {
+    if (this.#take(id)) this.#write(`{"id":${id},"abandon":true}`);
+  }
+
+  /** Closes the socket at once, and hands back the calls that have no answer. */
+  drop(): void {
+    if (this.#broken) return;
+    this.#broken = true;
+    clearInterval(this.#heartbeat);
+    this.#socket.close(1000);
+    this.#socket.terminate();
+    const inFlight = [...this.#inFlight.values()];
+    this.#inFlight.clear();
+    this.#onBreak(inFlight);
+  }
+
+  #take(id: number): Call | undefined {
+    const call = this.#inFlight.get(id);
+    this.#inFlight.delete(id);
+    return call;
+  }
+
+  #write(item: string): void {
+    if (this.#outbox.length === MAX_CALLS || this.#outboxLength + item.length > MAX_LENGTH) this.#flush();
+    // All calls of this turn of the event loop travel together.
+    if (this.#outbox.push(item) === 1) setImmediate(() => this.#flush());
+    this.#outboxLength += item.length;
+  }
+
+  #flush(): void {
+    if (this.#outbox.length > 0 && !this.#broken) this.#socket.send(`[${this.#outbox.join()}]`);
+    this.#outbox = [];
+    this.#outboxLength = 0;
+  }
+
+  /** Finds a dead peer even when no session sends keep-alives, as in a process that only watches. */
+  #beat(): void {
+    if (this.#inFlight.size === 0) this.#silentBeats = 0;
+    else if (++this.#silentBeats === MAX_SILENT_BEATS) this.drop();
+    else if (this.#silentBeats > 1) this.#socket.ping();
+  }
+}
+
+function parseAnswers(text: string): Answer[] | undefined {
+  try {
+    const answers = JSON.parse(text);
+    return answers.every((answer: Answer) => answer.status > 0 && answer.body) ? answers : undefined;
+  } catch {
+    return undefined;
+  }
+}

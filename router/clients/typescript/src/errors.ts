@@ -1,0 +1,82 @@
+/**
+ * The cause of a {@link WardlockError}. These are the client's own codes and the most common ones of the API, which
+ * may send any of those in its manual.
+ */
+export type ErrorCode =
+  | "held"
+  | "wait-timeout"
+  | "lock-lost"
+  | "unavailable"
+  | "outcome-unknown"
+  | "tls"
+  | "no-socket"
+  | "unauthenticated"
+  | "credential-expired"
+  | "access-denied"
+  | "version-mismatch"
+  | "deadlock"
+  | "compacted"
+  | "restored"
+  | "session-ended"
+  | "closed"
+  | (string & {});
+
+/** The API's description of an error (RFC 9457). Further fields depend on the code. */
+export interface Problem {
+  readonly code: ErrorCode;
+  /** The HTTP status. */
+  readonly status: number;
+  readonly title: string;
+  readonly detail: string;
+  /** With `version-mismatch`, the version that the path has. */
+  readonly currentVersion?: number;
+  /** With `compacted`, the watch token from which to continue. */
+  readonly resume?: string;
+  readonly [field: string]: unknown;
+}
+
+/**
+ * An error of the cluster or the client. Branch on its {@link WardlockError.code | code}.
+ *
+ * A call that you abort rejects with the reason of your signal instead, as `fetch` does. The exception is a change
+ * that may have been applied and that the client cannot undo: it rejects with `outcome-unknown`.
+ */
+export class WardlockError extends Error {
+  override readonly name = "WardlockError";
+  readonly code: ErrorCode;
+  /** The gateway's response, if the error is one. */
+  readonly problem: Problem | undefined;
+
+  constructor(code: ErrorCode, message: string, options?: { cause?: unknown; problem?: Problem }) {
+    super(message, options);
+    this.code = code;
+    this.problem = options?.problem;
+  }
+}
+
+/** Tells whether `error` is a {@link WardlockError} with one of these codes. */
+export function hasCode<Code extends ErrorCode>(
+  error: unknown,
+  ...codes: Code[]
+): error is WardlockError & { code: Code } {
+  return error instanceof WardlockError && (codes as ErrorCode[]).includes(error.code);
+}
+
+/** @internal */
+export function fromProblem(problem: Problem): WardlockError {
+  return new WardlockError(problem.code, `${problem.title}: ${problem.detail}`, { problem });
+}
+
+/** @internal Returns a rejection handler that turns errors with these codes into `undefined`. */
+export function ignore(...codes: ErrorCode[]): (error: unknown) => undefined {
+  return (error) => {
+    if (!hasCode(error, ...codes)) throw error;
+  };
+}
+
+/** @internal */
+export function messageOf(error: unknown): string {
+  // A failed connection to a host with several IP addresses has no message of its own.
+  if (error instanceof AggregateError) return error.errors.map(messageOf).join(", ");
+  return error instanceof Error ? error.message.trim() : String(error);
+}

@@ -1,0 +1,178 @@
+import { EventEmitter } from "node:events";
+import { hasCode, WardlockError } from "./errors.js";
+import type { Slot } from "./pool.js";
+import type { Fence, LiveSession } from "./session.js";
+import { now, POLL_INTERVAL } from "./time.js";
+import { GIVE_UP, type Request } from "./transport.js";
+
+/**
+ * The state of a {@link Guard}.
+ *
+ * - `held`: it is yours.
+ * - `jeopardy`: it is yours, but the cluster has not responded for half of the session's TTL. Get ready to stop.
+ * - `lost`: another client may have it, or you have released it. This state is final.
+ */
+export type GuardState = "held" | "jeopardy" | "lost";
+
+/** @internal The options of a call that must finish (rule 6). */
+export const PERSISTENT = { retry: "persistent", timeout: Number.POSITIVE_INFINITY } satisfies Partial<Request>;
+
+/**
+ * Stands for something that you hold in the cluster: a lock, a set of locks, a leadership or a registration.
+ *
+ * It keeps the process alive until it is released or lost. It emits `jeopardy` when it enters that state, and
+ * `recovered` when it is `held` again. Its {@link Guard.signal | signal} tells you of a loss.
+ */
+export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }> implements AsyncDisposable {
+  /** @internal */
+  protected readonly session: LiveSession;
+  readonly #slot: Slot;
+  readonly #description: string;
+  #leaseEnd = Number.POSITIVE_INFINITY;
+  #timer: NodeJS.Timeout | undefined;
+  #lostBecause: string | undefined;
+  /** Most guards are never asked for their signal, and a controller is costly. */
+  #controller: AbortController | undefined;
+  #ending: Promise<boolean> | undefined;
+  #released = false;
+
+  /** @internal */
+  constructor(slot: Slot, description: string) {
+    super();
+    this.session = slot.session;
+    this.#slot = slot;
+    this.#description = description;
+    this.session.attach(this);
+  }
+
+  /** The state at this moment. It is right even if the event loop has just been blocked. */
+  get state(): GuardState {
+    if (this.#lostBecause) return "lost";
+    const state = this.session.state();
+    if (state === "lost") this.lose(this.session.signal.reason?.message ?? "the session has ended");
+    else if (now() >= this.#leaseEnd) this.lose("its lease has expired");
+    return this.#lostBecause ? "lost" : state;
+  }
+
+  /** Aborts with `lock-lost` when the guard is lost or released. Pass it to the work that the guard protects. */
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.state === "lost" && !this.#controller.signal.aborted) this.#controller.abort(this.#error());
+    return this.#controller.signal;
+  }
+
+  /**
+   * Call this before each step of synchronous work, during which the signal cannot abort by itself.
+   *
+   * @throws {@link WardlockError} `lock-lost` if the guard is lost.
+   */
+  check(): void {
+    if (this.state === "lost") throw this.#error();
+  }
+
+  /**
+   * Releases what the guard holds. If the cluster does not confirm that within 5 seconds, this resolves, and the client
+   * keeps trying in the background. Releasing again does nothing.
+   *
+   * @throws {@link WardlockError} `lock-lost` if the guard was lost before, so your work may not have been protected.
+   */
+  async release(): Promise<void> {
+    if (this.#released) return;
+    this.#released = true;
+    const wasLost = this.state === "lost";
+    this.lose("it was released");
+    const wasHeld = await new Promise<boolean>((resolve) => {
+      const timer = setTimeout(resolve, GIVE_UP, true);
+      void this.#end().then((confirmed) => {
+        clearTimeout(timer);
+        resolve(confirmed);
+      });
+    });
+    if (wasLost) throw this.#error();
+    if (!wasHeld) throw this.#error("the cluster had ended it before it was released");
+  }
+
+  /** Calls {@link Guard.release | release} at the end of an `await using` block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
+  }
+
+  /** @internal Sends the call that gives up the grant. */
+  protected abstract giveBack(): Promise<unknown>;
+
+  /** @internal Returns the grants that `/fence/check` can verify now. */
+  fences(): readonly Fence[] {
+    return [];
+  }
+
+  /** @internal A listener runs outside the client's own code, so that it cannot disturb it by throwing. */
+  announce(event: "jeopardy" | "recovered"): void {
+    queueMicrotask(() => this.emit(event));
+  }
+
+  /** @internal */
+  lose(because: string): void {
+    if (this.#lostBecause) return;
+    this.#lostBecause = because;
+    this.session.detach(this);
+    clearTimeout(this.#timer);
+    // The owner gets a TTL in which to stop and release. After that, the rest of a set is released for it.
+    if (!this.#released) this.#timer = setTimeout(() => this.#end(), this.session.ttl).unref();
+    this.#controller?.abort(this.#error());
+  }
+
+  /** @internal */
+  protected get leaseEnd(): number {
+    return this.#leaseEnd;
+  }
+
+  /** @internal Moves the end of the lease, unless it has passed. */
+  expireAt(leaseEnd: number): void {
+    if (this.state === "lost") return;
+    this.#leaseEnd = leaseEnd;
+    clearTimeout(this.#timer);
+    const delay = Math.max(Math.min(leaseEnd - now(), POLL_INTERVAL), 1);
+    this.#timer = setTimeout(() => this.expireAt(leaseEnd), delay).unref();
+  }
+
+  /** @internal Runs a call on the grant, whose failure can tell that the guard is lost. */
+  protected async whileHeld<T>(call: () => Promise<T>): Promise<T> {
+    this.check();
+    try {
+      return await call();
+    } catch (error) {
+      if (hasCode(error, "expired")) this.lose("an operator broke it, or the cluster ended it");
+      if (!hasCode(error, "closed")) this.check();
+      throw error;
+    }
+  }
+
+  /** Gives up the grant once, and tells whether it may have lasted until then. */
+  #end(): Promise<boolean> {
+    clearTimeout(this.#timer);
+    this.#ending ??= this.giveBack()
+      .then(
+        () => true,
+        (error) => !hasCode(error, "expired", "no-such-instance", "foreign-instance"),
+      )
+      .finally(this.#slot.free);
+    return this.#ending;
+  }
+
+  #error(because = this.#lostBecause): WardlockError {
+    return new WardlockError("lock-lost", `${this.#description} is lost: ${because}`);
+  }
+}
+
+/** @internal Runs `callback`, then releases the guard. An error of the callback goes before a loss. */
+export async function runGuarded<G extends Guard, T>(guard: G, callback: (guard: G) => T): Promise<Awaited<T>> {
+  let result: Awaited<T>;
+  try {
+    result = await callback(guard);
+  } catch (error) {
+    await guard.release().catch(() => {});
+    throw error;
+  }
+  await guard.release();
+  return result;
+}

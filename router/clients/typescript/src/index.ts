@@ -1,0 +1,30 @@
+/**
+ * The Node.js client of Wardlock. Begin with {@link Wardlock}.
+ *
+ * @packageDocumentation
+ */
+
+/// <reference types="node" preserve="true" />
+
+export type { WaitOptions } from "./acquire.js";
+export type { Cache, CacheEntries } from "./cache.js";
+export { type Session, type SessionOptions, Wardlock } from "./client.js";
+export type {
+  Comparison,
+  Config,
+  ConfigEntry,
+  Operation,
+  Transaction,
+  TransactionResult,
+  WriteOptions,
+} from "./config.js";
+export type { CampaignOptions, Elections, Leader, Leadership } from "./elections.js";
+export { type ErrorCode, hasCode, type Problem, WardlockError } from "./errors.js";
+export type { Guard, GuardState } from "./guard.js";
+export type { Listing } from "./lists.js";
+export type { Lock, LockInfo, LockMode, LockOptions, LockSet, Locks, SetMember } from "./locks.js";
+export type { Health, Instance, InstanceSpec, Registration, Services } from "./services.js";
+export type { ClientOptions } from "./settings.js";
+export type { CallOptions, Method } from "./transport.js";
+export type { Json, Value } from "./values.js";
+export type { Kind, Watch, WatchEvent, WatchOptions } from "./watch.js";

@@ -1,0 +1,305 @@
+import { onAbort } from "./abort.js";
+import { acquire, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
+import { ignore } from "./errors.js";
+import { Guard, PERSISTENT, runGuarded } from "./guard.js";
+import { type Listing, list } from "./lists.js";
+import { route } from "./paths.js";
+import type { Pool, Slot } from "./pool.js";
+import type { Fence } from "./session.js";
+import { checkDuration, duration, lessDrift, now } from "./time.js";
+import type { CallOptions } from "./transport.js";
+
+const MIN_LEASE = 100;
+
+/** The way in which a lock is held. The intent modes exist only in hierarchies. */
+export type LockMode =
+  "exclusive" | "shared" | "semaphore" | "intent-shared" | "intent-exclusive" | "shared-intent-exclusive";
+
+/** The options of a request for one or several locks. */
+export interface LockOptions extends WaitOptions {
+  /** By default `exclusive`, or `semaphore` if there are `permits`. */
+  mode?: LockMode;
+  /** The number of holders that a semaphore may have. All its clients must give the same number. */
+  permits?: number;
+  /** The lock expires after this many milliseconds unless you renew it. By default it lasts as long as its session. */
+  lease?: number;
+  /** Higher priorities are served first, and equal ones in order of arrival. The default is 0. */
+  priority?: number;
+  /** The lock stays unavailable for this many milliseconds if you lose it instead of releasing it. */
+  lockDelay?: number;
+  /** Notes for those who look at the lock or wait for it. */
+  metadata?: Record<string, string>;
+  /** The lock is part of the hierarchy that its name describes. This needs an explicit {@link Session}. */
+  hierarchy?: boolean;
+}
+
+/** One lock of a set: its name, or its name with a mode of its own. */
+export type SetMember = string | { name: string; mode?: "exclusive" | "shared" | "semaphore"; permits?: number };
+
+/** The holders and the queue of a lock. Times are in RFC 3339 format. */
+export interface LockInfo {
+  lockName: string;
+  mode: LockMode | null;
+  holderCount: number;
+  /** For a lock with very many holders, only the first are listed. */
+  holders: { holder: string; fencingToken: number; acquiredAt: string; metadata: Record<string, string> }[];
+  queueLength: number;
+  /** For a long queue, only the first waiters are listed. */
+  queue: { holder: string; mode: LockMode; priority: number; waitingSince: string }[];
+}
+
+/** @internal */
+export interface Grant {
+  lockId: string;
+  fencingToken: number;
+  waitedMs: number;
+}
+
+/** A lock that you hold. */
+export class Lock extends Guard {
+  readonly name: string;
+  readonly #convertible: boolean;
+  #mode: LockMode;
+  #lease: number | undefined;
+  #lockId: string;
+  #fence: Fence;
+  #converting = false;
+  /** Renewals and conversions run one at a time, so that the cluster applies them in order. */
+  #previous: Promise<unknown> = Promise.resolve();
+
+  /** @internal */
+  constructor(slot: Slot, name: string, grant: Grant, options: LockOptions, convertible: boolean) {
+    super(slot, `the lock ${JSON.stringify(name)}`);
+    this.name = name;
+    this.#convertible = convertible;
+    this.#mode = options.mode ?? (options.permits ? "semaphore" : "exclusive");
+    this.#lease = options.lease;
+    this.#lockId = grant.lockId;
+    this.#fence = { name, fencingToken: grant.fencingToken };
+  }
+
+  /**
+   * The fencing token, which is higher than that of every earlier grant. Send it with each write, and have your storage
+   * refuse a lower one than it has seen. The cluster keeps tokens below 2⁵³, so a `number` is exact.
+   */
+  get token(): number {
+    return this.#fence.fencingToken;
+  }
+
+  get mode(): LockMode {
+    return this.#mode;
+  }
+
+  /** Starts the lease again, for `lease` milliseconds or for as long as before. The fencing token stays. */
+  async renew(lease?: number, { signal, timeout }: CallOptions = {}): Promise<void> {
+    checkDuration("lease", lease, MIN_LEASE);
+    await this.#inTurn(async () => {
+      const length = lease ?? this.#lease;
+      // A shorter lease counts from now on, because it may be applied without a response.
+      if (length) this.expireAt(Math.min(this.leaseEnd, now() + lessDrift(length)));
+      const body = { lockId: this.#lockId, timeout: duration(length) };
+      const { firstSentAt } = await this.session.post(route`/locks/${this.name}/renew`, body, { signal, timeout });
+      this.#lease = length;
+      if (length) this.expireAt(firstSentAt + lessDrift(length));
+    });
+  }
+
+  /**
+   * Changes the mode without releasing the lock, and gets a new fencing token. This needs an explicit {@link Session}.
+   * After an abort it settles as soon as the cluster has said which mode you hold, and resolves if that is the new one.
+   */
+  async convert(mode: Exclude<LockMode, "semaphore">, { signal, wait = MAX_WAIT }: WaitOptions = {}): Promise<void> {
+    if (!this.#convertible) throw new TypeError("convert needs a lock of an explicit session: see openSession");
+    checkDuration("wait", wait);
+    await this.#inTurn(async () => {
+      const { session } = this;
+      const body = { lockId: this.#lockId, mode, wait: duration(Math.min(wait, MAX_WAIT)), ...session.number() };
+      const request = { method: "POST", path: route`/locks/${this.name}/convert`, body, ...PERSISTENT } as const;
+      const waiting = new AbortController();
+      const subscriptions = [signal, this.signal].map((source) => onAbort(source, () => waiting.abort()));
+      this.#converting = true;
+      try {
+        signal?.throwIfAborted();
+        const { body: grant } = await session
+          .send<Grant>({ ...request, signal: waiting.signal })
+          .catch(async (error) => {
+            if (isRefusal(error)) throw error;
+            const reply = await session.send<Grant>({ ...request, body: { ...body, cancel: true } });
+            if (reply.body.lockId) return reply;
+            throw signal?.aborted ? signal.reason : error;
+          });
+        this.#mode = mode;
+        this.#lockId = grant.lockId;
+        this.#fence = { name: this.name, fencingToken: grant.fencingToken };
+      } finally {
+        this.#converting = false;
+        session.forget(body.seq);
+        for (const unsubscribe of subscriptions) unsubscribe();
+      }
+    });
+  }
+
+  /** @internal */
+  override fences(): readonly Fence[] {
+    return this.#converting ? [] : [this.#fence];
+  }
+
+  /** @internal */
+  protected override async giveBack(): Promise<unknown> {
+    // A conversion that is being cancelled may yet replace the grant.
+    if (this.#converting) await this.#previous;
+    return this.session.post(route`/locks/${this.name}/release`, { lockId: this.#lockId }, PERSISTENT);
+  }
+
+  async #inTurn(call: () => Promise<void>): Promise<void> {
+    const turn = this.#previous.then(() => this.whileHeld(call));
+    this.#previous = turn.catch(() => {});
+    await turn;
+    this.check();
+  }
+}
+
+/** Several locks that you hold together. The set is lost when one of them is. */
+export class LockSet extends Guard {
+  /** The fencing token of each lock, by its name. */
+  readonly tokens: ReadonlyMap<string, number>;
+  readonly #locks: { lockName: string; lockId: string }[];
+  readonly #fences: Fence[];
+
+  /** @internal */
+  constructor(slot: Slot, grants: (Grant & { lockName: string })[]) {
+    super(slot, `the set of ${grants.map(({ lockName }) => JSON.stringify(lockName)).join(", ")}`);
+    this.tokens = new Map(grants.map(({ lockName, fencingToken }) => [lockName, fencingToken]));
+    this.#locks = grants.map(({ lockName, lockId }) => ({ lockName, lockId }));
+    this.#fences = grants.map(({ lockName, fencingToken }) => ({ name: lockName, fencingToken }));
+  }
+
+  /** @internal */
+  override fences(): readonly Fence[] {
+    return this.#fences;
+  }
+
+  /** @internal */
+  protected override giveBack(): Promise<unknown> {
+    return this.session.post("/locks:release", { locks: this.#locks }, PERSISTENT);
+  }
+}
+
+/** Distributed locks, in the shape of the Web Locks API. Locks are not reentrant: a task can wait for itself. */
+export class Locks {
+  readonly #pool: Pool;
+
+  /** @internal */
+  constructor(pool: Pool) {
+    this.#pool = pool;
+  }
+
+  /**
+   * Waits for a lock, runs `callback`, and releases the lock when the callback has settled.
+   *
+   * @returns The result of the callback.
+   * @throws {@link WardlockError} `lock-lost` if the lock was lost meanwhile and the callback did not throw.
+   * @example
+   * ```ts
+   * await client.locks.request("orders/42", { signal: AbortSignal.timeout(5000) }, async (lock) => {
+   *   await store.write(lock.token, order, { signal: lock.signal });
+   * });
+   * ```
+   */
+  request<T>(name: string, callback: (lock: Lock) => T): Promise<Awaited<T>>;
+  request<T>(
+    name: string,
+    options: LockOptions & { ifAvailable?: false },
+    callback: (lock: Lock) => T,
+  ): Promise<Awaited<T>>;
+  /** With `ifAvailable`, the callback gets `null` instead of waiting for a lock that is held. */
+  request<T>(
+    name: string,
+    options: LockOptions & { ifAvailable: boolean },
+    callback: (lock: Lock | null) => T,
+  ): Promise<Awaited<T>>;
+  /** With up to 64 names, the callback gets all locks or none. Two such requests cannot deadlock each other. */
+  request<T>(names: readonly SetMember[], callback: (locks: LockSet) => T): Promise<Awaited<T>>;
+  request<T>(
+    names: readonly SetMember[],
+    options: LockOptions & { ifAvailable?: false },
+    callback: (locks: LockSet) => T,
+  ): Promise<Awaited<T>>;
+  request<T>(
+    names: readonly SetMember[],
+    options: LockOptions & { ifAvailable: boolean },
+    callback: (locks: LockSet | null) => T,
+  ): Promise<Awaited<T>>;
+  async request(target: string | readonly SetMember[], ...rest: unknown[]): Promise<unknown> {
+    const callback = rest.pop() as (guard: Guard | null) => unknown;
+    if (typeof callback !== "function") throw new TypeError("the last argument must be a callback; see also acquire");
+    const options = (rest[0] ?? {}) as LockOptions & { ifAvailable?: boolean };
+    const guard = options.ifAvailable
+      ? await this.#acquire(target, { ...options, wait: 0 }).catch(ignore("held"))
+      : await this.#acquire(target, options);
+    return guard ? runGuarded(guard, callback) : callback(null);
+  }
+
+  /**
+   * Waits for a lock that you release yourself, for work that does not fit into a callback.
+   *
+   * @example
+   * ```ts
+   * await using lock = await client.locks.acquire("orders/42", { wait: 5000 });
+   * ```
+   */
+  acquire(name: string, options?: LockOptions): Promise<Lock>;
+  /** With up to 64 names, you get all locks or none. */
+  acquire(names: readonly SetMember[], options?: LockOptions): Promise<LockSet>;
+  acquire(target: string | readonly SetMember[], options: LockOptions = {}): Promise<Guard> {
+    return this.#acquire(target, options);
+  }
+
+  /** Shows a lock, or returns `undefined` if no client holds it or waits for it. */
+  async get(name: string, options?: CallOptions): Promise<LockInfo | undefined> {
+    return this.#pool.transport.get<LockInfo>(route`/locks/${name}`, options).catch(ignore("lock-free"));
+  }
+
+  /** Lists the locks under a prefix that are held or waited for. */
+  list(prefix = "", options?: CallOptions): Promise<Listing<LockInfo>> {
+    return list(this.#pool.transport, "/locks", "locks", { prefix }, options);
+  }
+
+  async #acquire(target: string | readonly SetMember[], options: LockOptions): Promise<Guard> {
+    const { mode, permits, hierarchy, lease, priority, lockDelay, metadata } = options;
+    const explicit = this.#pool.explicit !== undefined;
+    // Tasks that share a pooled session would not exclude each other between a lock and those below it.
+    if (!explicit && (hierarchy || mode?.includes("intent"))) {
+      throw new TypeError("a hierarchy needs an explicit session: see openSession");
+    }
+    checkDuration("lease", lease, MIN_LEASE);
+    checkDuration("lockDelay", lockDelay);
+    const terms = { timeout: duration(lease), priority, lockDelay: duration(lockDelay), metadata, hierarchy };
+    const leased = (guard: Guard, firstSentAt: number, waitedMs: number) => {
+      if (lease) guard.expireAt(firstSentAt + lessDrift(waitedMs + lease));
+      return guard;
+    };
+
+    if (!Array.isArray(target)) {
+      const name = target as string;
+      return acquire<Grant, Guard>(this.#pool, options, {
+        names: [`lock ${name}`],
+        path: route`/locks/${name}/acquire`,
+        body: { ...terms, mode, permits },
+        guard: (slot, { body, firstSentAt }) =>
+          leased(new Lock(slot, name, body, options, explicit), firstSentAt, body.waitedMs),
+      });
+    }
+    const locks = target.map((member: SetMember) =>
+      typeof member === "string"
+        ? { lockName: member, mode, permits }
+        : { lockName: member.name, mode: member.mode, permits: member.permits },
+    );
+    return acquire<{ locks: (Grant & { lockName: string })[]; waitedMs: number }, Guard>(this.#pool, options, {
+      names: locks.map(({ lockName }) => `lock ${lockName}`),
+      path: "/locks:acquire",
+      body: { ...terms, locks },
+      guard: (slot, { body, firstSentAt }) => leased(new LockSet(slot, body.locks), firstSentAt, body.waitedMs),
+    });
+  }
+}

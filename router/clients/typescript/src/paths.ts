@@ -1,0 +1,21 @@
+type Parameter = string | number | boolean | readonly string[] | undefined;
+
+/** A template tag that percent-encodes the names in a path, slashes included. */
+export function route(parts: TemplateStringsArray, ...names: string[]): string {
+  let path = parts[0] ?? "";
+  for (const [index, name] of names.entries()) {
+    if (typeof name !== "string" || name === "") {
+      throw new TypeError(`a name must be a string that is not empty, but is ${JSON.stringify(name)}`);
+    }
+    path += encodeURIComponent(name) + parts[index + 1];
+  }
+  return path;
+}
+
+/** Adds a query to a path. An array repeats its parameter, and `undefined` leaves it out. */
+export function withQuery(path: string, parameters: Record<string, Parameter>): string {
+  const pairs = Object.entries(parameters).flatMap(([key, values]) =>
+    [values ?? []].flat().map((value) => `${key}=${encodeURIComponent(value)}`),
+  );
+  return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
+}

@@ -1,0 +1,104 @@
+import { randomUUID } from "node:crypto";
+import { opened } from "./acquire.js";
+import { WardlockError } from "./errors.js";
+import { Guard, PERSISTENT } from "./guard.js";
+import { type Listing, list } from "./lists.js";
+import { route, withQuery } from "./paths.js";
+import type { Pool, Slot } from "./pool.js";
+import type { CallOptions } from "./transport.js";
+
+/** The health of an instance. All but `critical` count as healthy. */
+export type Health = "passing" | "warning" | "critical";
+
+/** The description of an instance that you register. */
+export interface InstanceSpec {
+  /** An IP address or a host name. */
+  address: string;
+  port: number;
+  tags?: readonly string[];
+  /** The instance's share of the answers of DNS, by default 1. */
+  weight?: number;
+  /** By default `passing`. */
+  health?: Health;
+  metadata?: Record<string, string>;
+}
+
+/** A registered instance of a service. */
+export interface Instance extends Required<InstanceSpec> {
+  service: string;
+  instanceId: string;
+}
+
+/** An instance that stays registered until you release it or its session is lost. */
+export class Registration extends Guard {
+  readonly #path: string;
+  #spec: InstanceSpec;
+
+  /** @internal */
+  constructor(slot: Slot, service: string, instanceId: string, spec: InstanceSpec) {
+    super(slot, `the instance ${JSON.stringify(instanceId)} of ${JSON.stringify(service)}`);
+    this.#path = route`/services/${service}/instances/${instanceId}`;
+    this.#spec = spec;
+  }
+
+  /** Changes some fields of the instance, such as its `health`. */
+  async update(changes: Partial<InstanceSpec>, { signal, timeout }: CallOptions = {}): Promise<void> {
+    const spec = { ...this.#spec, ...changes };
+    const body = { ...spec, sessionId: this.session.id };
+    const request = { method: "PUT", path: this.#path, body, key: randomUUID(), signal, timeout } as const;
+    await this.whileHeld(() => this.session.send(request));
+    this.#spec = spec;
+  }
+
+  /** @internal */
+  protected override giveBack(): Promise<unknown> {
+    const path = withQuery(this.#path, { sessionId: this.session.id });
+    return this.session.send({ method: "DELETE", path, key: randomUUID(), ...PERSISTENT });
+  }
+}
+
+/** Service discovery. */
+export class Services {
+  readonly #pool: Pool;
+
+  /** @internal */
+  constructor(pool: Pool) {
+    this.#pool = pool;
+  }
+
+  /** Registers an instance. If two clients register the same id, the last one has it. */
+  async register(
+    service: string,
+    instanceId: string,
+    spec: InstanceSpec,
+    options?: CallOptions,
+  ): Promise<Registration> {
+    const path = route`/services/${service}/instances/${instanceId}`;
+    const slot = await this.#pool.reserve([path], 0, options?.signal);
+    if (!slot) throw new WardlockError("held", `this process has already registered ${instanceId} of ${service}`);
+    await opened(slot, options?.signal);
+    const registration = new Registration(slot, service, instanceId, spec);
+    try {
+      await registration.update({}, options);
+      return registration;
+    } catch (error) {
+      // The instance may have been registered without a response.
+      registration.release().catch(() => {});
+      throw error;
+    }
+  }
+
+  /** Lists the instances of a service: all of them, the `healthy` ones, or those with a `tag`. */
+  async instances(
+    service: string,
+    options: CallOptions & { healthy?: boolean; tag?: string } = {},
+  ): Promise<Listing<Instance>> {
+    const { healthy, tag } = options;
+    return list(this.#pool.transport, route`/services/${service}`, "instances", { healthy, tag }, options);
+  }
+
+  /** Lists the services under a prefix, each with its number of instances and of healthy ones. */
+  list(prefix = "", options?: CallOptions): Promise<Listing<{ service: string; total: number; healthy: number }>> {
+    return list(this.#pool.transport, "/services", "services", { prefix }, options);
+  }
+}

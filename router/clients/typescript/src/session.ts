@@ -1,0 +1,242 @@
+/**
+ * One session of the cluster: its deadline, its keep-alives and the numbers of its calls (rules 1 to 3, and 5).
+ *
+ * 1. The deadline is never later than the earliest time at which the cluster can end the session.
+ * 2. A lost session stays lost, whatever arrives later.
+ *
+ * @module
+ */
+
+import { randomUUID } from "node:crypto";
+import { hasCode, messageOf, WardlockError } from "./errors.js";
+import type { Guard, GuardState } from "./guard.js";
+import { duration, lessDrift, now, POLL_INTERVAL, randomBetween } from "./time.js";
+import { GIVE_UP, type Request, type Transport } from "./transport.js";
+
+const MAX_FENCE_CHECKS = 128;
+
+export interface SessionSpec {
+  clientId: string;
+  ttl: number;
+  serial?: boolean;
+  metadata?: Record<string, string>;
+}
+
+/** A grant that `/fence/check` can verify. */
+export interface Fence {
+  name: string;
+  fencingToken: number;
+}
+
+export class LiveSession {
+  readonly transport: Transport;
+  readonly ttl: number;
+  /** Resolves when the session is open. */
+  readonly opened: Promise<void>;
+  /** This is empty until the session is open. */
+  id = "";
+  /** The names that the session holds, waits for, or has not finished giving up. */
+  readonly names = new Set<string>();
+  /** The pool sets this to end an idle session. It is called whenever a keep-alive is due. */
+  beforeKeepAlive: (() => void) | undefined;
+
+  readonly #lost = new AbortController();
+  /** The guards that are not lost, each with the number of keep-alives that were sent before it was granted. */
+  readonly #guards = new Map<Guard, number>();
+  /** The `seq` of each call that is still needed. They are added in rising order, so the first is the lowest. */
+  readonly #needed = new Set<number>();
+  #lastSeq = 0;
+  #state: GuardState = "held";
+  #deadline = Number.POSITIVE_INFINITY;
+  #keepAliveAt = Number.POSITIVE_INFINITY;
+  #keepAlives = 0;
+  #checking = false;
+  #timer: NodeJS.Timeout | undefined;
+  #tickedAt = 0;
+  /** The last failure of a keep-alive, or the last long pause of the event loop, to explain a loss. */
+  #trouble: string | undefined;
+
+  constructor(transport: Transport, spec: SessionSpec) {
+    this.transport = transport;
+    this.ttl = spec.ttl;
+    this.opened = this.#open(spec);
+    // All that wait for the session may have been aborted by the time that it fails to open.
+    this.opened.catch((error) => this.lose(error));
+  }
+
+  /** Aborts when the session is lost. */
+  get signal(): AbortSignal {
+    return this.#lost.signal;
+  }
+
+  /** Reads the clock, and tells the guards if the state has changed. */
+  state(): GuardState {
+    if (this.#state === "lost") return "lost";
+    const left = this.#deadline - now();
+    if (left <= 0) {
+      this.#notePause();
+      const reason = `no keep-alive was answered in time${this.#trouble ? ` (${this.#trouble})` : ""}`;
+      this.lose(new WardlockError("session-ended", `the session has expired: ${reason}`));
+      return "lost";
+    }
+    const state = left < this.ttl / 2 ? "jeopardy" : "held";
+    if (state !== this.#state) {
+      this.#state = state;
+      for (const guard of this.#guards.keys()) guard.announce(state === "held" ? "recovered" : "jeopardy");
+    }
+    return state;
+  }
+
+  /**
+   * Marks the session and its guards as lost, and ends its calls. The cluster is left to expire it: closing it would
+   * take from the holder the margin in which to stop, and would skip the locks' `lockDelay`.
+   */
+  lose(reason: Error): void {
+    if (this.#state === "lost") return;
+    this.#state = "lost";
+    clearTimeout(this.#timer);
+    for (const guard of this.#guards.keys()) guard.lose(reason.message);
+    this.#lost.abort(reason);
+  }
+
+  /** Loses the session, and returns the request that ends it in the cluster, if one is needed (rule 9). */
+  close(reason: WardlockError): Request[] {
+    const isOpen = this.id !== "" && this.#state !== "lost";
+    this.lose(reason);
+    return isOpen ? [{ method: "DELETE", path: `/sessions/${this.id}`, retry: "harmless", timeout: GIVE_UP }] : [];
+  }
+
+  /** A guard keeps the process alive, as a listening server does. */
+  attach(guard: Guard): void {
+    this.#guards.set(guard, this.#keepAlives);
+    this.#timer?.ref();
+  }
+
+  detach(guard: Guard): void {
+    if (this.#guards.delete(guard) && this.#guards.size === 0) this.#timer?.unref();
+  }
+
+  /** Numbers a new call. The cluster remembers its result until {@link forget} is called. */
+  number(): { seq: number; low: number } {
+    const seq = ++this.#lastSeq;
+    const [low = seq] = this.#needed.add(seq);
+    return { seq, low };
+  }
+
+  forget(seq: number): void {
+    this.#needed.delete(seq);
+  }
+
+  /** Makes a call that ends when the session is lost, and whose response can tell that it is. */
+  async send<T>(request: Request) {
+    try {
+      return await this.transport.send<T>(request, this.signal);
+    } catch (error) {
+      if (hasCode(error, "session-ended", "unknown-session")) {
+        this.lose(new WardlockError("session-ended", "the cluster has ended the session", { cause: error }));
+      }
+      throw error;
+    }
+  }
+
+  /** Makes a numbered call. */
+  async post<T>(path: string, body: object, options: Partial<Request>) {
+    const numbers = this.number();
+    try {
+      return await this.send<T>({ method: "POST", path, body: { ...body, ...numbers }, ...options });
+    } finally {
+      this.forget(numbers.seq);
+    }
+  }
+
+  async #open({ clientId, ttl, serial, metadata }: SessionSpec): Promise<void> {
+    const { body, firstSentAt } = await this.send<{ sessionId: string }>({
+      method: "POST",
+      path: "/sessions",
+      body: { clientId, ttl: duration(ttl), serial, metadata },
+      key: randomUUID(),
+      // A session that nobody knows of holds nothing, and expires.
+      retry: "harmless",
+    });
+    this.id = body.sessionId;
+    this.#tickedAt = now();
+    // A retry gets the response to the first attempt.
+    this.#extend(firstSentAt);
+  }
+
+  #extend(sentAt: number): void {
+    // Invariant 2: the deadline may have passed while the response was on its way.
+    if (this.state() === "lost") return;
+    this.#deadline = sentAt + lessDrift(this.ttl);
+    this.#keepAliveAt = sentAt + this.ttl * randomBetween(0.28, 0.33);
+    this.#trouble = undefined;
+    this.#tick();
+  }
+
+  #tick(): void {
+    clearTimeout(this.#timer);
+    this.#notePause();
+    if (this.state() !== "lost" && now() >= this.#keepAliveAt) {
+      this.beforeKeepAlive?.();
+      void this.#keepAlive();
+    }
+    if (this.#state === "lost") return;
+    const change = this.#deadline - (this.#state === "held" ? this.ttl / 2 : 0);
+    const delay = Math.min(Math.min(change, this.#keepAliveAt) - now(), POLL_INTERVAL);
+    this.#timer = setTimeout(() => this.#tick(), Math.max(delay, 1));
+    if (this.#guards.size === 0) this.#timer.unref();
+  }
+
+  #notePause(): void {
+    const pause = Math.round(now() - this.#tickedAt);
+    this.#tickedAt = now();
+    if (pause > POLL_INTERVAL + this.ttl / 6) {
+      this.#trouble = `the event loop was blocked, or the process was suspended, for ${pause} ms`;
+    }
+  }
+
+  async #keepAlive(): Promise<void> {
+    this.#keepAliveAt = Number.POSITIVE_INFINITY;
+    if (!this.#checking) void this.#checkFences(this.#keepAlives);
+    this.#keepAlives++;
+    try {
+      const reply = await this.send({
+        method: "POST",
+        path: `/sessions/${this.id}/keepalive`,
+        retry: "persistent",
+        timeout: this.ttl,
+        maxSilence: this.ttl / 6,
+        background: true,
+      });
+      this.#extend(reply.sentAt);
+    } catch (error) {
+      this.#trouble = messageOf(error);
+      this.#keepAliveAt = now() + this.ttl / 20;
+    }
+  }
+
+  /** Finds the locks that an operator has broken, among those that are older than the previous keep-alive. */
+  async #checkFences(keepAlives: number): Promise<void> {
+    const fences = [...this.#guards]
+      .filter(([, before]) => before < keepAlives)
+      .flatMap(([guard]) => guard.fences().map((fence) => ({ guard, fence })));
+    this.#checking = true;
+    for (let start = 0; start < fences.length; start += MAX_FENCE_CHECKS) {
+      const batch = fences.slice(start, start + MAX_FENCE_CHECKS);
+      // After a failure the guards stay as they are, and the next keep-alive checks again.
+      const reply = await this.send<{ results: { valid: boolean }[] }>({
+        method: "POST",
+        path: "/fence/check",
+        body: { checks: batch.map(({ fence }) => fence) },
+        retry: "harmless",
+        background: true,
+      }).catch(() => undefined);
+      for (const [index, { guard, fence }] of batch.entries()) {
+        // A conversion replaces the grant, so the guard must still have the one that was checked.
+        const ended = reply?.body.results[index]?.valid === false && guard.fences().includes(fence);
+        if (ended) guard.lose("an operator broke it, or the cluster ended it");
+      }
+    }
+    this.#checking = false;
+  }
+}

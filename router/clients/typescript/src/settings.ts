@@ -1,0 +1,89 @@
+import { readFile } from "node:fs/promises";
+import { hostname } from "node:os";
+import { join } from "node:path";
+import type { SecureContextOptions } from "node:tls";
+import { messageOf, WardlockError } from "./errors.js";
+import { checkDuration } from "./time.js";
+
+/** The options of a {@link Wardlock} client. */
+export interface ClientOptions {
+  /** Others see this as the holder of your locks. By default it is the host name and the process id. */
+  clientId?: string;
+  /**
+   * The time to live of the client's sessions in milliseconds, by default 10,000. The locks of a dead process are free
+   * after this time. An outage, or a blocked event loop, of two thirds of it can cost a live process its locks.
+   */
+  ttl?: number;
+  /**
+   * A directory with `ca.pem` and, for a client certificate, `client.pem` and `client.key`. It is read for each new
+   * connection. The default is `WARDLOCK_CERTS`, or else the CAs that Node.js trusts.
+   */
+  certs?: string;
+  /** Certificates that you have in memory, such as `ca`, `cert` and `key`. They take the place of `certs`. */
+  tls?: SecureContextOptions;
+  /** A file with a bearer token or JWT, which is read for each new connection. The default is `WARDLOCK_TOKEN_FILE`. */
+  tokenFile?: string;
+  /** A bearer token or JWT, or a function that is asked for one at each new connection. It replaces `tokenFile`. */
+  token?: string | (() => string | Promise<string>);
+}
+
+/** @internal The options, checked and completed by the environment and the defaults. */
+export class Settings {
+  readonly gateways: readonly URL[];
+  readonly clientId: string;
+  readonly ttl: number;
+  readonly #options: ClientOptions;
+
+  constructor(addresses: string | readonly string[] | undefined, options: ClientOptions) {
+    const { WARDLOCK_SERVER, WARDLOCK_CERTS, WARDLOCK_TOKEN_FILE } = process.env;
+    const given = addresses ?? (WARDLOCK_SERVER || "http://127.0.0.1:7400");
+    const list = typeof given === "string" ? given.split(",").filter((address) => address.trim()) : given;
+    if (!Array.isArray(list) || list.length === 0) {
+      throw new TypeError("the first argument must be the URL of a gateway, or an array of them");
+    }
+    checkDuration("ttl", options.ttl, 1000);
+    this.gateways = list.map(parseAddress);
+    this.clientId = options.clientId ?? `${hostname()}:${process.pid}`;
+    this.ttl = options.ttl ?? 10_000;
+    this.#options = {
+      ...options,
+      certs: options.certs ?? WARDLOCK_CERTS,
+      tokenFile: options.tokenFile ?? WARDLOCK_TOKEN_FILE,
+    };
+  }
+
+  async readCertificates(): Promise<SecureContextOptions> {
+    const { tls, certs } = this.#options;
+    if (tls || !certs) return tls ?? {};
+    try {
+      const ca = await readFile(join(certs, "ca.pem"));
+      const cert = await readFile(join(certs, "client.pem")).catch((error: NodeJS.ErrnoException) => {
+        if (error.code !== "ENOENT") throw error;
+      });
+      return cert ? { ca, cert, key: await readFile(join(certs, "client.key")) } : { ca };
+    } catch (cause) {
+      throw new WardlockError("tls", `cannot read the certificates: ${messageOf(cause)}`, { cause });
+    }
+  }
+
+  async readToken(): Promise<string | undefined> {
+    const { token, tokenFile } = this.#options;
+    if (token === undefined && !tokenFile) return undefined;
+    try {
+      const text = typeof token === "function" ? await token() : (token ?? (await readFile(tokenFile ?? "", "utf8")));
+      // This also removes a byte order mark.
+      const trimmed = text.trim();
+      if (!/^[!-~]+$/.test(trimmed)) throw new Error("it is empty, or is not one word of ASCII");
+      return trimmed;
+    } catch (cause) {
+      throw new WardlockError("unauthenticated", `cannot read the token: ${messageOf(cause)}`, { cause });
+    }
+  }
+}
+
+function parseAddress(address: string): URL {
+  if (!/^\s*https?:\/\//i.test(address) || !URL.canParse(address)) {
+    throw new TypeError(`${JSON.stringify(address)} is not the URL of a gateway, such as https://wl1:7400`);
+  }
+  return new URL(address);
+}

@@ -1,0 +1,48 @@
+/** The longest time between two readings of the clock by a timer that guards a deadline (rule 2). */
+export const POLL_INTERVAL = 500;
+/** The longest delay that `setTimeout` takes. */
+export const MAX_DELAY = 2 ** 31 - 1;
+/** A smaller difference between the two clocks is rounding. */
+const TOLERANCE = 10;
+
+let wallOffset = Date.now() - performance.now();
+let suspended = 0;
+
+/**
+ * Returns the milliseconds since the process started, including those in which the machine was suspended.
+ *
+ * Node.js has no such clock: the monotonic one stops during a suspension. So each forward jump of the wall clock is
+ * added to it, and each backward jump is ignored. A deadline thus passes when either clock says so (rule 2).
+ */
+export function now(): number {
+  const monotonic = performance.now();
+  const jump = Date.now() - monotonic - wallOffset;
+  if (Math.abs(jump) > TOLERANCE) {
+    // A pause of the thread between the two readings looks like a jump.
+    if (performance.now() - monotonic > TOLERANCE / 2) return now();
+    wallOffset += jump;
+    suspended += Math.max(jump, 0);
+  }
+  return monotonic + suspended;
+}
+
+/** Returns how long a span of a server's clock lasts at least, given that clocks differ in speed by up to 1 %. */
+export function lessDrift(span: number): number {
+  return span * 0.99;
+}
+
+export function randomBetween(low: number, high: number): number {
+  return low + Math.random() * (high - low);
+}
+
+/** Writes milliseconds as a duration of the API. */
+export function duration(ms: number | undefined): string | undefined {
+  return ms === undefined ? undefined : `${Math.ceil(ms)}ms`;
+}
+
+/** Throws unless an option is a number of at least `minimum` milliseconds. */
+export function checkDuration(option: string, ms: number | undefined, minimum = 0): void {
+  if (ms !== undefined && !(typeof ms === "number" && ms >= minimum)) {
+    throw new RangeError(`${option} must be a number of milliseconds, at least ${minimum}, but is ${ms}`);
+  }
+}

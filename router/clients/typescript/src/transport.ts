@@ -1,0 +1,302 @@
+/**
+ * Carries calls to some gateway, and retries them until they are answered or must be given up (rules 4 and 5).
+ *
+ * A call is serialized once, so each retry is the same request. Its timer is all that keeps the process alive: sockets
+ * and pauses never do, so an idle client lets the process exit.
+ *
+ * @module
+ */
+
+import { randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+import { onAbort } from "./abort.js";
+import { type Answer, Connection } from "./connection.js";
+import { dial } from "./dial.js";
+import { fromProblem, hasCode, messageOf, type Problem, WardlockError } from "./errors.js";
+import type { Settings } from "./settings.js";
+import { checkDuration, MAX_DELAY, now, randomBetween } from "./time.js";
+
+/** A call that has changed nothing is given up after this long without service. */
+export const GIVE_UP = 5000;
+const DEFAULT_TIMEOUT = 30_000;
+const MAX_CALL_BYTES = 5 * 2 ** 20 - 64;
+
+export type Method = "GET" | "POST" | "PUT" | "DELETE";
+
+/** The limits of one call. */
+export interface CallOptions {
+  /** Ends the call early. */
+  signal?: AbortSignal;
+  /** The maximum time for the call and its retries in milliseconds, by default 30,000. */
+  timeout?: number;
+}
+
+export interface Request extends CallOptions {
+  method: Method;
+  path: string;
+  body?: object;
+  key?: string;
+  /**
+   * By default a `GET` is `harmless`, and any other call is a `change`.
+   *
+   * - `harmless` is given up after 5 s without service, because it does not matter whether it was applied.
+   * - `change` is given up like that only if no attempt can have been applied.
+   * - `once` is a change that the API cannot recognize when it comes again, so it is not retried after such an attempt.
+   * - `persistent` is retried until its timeout or a signal ends it.
+   */
+  retry?: "harmless" | "change" | "once" | "persistent";
+  /** The gateway may hold the call, so a late response does not mean that there was no service. */
+  waits?: boolean;
+  /** The connection is replaced if an attempt has no answer for this long. */
+  maxSilence?: number;
+  /** The call does not keep the process alive. */
+  background?: boolean;
+}
+
+export interface Reply<T> {
+  body: T;
+  /** No attempt was sent before this time. */
+  firstSentAt: number;
+  /** The attempt that was answered was not sent before this time. */
+  sentAt: number;
+}
+
+interface Call {
+  readonly request: Request;
+  readonly retry: NonNullable<Request["retry"]>;
+  readonly json: string;
+  readonly resolve: (reply: Reply<unknown>) => void;
+  readonly reject: (error: unknown) => void;
+  /** The id of the attempt that is in flight on the current connection. */
+  id?: number;
+  firstSentAt?: number;
+  sentAt: number;
+  /** Limits the silence of an attempt, or ends the pause before the next one. */
+  timer?: NodeJS.Timeout;
+  /** An attempt that is over may have been applied. */
+  uncertain?: boolean;
+  unservedSince?: number;
+  failure?: WardlockError;
+}
+
+export class Transport {
+  readonly #settings: Settings;
+  readonly #calls = new Set<Call>();
+  #connection: Connection<Call> | undefined;
+  #dialing: AbortController | undefined;
+  #connecting = false;
+  #connectedAt: number | undefined;
+  #nextGateway = 0;
+  #closed: WardlockError | undefined;
+
+  constructor(settings: Settings) {
+    this.#settings = settings;
+  }
+
+  /** Reads a document. */
+  async get<T>(path: string, options: CallOptions & { background?: boolean } = {}): Promise<T> {
+    const { signal, timeout, background } = options;
+    return (await this.send<T>({ method: "GET", path, signal, timeout, background })).body;
+  }
+
+  /** Makes a change once, by means of an idempotency key. */
+  async change<T>(method: Method, path: string, body?: object, { signal, timeout }: CallOptions = {}): Promise<T> {
+    return (await this.send<T>({ method, path, body, key: randomUUID(), signal, timeout })).body;
+  }
+
+  /** Makes a call. `owner` is the signal of the session to which the call belongs. */
+  send<T>(request: Request, owner?: AbortSignal): Promise<Reply<T>> {
+    return new Promise((resolve, reject) => {
+      const { method, path, body, key, signal, timeout = DEFAULT_TIMEOUT } = request;
+      this.throwIfClosed();
+      checkDuration("timeout", timeout);
+      signal?.throwIfAborted();
+      owner?.throwIfAborted();
+      const json = JSON.stringify({ method, path, body, key });
+      // The gateway would close the socket, and do so again at each retry.
+      if (json.length > MAX_CALL_BYTES / 3 && Buffer.byteLength(json) > MAX_CALL_BYTES) {
+        throw new WardlockError("too-large", `${method} ${path} has more than 5 MiB`);
+      }
+
+      const timer = setTimeout(() => this.#timeOut(call, timeout), Math.min(timeout, MAX_DELAY));
+      if (request.background) timer.unref();
+      const leaveSignal = onAbort(signal, (reason) => this.#giveUp(call, reason));
+      const leaveOwner = onAbort(owner, (reason) => call.reject(reason));
+      const finish = () => {
+        this.#calls.delete(call);
+        clearTimeout(timer);
+        clearTimeout(call.timer);
+        leaveSignal();
+        leaveOwner();
+        if (call.id) this.#connection?.abandon(call.id);
+      };
+      const call: Call = {
+        request,
+        retry: request.retry ?? (method === "GET" ? "harmless" : "change"),
+        json,
+        sentAt: now(),
+        resolve: (reply) => {
+          finish();
+          resolve(reply as Reply<T>);
+        },
+        reject: (error) => {
+          finish();
+          reject(error);
+        },
+      };
+      this.#calls.add(call);
+      this.#attempt(call);
+    });
+  }
+
+  throwIfClosed(): void {
+    if (this.#closed) throw this.#closed;
+  }
+
+  /** Fails all open and later calls, sends the last requests, and disconnects when those are over. */
+  async close(error: WardlockError, last: Request[]): Promise<void> {
+    for (const call of this.#calls) call.reject(error);
+    const replies = last.map((request) => this.send(request));
+    this.#closed = error;
+    await Promise.allSettled(replies);
+    this.#dialing?.abort();
+    this.#connection?.drop();
+  }
+
+  #attempt(call: Call): void {
+    clearTimeout(call.timer);
+    const connection = this.#connection;
+    if (!connection) {
+      call.unservedSince ??= now();
+      if (!this.#connecting) void this.#connect();
+      return;
+    }
+    call.sentAt = now();
+    call.firstSentAt ??= call.sentAt;
+    call.id = connection.send(call, call.json);
+    const { maxSilence } = call.request;
+    if (maxSilence) call.timer = setTimeout(() => connection.drop(), maxSilence).unref();
+  }
+
+  #onAnswer(call: Call, { status, body, retryAfterMs }: Answer): void {
+    const { sentAt, firstSentAt = sentAt } = call;
+    call.id = undefined;
+    const retryable = [401, 503, 504].includes(status) || (retryAfterMs && call.retry === "persistent");
+    if (status < 400) call.resolve({ body, firstSentAt, sentAt });
+    else if (retryable) this.#retry(call, status, fromProblem(body as Problem), retryAfterMs);
+    else call.reject(fromProblem(body as Problem));
+  }
+
+  #retry(call: Call, status: number, error: WardlockError, retryAfterMs: number | undefined): void {
+    call.unservedSince = wasServed(call) ? now() : (call.unservedSince ?? call.sentAt);
+    call.uncertain ||= status === 504;
+    const refusedAgain = status === 401 && call.failure?.problem?.status === 401;
+    const pause = refusedAgain ? 500 : (retryAfterMs ?? randomBetween(10, 100));
+    clearTimeout(call.timer);
+    call.timer = setTimeout(() => this.#attempt(call), pause).unref();
+    this.#onFailure(call, error, refusedAgain || error.code === "disk-full");
+
+    // Only a new connection carries a new token. Another gateway may reach the cluster, or have room.
+    const hasAlternative = this.#settings.gateways.length > 1 && error.code !== "disk-full";
+    const failingFor = now() - Math.max(call.unservedSince, this.#connectedAt ?? 0);
+    if (status === 401 || (hasAlternative && failingFor >= (call.request.maxSilence ?? GIVE_UP / 2))) {
+      // The other answers of this message are read first.
+      const connection = this.#connection;
+      queueMicrotask(() => connection?.drop());
+    }
+  }
+
+  #onBreak(inFlight: Call[]): void {
+    this.#connection = undefined;
+    for (const call of inFlight) {
+      call.id = undefined;
+      call.uncertain = true;
+      if (wasServed(call)) call.unservedSince = now();
+      this.#attempt(call);
+      this.#onFailure(call, new WardlockError("unavailable", "the connection broke"), false);
+    }
+  }
+
+  /** Ends a call after a failed attempt, unless it is to be retried. */
+  #onFailure(call: Call, error: WardlockError, final: boolean): void {
+    call.failure = error;
+    if (call.retry === "once" && call.uncertain) this.#giveUp(call, error);
+    else if (call.retry === "persistent" || (call.retry === "change" && call.uncertain)) return;
+    else if (final) call.reject(error);
+    else if (now() - (call.unservedSince ?? now()) >= GIVE_UP) call.reject(withoutService(error));
+  }
+
+  #timeOut(call: Call, timeout: number): void {
+    const { failure } = call;
+    const message = `no response within ${Math.round(timeout)} ms${failure ? `; ${failure.message}` : ""}`;
+    this.#giveUp(call, new WardlockError("unavailable", message, { cause: failure }));
+  }
+
+  #giveUp(call: Call, cause: unknown): void {
+    const { method, path } = call.request;
+    const message = `${method} ${path} may or may not have been applied: ${messageOf(cause)}`;
+    const mayBeApplied = call.retry !== "harmless" && (call.uncertain || call.id);
+    call.reject(mayBeApplied ? new WardlockError("outcome-unknown", message, { cause }) : cause);
+  }
+
+  /** Tries the gateways in turn for as long as there are calls, then sends them all. */
+  async #connect(): Promise<void> {
+    this.#connecting = true;
+    // The pause spreads out the clients of a gateway that has died, and slows a loop if each connection breaks at once.
+    if (this.#connectedAt) await sleep(randomBetween(10, 50), undefined, { ref: false });
+    for (let round = 0; this.#calls.size > 0; round++) {
+      const failure = await this.#dialEach(round);
+      if (!failure) break;
+      // A client that has worked before gets time for its token or certificate to be renewed.
+      const final = failure.code !== "unavailable" && !this.#connectedAt;
+      for (const call of this.#calls) {
+        call.unservedSince ??= now();
+        this.#onFailure(call, failure, final);
+      }
+      await sleep(randomBetween(0.5, 1) * Math.min(50 * 2 ** round, 500), undefined, { ref: false });
+    }
+    this.#connecting = false;
+    if (this.#connection) for (const call of this.#calls) if (!call.id) this.#attempt(call);
+  }
+
+  /** Connects to the next gateway that works, or returns an error with the failure of each. */
+  async #dialEach(round: number): Promise<WardlockError | undefined> {
+    const { gateways, ttl } = this.#settings;
+    // A silent gateway must not use up the sessions' time, and a slow one must get its chance.
+    const timeout = Math.min(Math.max(ttl / 6, 1000) * (round + 1), GIVE_UP);
+    const errors: WardlockError[] = [];
+    const messages: string[] = [];
+    while (errors.length < gateways.length && this.#calls.size > 0) {
+      const gateway = gateways[this.#nextGateway++ % gateways.length] as URL;
+      const dialing = new AbortController();
+      const timer = setTimeout(() => dialing.abort(), timeout).unref();
+      this.#dialing = dialing;
+      try {
+        const socket = await dial(gateway, this.#settings, dialing.signal);
+        this.#connection = new Connection<Call>(socket, this.#onAnswer.bind(this), this.#onBreak.bind(this));
+        this.#connectedAt = now();
+        return undefined;
+      } catch (error) {
+        errors.push(error as WardlockError);
+        messages.push(`${gateway.origin}: ${messageOf(error)}`);
+      } finally {
+        clearTimeout(timer);
+      }
+    }
+    // While one gateway is merely down, a retry may succeed.
+    const cause = errors.find((error) => hasCode(error, "unavailable")) ?? errors[0];
+    const message = `cannot connect to ${messages.join("; ")}`;
+    return new WardlockError(cause?.code ?? "unavailable", message, { cause, problem: cause?.problem });
+  }
+}
+
+/** Tells whether the last attempt was a wait that the gateway had accepted, and so failed only now. */
+function wasServed(call: Call): boolean {
+  return call.request.waits === true && now() - call.sentAt > 1000;
+}
+
+/** Keeps an error that names a cause on the caller's side, such as a refused token. All others are `unavailable`. */
+function withoutService(error: WardlockError): WardlockError {
+  if ((error.problem?.status ?? 0) < 500) return error;
+  return new WardlockError("unavailable", error.message, { cause: error, problem: error.problem });
+}

@@ -1,0 +1,179 @@
+// Lets the clients' test suite drive this client. The protocol is in ../../suite/README.md.
+
+import { createInterface } from "node:readline";
+import {
+  type Cache,
+  type CacheEntries,
+  type Guard,
+  hasCode,
+  type Instance,
+  type Kind,
+  type Leadership,
+  type Lock,
+  type LockMode,
+  Wardlock,
+  WardlockError,
+} from "wardlock";
+
+/** The fields of all commands. Each has only those of its `op`. */
+interface Command {
+  id: number;
+  op: string;
+  of: number;
+  addresses: string[];
+  clientId: string;
+  ttlMs: number;
+  certs?: string;
+  tokenFile?: string;
+  name: string;
+  names: string[];
+  waitMs?: number;
+  mode?: LockMode;
+  permits?: number;
+  leaseMs?: number;
+  candidate: string;
+  path: string;
+  value: string;
+  version: number;
+  expectedVersion?: number;
+  guard?: number;
+  service: string;
+  instance: string;
+  address: string;
+  port: number;
+  kind: Kind;
+  prefix: string;
+  since: string;
+}
+
+const objects = new Map<number, unknown>();
+const running = new Map<number, AbortController>();
+const limit = { timeout: 60_000 };
+
+function print(message: object): void {
+  process.stdout.write(`${JSON.stringify(message)}\n`);
+}
+
+function track<G extends Guard>(id: number, guard: G): G {
+  objects.set(id, guard);
+  if (guard.signal.aborted) print({ id, event: "lost" });
+  else guard.signal.addEventListener("abort", () => print({ id, event: "lost" }));
+  return guard;
+}
+
+async function follow(client: Wardlock, command: Command, since: string | undefined): Promise<void> {
+  const { id, kind, prefix } = command;
+  try {
+    for await (const event of client.watch({ kind, prefix, since })) {
+      const version = "version" in event ? event.version : undefined;
+      const token = "fencingToken" in event ? event.fencingToken : undefined;
+      print({ id, event: event.event, name: event.name, version, token });
+    }
+  } catch (error) {
+    if (hasCode(error, "compacted", "restored")) {
+      print({ id, event: "gap" });
+      return follow(client, command, error.problem?.resume);
+    }
+    if (!hasCode(error, "closed")) console.error(error);
+  }
+}
+
+function view(cache: Cache<CacheEntries[keyof CacheEntries]>): object {
+  const entries = [...cache].flatMap(([name, entry]): [string, unknown][] => {
+    if ("path" in entry) return [[name, entry.value]];
+    if ("holders" in entry) return [[name, Math.max(...entry.holders.map((holder) => holder.fencingToken))]];
+    return entry.map((instance: Instance) => [`${name}/${instance.instanceId}`, instance.port]);
+  });
+  return { entries: Object.fromEntries(entries), ageMs: Math.ceil(cache.age) };
+}
+
+async function run(command: Command, signal: AbortSignal): Promise<unknown> {
+  const { id, name, path, value, service, waitMs: wait, leaseMs: lease } = command;
+  const target = objects.get(command.of);
+  const client = target as Wardlock;
+  switch (command.op) {
+    case "connect": {
+      const { addresses, clientId, ttlMs: ttl, certs, tokenFile } = command;
+      objects.set(id, new Wardlock(addresses, { clientId, ttl, certs, tokenFile }));
+      return;
+    }
+    case "close":
+      return client.close();
+    case "lock": {
+      const { mode, permits } = command;
+      return { token: track(id, await client.locks.acquire(name, { signal, wait, mode, permits, lease })).token };
+    }
+    case "lockAll": {
+      const { tokens } = track(id, await client.locks.acquire(command.names, { signal, wait }));
+      return { tokens: command.names.map((member) => tokens.get(member)) };
+    }
+    case "campaign": {
+      const { candidate } = command;
+      return { token: track(id, await client.elections.campaign(name, { signal, candidate })).token };
+    }
+    case "state":
+      return { state: (target as Guard).state };
+    case "renew":
+      return (target as Lock).renew(lease, limit);
+    case "proclaim":
+      return (target as Leadership).proclaim(value, limit);
+    case "unlock":
+      return (target as Guard).release();
+    case "cancel":
+      return running.get(command.of)?.abort();
+    case "leader":
+      return { leader: (await client.elections.leader(name, limit))?.leaderId ?? null };
+    case "put":
+      return { version: await client.config.put(path, value, { ...limit, expectedVersion: command.expectedVersion }) };
+    case "get": {
+      const entry = await client.config.get(path, limit);
+      return { value: entry?.value ?? null, version: entry?.version ?? 0 };
+    }
+    case "delete":
+      await client.config.delete(path, limit);
+      return;
+    case "txn": {
+      const held = command.guard === undefined ? [] : [{ held: objects.get(command.guard) as Lock }];
+      const compare = [{ path, version: command.version }, ...held];
+      const { succeeded } = await client.config.transaction({ compare, success: [{ op: "put", path, value }] }, limit);
+      return { succeeded };
+    }
+    case "register": {
+      const { instance, address, port } = command;
+      objects.set(id, await client.services.register(service, instance, { address, port }, limit));
+      return;
+    }
+    case "instances": {
+      const { items } = await client.services.instances(service, limit);
+      return { instances: items.map((instance) => instance.instanceId) };
+    }
+    case "watch":
+      void follow(client, command, command.since);
+      return;
+    case "cache":
+      objects.set(id, await client.cache(command.kind as keyof CacheEntries, command.prefix, limit));
+      return;
+    case "view":
+      return view(target as Parameters<typeof view>[0]);
+    default:
+      throw new Error(`unknown op ${command.op}`);
+  }
+}
+
+async function respond(command: Command): Promise<void> {
+  const { id } = command;
+  const controller = new AbortController();
+  running.set(id, controller);
+  try {
+    print({ id, ok: (await run(command, controller.signal)) ?? {} });
+  } catch (error) {
+    const other = error === controller.signal.reason ? "cancelled" : "driver-error";
+    print({ id, error: error instanceof WardlockError ? error.code : other, message: (error as Error).message });
+  } finally {
+    running.delete(id);
+  }
+}
+
+createInterface(process.stdin)
+  .on("line", (line) => void respond(JSON.parse(line)))
+  .on("close", () => process.exit());
