@@ -33,7 +33,8 @@ function connect(system: string | undefined, address: string): System | undefine
       return { library: described("etcd3"), pair: (name) => client.lock(name).do(() => {}) };
     }
     case "redis": {
-      const redlock = new Redlock([new Redis(`redis://${address}`)]);
+      // The types of redlock describe an older ioredis.
+      const redlock = new Redlock([new Redis(`redis://${address}`) as unknown as Redlock.CompatibleRedisClient]);
       const library = `${described("redlock")} with ${described("ioredis")}`;
       return { library, pair: (name) => redlock.lock(name, 10_000).then((lock) => lock.unlock()) };
     }

@@ -54,9 +54,9 @@ export class Connection<Call> {
     return id;
   }
 
-  /** Tells the gateway that the answer to a call is not needed. */
-  abandon(id: number): void {
-    if (this.#take(id)) this.#write(`{"id":${id},"abandon":true}`);
+  /** Drops the answer to a call. With `abandon`, the gateway also stops working on it. */
+  forget(id: number, abandon: boolean): void {
+    if (this.#take(id) && abandon) this.#write(`{"id":${id},"abandon":true}`);
   }
 
   /** Closes the socket at once, and hands back the calls that have no answer. */

@@ -27,7 +27,7 @@ export interface ClientOptions {
   token?: string | (() => string | Promise<string>);
 }
 
-/** @internal The options, checked and completed by the environment and the defaults. */
+/** The options, checked and completed by the environment and the defaults. */
 export class Settings {
   readonly gateways: readonly URL[];
   readonly clientId: string;

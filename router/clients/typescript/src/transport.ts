@@ -128,7 +128,8 @@ export class Transport {
         clearTimeout(call.timer);
         leaveSignal();
         leaveOwner();
-        if (call.id) this.#connection?.abandon(call.id);
+        // A page of a watch would occupy the gateway. A wait for a lock is ended by its cancel.
+        if (call.id) this.#connection?.forget(call.id, method === "GET");
       };
       const call: Call = {
         request,

@@ -85,13 +85,10 @@ export class Watch implements AsyncIterable<WatchEvent> {
   /** @internal */
   constructor(transport: Transport, options: WatchOptions) {
     this.#token = options.since;
-    const first = poll(transport, options, 0).then((reply) => reply.body);
-    this.ready = first.then((page) => {
-      if (page.events.length === 0) this.#token = page.next;
-    });
+    this.ready = options.since === undefined ? this.#begin(transport, options) : Promise.resolve();
     // The loop throws the same error, so `ready` need not be awaited.
     this.ready.catch(() => {});
-    this.#events = this.#read(transport, options, first);
+    this.#events = this.#read(transport, options);
   }
 
   /**
@@ -106,19 +103,26 @@ export class Watch implements AsyncIterable<WatchEvent> {
     return this.#events;
   }
 
-  async *#read(transport: Transport, options: WatchOptions, first: Promise<Page>): AsyncGenerator<WatchEvent, never> {
-    for (let page: Page | undefined = await first; ; ) {
-      if (page?.events.length === 0) this.#token = page.next;
-      for (const event of page?.events ?? []) {
-        options.signal?.throwIfAborted();
-        transport.throwIfClosed();
-        if (event === page?.events.at(-1)) this.#token = page.next;
-        yield decode(event);
-      }
+  async #begin(transport: Transport, options: WatchOptions): Promise<void> {
+    // Events in this page are from before the watch is ready.
+    this.#token = (await poll(transport, options, 0)).body.next;
+  }
+
+  async *#read(transport: Transport, options: WatchOptions): AsyncGenerator<WatchEvent, never> {
+    await this.ready;
+    for (;;) {
       const reply = await poll(transport, { ...options, since: this.#token }, POLL_SECONDS).catch(
         ignore("unavailable"),
       );
-      page = reply?.body;
+      if (!reply) continue;
+      const { events, next } = reply.body;
+      if (events.length === 0) this.#token = next;
+      for (const event of events) {
+        options.signal?.throwIfAborted();
+        transport.throwIfClosed();
+        if (event === events.at(-1)) this.#token = next;
+        yield decode(event);
+      }
     }
   }
 }

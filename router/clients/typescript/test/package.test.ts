@@ -1,4 +1,4 @@
-// The package as a user gets it.
+// The package as a user gets it. `check` packs it beforehand, because that rewrites files which other tests use.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -21,9 +21,7 @@ test("the packed file installs elsewhere, where the README's program type-checks
     (await promisify(execFile)(program, args, { cwd, env })).stdout;
 
   await writeFile(join(cwd, "package.json"), '{"type": "module"}');
-  // The library is compiled already, and the other tests are using it.
-  const packed = await run("npm", "pack", "--ignore-scripts", "--silent", root);
-  await run("npm", "install", "--prefer-offline", "--no-audit", "--no-fund", `./${packed.trim()}`);
+  await run("npm", "install", "--prefer-offline", "--no-audit", "--no-fund", join(root, "build/wardlock.tgz"));
   const [, program = ""] = /```js\n(.*?)```/s.exec(await readFile(join(root, "README.md"), "utf8")) ?? [];
   await writeFile(join(cwd, "main.ts"), `import "wardlock/testing";\n${program}`);
 
