@@ -1,0 +1,185 @@
+package wardlock
+
+import (
+	"context"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// maxWait is the longest wait that the cluster takes in one request.
+const maxWait = 30 * 24 * time.Hour
+
+// An acquisition is a request for a lock, a set or a leadership.
+type acquisition struct {
+	keys        []key
+	path        string
+	releasePath string
+	body        callBody
+	waits       bool
+
+	session          *Session
+	lease, lockDelay time.Duration
+}
+
+// granted is the response to an acquisition, a renewal or a conversion.
+type granted struct {
+	grant
+	Locks    []grant `json:"locks"`
+	WaitedMs int64   `json:"waitedMs"`
+	IsLeader *bool   `json:"isLeader"`
+}
+
+// acquire makes g the guard of the acquisition's names.
+func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options []Option) error {
+	for _, option := range options {
+		option(a)
+	}
+	p := c.pool
+	if a.session != nil {
+		p = a.session.pool
+	} else if a.body.Hierarchy || strings.Contains(string(a.body.Mode), "intent") {
+		return newError(ErrInvalid, nil, "%s is part of a hierarchy, so it needs WithSession", describe(a.keys))
+	}
+	for _, k := range a.keys {
+		if k.name == "" || !utf8.ValidString(k.name) {
+			return newError("invalid-name", nil, "the name of %s is empty or not UTF-8", describe([]key{k}))
+		}
+	}
+	for {
+		claim, err := p.claim(ctx, a.keys, a.waits)
+		if err != nil {
+			return err
+		}
+		s, err := claim.session(ctx)
+		if err != nil {
+			claim.free()
+			if a.waits && ctx.Err() != nil && c.link.isConnected() {
+				return waitEnded(ctx, a.keys)
+			}
+			return err
+		}
+		response, sent, err := a.send(ctx, s, claim)
+		if err == nil {
+			return a.hold(g, s, claim, response, sent)
+		}
+		// The caller holds nothing yet, so a wait can go on in another session, or in another request.
+		isLost := codeOf(err) == ErrLost && a.session == nil
+		if isLongWait := codeOf(err) == ErrWaitTimeout && waitOf(ctx) == maxWait; !isLost && !isLongWait {
+			return err
+		}
+	}
+}
+
+// send makes the request in one session. If it fails, it cancels the request (rule 6) and frees the claim.
+func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (granted, time.Time, error) {
+	body := a.body
+	body.SessionID, body.sequence = s.id, s.begin()
+	if a.waits {
+		body.Wait = seconds(waitOf(ctx))
+	}
+	var response granted
+	r := post(a.path, &body)
+	err := s.do(ctx, s.ctx, r, &response)
+	if err == nil && response.IsLeader != nil && !*response.IsLeader {
+		if err = newError(ErrHeld, nil, "%s has another leader", describe(a.keys)); a.waits {
+			err = newError(ErrWaitTimeout, nil, "%s still has another leader", describe(a.keys))
+		}
+	}
+	if err == nil {
+		s.finish(body.sequence)
+		return response, r.firstSent, nil
+	}
+	if code := codeOf(err); r.inDoubt && code != ErrHeld && code != ErrWaitTimeout {
+		go func() {
+			s.withdraw(a.path, body, nil)
+			claim.free()
+		}()
+	} else {
+		s.finish(body.sequence)
+		claim.free()
+	}
+	return response, r.firstSent, explainWait(ctx, a.waits && r.pending, a.keys, err)
+}
+
+// withdraw cancels a request that may be waiting or granted.
+func (s *Session) withdraw(path string, body callBody, result any) {
+	defer s.finish(body.sequence)
+	body.Cancel = true
+	if err := s.settle(post(path, &body), result); err != nil && s.ctx.Err() == nil {
+		s.client.settings.Logger.Warn("wardlock: cannot cancel a request", "path", path, "error", err)
+	}
+}
+
+func (a *acquisition) hold(g *guard, s *Session, claim *claim, response granted, sent time.Time) error {
+	g.lockDelay = a.lockDelay
+	for _, k := range a.keys {
+		held := response.grant
+		for _, member := range response.Locks {
+			if member.Name == k.name {
+				held = member
+			}
+		}
+		held.Name = k.name
+		g.grants = append(g.grants, held)
+	}
+	g.giveBack = func() error { return g.releaseGrants(a.releasePath, response.Locks != nil) }
+	var leaseEnd time.Time
+	if a.body.Lease != nil {
+		leaseEnd = safeEnd(sent, time.Duration(response.WaitedMs)*time.Millisecond+a.lease)
+	}
+	return g.adopt(s, claim, leaseEnd)
+}
+
+func (g *guard) releaseGrants(path string, isSet bool) error {
+	type heldLock struct {
+		Name string `json:"lockName"`
+		ID   string `json:"lockId"`
+	}
+	var body struct {
+		LockID string     `json:"lockId,omitempty"`
+		Locks  []heldLock `json:"locks,omitempty"`
+		sequence
+	}
+	if isSet {
+		for _, held := range g.grants {
+			body.Locks = append(body.Locks, heldLock{held.Name, held.ID})
+		}
+	} else {
+		body.LockID = g.grants[0].ID
+	}
+	for {
+		body.sequence = g.session.begin()
+		err := g.session.settle(post(path, &body), nil)
+		g.session.finish(body.sequence)
+		// A release that the cluster no longer recognizes may not have been applied, and a second one does no harm.
+		if codeOf(err) != "request-too-old" {
+			return err
+		}
+	}
+}
+
+// waitOf returns the time for which a request with this context waits in the cluster's queue.
+func waitOf(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return max(time.Millisecond, min(time.Until(deadline), maxWait))
+	}
+	return maxWait
+}
+
+// explainWait gives a wait the same error, whether the context or the cluster was the first to end it.
+func explainWait(ctx context.Context, wasQueued bool, keys []key, err error) error {
+	if e, ok := err.(*Error); ok && e.Code == ErrWaitTimeout {
+		e.cause = context.DeadlineExceeded
+	} else if ok && e.Code == ErrOutcomeUnknown && (wasQueued || ctx.Err() == context.Canceled) {
+		return waitEnded(ctx, keys)
+	}
+	return err
+}
+
+func waitEnded(ctx context.Context, keys []key) error {
+	if ctx.Err() == context.Canceled {
+		return newError(ErrCancelled, withReason(ctx, nil), "stopped waiting for %s", describe(keys))
+	}
+	return newError(ErrWaitTimeout, withReason(ctx, nil), "timed out waiting for %s", describe(keys))
+}

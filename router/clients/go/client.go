@@ -1,0 +1,131 @@
+package wardlock
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A Dialer holds the settings of a client. Its zero value takes them from the environment.
+type Dialer struct {
+	// ClientID is shown to others as the holder of the client's locks. The default is the host name and process id.
+	ClientID string
+	// TTL is the time after which the cluster frees the locks of a client that has stopped responding: one second to
+	// 24 hours, by default 10 seconds. A shorter TTL survives only shorter outages.
+	TTL time.Duration
+
+	// Certs is a directory with ca.pem and, for a client certificate, client.pem and client.key. It is read for each
+	// new connection. The default is $WARDLOCK_CERTS; without it, the client trusts the system's CAs.
+	Certs string
+	// TLS takes the place of Certs.
+	TLS *tls.Config
+
+	// TokenFile is a file with a bearer token or JWT. It is read for each new connection. The default is
+	// $WARDLOCK_TOKEN_FILE.
+	TokenFile string
+	// Token takes the place of TokenFile. It is called for each new connection, and may be called concurrently.
+	Token func(context.Context) (string, error)
+
+	// Logger receives broken connections and lost sessions. By default nothing is logged.
+	Logger *slog.Logger
+}
+
+// A Client is a connection to a cluster. It is safe for concurrent use.
+type Client struct {
+	settings Dialer
+	link     *link
+	pool     *pool
+	ctx      context.Context // ends when Close is called
+	cancel   context.CancelCauseFunc
+	close    func() error
+
+	mu       sync.Mutex
+	sessions map[*Session]struct{}
+}
+
+// Dial connects with the settings of the environment. See [Dialer.Dial].
+func Dial(ctx context.Context, addresses ...string) (*Client, error) {
+	return Dialer{}.Dial(ctx, addresses...)
+}
+
+// Dial connects to one of the gateways, whose addresses are URLs such as "https://wl1:7400". Without addresses it
+// uses $WARDLOCK_SERVER, a list separated by commas, or else http://127.0.0.1:7400. If no gateway can be reached, it
+// fails after five seconds. The context limits only this call.
+func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) {
+	host, _ := os.Hostname()
+	d.ClientID = cmp.Or(d.ClientID, fmt.Sprintf("%s:%d", host, os.Getpid()))
+	d.TTL = cmp.Or(d.TTL, 10*time.Second)
+	d.Certs = cmp.Or(d.Certs, os.Getenv("WARDLOCK_CERTS"))
+	d.TokenFile = cmp.Or(d.TokenFile, os.Getenv("WARDLOCK_TOKEN_FILE"))
+	d.Logger = cmp.Or(d.Logger, slog.New(slog.DiscardHandler))
+	if err := checkTTL(d.TTL); err != nil {
+		return nil, err
+	}
+	link, err := newLink(d, addresses)
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{settings: d, link: link, sessions: map[*Session]struct{}{}}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	c.pool = newPool(c, poolSize)
+	c.close = sync.OnceValue(c.shutDown)
+	if err := c.get(ctx, "/livez", nil); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// Close marks all guards lost, and then ends the client's sessions, which releases their locks. Open and later calls
+// fail with [ErrClosed]. Close waits at most five seconds; if it returns an error, the locks stay held until the TTL
+// has passed.
+func (c *Client) Close() error { return c.close() }
+
+func (c *Client) shutDown() error {
+	defer c.link.close()
+	c.mu.Lock()
+	c.cancel(closedError())
+	sessions := slices.Collect(maps.Keys(c.sessions))
+	c.mu.Unlock()
+
+	// Rule 9: the guarded work must learn of the loss before another client can get a lock.
+	for _, s := range sessions {
+		s.lose("the client is closed", ErrClosed)
+	}
+	errs := make([]error, len(sessions))
+	var wg sync.WaitGroup
+	for i, s := range sessions {
+		wg.Add(1)
+		go func() {
+			defer wg.Done()
+			errs[i] = s.delete()
+		}()
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// Call makes any call of the HTTP API that the socket carries, with the usual retries. The path is percent-encoded
+// and may have a query. The body, unless it is nil, is encoded as JSON, and the response is decoded into result,
+// unless that is nil.
+func (c *Client) Call(ctx context.Context, method, path string, body, result any) error {
+	r := &request{Method: method, Path: path, Body: body}
+	if method != http.MethodGet {
+		r.Key, r.changes = rand.Text(), true
+	}
+	return c.link.do(ctx, c.ctx, r, result)
+}
+
+func (c *Client) get(ctx context.Context, path string, result any) error {
+	return c.Call(ctx, http.MethodGet, path, nil, result)
+}

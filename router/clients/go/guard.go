@@ -1,0 +1,305 @@
+package wardlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// A State says whether a guard can be relied on.
+type State int
+
+// The states of a guard.
+const (
+	Held     State = iota + 1
+	Jeopardy       // still held, but less than half of the session's TTL is left: do not start long work
+	Lost           // lost or released; this is final
+)
+
+func (s State) String() string {
+	if s < Held || s > Lost {
+		return fmt.Sprintf("State(%d)", int(s))
+	}
+	return [...]string{Held: "held", Jeopardy: "jeopardy", Lost: "lost"}[s]
+}
+
+// A guard is the part that locks, sets, leaderships and registrations share.
+type guard struct {
+	session   *Session
+	claim     *claim
+	lockDelay time.Duration
+	giveBack  func() error // releases the grants in the cluster
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	changing  sync.Mutex // orders the calls that change the grants, the release among them
+
+	// The session's mutex guards these fields.
+	grants     []grant // one for each key of the claim
+	leaseEnd   time.Time
+	leaseTimer *time.Timer
+	converting bool
+	seen       bool // a keep-alive has been sent since the grant
+	changed    chan struct{}
+	released   *future[struct{}]
+}
+
+type grant struct {
+	Name  string `json:"lockName"`
+	ID    string `json:"lockId"`
+	Token uint64 `json:"fencingToken"`
+}
+
+// adopt makes the guard one of the session's. It is lost at once if the session or the lease has ended.
+func (g *guard) adopt(s *Session, c *claim, leaseEnd time.Time) error {
+	g.session, g.claim = s, c
+	g.ctx, g.cancel = context.WithCancelCause(context.Background())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.guards[g] = struct{}{}
+	if s.checkLocked(); s.ctx.Err() != nil {
+		g.loseLocked("its session ended before the grant arrived", nil)
+	}
+	if g.setLeaseLocked(leaseEnd); g.ctx.Err() != nil && s.client.ctx.Err() != nil {
+		return closedError()
+	}
+	return context.Cause(g.ctx)
+}
+
+// Context returns a context that is cancelled when the guard is lost or released. [context.Cause] then returns the
+// same as Err.
+func (g *guard) Context() context.Context { return checkedContext{g.ctx, g.check} }
+
+// Err returns nil while the guard is held, and afterwards an error with [ErrLost] or [ErrReleased].
+func (g *guard) Err() error {
+	g.check()
+	return context.Cause(g.ctx)
+}
+
+// State returns the state at this moment.
+func (g *guard) State() State {
+	g.session.mu.Lock()
+	defer g.session.mu.Unlock()
+	switch g.checkLocked(); {
+	case g.ctx.Err() != nil:
+		return Lost
+	case g.session.inJeopardy:
+		return Jeopardy
+	}
+	return Held
+}
+
+// Changed returns a channel that is closed when the state changes next, or already if the guard is lost. To miss no
+// change, call it before State.
+func (g *guard) Changed() <-chan struct{} {
+	g.session.mu.Lock()
+	defer g.session.mu.Unlock()
+	if g.ctx.Err() != nil {
+		return g.ctx.Done()
+	}
+	if g.changed == nil {
+		g.changed = make(chan struct{})
+	}
+	return g.changed
+}
+
+func (g *guard) notifyLocked() {
+	if g.changed != nil {
+		close(g.changed)
+		g.changed = nil
+	}
+}
+
+func (g *guard) grant(i int) grant {
+	g.session.mu.Lock()
+	defer g.session.mu.Unlock()
+	return g.grants[i]
+}
+
+func (g *guard) check() {
+	g.session.mu.Lock()
+	defer g.session.mu.Unlock()
+	g.checkLocked()
+}
+
+func (g *guard) checkLocked() {
+	g.session.checkLocked()
+	g.checkLeaseLocked()
+}
+
+func (g *guard) checkLeaseLocked() {
+	if !g.leaseEnd.IsZero() && left(g.leaseEnd) <= 0 {
+		g.loseLocked("its lease has expired", nil)
+	}
+}
+
+func (g *guard) setLeaseLocked(end time.Time) {
+	if g.leaseTimer != nil {
+		g.leaseTimer.Stop()
+	}
+	g.leaseEnd = end
+	if g.checkLeaseLocked(); !end.IsZero() && g.ctx.Err() == nil {
+		g.leaseTimer = time.AfterFunc(left(end), g.check)
+	}
+}
+
+func (g *guard) loseLocked(reason string, cause error) {
+	if g.ctx.Err() == nil {
+		g.endLocked(g.lostError(reason, cause), g.lockDelay)
+	}
+}
+
+func (g *guard) lostError(reason string, cause error) error {
+	return newError(ErrLost, cause, "lost %s: %s", describe(g.claim.keys), reason)
+}
+
+var errReleased = newError(ErrReleased, nil, "the guard is released")
+
+// endLocked ends the guard for its owner, and then in the cluster (rule 6). The cluster may still count a lost guard
+// as held, so that is released, too, but only after the lock delay, which a release would cut short.
+func (g *guard) endLocked(cause error, delay time.Duration) {
+	g.cancel(cause)
+	g.notifyLocked()
+	g.setLeaseLocked(time.Time{})
+	delete(g.session.guards, g)
+	g.released = start(func() (struct{}, error) {
+		defer g.claim.free()
+		if delay > 0 {
+			sleep(g.session.ctx, delay)
+		}
+		g.changing.Lock()
+		defer g.changing.Unlock()
+		return struct{}{}, g.giveBack()
+	})
+}
+
+func (g *guard) release() error {
+	g.session.mu.Lock()
+	g.checkLocked()
+	ended := context.Cause(g.ctx)
+	if ended == nil {
+		g.endLocked(errReleased, 0)
+	}
+	released := g.released
+	g.session.mu.Unlock()
+	if ended == error(errReleased) {
+		return nil
+	} else if ended != nil {
+		return ended
+	}
+	select {
+	case <-released.done:
+	case <-time.After(giveUpAfter):
+		return newError(ErrOutcomeUnknown, nil, "the release of %s goes on in the background", describe(g.claim.keys))
+	}
+	if codeOf(released.err) == "expired" {
+		return g.lostError("it had ended before the release", released.err)
+	}
+	return released.err
+}
+
+// change runs a call that changes the guard, after the earlier ones. If ctx ends first, the call finishes in the
+// background.
+func (g *guard) change(ctx context.Context, call func() error) error {
+	if ctx.Err() != nil {
+		return interrupted(ctx, nil)
+	}
+	f := start(func() (struct{}, error) {
+		g.changing.Lock()
+		defer g.changing.Unlock()
+		if err := g.Err(); err != nil {
+			return struct{}{}, err
+		}
+		err := call()
+		if codeOf(err) == "expired" {
+			g.session.mu.Lock()
+			g.loseLocked("the cluster has ended it", err)
+			g.session.mu.Unlock()
+		}
+		if ended := g.Err(); ended != nil {
+			return struct{}{}, ended
+		}
+		return struct{}{}, err
+	})
+	select {
+	case <-f.done:
+		return f.err
+	case <-ctx.Done():
+		return newError(ErrOutcomeUnknown, withReason(ctx, nil), "the change may have been applied")
+	}
+}
+
+// verifyGuards asks the cluster about the locks and leaderships that have been held since the last keep-alive, because
+// a keep-alive does not show that an operator has broken one (rule 3). If a question fails, the next round asks again.
+func (s *Session) verifyGuards() {
+	type check struct {
+		Name  string `json:"name"`
+		Token uint64 `json:"fencingToken"`
+		guard *guard
+	}
+	var locks, leaderships []check
+	s.mu.Lock()
+	for g := range s.guards {
+		for _, held := range g.grants {
+			if c := (check{held.Name, held.Token, g}); g.seen && g.claim.keys[0].kind == KindLock {
+				locks = append(locks, c)
+			} else if g.seen {
+				leaderships = append(leaderships, c)
+			}
+		}
+		g.seen = true
+	}
+	s.mu.Unlock()
+
+	broken := func(c check) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		// A conversion ends the old token, too.
+		if !c.guard.converting && slices.ContainsFunc(c.guard.grants, func(g grant) bool { return g.Token == c.Token }) {
+			c.guard.loseLocked("the cluster has ended it, or an operator has broken it", nil)
+		}
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, s.ttl)
+	defer cancel()
+	for checks := range slices.Chunk(locks, 128) {
+		var verdicts struct{ Results []struct{ Valid bool } }
+		r := &request{Method: http.MethodPost, Path: "/fence/check", Body: map[string]any{"checks": checks}}
+		if s.do(ctx, s.ctx, r, &verdicts) == nil && len(verdicts.Results) == len(checks) {
+			for i, verdict := range verdicts.Results {
+				if !verdict.Valid {
+					broken(checks[i])
+				}
+			}
+		}
+	}
+	for _, c := range leaderships {
+		leader, err := s.client.Leader(ctx, c.Name)
+		if err == nil && leader.Token != c.Token || errors.Is(err, ErrNoLeader) {
+			broken(c)
+		}
+	}
+}
+
+// describe returns names for a message, such as `lock "a", "b"`.
+func describe(keys []key) string {
+	names := make([]string, len(keys))
+	for i, k := range keys {
+		names[i] = fmt.Sprintf("%q", k.name)
+	}
+	return fmt.Sprintf("%s %s", keys[0].kind, strings.Join(names, ", "))
+}
+
+// A checkedContext reads the clock whenever it is asked (rule 2). After the process was paused, its first question
+// thus finds the loss, even if no timer has fired yet.
+type checkedContext struct {
+	context.Context
+	check func()
+}
+
+func (c checkedContext) Done() <-chan struct{} { c.check(); return c.Context.Done() }
+func (c checkedContext) Err() error            { c.check(); return c.Context.Err() }
+func (c checkedContext) Value(key any) any     { c.check(); return c.Context.Value(key) }

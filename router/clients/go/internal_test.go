@@ -1,0 +1,79 @@
+package wardlock
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestReadyCallsShareAMessageUpToItsLimits(t *testing.T) {
+	for _, test := range []struct {
+		calls, bytes int
+		want         []int
+	}{{64, 100, []int{64}}, {2001, 10, []int{1000, 1000, 1}}, {3, 2 << 20, []int{2, 1}}, {2, maxCallBytes, []int{1, 1}}} {
+		object := []byte(`{"a":"` + strings.Repeat("x", test.bytes-8) + `"}`)
+		var got []int
+		for rest := slices.Repeat([]item{{1 << 63, object}}, test.calls); len(rest) > 0; {
+			var message []byte
+			var calls []struct{ ID uint64 }
+			message, rest = pack(rest)
+			if err := json.Unmarshal(message, &calls); err != nil || len(message) > maxMessageBytes {
+				t.Fatalf("a message of %d bytes: %v", len(message), err)
+			}
+			got = append(got, len(calls))
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%d calls of %d bytes are packed as %v", test.calls, test.bytes, got)
+		}
+	}
+}
+
+// No timer runs here, as none has fired yet in a process that was just resumed.
+func TestEveryQuestionReadsTheClock(t *testing.T) {
+	for name, isLost := range map[string]func(*guard, context.Context) bool{
+		"State":         func(g *guard, _ context.Context) bool { return g.State() == Lost },
+		"Err":           func(g *guard, _ context.Context) bool { return errors.Is(g.Err(), ErrLost) },
+		"Context.Err":   func(_ *guard, ctx context.Context) bool { return ctx.Err() != nil },
+		"context.Cause": func(_ *guard, ctx context.Context) bool { return errors.Is(context.Cause(ctx), ErrLost) },
+	} {
+		c := &Client{settings: Dialer{Logger: slog.New(slog.DiscardHandler)}}
+		s := &Session{client: c, ttl: time.Hour, deadline: time.Now().Add(time.Hour), guards: map[*guard]struct{}{}}
+		s.ctx, s.cancel = context.WithCancelCause(t.Context())
+		claim, _ := newPool(c, 1).claim(t.Context(), []key{{KindLock, "a"}}, false)
+		g := &guard{giveBack: func() error { return nil }}
+		g.adopt(s, claim, time.Time{})
+		ctx, changed := g.Context(), g.Changed()
+
+		s.deadline = time.Now().Add(29 * time.Minute)
+		if isLost(g, ctx) || g.State() != Jeopardy {
+			t.Fatalf("%s: with less than half of the TTL left, the state is %v", name, g.State())
+		}
+		<-changed
+		if s.extend(time.Now()); g.State() != Held {
+			t.Fatalf("%s: after a keep-alive, the state is %v", name, g.State())
+		}
+		s.deadline = time.Now()
+		if !isLost(g, ctx) {
+			t.Errorf("%s does not see that the deadline has passed", name)
+		}
+		if s.extend(time.Now()); g.State() != Lost {
+			t.Errorf("%s: a late keep-alive has revived the guard", name)
+		}
+	}
+}
+
+func TestLowStaysAtTheOldestOpenCall(t *testing.T) {
+	s := &Session{open: map[uint64]bool{}}
+	first, second := s.begin(), s.begin()
+	s.finish(second)
+	third := s.begin()
+	s.finish(first)
+	if fourth := s.begin(); third.Low != first.Seq || fourth.Low != third.Seq {
+		t.Fatalf("got %v, %v, %v, %v", first, second, third, fourth)
+	}
+}

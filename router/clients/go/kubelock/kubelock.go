@@ -1,0 +1,107 @@
+// Package kubelock stores the record of client-go's leader election in Wardlock instead of a Kubernetes Lease. An
+// operator can thus have one leader across several Kubernetes clusters.
+//
+// Pass the result of [New] as Lock in a leaderelection.LeaderElectionConfig, or as
+// LeaderElectionResourceLockInterface in the options of a controller-runtime manager.
+//
+// The election remains that of client-go, with its timing and without fencing tokens. If you are free to choose, use
+// [wardlock.Client.Campaign].
+package kubelock
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/tools/leaderelection/resourcelock"
+
+	wardlock "example.invalid/wardlock/router/clients/go"
+)
+
+var resource = schema.GroupResource{Group: "wardlock", Resource: "config"}
+
+// A Lock keeps an election's record as JSON in a configuration path, and changes it by compare-and-swap.
+type Lock struct {
+	client   *wardlock.Client
+	path     string
+	identity string
+	version  atomic.Uint64 // the version that this candidate has last read or written
+}
+
+var _ resourcelock.Interface = (*Lock)(nil)
+
+// New returns the lock of one candidate. All candidates use the same path, and each has an identity of its own.
+func New(client *wardlock.Client, path, identity string) *Lock {
+	return &Lock{client: client, path: path, identity: identity}
+}
+
+// Get returns the record and its bytes, or a NotFound error of Kubernetes.
+func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
+	value, err := l.client.Get(ctx, l.path)
+	if errors.Is(err, wardlock.ErrNoValue) {
+		return nil, nil, apierrors.NewNotFound(resource, l.path)
+	} else if err != nil {
+		return nil, nil, err
+	}
+	var stored record
+	if err := json.Unmarshal(value.Data, &stored); err != nil || stored.Write == 0 {
+		return nil, nil, fmt.Errorf("kubelock: the value of %q is not the record of an election", l.path)
+	}
+	l.version.Store(value.Version)
+	return &stored.LeaderElectionRecord, value.Data, nil
+}
+
+// A record differs with every write. Candidates detect a renewal by comparing bytes, and the record's times alone have
+// only whole seconds.
+type record struct {
+	resourcelock.LeaderElectionRecord
+	Write uint64 `json:"write"`
+}
+
+// Create writes the first record. It fails with an AlreadyExists error of Kubernetes if there is one.
+func (l *Lock) Create(ctx context.Context, election resourcelock.LeaderElectionRecord) error {
+	err := l.put(ctx, election, 0)
+	if errors.Is(err, wardlock.ErrVersionMismatch) {
+		return apierrors.NewAlreadyExists(resource, l.path)
+	}
+	return err
+}
+
+// Update replaces the record. It fails with a Conflict error of Kubernetes if the record has changed since this lock
+// last read or wrote it.
+func (l *Lock) Update(ctx context.Context, election resourcelock.LeaderElectionRecord) error {
+	version := l.version.Load()
+	if version == 0 {
+		return errors.New("kubelock: call Get or Create before Update")
+	}
+	err := l.put(ctx, election, version)
+	if errors.Is(err, wardlock.ErrVersionMismatch) {
+		return apierrors.NewConflict(resource, l.path, err)
+	}
+	return err
+}
+
+func (l *Lock) put(ctx context.Context, election resourcelock.LeaderElectionRecord, expected uint64) error {
+	data, err := json.Marshal(record{election, expected + 1})
+	if err != nil {
+		return err
+	}
+	version, err := l.client.Put(ctx, l.path, data, wardlock.IfVersion(expected), wardlock.WithContentType("application/json"))
+	if err == nil {
+		l.version.Store(version)
+	}
+	return err
+}
+
+// RecordEvent does nothing, because there is no Kubernetes object that an event could refer to.
+func (l *Lock) RecordEvent(string) {}
+
+// Identity returns the identity of the candidate.
+func (l *Lock) Identity() string { return l.identity }
+
+// Describe returns the name of the lock for logs.
+func (l *Lock) Describe() string { return "wardlock/" + l.path }

@@ -1,0 +1,190 @@
+package wardlock
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"time"
+)
+
+// giveUpAfter is the time for which a call goes on without service, unless it may have been applied.
+const giveUpAfter = 5 * time.Second
+
+// A request is a call with the state of its retries.
+type request struct {
+	Method string `json:"method"`
+	Path   string `json:"path"`
+	Body   any    `json:"body,omitempty"`
+	Key    string `json:"key,omitempty"`
+
+	changes  bool          // it matters whether an attempt without an answer was applied
+	persists bool          // an outage is no reason to give up
+	patience time.Duration // if positive, the socket counts as broken after this time without an answer
+
+	inDoubt             bool // an attempt may have been applied
+	pending             bool // the last attempt was in flight when the caller gave up
+	firstSent, lastSent time.Time
+}
+
+// do sends a request until it is answered (rules 4 and 5), and decodes the answer into result. The call also ends with
+// owner, the context of the client, session or guard that it belongs to, and then returns that context's cause.
+func (l *link) do(ctx, owner context.Context, r *request, result any) error {
+	object, err := json.Marshal(r)
+	if err != nil {
+		return newError(ErrInvalid, err, "cannot encode the request")
+	}
+	if len(object) > maxCallBytes {
+		return newError("too-large", nil, "the request has %d bytes, and the limit is %d", len(object), maxCallBytes)
+	}
+	giveUp := time.Now().Add(giveUpAfter)
+	var failure error // the reason for the latest retry
+	var reconnected, reauthenticated bool
+	for ctx.Err() == nil && owner.Err() == nil {
+		s, a, err := l.attempt(ctx, owner, r, object)
+		pause, isTransient := backoff(), true
+		switch {
+		case err == errInterrupted:
+			continue
+		case s == nil:
+			isTransient = codeOf(err) == ErrUnavailable
+		case err != nil:
+			err = newError(ErrUnavailable, err, "the connection is broken")
+			if !reconnected {
+				// The call has had service so far, however long it has waited.
+				reconnected, giveUp = true, time.Now().Add(giveUpAfter)
+			}
+		case a.Status < 300:
+			if result != nil {
+				if err := json.Unmarshal(a.Body, result); err != nil {
+					r.inDoubt = r.changes
+					return newError(ErrInvalid, err, "cannot decode the response to %s %s", r.Method, r.Path)
+				}
+			}
+			return nil
+		default:
+			problem := parseProblem(a.Status, a.Body)
+			err, pause = problem, max(pause, time.Duration(a.RetryAfterMs)*time.Millisecond)
+			switch {
+			case a.Status == http.StatusUnauthorized:
+				s.drop(problem)
+				isTransient, reauthenticated = !reauthenticated, true
+				giveUp = time.Now().Add(giveUpAfter)
+			case problem.Code == "disk-full", problem.Code == "over-quota":
+				isTransient = false
+			case a.Status == http.StatusGatewayTimeout:
+				r.inDoubt = r.inDoubt || r.changes
+			case a.Status == http.StatusServiceUnavailable:
+				// The gateway may be full, or cut off from the cluster. The age keeps the client from hopping.
+				if len(l.addresses) > 1 && problem.Code != "overloaded" && time.Since(s.opened) > giveUpAfter {
+					s.drop(problem)
+				}
+			default:
+				return problem
+			}
+		}
+		// Only the answer to a retry can tell what became of an attempt that is in doubt.
+		if !r.inDoubt && !isTransient {
+			return err
+		}
+		if !r.inDoubt && !r.persists && time.Now().After(giveUp) {
+			if codeOf(err) != ErrUnavailable {
+				err = newError(ErrUnavailable, err, "no service for %v", giveUpAfter)
+			}
+			return err
+		}
+		failure = err
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		case <-owner.Done():
+		}
+	}
+	if owner.Err() != nil {
+		return context.Cause(owner)
+	}
+	if r.inDoubt {
+		return newError(ErrOutcomeUnknown, withReason(ctx, failure), "the change may have been applied")
+	}
+	return interrupted(ctx, failure)
+}
+
+var errInterrupted = errors.New("interrupted")
+
+// attempt sends a request once. It returns no socket if there was none to send it on.
+func (l *link) attempt(ctx, owner context.Context, r *request, object []byte) (*socket, answer, error) {
+	connecting := l.socket()
+	if !connecting.isDone() {
+		select {
+		case <-connecting.done:
+		case <-ctx.Done():
+			return nil, answer{}, errInterrupted
+		case <-owner.Done():
+			return nil, answer{}, errInterrupted
+		}
+	}
+	s, err := connecting.value, connecting.err
+	if err != nil {
+		return nil, answer{}, err
+	}
+	if r.lastSent = time.Now(); r.firstSent.IsZero() {
+		r.firstSent = r.lastSent
+	}
+	if r.patience > 0 {
+		timer := time.AfterFunc(r.patience, func() { s.drop(errSilent) })
+		defer func() {
+			if !timer.Stop() {
+				r.patience *= 2 // the cluster may be this slow on every connection
+			}
+		}()
+	}
+	id, answered := s.send(object)
+	select {
+	case a := <-answered:
+		return s, a, nil
+	case <-s.ctx.Done():
+		r.inDoubt = r.inDoubt || r.changes
+		return s, answer{}, context.Cause(s.ctx)
+	case <-ctx.Done():
+	case <-owner.Done():
+	}
+	// A change runs to its end, because a transaction that stops halfway holds up other clients.
+	s.forget(id, r.Method == http.MethodGet)
+	r.inDoubt, r.pending = r.inDoubt || r.changes, true
+	return s, answer{}, errInterrupted
+}
+
+// interrupted returns the error of a call that has changed nothing, and whose context has ended.
+func interrupted(ctx context.Context, failure error) *Error {
+	if ctx.Err() == context.Canceled {
+		return newError(ErrCancelled, withReason(ctx, nil), "the call was cancelled")
+	}
+	return newError(ErrUnavailable, withReason(ctx, failure), "no response in time")
+}
+
+// withReason returns the error of a context that has ended, with its cause and the last failure of the call.
+func withReason(ctx context.Context, failure error) error {
+	err := ctx.Err()
+	if cause := context.Cause(ctx); cause != err {
+		err = fmt.Errorf("%w: %w", err, cause)
+	}
+	if failure != nil {
+		// It is not wrapped, so that a change in doubt never matches ErrUnavailable.
+		err = fmt.Errorf("%w, after %v", err, failure)
+	}
+	return err
+}
+
+func backoff() time.Duration { return 10*time.Millisecond + rand.N(90*time.Millisecond) }
+
+// sleep reports whether the time has passed before the context ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,107 @@
+// Package wardlocktest starts a real Wardlock cluster for tests.
+//
+// It runs the program that $WARDLOCK_BINARY names, or else wardlock from $PATH. The cluster has one node, starts in
+// about a second, and stops even if the test process dies.
+//
+//	func TestCheckout(t *testing.T) {
+//		client := wardlocktest.New(t).Client(t)
+//		...
+//	}
+package wardlocktest
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	wardlock "example.invalid/wardlock/router/clients/go"
+)
+
+// timeout limits the start and the stop. It is generous, because tests often run on busy machines.
+const timeout = time.Minute
+
+// A Server is a running cluster.
+type Server struct {
+	// URL is the address of the gateway.
+	URL string
+
+	stop func() error
+}
+
+// New starts a cluster that stops at the end of the test.
+func New(t testing.TB) *Server {
+	t.Helper()
+	server, err := Start()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := server.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return server
+}
+
+// Start starts a cluster that runs until [Server.Close]. Call it in TestMain to share one cluster between tests.
+func Start() (*Server, error) {
+	binary := cmp.Or(os.Getenv("WARDLOCK_BINARY"), "wardlock")
+	cmd := exec.Command(binary, "dev", "--nodes", "1", "--http", "127.0.0.1:0", "--exit-with-stdin")
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	stdin, err := cmd.StdinPipe()
+	if err != nil {
+		return nil, err
+	}
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("wardlocktest: add wardlock to PATH, or set WARDLOCK_BINARY to its path: %w", err)
+	}
+	killLater := func() *time.Timer { return time.AfterFunc(timeout, func() { cmd.Process.Kill() }) }
+	stop := sync.OnceValue(func() error {
+		defer killLater().Stop()
+		stdin.Close()
+		io.Copy(io.Discard, stdout)
+		if err := cmd.Wait(); err != nil {
+			return fmt.Errorf("wardlocktest: %s dev: %w\n%s", binary, err, &stderr)
+		}
+		return nil
+	})
+
+	defer killLater().Stop()
+	line, _ := bufio.NewReader(stdout).ReadString('\n')
+	url, ok := strings.CutPrefix(strings.TrimSpace(line), "Wardlock is ready at ")
+	if !ok {
+		return nil, errors.Join(fmt.Errorf("wardlocktest: %s did not start, and printed %q", binary, line), stop())
+	}
+	return &Server{URL: url, stop: stop}, nil
+}
+
+// Client returns a new client of the cluster, which is closed at the end of the test. It sends no token, whatever the
+// environment says.
+func (s *Server) Client(t testing.TB) *wardlock.Client {
+	t.Helper()
+	noToken := func(context.Context) (string, error) { return "", nil }
+	client, err := wardlock.Dialer{ClientID: "test", Token: noToken}.Dial(context.Background(), s.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	return client
+}
+
+// Close stops the cluster and deletes its data.
+func (s *Server) Close() error { return s.stop() }
