@@ -177,6 +177,9 @@ func (g *guard) endLocked(cause error, delay time.Duration) {
 	})
 }
 
+// releaseWait is the time for which a caller waits for the answer to a release, unless the session is lost before.
+const releaseWait = 30 * time.Second
+
 func (g *guard) release() error {
 	g.session.mu.Lock()
 	g.checkLocked()
@@ -193,7 +196,7 @@ func (g *guard) release() error {
 	}
 	select {
 	case <-released.done:
-	case <-time.After(giveUpAfter):
+	case <-time.After(releaseWait):
 		return newError(ErrOutcomeUnknown, nil, "the release of %s goes on in the background", describe(g.claim.keys))
 	}
 	if codeOf(released.err) == "expired" {

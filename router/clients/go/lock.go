@@ -92,8 +92,8 @@ func (l *Lock) Name() string { return l.grant(0).Name }
 func (l *Lock) Token() uint64 { return l.grant(0).Token }
 
 // Unlock cancels the lock's context and releases the lock. It returns [ErrLost] if the lock was lost before, so the
-// work may not have been protected. After five seconds without an answer it returns [ErrOutcomeUnknown], and the
-// release goes on in the background. Calling it again does no harm.
+// work may not have been protected. In an outage it waits until the session is lost, but at most 30 seconds; it
+// then returns [ErrOutcomeUnknown], and the release goes on in the background. Calling it again does no harm.
 func (l *Lock) Unlock() error { return l.release() }
 
 // Renew lets the lock's lease end d from now. The fencing token stays.

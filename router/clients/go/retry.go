@@ -41,21 +41,23 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 	}
 	giveUp := time.Now().Add(giveUpAfter)
 	var failure error // the reason for the latest retry
-	var reconnected, reauthenticated bool
+	var wasSent, reauthenticated bool
 	for ctx.Err() == nil && owner.Err() == nil {
 		s, a, err := l.attempt(ctx, owner, r, object)
+		if s != nil && !wasSent {
+			// The first attempt may have waited in a queue, and that was no outage.
+			wasSent, giveUp = true, time.Now().Add(giveUpAfter)
+		}
 		pause, isTransient := backoff(), true
 		switch {
 		case err == errInterrupted:
 			continue
 		case s == nil:
-			isTransient = codeOf(err) == ErrUnavailable
+			if isTransient = codeOf(err) == ErrUnavailable; !isTransient {
+				pause *= 10 // a new token or certificate takes a while to arrive
+			}
 		case err != nil:
 			err = newError(ErrUnavailable, err, "the connection is broken")
-			if !reconnected {
-				// The call has had service so far, however long it has waited.
-				reconnected, giveUp = true, time.Now().Add(giveUpAfter)
-			}
 		case a.Status < 300:
 			if result != nil {
 				if err := json.Unmarshal(a.Body, result); err != nil {
@@ -71,7 +73,6 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 			case a.Status == http.StatusUnauthorized:
 				s.drop(problem)
 				isTransient, reauthenticated = !reauthenticated, true
-				giveUp = time.Now().Add(giveUpAfter)
 			case problem.Code == "disk-full", problem.Code == "over-quota":
 				isTransient = false
 			case a.Status == http.StatusGatewayTimeout:

@@ -73,7 +73,8 @@ func (c *Client) openSession(ctx context.Context, p *pool, options SessionOption
 		if try == 3 {
 			return nil, newError(ErrUnavailable, nil, "opening a session takes more than half of its TTL of %v", ttl)
 		}
-		r = &request{Method: http.MethodPost, Path: "/sessions", Body: body, Key: rand.Text(), patience: ttl / 2}
+		r = post("/sessions", body)
+		r.Key, r.patience = rand.Text(), ttl/2
 		if err := c.link.do(ctx, c.ctx, r, &opened); err != nil {
 			return nil, err
 		}

@@ -19,7 +19,7 @@ const (
 	maxCalls        = 1000
 	maxMessageBytes = 5 << 20
 	maxCallBytes    = maxMessageBytes - 64 // leaves room for the id and the brackets
-	maxAnswerBytes  = 32 << 20
+	maxAnswerBytes  = 64 << 20
 )
 
 const (
