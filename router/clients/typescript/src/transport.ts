@@ -14,7 +14,7 @@ import { type Answer, Connection } from "./connection.js";
 import { dial } from "./dial.js";
 import { fromProblem, hasCode, messageOf, type Problem, WardlockError } from "./errors.js";
 import type { Settings } from "./settings.js";
-import { checkDuration, MAX_DELAY, now, randomBetween } from "./time.js";
+import { checkDuration, MAX_DELAY, now, patientTimeout, randomBetween } from "./time.js";
 
 /** A call that has changed nothing is given up after this long without service. */
 export const GIVE_UP = 5000;
@@ -185,6 +185,8 @@ export class Transport {
     const retryable = [401, 503, 504].includes(status) || (retryAfterMs && call.retry === "persistent");
     if (status < 400) call.resolve({ body, firstSentAt, sentAt });
     else if (retryable) this.#retry(call, status, fromProblem(body as Problem), retryAfterMs);
+    // These refusals come before the check for a retry, so they say nothing of an earlier attempt.
+    else if (status === 403 || status === 429) this.#giveUp(call, fromProblem(body as Problem));
     else call.reject(fromProblem(body as Problem));
   }
 
@@ -257,7 +259,11 @@ export class Transport {
       await sleep(randomBetween(0.5, 1) * Math.min(50 * 2 ** round, 500), undefined, { ref: false });
     }
     this.#connecting = false;
-    if (this.#connection) for (const call of this.#calls) if (!call.id) this.#attempt(call);
+    if (!this.#connection) return;
+    for (const call of this.#calls) {
+      if (!call.failure) call.unservedSince = undefined;
+      if (!call.id) this.#attempt(call);
+    }
   }
 
   /** Connects to the next gateway that works, or returns an error with the failure of each. */
@@ -270,7 +276,7 @@ export class Transport {
     while (errors.length < gateways.length && this.#calls.size > 0) {
       const gateway = gateways[this.#nextGateway++ % gateways.length] as URL;
       const dialing = new AbortController();
-      const timer = setTimeout(() => dialing.abort(), timeout).unref();
+      const timer = patientTimeout(() => dialing.abort(), timeout);
       this.#dialing = dialing;
       try {
         const socket = await dial(gateway, this.#settings, dialing.signal);

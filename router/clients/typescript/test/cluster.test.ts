@@ -6,7 +6,7 @@ import { after, describe, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { type ClientOptions, Wardlock } from "wardlock";
 import { startCluster } from "wardlock/testing";
-import { aborted, eventually, runNode } from "./support.js";
+import { aborted, eventually, runNode, withClient } from "./support.js";
 
 const cluster = await startCluster({ args: ["--shards", "2"] });
 after(() => cluster.close());
@@ -246,22 +246,17 @@ describe("other features", () => {
 
 describe("programs", { concurrency: true }, () => {
   const example = (name: string) => fileURLToPath(new URL(`../examples/${name}.js`, import.meta.url));
-  const script = (code: string) => [
-    "--input-type=module",
-    "--eval",
-    `const client = new (await import("${import.meta.resolve("wardlock")}")).Wardlock(undefined, { ttl: 600000 }); ${code}`,
-  ];
 
   test("an idle client does not keep its process alive", async (t) => {
     const code = `await client.locks.request("idle", () => {}); await client.cache("config"); console.log("done");`;
-    const { lines, exited } = runNode(t, cluster.url, script(code));
+    const { lines, exited } = runNode(t, cluster.url, withClient(code));
     assert.deepEqual([await exited, lines], [0, ["done"]]);
   });
 
   test("a guard does, and so does a release that is not awaited", async (t) => {
     const code = `const lock = await client.locks.acquire("busy");
       process.once("SIGINT", () => lock.release()); console.log("holding");`;
-    const { child, lines, exited } = runNode(t, cluster.url, script(code));
+    const { child, lines, exited } = runNode(t, cluster.url, withClient(code));
     await eventually(() => lines.length > 0);
     const client = connect(t);
     await assert.rejects(client.locks.acquire("busy", { wait: 300 }), { code: "wait-timeout" });

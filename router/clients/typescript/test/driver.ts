@@ -74,7 +74,7 @@ async function follow(client: Wardlock, command: Command, since: string | undefi
       print({ id, event: "gap" });
       return follow(client, command, error.problem?.resume);
     }
-    if (!hasCode(error, "closed")) console.error(error);
+    if (!hasCode(error, "closed")) console.error(String(error));
   }
 }
 

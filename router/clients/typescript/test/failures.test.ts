@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { describe, type TestContext, test } from "node:test";
 import { Wardlock } from "wardlock";
 import { startCluster } from "wardlock/testing";
-import { mockGateway, problem } from "./support.js";
+import { aborted, mockGateway, problem, runNode, withClient } from "./support.js";
 
 const ok = { status: 200, body: { version: 1 } };
 
@@ -90,6 +90,27 @@ describe("failures", { concurrency: true }, () => {
     await assert.rejects(client.config.put("a", 1), { code: "disk-full" });
   });
 
+  test("a wait whose retry is over quota is cancelled, because its first attempt may be in the queue", async (t) => {
+    const cancelled = new AbortController();
+    let attempts = 0;
+    const { url } = await mockGateway(t, ({ path, body }) => {
+      if (body?.cancel) cancelled.abort();
+      if (!path.endsWith("/acquire") || body?.cancel) return { status: 200, body: { sessionId: "1" } };
+      return attempts++ === 0 ? problem(504, "outcome-unknown") : problem(429, "over-quota");
+    });
+    await using client = new Wardlock(url);
+    await assert.rejects(client.locks.acquire("a"), { code: "outcome-unknown", message: /over-quota/ });
+    await aborted(cancelled.signal);
+  });
+
+  test("an event loop that is blocked while the client connects is no outage", async (t) => {
+    const { url } = await mockGateway(t, () => ok);
+    const code = `const read = client.config.get("a"); Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5500);
+      console.log((await read).version);`;
+    const { lines, exited } = runNode(t, url, withClient(code));
+    assert.deepEqual([await exited, lines], [0, ["1"]]);
+  });
+
   test("a break is not repeated", async (t) => {
     const { url, messages } = await mockGateway(t, () => problem(504, "outcome-unknown"));
     await using client = new Wardlock(url);
@@ -101,11 +122,11 @@ describe("failures", { concurrency: true }, () => {
     const silent = await mockGateway(t, (_, socket) => void socket.pause());
     const cutOff = await mockGateway(t, () => problem(503, "unavailable"));
     const working = await mockGateway(t, () => ok);
-    const put = async (first: string) => {
+    const read = async (first: string) => {
       await using client = new Wardlock([first, working.url]);
-      return await client.config.put("a", 1);
+      return (await client.config.get("a"))?.version;
     };
-    assert.deepEqual(await Promise.all([put(silent.url), put(cutOff.url)]), [1, 1]);
+    assert.deepEqual(await Promise.all([read(silent.url), read(cutOff.url)]), [1, 1]);
   });
 
   test("the fixture explains a missing program", async () => {

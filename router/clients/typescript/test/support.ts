@@ -34,6 +34,12 @@ export function runNode(t: TestContext, url: string, args: string[]): Program {
   return { child, lines, exited: once(child, "close").then(([status]) => status) };
 }
 
+/** Returns the arguments with which Node.js runs `code`, which finds a client in `client`. */
+export function withClient(code: string): string[] {
+  const load = `import { Wardlock } from "${import.meta.resolve("wardlock")}";`;
+  return ["--input-type=module", "--eval", `${load} const client = new Wardlock(undefined, { ttl: 600000 }); ${code}`];
+}
+
 export interface MockCall {
   id: number;
   method: string;
