@@ -31,20 +31,6 @@ export function lessDrift(span: number): number {
   return span * 0.99;
 }
 
-/**
- * Sets a timer that starts over if it is more than a second late, because then the event loop was blocked and the work
- * that it limits has had no chance. It does not keep the process alive.
- */
-export function patientTimeout(callback: () => void, delay: number): NodeJS.Timeout {
-  let startedAt = now();
-  const timer = setTimeout(() => {
-    if (now() - startedAt < delay + 1000) return callback();
-    startedAt = now();
-    timer.refresh();
-  }, delay);
-  return timer.unref();
-}
-
 export function randomBetween(low: number, high: number): number {
   return low + Math.random() * (high - low);
 }

@@ -14,7 +14,7 @@ import { type Answer, Connection } from "./connection.js";
 import { dial } from "./dial.js";
 import { fromProblem, hasCode, messageOf, type Problem, WardlockError } from "./errors.js";
 import type { Settings } from "./settings.js";
-import { checkDuration, MAX_DELAY, now, patientTimeout, randomBetween } from "./time.js";
+import { checkDuration, MAX_DELAY, now, randomBetween } from "./time.js";
 
 /** A call that has changed nothing is given up after this long without service. */
 export const GIVE_UP = 5000;
@@ -254,7 +254,9 @@ export class Transport {
       const final = failure.code !== "unavailable" && !this.#connectedAt;
       for (const call of this.#calls) {
         call.unservedSince ??= now();
-        this.#onFailure(call, failure, final);
+        // The first round may have failed only because the event loop was blocked.
+        if (final || round > 0) this.#onFailure(call, failure, final);
+        else call.failure = failure;
       }
       await sleep(randomBetween(0.5, 1) * Math.min(50 * 2 ** round, 500), undefined, { ref: false });
     }
@@ -270,13 +272,13 @@ export class Transport {
   async #dialEach(round: number): Promise<WardlockError | undefined> {
     const { gateways, ttl } = this.#settings;
     // A silent gateway must not use up the sessions' time, and a slow one must get its chance.
-    const timeout = Math.min(Math.max(ttl / 6, 1000) * (round + 1), GIVE_UP);
+    const timeout = round === 0 ? Math.min(Math.max(ttl / 6, 1000), 2000) : GIVE_UP;
     const errors: WardlockError[] = [];
     const messages: string[] = [];
     while (errors.length < gateways.length && this.#calls.size > 0) {
       const gateway = gateways[this.#nextGateway++ % gateways.length] as URL;
       const dialing = new AbortController();
-      const timer = patientTimeout(() => dialing.abort(), timeout);
+      const timer = setTimeout(() => dialing.abort(), timeout).unref();
       this.#dialing = dialing;
       try {
         const socket = await dial(gateway, this.#settings, dialing.signal);
