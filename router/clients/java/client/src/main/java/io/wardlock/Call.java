@@ -1,0 +1,99 @@
+package io.wardlock;
+
+import com.google.gson.JsonObject;
+import java.time.Duration;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * One call of the API, with all its attempts. Every attempt sends the same request (rule 5).
+ *
+ * <p>Its creator sets it up, and from {@link Transport#send} on it belongs to the loop. To give it up, complete its
+ * {@link #result} from any thread.
+ */
+final class Call {
+    /** The time without service after which a call fails. It is also the gateway's own limit for an attempt. */
+    static final Duration GIVE_UP = Duration.ofSeconds(5);
+    /** A gateway that takes longer than this, beyond the call's wait, is considered dead. */
+    static final Duration PATIENCE = GIVE_UP.plusSeconds(1);
+
+    final CompletableFuture<JsonObject> result = new CompletableFuture<>();
+    final String method;
+    final String path;
+    /** The body, or null. */
+    final JsonObject body;
+    final Moment deadline;
+
+    /** The time for which the gateway may hold the call back, as in a queue. */
+    Duration wait = Duration.ZERO;
+    Duration patience = PATIENCE;
+    /** Whether it is retried until its deadline, however long the service is down. */
+    boolean persistent;
+    /** Whether it may be sent again after an attempt that may have been applied. */
+    boolean repeatable = true;
+    /** Whether it does not matter if an attempt was applied unnoticed. */
+    boolean harmless;
+    private String key;
+
+    /** The id of the attempt in flight, or 0. */
+    long id;
+    Moment firstSent;
+    Moment lastSent;
+    /** The time of the next attempt, while it pauses after an error. */
+    Moment retryAt;
+    /** The end of {@link #GIVE_UP}, once an attempt has failed. */
+    Moment giveUpAt;
+    /** Whether an earlier attempt may have changed something. */
+    boolean inDoubt;
+    WardlockException lastError;
+
+    Call(String method, String path, JsonObject body, Duration timeout) {
+        this.method = method;
+        this.path = path;
+        this.body = body;
+        this.harmless = method.equals("GET");
+        this.deadline = Moment.in(timeout);
+    }
+
+    /** Adds an idempotency key. */
+    Call keyed() {
+        key = UUID.randomUUID().toString();
+        return this;
+    }
+
+    Call waiting(Duration duration) {
+        wait = duration;
+        return this;
+    }
+
+    /** Returns the fields of the request that cancels this one. */
+    JsonObject cancellation() {
+        return Json.with(body, "cancel", true);
+    }
+
+    /** Notes that the attempt in flight has ended without a definite response. */
+    void doubt() {
+        inDoubt |= !harmless;
+    }
+
+    /** Notes that there has been no service since {@code moment}, unless that was already known. */
+    void unservedSince(Moment moment) {
+        if (giveUpAt == null) {
+            giveUpAt = moment.plus(GIVE_UP);
+        }
+    }
+
+    boolean mayGiveUp() {
+        return !persistent && !inDoubt;
+    }
+
+    /** Starts an attempt, and returns it as an item of a message. */
+    String attempt(long newId, Moment now) {
+        id = newId;
+        lastSent = now;
+        if (firstSent == null) {
+            firstSent = now;
+        }
+        return Json.object("id", id, "method", method, "path", path, "body", body, "key", key).toString();
+    }
+}

@@ -1,0 +1,134 @@
+package io.wardlock;
+
+import java.io.ByteArrayInputStream;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.security.KeyFactory;
+import java.security.KeyStore;
+import java.security.PrivateKey;
+import java.security.PublicKey;
+import java.security.cert.Certificate;
+import java.security.cert.CertificateFactory;
+import java.security.spec.InvalidKeySpecException;
+import java.security.spec.PKCS8EncodedKeySpec;
+import java.util.ArrayList;
+import java.util.Base64;
+import java.util.List;
+import java.util.function.Supplier;
+import java.util.regex.Pattern;
+import javax.net.ssl.KeyManagerFactory;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.TrustManagerFactory;
+
+/** Makes a TLS context from a directory of PEM files, and a new one when they have changed. */
+final class Certificates implements Supplier<SSLContext> {
+    private static final byte SEQUENCE = 0x30;
+    private static final byte OCTET_STRING = 0x04;
+    /** The key store exists only in memory, but must have a password. */
+    private static final char[] PASSWORD = {'-'};
+
+    private final Path directory;
+    private List<String> loaded;
+    private SSLContext context;
+
+    Certificates(Path directory) {
+        this.directory = directory;
+    }
+
+    @Override
+    public synchronized SSLContext get() {
+        try {
+            var files = Files.exists(directory.resolve("client.pem")) || Files.exists(directory.resolve("client.key"))
+                    ? List.of(read("ca.pem"), read("client.pem"), read("client.key"))
+                    : List.of(read("ca.pem"));
+            if (!files.equals(loaded)) {
+                context = load(files);
+                loaded = files;
+            }
+            return context;
+        } catch (IOException | GeneralSecurityException | IllegalArgumentException e) {
+            throw WardlockException.of("tls", "cannot load the certificates in " + directory + ": " + e, e);
+        }
+    }
+
+    private String read(String file) throws IOException {
+        return Files.readString(directory.resolve(file), StandardCharsets.ISO_8859_1);
+    }
+
+    private static SSLContext load(List<String> files) throws IOException, GeneralSecurityException {
+        var trusted = emptyStore();
+        for (var ca : certificates("ca.pem", files.get(0))) {
+            trusted.setCertificateEntry("ca-" + trusted.size(), ca);
+        }
+        var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
+        trust.init(trusted);
+
+        var own = emptyStore();
+        if (files.size() > 1) {
+            var chain = certificates("client.pem", files.get(1));
+            own.setKeyEntry("client", privateKey(files.get(2), chain[0].getPublicKey()), PASSWORD, chain);
+        }
+        var keys = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
+        keys.init(own, PASSWORD);
+
+        var context = SSLContext.getInstance("TLS");
+        context.init(keys.getKeyManagers(), trust.getTrustManagers(), null);
+        return context;
+    }
+
+    private static KeyStore emptyStore() throws IOException, GeneralSecurityException {
+        var store = KeyStore.getInstance(KeyStore.getDefaultType());
+        store.load(null, null);
+        return store;
+    }
+
+    private static Certificate[] certificates(String file, String pem) throws GeneralSecurityException {
+        var certificates = new ArrayList<Certificate>();
+        var factory = CertificateFactory.getInstance("X.509");
+        for (var der : blocks(file, pem, "CERTIFICATE")) {
+            certificates.add(factory.generateCertificate(new ByteArrayInputStream(der)));
+        }
+        return certificates.toArray(Certificate[]::new);
+    }
+
+    private static PrivateKey privateKey(String pem, PublicKey publicKey) throws GeneralSecurityException {
+        if (pem.contains("ENCRYPTED")) {
+            throw new InvalidKeySpecException("client.key must not have a passphrase");
+        }
+        var der = blocks("client.key", pem, "(?:RSA |EC )?PRIVATE KEY").get(0);
+        var pkcs8 = pem.contains("BEGIN PRIVATE KEY") ? der : wrap(der, publicKey);
+        return KeyFactory.getInstance(publicKey.getAlgorithm()).generatePrivate(new PKCS8EncodedKeySpec(pkcs8));
+    }
+
+    /**
+     * Wraps a PKCS#1 or SEC1 key, as cert-manager writes them, in PKCS#8, the only format that the JDK reads. That is a
+     * sequence of the version 0, the algorithm and the key; the algorithm is the first item of the public key.
+     */
+    private static byte[] wrap(byte[] key, PublicKey publicKey) {
+        var info = publicKey.getEncoded();
+        int start = info[1] < 0 ? 2 + (info[1] & 0x7f) : 2;
+        int algorithm = 2 + info[start + 1];
+        int content = 3 + algorithm + 4 + key.length;
+        byte twoByteLength = (byte) 0x82;
+        return ByteBuffer.allocate(4 + content)
+                .put(SEQUENCE).put(twoByteLength).putShort((short) content)
+                .put(new byte[] {2, 1, 0})
+                .put(info, start, algorithm)
+                .put(OCTET_STRING).put(twoByteLength).putShort((short) key.length).put(key)
+                .array();
+    }
+
+    private static List<byte[]> blocks(String file, String pem, String label) throws GeneralSecurityException {
+        var blocks = Pattern.compile("-----BEGIN " + label + "-----([^-]*)-----END").matcher(pem).results()
+                .map(block -> Base64.getMimeDecoder().decode(block.group(1)))
+                .toList();
+        if (blocks.isEmpty()) {
+            throw new GeneralSecurityException(file + " has no PEM block of the expected type");
+        }
+        return blocks;
+    }
+}

@@ -1,0 +1,45 @@
+package io.wardlock;
+
+import com.google.gson.JsonObject;
+import java.time.Duration;
+import java.util.List;
+import java.util.function.Function;
+
+/**
+ * A request for something that a session holds: locks, a leadership or a service instance.
+ *
+ * @param path the path of the call that acquires it
+ * @param fields the body of that call, without the session and the wait
+ * @param guard makes the guard from the response
+ */
+record Claim<G extends Guard>(
+        Kind kind, List<String> names, String path, JsonObject fields, LockOptions options, Function<Won, G> guard) {
+
+    /** A name within its kind. A session can hold or wait for it only once. */
+    record Key(Kind kind, String name) {
+    }
+
+    /** A claim that the cluster has granted to {@code session}, in response to a call first sent at {@code sent}. */
+    record Won(Claim<?> claim, LiveSession session, JsonObject response, Moment sent) {
+        /** Returns the end of the lease (rule 1). */
+        Moment leaseEnd() {
+            var waited = Duration.ofMillis(Json.number(response, "waitedMs"));
+            return claim.options().lease().map(lease -> sent.plusCertain(lease.plus(waited)))
+                    .orElseGet(() -> sent.plus(Moment.FOREVER));
+        }
+    }
+
+    List<Key> keys() {
+        return names.stream().map(name -> new Key(kind, name)).toList();
+    }
+
+    @Override
+    public String toString() {
+        var noun = switch (kind) {
+            case LOCK -> names.size() == 1 ? "lock" : "set of locks";
+            case ELECTION -> "leadership of";
+            default -> "registration of";
+        };
+        return "the " + noun + " \"" + String.join("\", \"", names) + "\"";
+    }
+}

@@ -1,0 +1,128 @@
+package io.wardlock;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Semaphore;
+
+/** A lock that you hold. Closing it releases the lock. */
+public final class HeldLock extends Guard {
+    private final String path;
+    /** Changes run one at a time, so that the cluster and the guard agree on the last one. */
+    private final Semaphore turn = new Semaphore(1);
+    private volatile Grant grant;
+    /** Completes when no conversion is open, and so {@link #grant} is the one to release. It belongs to the loop. */
+    private CompletableFuture<Void> converted = CompletableFuture.completedFuture(null);
+
+    HeldLock(Claim.Won won) {
+        super(won);
+        grant = Grant.of(won.claim().names().get(0), won.response());
+        path = path(grant.name());
+    }
+
+    static String path(String name) {
+        return "/locks/" + Json.escape(name);
+    }
+
+    /** Returns the name of the lock. */
+    public String name() {
+        return grant.name();
+    }
+
+    /**
+     * Returns the fencing token, which is higher than that of every earlier holder. Send it with each write, and have
+     * the storage reject a token that is lower than the highest it has seen.
+     */
+    public long token() {
+        return grant.token();
+    }
+
+    /**
+     * Sets the lease to {@code lease} from now. The fencing token stays the same.
+     *
+     * @throws IllegalArgumentException if the lease is not between 100 ms and 30 days
+     * @throws LockLostException if the lock is lost
+     */
+    public void renew(Duration lease) {
+        LockOptions.checkLease(lease);
+        inTurn(() -> change(() -> {
+            expectLease(lease);
+            var body = session.number(Json.object("lockId", grant.lockId(), "timeout", lease));
+            return new Call("POST", path + "/renew", body, session.pool.timeout);
+        }, (call, error) -> {
+            session.settle(call);
+            if (error == null) {
+                life.moveTo(call.firstSent.plusCertain(lease));
+            }
+        }));
+    }
+
+    /**
+     * Changes the mode without releasing the lock, which gets a new {@linkplain #token() fencing token}. If the call is
+     * interrupted or its outcome is unknown, then so is the mode, and the guard is lost.
+     *
+     * @param wait the maximum time to wait for the other holders, up to 30 days; a downgrade does not wait
+     * @throws IllegalStateException if the lock is not from an explicit {@link Session}
+     * @throws LockHeldException if other holders are in the way; the lock is still held in its old mode
+     */
+    public void convert(Mode mode, Duration wait) {
+        if (!session.pool.isExplicit()) {
+            throw new IllegalStateException("only a lock of an explicit session can be converted: use openSession");
+        }
+        var limit = Moment.min(LockOptions.checkWait(wait), Acquisition.MAX_WAIT);
+        inTurn(() -> change(() -> {
+            converted = new CompletableFuture<>();
+            var body = session.number(Json.object("lockId", grant.lockId(), "mode", mode.toString(), "wait", limit));
+            return new Call("POST", path + "/convert", body, limit.plus(Call.PATIENCE)).waiting(limit);
+        }, this::onConverted));
+    }
+
+    private void onConverted(Call call, WardlockException error) {
+        var conversion = converted;
+        if (error == null) {
+            grant = Grant.of(name(), call.result.join());
+        } else if (call.firstSent != null && !error.changedNothing()) {
+            lose("the outcome of its conversion is unknown");
+            session.loop.whenDone(session.finish("POST", call.path, call.cancellation()), (response, ignored) -> {
+                if (response != null && response.has("lockId")) {
+                    grant = Grant.of(name(), response);
+                }
+                conversion.complete(null);
+            });
+            return;
+        }
+        session.settle(call);
+        conversion.complete(null);
+    }
+
+    private void inTurn(Runnable change) {
+        try {
+            turn.acquire();
+        } catch (InterruptedException e) {
+            throw Futures.interrupted(e);
+        }
+        try {
+            change.run();
+        } finally {
+            turn.release();
+        }
+    }
+
+    @Override
+    List<Grant> grants() {
+        return List.of(grant);
+    }
+
+    @Override
+    void onBroken(Grant ended) {
+        // A conversion ends the old grant, too.
+        if (converted.isDone()) {
+            super.onBroken(ended);
+        }
+    }
+
+    @Override
+    CompletableFuture<?> sendRelease() {
+        return converted.thenCompose(done -> release(path + "/release", grant));
+    }
+}

@@ -1,0 +1,239 @@
+package io.wardlock;
+
+import com.google.gson.JsonObject;
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
+
+/**
+ * A session of the cluster, from its opening to its end. It sends the keep-alives, numbers the calls, and tells its
+ * guards when it is lost. It belongs to the loop, but any thread may ask about its state.
+ *
+ * <p>A session that is lost at its deadline is not closed. The cluster lets it expire, which gives the holders the most
+ * time to stop and keeps their lock delays in force.
+ */
+final class LiveSession {
+    private static final int MAX_FENCE_CHECKS = 128;
+    /** Names can be long, and a body has at most 64 KiB. */
+    private static final int MAX_FENCE_CHARS = 16_000;
+
+    final Pool pool;
+    final Loop loop;
+    /** Completes when the session is open. */
+    final CompletableFuture<Void> opened = new CompletableFuture<>();
+    /** The names that it holds, waits for, or has yet to clean up. */
+    final Set<Claim.Key> keys = new HashSet<>();
+    final Set<Guard> guards = new LinkedHashSet<>();
+    final Lifetime life = new Lifetime(Moment.in(Moment.FOREVER), "its session has expired");
+    Moment idleSince = Moment.now();
+
+    private final Transport transport;
+    private final Duration ttl;
+    private final Set<Call> calls = new HashSet<>();
+    private final TreeSet<Long> unsettled = new TreeSet<>();
+    private long lastSeq;
+    private String id;
+    /** The time of the next keep-alive, or null while one is open. */
+    private Moment keepAliveAt;
+    private volatile Moment jeopardyAt;
+    private boolean ended;
+
+    LiveSession(Pool pool, Loop loop, Transport transport, Duration ttl) {
+        this.pool = pool;
+        this.loop = loop;
+        this.transport = transport;
+        this.ttl = ttl;
+    }
+
+    void open(JsonObject fields) {
+        var call = new Call("POST", "/sessions", Json.with(fields, "ttl", ttl), pool.timeout).keyed();
+        // There is no keep-alive yet that would reveal a silent connection.
+        call.patience = Call.GIVE_UP.dividedBy(2);
+        // A session that was opened unnoticed holds nothing, and expires.
+        call.harmless = true;
+        loop.whenDone(transport.send(call), (response, error) -> {
+            if (error == null) {
+                id = Json.string(response, "sessionId");
+                // The response may be that of the first attempt.
+                extend(call.firstSent);
+                opened.complete(null);
+            } else {
+                opened.completeExceptionally(error);
+                lose(error.getMessage());
+            }
+        });
+    }
+
+    String id() {
+        return id;
+    }
+
+    boolean isLost() {
+        return life.endReason() != null;
+    }
+
+    boolean isInJeopardy() {
+        return jeopardyAt.hasPassed();
+    }
+
+    /** Starts a numbered request. Until it is {@linkplain #settle settled}, the cluster keeps its result (rule 5). */
+    JsonObject number(JsonObject fields) {
+        unsettled.add(++lastSeq);
+        return Json.with(fields, "seq", lastSeq, "low", unsettled.first());
+    }
+
+    void settle(Call call) {
+        if (call.body != null) {
+            unsettled.remove(Json.number(call.body, "seq"));
+        }
+    }
+
+    /** Sends a call that fails when the session is lost. Only the loop may complete its result. */
+    CompletableFuture<JsonObject> send(Call call) {
+        calls.add(call);
+        // The caller's handlers depend on the returned stage, so they run after this one.
+        return transport.send(call).whenComplete((response, error) -> {
+            calls.remove(call);
+            if (error instanceof WardlockException known && known.endsSession()) {
+                lose("its session has ended");
+            }
+        });
+    }
+
+    /** Sends a cancel or a release until it is answered or the session is lost (rule 6), and then settles it. */
+    CompletableFuture<JsonObject> finish(String method, String path, JsonObject body) {
+        // The cluster may still have a session that the client has given up, so a short attempt is worth it.
+        var call = new Call(method, path, body, ended ? Call.GIVE_UP : Moment.FOREVER);
+        call.persistent = true;
+        loop.whenDone(call.result, (response, error) -> settle(call));
+        return send(call);
+    }
+
+    void tick() {
+        if (id == null || ended) {
+            return;
+        }
+        if (isLost()) {
+            Loop.LOG.log(Level.WARNING, "session {0} is lost: no keep-alive was answered in time", id);
+            lose(life.endReason());
+            return;
+        }
+        loop.tickBy(life.deadline());
+        boolean inJeopardy = loop.isDue(jeopardyAt);
+        List.copyOf(guards).forEach(guard -> guard.tick(inJeopardy));
+        if (keepAliveAt != null && loop.isDue(keepAliveAt)) {
+            keepAlive();
+            checkGuards();
+        }
+    }
+
+    /** Marks the session and its guards as lost. Returns a future of the callbacks that this runs. */
+    CompletableFuture<Void> lose(String reason) {
+        life.end(reason);
+        if (ended) {
+            return CompletableFuture.completedFuture(null);
+        }
+        ended = true;
+        var callbacks = Futures.all(guards.stream().map(Guard::reportLoss));
+        pool.remove(this);
+        var error = WardlockException.of("session-ended", "the session is lost", null);
+        opened.completeExceptionally(error);
+        List.copyOf(calls).forEach(call -> call.result.completeExceptionally(error));
+        return callbacks;
+    }
+
+    /** Ends the session in the cluster. If that fails, it expires. */
+    CompletableFuture<?> delete() {
+        return id == null
+                ? CompletableFuture.completedFuture(null)
+                : transport.send(new Call("DELETE", "/sessions/" + id, null, Call.GIVE_UP)).exceptionally(e -> null);
+    }
+
+    private void extend(Moment sent) {
+        life.moveTo(sent.plusCertain(ttl));
+        jeopardyAt = sent.plusCertain(ttl.dividedBy(2));
+        // The random part spreads out sessions that were opened together.
+        keepAliveAt = sent.plus(ttl.multipliedBy(ThreadLocalRandom.current().nextLong(280, 330)).dividedBy(1000));
+        loop.tickBy(keepAliveAt);
+    }
+
+    private void keepAlive() {
+        keepAliveAt = null;
+        var call = new Call("POST", "/sessions/" + id + "/keepalive", null, ttl);
+        call.persistent = true;
+        call.patience = Moment.min(ttl.dividedBy(6), Call.PATIENCE);
+        loop.whenDone(send(call), (response, error) -> {
+            if (error == null) {
+                extend(call.lastSent);
+            } else {
+                keepAliveAt = Moment.in(ttl.dividedBy(20));
+                loop.tickBy(keepAliveAt);
+            }
+        });
+    }
+
+    /** Looks for grants that an operator has broken, which a keep-alive does not reveal (rule 3). */
+    private void checkGuards() {
+        var checks = new ArrayList<Check>();
+        int chars = 0;
+        for (var guard : guards) {
+            if (!guard.isDueForCheck()) {
+                continue;
+            }
+            for (var grant : guard.grants()) {
+                if (guard.kind() == Kind.ELECTION) {
+                    checkLeader(new Check(guard, grant));
+                    continue;
+                }
+                checks.add(new Check(guard, grant));
+                chars += grant.name().length();
+                if (checks.size() == MAX_FENCE_CHECKS || chars > MAX_FENCE_CHARS) {
+                    checkLocks(List.copyOf(checks));
+                    checks.clear();
+                    chars = 0;
+                }
+            }
+        }
+        if (!checks.isEmpty()) {
+            checkLocks(checks);
+        }
+    }
+
+    private record Check(Guard guard, Grant grant) {
+        JsonObject toJson() {
+            return Json.object("name", grant.name(), "fencingToken", grant.token());
+        }
+    }
+
+    /** A check that fails proves nothing, and the next keep-alive checks again. */
+    private void checkLocks(List<Check> checks) {
+        var body = Json.object("checks", checks.stream().map(Check::toJson).toList());
+        loop.whenDone(send(new Call("POST", "/fence/check", body, ttl.dividedBy(2))), (response, error) -> {
+            if (error == null) {
+                var valid = Json.list(response, "results", result -> result.get("valid").getAsBoolean());
+                for (int i = 0; i < checks.size(); i++) {
+                    if (!valid.get(i)) {
+                        checks.get(i).guard().onBroken(checks.get(i).grant());
+                    }
+                }
+            }
+        });
+    }
+
+    /** Reads the leader, because {@code /fence/check} knows only locks. */
+    private void checkLeader(Check check) {
+        var call = new Call("GET", "/leader/" + Json.escape(check.grant().name()), null, ttl.dividedBy(2));
+        loop.whenDone(send(call), (leader, error) -> {
+            if (error == null ? Json.number(leader, "fencingToken") != check.grant().token() : error.is("no-leader")) {
+                check.guard().onBroken(check.grant());
+            }
+        });
+    }
+}

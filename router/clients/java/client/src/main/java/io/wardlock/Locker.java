@@ -1,0 +1,155 @@
+package io.wardlock;
+
+import java.time.Duration;
+import java.util.Collection;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * Acquires locks and leaderships. A {@link Wardlock} client is the usual locker, and a {@link Session} the other one.
+ *
+ * <p>Locks are not reentrant: two requests for one name exclude each other, even if one thread makes both. To cancel a
+ * wait, interrupt the thread or cancel the future. The request then leaves the queue, and a grant that was already on
+ * its way is released. Cancel the future that you got from here, because a stage derived from it does not pass that on.
+ */
+public abstract sealed class Locker permits Wardlock, Session {
+    Locker() {
+    }
+
+    /** Acquires an exclusive lock, and waits for it without a limit. */
+    public final HeldLock lock(String name) {
+        return lock(name, LockOptions.waitForever());
+    }
+
+    /**
+     * Acquires an exclusive lock.
+     *
+     * @throws LockHeldException if another holder still has it after {@code wait}
+     */
+    public final HeldLock lock(String name, Duration wait) {
+        return lock(name, LockOptions.waitUpTo(wait));
+    }
+
+    /**
+     * Acquires a lock.
+     *
+     * @throws LockHeldException if another holder still has it after the wait
+     */
+    public final HeldLock lock(String name, LockOptions options) {
+        return acquire(lockClaim(name, options));
+    }
+
+    /** Acquires an exclusive lock if it is free now. */
+    public final Optional<HeldLock> tryLock(String name) {
+        return tryLock(name, LockOptions.noWait());
+    }
+
+    /** Acquires a lock, or returns nothing if another holder still has it after the wait. */
+    public final Optional<HeldLock> tryLock(String name, LockOptions options) {
+        try {
+            return Optional.of(lock(name, options));
+        } catch (LockHeldException e) {
+            return Optional.empty();
+        }
+    }
+
+    /** Like {@link #lock(String)}, without blocking. */
+    public final CompletableFuture<HeldLock> lockAsync(String name) {
+        return lockAsync(name, LockOptions.waitForever());
+    }
+
+    /** Like {@link #lock(String, Duration)}, without blocking. */
+    public final CompletableFuture<HeldLock> lockAsync(String name, Duration wait) {
+        return lockAsync(name, LockOptions.waitUpTo(wait));
+    }
+
+    /** Like {@link #lock(String, LockOptions)}, without blocking. */
+    public final CompletableFuture<HeldLock> lockAsync(String name, LockOptions options) {
+        return acquireAsync(lockClaim(name, options));
+    }
+
+    /**
+     * Acquires up to 64 locks, all or none. Two such calls cannot deadlock each other.
+     *
+     * @throws LockHeldException if another holder still has one of them after the wait
+     */
+    public final HeldLocks lockAll(Collection<String> names, LockOptions options) {
+        return lockAll(modes(names, options), options);
+    }
+
+    /** Like {@link #lockAll(Collection, LockOptions)}, with a mode for each lock in place of that of the options. */
+    public final HeldLocks lockAll(Map<String, Mode> locks, LockOptions options) {
+        return acquire(setClaim(locks, options));
+    }
+
+    /** Like {@link #lockAll(Collection, LockOptions)}, without blocking. */
+    public final CompletableFuture<HeldLocks> lockAllAsync(Collection<String> names, LockOptions options) {
+        return acquireAsync(setClaim(modes(names, options), options));
+    }
+
+    /** Campaigns in an election, and waits until this candidate leads. */
+    public final Leadership campaign(String election, String candidateId) {
+        return campaign(election, candidateId, LockOptions.waitForever());
+    }
+
+    /**
+     * Campaigns in an election. Of the options, the wait, the priority and the metadata are allowed.
+     *
+     * @throws LockHeldException if another candidate still leads after the wait
+     */
+    public final Leadership campaign(String election, String candidateId, LockOptions options) {
+        return acquire(electionClaim(election, candidateId, options));
+    }
+
+    /** Like {@link #campaign(String, String, LockOptions)}, without blocking. */
+    public final CompletableFuture<Leadership> campaignAsync(String election, String candidateId, LockOptions options) {
+        return acquireAsync(electionClaim(election, candidateId, options));
+    }
+
+    abstract Pool pool();
+
+    final <G extends Guard> G acquire(Claim<G> claim) {
+        // The future stays private, so the loop may complete it. That saves a switch of threads.
+        return Futures.await(new Acquisition<>(pool(), claim, Runnable::run).begin());
+    }
+
+    private <G extends Guard> CompletableFuture<G> acquireAsync(Claim<G> claim) {
+        return new Acquisition<>(pool(), claim, pool().loop.workers()).begin();
+    }
+
+    private Claim<HeldLock> lockClaim(String name, LockOptions options) {
+        // The locks of one hierarchy conflict unless they share a session, and the pool could not promise that.
+        if ((options.fields().has("hierarchy") || options.mode().isIntent()) && !pool().isExplicit()) {
+            throw new IllegalArgumentException("a lock in a hierarchy needs an explicit session: use openSession");
+        }
+        return new Claim<>(Kind.LOCK, List.of(name), HeldLock.path(name) + "/acquire",
+                options.mode().addTo(options.fields()), options, HeldLock::new);
+    }
+
+    private static Claim<HeldLocks> setClaim(Map<String, Mode> locks, LockOptions options) {
+        var members = locks.entrySet().stream()
+                .map(lock -> lock.getValue().addTo(Json.object("lockName", lock.getKey())))
+                .toList();
+        return new Claim<>(Kind.LOCK, List.copyOf(locks.keySet()), "/locks:acquire",
+                Json.with(options.fields(), "locks", members), options, HeldLocks::new);
+    }
+
+    private static Claim<Leadership> electionClaim(String election, String candidateId, LockOptions options) {
+        if (options.mode() != Mode.EXCLUSIVE) {
+            throw new IllegalArgumentException("an election has one leader, so it cannot be " + options.mode());
+        }
+        var fields = Json.with(options.fields(), "candidateId", Objects.requireNonNull(candidateId, "candidateId"));
+        return new Claim<>(Kind.ELECTION, List.of(election), "/leader/election/" + Json.escape(election), fields,
+                options, Leadership::new);
+    }
+
+    private static Map<String, Mode> modes(Collection<String> names, LockOptions options) {
+        var modes = new LinkedHashMap<String, Mode>();
+        names.forEach(name -> modes.put(name, options.mode()));
+        return modes;
+    }
+}

@@ -1,0 +1,426 @@
+package io.wardlock;
+
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParseException;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.net.InetAddress;
+import java.net.URI;
+import java.net.URISyntaxException;
+import java.net.UnknownHostException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Supplier;
+import java.util.stream.Stream;
+import javax.net.ssl.SSLContext;
+
+/**
+ * A client of a Wardlock cluster. It is thread-safe: create one for each process, and share it.
+ *
+ * <pre>{@code
+ * try (var client = Wardlock.connect("https://wl1:7400");
+ *      var lock = client.lock("orders/42", Duration.ofSeconds(5))) {
+ *     lock.lost().thenRun(job::cancel);
+ *     for (var row : rows) {
+ *         lock.check(); // throws LockLostException
+ *         store.write(lock.token(), row);
+ *     }
+ * }
+ * }</pre>
+ *
+ * <p>The client has one WebSocket to one gateway at a time. If that breaks, it moves to the next address and loses no
+ * lock, no place in a queue and no event. It opens sessions when it needs them, and keeps them alive. Up to 16 of its
+ * requests can hold or wait for one name in the cluster; further ones wait in the client.
+ */
+public final class Wardlock extends Locker implements AutoCloseable {
+    private final Loop loop = new Loop(this::tick);
+    private final Transport transport;
+    private final Pool pool;
+    private final String clientId;
+    private final Duration timeout;
+    private volatile boolean closed;
+
+    // These belong to the loop.
+    private final List<Pool> pools = new ArrayList<>();
+    private CompletableFuture<Void> closing;
+
+    private Wardlock(Builder builder) {
+        clientId = builder.clientId != null ? builder.clientId : defaultClientId();
+        timeout = builder.timeout;
+        transport = new Transport(loop, new Dialer(loop, builder.addresses(), builder.tls, builder.token));
+        pool = new Pool(loop, transport, timeout, Json.object("clientId", clientId), builder.sessionTtl, false);
+        pools.add(pool);
+    }
+
+    /**
+     * Connects with the default {@linkplain Builder settings}.
+     *
+     * @param addresses the URLs of gateways; without any, those in {@code WARDLOCK_SERVER}
+     * @throws WardlockException if no gateway accepts the connection
+     */
+    public static Wardlock connect(String... addresses) {
+        return builder().addresses(addresses).connect();
+    }
+
+    /** Returns a builder, for other settings than the defaults. */
+    public static Builder builder() {
+        return new Builder();
+    }
+
+    /** Returns the name that others see as the holder of this client's locks. */
+    public String clientId() {
+        return clientId;
+    }
+
+    /** Returns the configuration store. */
+    public Config config() {
+        return new Config(this);
+    }
+
+    /** Returns the registry of services. */
+    public Services services() {
+        return new Services(this);
+    }
+
+    /** Begins a transaction. */
+    public Transaction transaction() {
+        return new Transaction(this);
+    }
+
+    /** Begins to describe a watch. */
+    public Watch.Builder watch() {
+        return new Watch.Builder(this);
+    }
+
+    /** Returns the holders of a lock; none if it is free. */
+    public List<Holder> holders(String lock) {
+        return find(HeldLock.path(lock), "lock-free").map(Holder::listOf).orElse(List.of());
+    }
+
+    /** Returns the leader of an election, if it has one. */
+    public Optional<Leader> leader(String election) {
+        return find("/leader/" + Json.escape(election), "no-leader").map(Leader::of);
+    }
+
+    /**
+     * Opens a cache of the held locks under a prefix, with their holders. It is for display and routing: only a
+     * {@link Guard} tells you that you hold a lock.
+     */
+    public Cache<List<Holder>> cacheLocks(String prefix) {
+        return Cache.open(this, new Cache.Source<>(Kind.LOCK, "/locks?held=true&", "locks", "lockName",
+                name -> read(HeldLock.path(name), "lock-free"), Holder::listOf), prefix);
+    }
+
+    /** Opens an explicit session that expires {@code ttl} after its last keep-alive. */
+    public Session openSession(Duration ttl) {
+        return openSession(ttl, false);
+    }
+
+    /**
+     * Opens an explicit session in which you promise to do one thing at a time. If such sessions wait for each other in
+     * a cycle, one wait fails with the code {@code deadlock}.
+     */
+    public Session openSerialSession(Duration ttl) {
+        return openSession(ttl, true);
+    }
+
+    /**
+     * Makes any call of the HTTP API, with the client's retries. Changes get an idempotency key.
+     *
+     * @param method {@code GET}, {@code POST}, {@code PUT} or {@code DELETE}
+     * @param path the path after {@code /api/v1}, percent-encoded, with its query
+     * @param body a JSON object, or null
+     * @return the JSON document of the response
+     * @throws IllegalArgumentException if {@code body} is not a JSON object
+     */
+    public String call(String method, String path, String body) {
+        JsonObject fields;
+        try {
+            fields = body == null ? null : Json.parse(body).getAsJsonObject();
+        } catch (JsonParseException | IllegalStateException e) {
+            throw new IllegalArgumentException("the body must be a JSON object", e);
+        }
+        var call = new Call(method, path, fields, timeout);
+        // The cluster does not recognize the retry of a break, which could hit the next holder.
+        call.repeatable = !(method.equals("POST") && path.endsWith("/break"));
+        return Futures.await(send(method.equals("GET") ? call : call.keyed())).toString();
+    }
+
+    /**
+     * Marks all guards as lost, gives their callbacks up to a second, and then ends the sessions, which releases the
+     * locks. Open and later calls fail with the code {@code closed}. Closing twice does no harm.
+     */
+    @Override
+    public void close() {
+        closed = true;
+        Futures.join(CompletableFuture.supplyAsync(this::shutDown, loop).thenCompose(done -> done));
+    }
+
+    @Override
+    Pool pool() {
+        return pool;
+    }
+
+    Loop loop() {
+        return loop;
+    }
+
+    CompletableFuture<JsonObject> send(Call call) {
+        loop.execute(() -> {
+            if (closed) {
+                call.result.completeExceptionally(WardlockException.closed());
+            } else {
+                transport.send(call);
+            }
+        });
+        return call.result;
+    }
+
+    JsonObject change(String method, String path, JsonObject body) {
+        return Futures.await(send(new Call(method, path, body, timeout).keyed()));
+    }
+
+    CompletableFuture<JsonObject> read(String path) {
+        return send(new Call("GET", path, null, timeout));
+    }
+
+    /** Reads a document. The error with the code {@code absent} means that there is none. */
+    CompletableFuture<Optional<JsonObject>> read(String path, String absent) {
+        return read(path).handle((document, error) -> {
+            if (error != null && !WardlockException.from(error).is(absent)) {
+                throw WardlockException.from(error);
+            }
+            return Optional.ofNullable(document);
+        });
+    }
+
+    Optional<JsonObject> find(String path, String absent) {
+        return Futures.await(read(path, absent));
+    }
+
+    /**
+     * Reads all pages of a list, and returns the first one with the items of all.
+     *
+     * @param query the path, up to and including a {@code ?} or {@code &}
+     */
+    CompletableFuture<JsonObject> list(String query, String items) {
+        var first = query + "limit=1000";
+        return read(first).thenCompose(page -> readOn(first, items, page, Json.string(page, "next")));
+    }
+
+    private CompletableFuture<JsonObject> readOn(String query, String items, JsonObject all, String next) {
+        if (next == null) {
+            return CompletableFuture.completedFuture(all);
+        }
+        return read(query + "&after=" + Json.escape(next)).thenCompose(page -> {
+            all.getAsJsonArray(items).addAll(page.getAsJsonArray(items));
+            return readOn(query, items, all, Json.string(page, "next"));
+        });
+    }
+
+    private Session openSession(Duration ttl, boolean serial) {
+        var fields = Json.object("clientId", clientId, "serial", serial);
+        var single = new Pool(loop, transport, timeout, fields, checkTtl(ttl), true);
+        var result = new CompletableFuture<Session>();
+        loop.execute(() -> {
+            if (closed) {
+                result.completeExceptionally(WardlockException.closed());
+                return;
+            }
+            pools.add(single);
+            var session = single.open();
+            loop.whenDone(session.opened, (opened, error) -> {
+                if (error != null) {
+                    result.completeExceptionally(closed ? WardlockException.closed() : error);
+                } else if (!result.complete(new Session(single, session.id()))) {
+                    single.close();
+                }
+            });
+        });
+        return Futures.await(result);
+    }
+
+    private void tick() {
+        // Sessions come first, so that a loss is reported before anything else takes time.
+        List.copyOf(pools).forEach(Pool::tick);
+        pools.removeIf(Pool::isFinished);
+        transport.tick();
+    }
+
+    private CompletableFuture<Void> shutDown() {
+        if (closing == null) {
+            closing = Futures.all(pools.stream().map(Pool::close)).thenRunAsync(transport::close, loop);
+            transport.failAll();
+        }
+        return closing;
+    }
+
+    private static Duration checkTtl(Duration ttl) {
+        if (ttl.compareTo(Duration.ofSeconds(1)) < 0 || ttl.compareTo(Duration.ofDays(1)) > 0) {
+            throw new IllegalArgumentException("the TTL of a session must be between 1 s and 24 hours, not " + ttl);
+        }
+        return ttl;
+    }
+
+    private static String defaultClientId() {
+        String host;
+        try {
+            host = InetAddress.getLocalHost().getHostName();
+        } catch (UnknownHostException e) {
+            host = System.getenv().getOrDefault("HOSTNAME", "unknown");
+        }
+        return host + "-" + ProcessHandle.current().pid();
+    }
+
+    /** The settings of a client. Each takes precedence over its environment variable. */
+    public static final class Builder {
+        private final Map<String, String> environment;
+        private List<String> addresses = List.of();
+        private Supplier<SSLContext> tls = () -> null;
+        private Supplier<String> token = () -> null;
+        private String clientId;
+        private Duration sessionTtl = Duration.ofSeconds(10);
+        private Duration timeout = Duration.ofSeconds(30);
+
+        private Builder() {
+            this(System.getenv());
+        }
+
+        Builder(Map<String, String> environment) {
+            this.environment = environment;
+            variable("WARDLOCK_CERTS").map(Path::of).ifPresent(this::certificates);
+            variable("WARDLOCK_TOKEN_FILE").map(Path::of).ifPresent(this::tokenFile);
+        }
+
+        /**
+         * Sets the URLs of the gateways, which are tried in this order. The default is the list in
+         * {@code WARDLOCK_SERVER}, separated by commas, or else {@code http://127.0.0.1:7400}.
+         */
+        public Builder addresses(String... urls) {
+            addresses = List.of(urls);
+            return this;
+        }
+
+        /**
+         * Sets the directory with {@code ca.pem} and, for a client certificate, {@code client.pem} and
+         * {@code client.key}, as {@code wardlock certs} writes them. They are read for each new connection. The default
+         * is {@code WARDLOCK_CERTS}, or else the JDK's default TLS context.
+         */
+        public Builder certificates(Path directory) {
+            tls = new Certificates(Objects.requireNonNull(directory, "directory"));
+            return this;
+        }
+
+        /** Sets the TLS context, in place of a directory of {@linkplain #certificates certificates}. */
+        public Builder sslContext(SSLContext context) {
+            Objects.requireNonNull(context, "context");
+            tls = () -> context;
+            return this;
+        }
+
+        /**
+         * Sets a file with a bearer token or a JWT, which is read for each new connection. The default is
+         * {@code WARDLOCK_TOKEN_FILE}.
+         */
+        public Builder tokenFile(Path file) {
+            Objects.requireNonNull(file, "file");
+            return token(() -> {
+                try {
+                    return Files.readString(file);
+                } catch (IOException e) {
+                    throw new UncheckedIOException("cannot read " + file + ": " + e, e);
+                }
+            });
+        }
+
+        /** Sets the source of a bearer token or a JWT. It is asked for each new connection, and may block briefly. */
+        public Builder token(Supplier<String> source) {
+            token = Objects.requireNonNull(source, "source");
+            return this;
+        }
+
+        /** Sets the name that others see as the holder of a lock. The default is the host name and the process id. */
+        public Builder clientId(String id) {
+            clientId = Objects.requireNonNull(id, "id");
+            return this;
+        }
+
+        /**
+         * Sets the time after which the locks of a dead process are free, from 1 second to 24 hours. A shorter TTL
+         * survives only shorter outages and pauses of the JVM. The default is 10 seconds.
+         */
+        public Builder sessionTtl(Duration ttl) {
+            sessionTtl = checkTtl(ttl);
+            return this;
+        }
+
+        /**
+         * Sets the time limit, with all retries, of each call that does not wait for a lock or an event. The default is
+         * 30 seconds.
+         */
+        public Builder timeout(Duration limit) {
+            if (limit.isNegative() || limit.isZero()) {
+                throw new IllegalArgumentException("the timeout must be positive, not " + limit);
+            }
+            timeout = limit;
+            return this;
+        }
+
+        /**
+         * Returns a client that connects at its first call, so a program can start while the cluster is down.
+         *
+         * @throws IllegalArgumentException if an address is not an HTTP or HTTPS URL
+         */
+        public Wardlock build() {
+            return new Wardlock(this);
+        }
+
+        /**
+         * Returns a client that is connected.
+         *
+         * @throws IllegalArgumentException if an address is not an HTTP or HTTPS URL
+         * @throws WardlockException if no gateway accepts the connection
+         */
+        public Wardlock connect() {
+            var client = build();
+            try {
+                Futures.await(client.read("/livez"));
+                return client;
+            } catch (WardlockException e) {
+                client.close();
+                throw e;
+            }
+        }
+
+        List<URI> addresses() {
+            var urls = addresses.isEmpty()
+                    ? Stream.of(variable("WARDLOCK_SERVER").orElse("http://127.0.0.1:7400"))
+                    : addresses.stream();
+            return urls.flatMap(list -> Stream.of(list.split(",", -1))).map(Builder::parse).toList();
+        }
+
+        private Optional<String> variable(String name) {
+            return Optional.ofNullable(environment.get(name)).filter(value -> !value.isBlank());
+        }
+
+        private static URI parse(String url) {
+            var message = "the address of a gateway must be a URL such as https://wl1:7400, not \"" + url + "\"";
+            try {
+                var uri = new URI(url.strip().replaceFirst("(/api/v1)?/*$", ""));
+                if (uri.getHost() == null || uri.getPort() > 65_535 || !uri.toString().matches("https?://[^?#@]*")) {
+                    throw new IllegalArgumentException(message);
+                }
+                return uri;
+            } catch (URISyntaxException e) {
+                throw new IllegalArgumentException(message, e);
+            }
+        }
+    }
+}

@@ -1,0 +1,98 @@
+package io.wardlock.testing;
+
+import io.wardlock.Wardlock;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * A cluster with one node, for tests. It runs {@code wardlock dev} on free ports, and starts in about a second.
+ *
+ * <pre><code>
+ * &#64;AutoClose // JUnit 5.11 or later
+ * static final DevCluster CLUSTER = DevCluster.start();
+ * </code></pre>
+ *
+ * <p>The program is the one that {@code WARDLOCK_BINARY} names, or else {@code wardlock} from the {@code PATH}. The
+ * cluster also stops if the JVM dies.
+ */
+public final class DevCluster implements AutoCloseable {
+    private static final String READY = "Wardlock is ready at ";
+    private static final long TIMEOUT_SECONDS = 60;
+
+    private final Process process;
+    private final String address;
+
+    private DevCluster(Process process, String address) {
+        this.process = process;
+        this.address = address;
+    }
+
+    /**
+     * Starts a cluster, and waits until it is ready.
+     *
+     * @throws IllegalStateException if the program is missing or does not start
+     */
+    public static DevCluster start() {
+        return start(System.getenv().getOrDefault("WARDLOCK_BINARY", "wardlock"));
+    }
+
+    /** Like {@link #start()}, with this path of the program. */
+    public static DevCluster start(String program) {
+        Process process;
+        try {
+            process = new ProcessBuilder(program, "dev", "--nodes", "1", "--http", "127.0.0.1:0", "--exit-with-stdin")
+                    .redirectErrorStream(true)
+                    .start();
+        } catch (IOException e) {
+            throw new IllegalStateException(
+                    "cannot run \"" + program + "\": put wardlock on the PATH, or set WARDLOCK_BINARY", e);
+        }
+        var address = new CompletableFuture<String>().completeOnTimeout(null, TIMEOUT_SECONDS, TimeUnit.SECONDS);
+        var output = new StringBuffer();
+        var reader = new Thread(() -> read(process, address, output), "wardlock-dev");
+        reader.setDaemon(true);
+        reader.start();
+        if (address.join() == null) {
+            process.destroyForcibly();
+            throw new IllegalStateException("\"" + program + " dev\" did not start:\n" + output);
+        }
+        return new DevCluster(process, address.join());
+    }
+
+    /** Reads all output, because a full pipe would block the cluster. */
+    private static void read(Process process, CompletableFuture<String> address, StringBuffer output) {
+        try (var lines = process.inputReader().lines()) {
+            lines.filter(line -> !address.isDone()).forEach(line -> {
+                output.append(line).append('\n');
+                if (line.startsWith(READY)) {
+                    address.complete(line.substring(READY.length()).strip());
+                }
+            });
+        } catch (UncheckedIOException e) {
+            output.append(e);
+        }
+        address.complete(null);
+    }
+
+    /** Returns the URL of the gateway. */
+    public String address() {
+        return address;
+    }
+
+    /** Returns a new client with the default settings. */
+    public Wardlock connect() {
+        return Wardlock.connect(address);
+    }
+
+    /** Stops the cluster and deletes its data. */
+    @Override
+    public void close() {
+        // The handle, unlike the process, leaves the pipes open for the last words of the cluster.
+        process.toHandle().destroy();
+        if (process.onExit().completeOnTimeout(null, TIMEOUT_SECONDS, TimeUnit.SECONDS).join() == null) {
+            process.destroyForcibly();
+        }
+    }
+}

@@ -1,0 +1,2 @@
+/** A real cluster for your tests. */
+package io.wardlock.testing;
