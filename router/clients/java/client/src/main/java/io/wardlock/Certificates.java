@@ -1,8 +1,8 @@
 package io.wardlock;
 
 import java.io.ByteArrayInputStream;
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -16,18 +16,21 @@ import java.security.cert.CertificateFactory;
 import java.security.spec.InvalidKeySpecException;
 import java.security.spec.PKCS8EncodedKeySpec;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Base64;
 import java.util.List;
 import java.util.function.Supplier;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
 
 /** Makes a TLS context from a directory of PEM files, and a new one when they have changed. */
 final class Certificates implements Supplier<SSLContext> {
-    private static final byte SEQUENCE = 0x30;
-    private static final byte OCTET_STRING = 0x04;
+    private static final int INTEGER = 0x02;
+    private static final int OCTET_STRING = 0x04;
+    private static final int SEQUENCE = 0x30;
     /** The key store exists only in memory, but must have a password. */
     private static final char[] PASSWORD = {'-'};
 
@@ -111,15 +114,23 @@ final class Certificates implements Supplier<SSLContext> {
     private static byte[] wrap(byte[] key, PublicKey publicKey) {
         var info = publicKey.getEncoded();
         int start = info[1] < 0 ? 2 + (info[1] & 0x7f) : 2;
-        int algorithm = 2 + info[start + 1];
-        int content = 3 + algorithm + 4 + key.length;
-        byte twoByteLength = (byte) 0x82;
-        return ByteBuffer.allocate(4 + content)
-                .put(SEQUENCE).put(twoByteLength).putShort((short) content)
-                .put(new byte[] {2, 1, 0})
-                .put(info, start, algorithm)
-                .put(OCTET_STRING).put(twoByteLength).putShort((short) key.length).put(key)
-                .array();
+        var algorithm = Arrays.copyOfRange(info, start, start + 2 + info[start + 1]);
+        return der(SEQUENCE, der(INTEGER, new byte[1]), algorithm, der(OCTET_STRING, key));
+    }
+
+    private static byte[] der(int tag, byte[]... parts) {
+        int length = Stream.of(parts).mapToInt(part -> part.length).sum();
+        var out = new ByteArrayOutputStream();
+        out.write(tag);
+        if (length > 0xff) {
+            out.write(0x82);
+            out.write(length >> 8);
+        } else if (length > 0x7f) {
+            out.write(0x81);
+        }
+        out.write(length);
+        Stream.of(parts).forEach(out::writeBytes);
+        return out.toByteArray();
     }
 
     private static List<byte[]> blocks(String file, String pem, String label) throws GeneralSecurityException {

@@ -1,7 +1,6 @@
 package io.wardlock;
 
 import com.google.gson.JsonObject;
-import com.google.gson.JsonParseException;
 import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -133,7 +132,7 @@ final class Dialer {
                 if (Json.parse(String.valueOf(response.body())) instanceof JsonObject problem && problem.has("code")) {
                     return WardlockException.of(problem);
                 }
-            } catch (JsonParseException e) {
+            } catch (IllegalArgumentException e) {
                 // The response is from a proxy, so there is only its status.
             }
             var code = status == 401 ? "unauthenticated" : "access-denied";

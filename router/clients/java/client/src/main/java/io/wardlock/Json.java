@@ -3,10 +3,12 @@ package io.wardlock;
 import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
+import com.google.gson.JsonParseException;
 import com.google.gson.JsonParser;
 import com.google.gson.JsonPrimitive;
 import com.google.gson.Strictness;
 import com.google.gson.stream.JsonReader;
+import java.io.IOException;
 import java.io.StringReader;
 import java.math.BigDecimal;
 import java.net.URLEncoder;
@@ -63,12 +65,20 @@ final class Json {
         return (JsonElement) value;
     }
 
+    /** Parses a document, or throws an {@link IllegalArgumentException}. */
     static JsonElement parse(String text) {
         var reader = new JsonReader(new StringReader(text));
         reader.setStrictness(Strictness.STRICT);
         // A deeply nested configuration value must not make a whole message unreadable.
         reader.setNestingLimit(Integer.MAX_VALUE);
-        return JsonParser.parseReader(reader);
+        try {
+            var document = JsonParser.parseReader(reader);
+            // In strict mode this fails if more text follows.
+            reader.peek();
+            return document;
+        } catch (JsonParseException | IOException e) {
+            throw new IllegalArgumentException("invalid JSON at " + reader.getPath(), e);
+        }
     }
 
     /** Returns a field, or null if it is absent or null. */

@@ -1,7 +1,6 @@
 package io.wardlock;
 
 import com.google.gson.JsonObject;
-import com.google.gson.JsonParseException;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.InetAddress;
@@ -141,13 +140,11 @@ public final class Wardlock extends Locker implements AutoCloseable {
      * @throws IllegalArgumentException if {@code body} is not a JSON object
      */
     public String call(String method, String path, String body) {
-        JsonObject fields;
-        try {
-            fields = body == null ? null : Json.parse(body).getAsJsonObject();
-        } catch (JsonParseException | IllegalStateException e) {
-            throw new IllegalArgumentException("the body must be a JSON object", e);
+        var fields = body == null ? null : Json.parse(body);
+        if (fields != null && !fields.isJsonObject()) {
+            throw new IllegalArgumentException("the body must be a JSON object");
         }
-        var call = new Call(method, path, fields, timeout);
+        var call = new Call(method, Objects.requireNonNull(path, "path"), (JsonObject) fields, timeout);
         // The cluster does not recognize the retry of a break, which could hit the next holder.
         call.repeatable = !(method.equals("POST") && path.endsWith("/break"));
         return Futures.await(send(method.equals("GET") ? call : call.keyed())).toString();

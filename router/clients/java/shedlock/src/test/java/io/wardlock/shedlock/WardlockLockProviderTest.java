@@ -19,6 +19,7 @@ import net.javacrumbs.shedlock.core.LockAssert;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockExtender;
 import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.LockException;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeEach;
@@ -74,11 +75,11 @@ class WardlockLockProviderTest {
 
     @Test
     void lockAtMostForEndsALockThatIsNeverUnlocked() {
-        var forgotten = provider.lock(config(BRIEF, Duration.ZERO)).orElseThrow();
-        observer.lock("shedlock/" + name).close();
+        var first = expiredLock();
+        var second = expiredLock();
         assertTrue(rival.lock(config(HOUR, Duration.ZERO)).isPresent());
-        assertTrue(forgotten.extend(HOUR, Duration.ZERO).isEmpty());
-        forgotten.unlock();
+        assertTrue(first.extend(HOUR, Duration.ZERO).isEmpty());
+        second.unlock();
         assertFalse(observer.holders("shedlock/" + name).isEmpty());
     }
 
@@ -110,6 +111,12 @@ class WardlockLockProviderTest {
         assertThrows(IllegalArgumentException.class, () -> provider.lock(config(Duration.ofDays(2), Duration.ZERO)));
         client.close();
         assertThrows(LockException.class, () -> provider.lock(config(HOUR, Duration.ZERO)));
+    }
+
+    private SimpleLock expiredLock() {
+        var lock = provider.lock(config(BRIEF, Duration.ZERO)).orElseThrow();
+        observer.lock("shedlock/" + name).close();
+        return lock;
     }
 
     private void execute(LockProvider lockProvider, Runnable task) {
