@@ -83,6 +83,16 @@ final class Call {
         }
     }
 
+    /** Notes that the last attempt was not served, and sets the time of the next one. */
+    void pause(Duration duration) {
+        if (!wait.isZero() && lastSent.plus(PATIENCE).hasPassed()) {
+            // It has been waiting in a queue, so its earlier errors belong to another outage.
+            giveUpAt = null;
+        }
+        unservedSince(wait.isZero() ? lastSent : Moment.now());
+        retryAt = Moment.in(duration);
+    }
+
     boolean mayGiveUp() {
         return !persistent && !inDoubt;
     }

@@ -3,8 +3,6 @@ package io.wardlock;
 import com.google.gson.JsonArray;
 import java.net.URI;
 import java.net.http.WebSocket;
-import java.nio.ByteBuffer;
-import java.nio.charset.StandardCharsets;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.TimeUnit;
@@ -29,10 +27,6 @@ final class Connection implements WebSocket.Listener {
         this.address = address;
         this.loop = loop;
         this.listener = listener;
-    }
-
-    static boolean exceeds(String text, int bytes) {
-        return text.length() > bytes / 3 && text.getBytes(StandardCharsets.UTF_8).length > bytes;
     }
 
     Connection attach(WebSocket opened) {
@@ -74,12 +68,6 @@ final class Connection implements WebSocket.Listener {
             parts = new StringBuilder();
             loop.execute(() -> listener.onMessage(this, responses));
         }
-        return null;
-    }
-
-    @Override
-    public CompletionStage<?> onPing(WebSocket webSocket, ByteBuffer message) {
-        // The JDK sends the pong. The default also requests a message, which start() has done for all of them.
         return null;
     }
 

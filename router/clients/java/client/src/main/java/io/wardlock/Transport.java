@@ -3,6 +3,7 @@ package io.wardlock;
 import com.google.gson.JsonArray;
 import com.google.gson.JsonObject;
 import java.lang.System.Logger.Level;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.HashMap;
@@ -24,9 +25,10 @@ import java.util.concurrent.ThreadLocalRandom;
  */
 final class Transport implements Connection.Listener {
     private static final int MAX_MESSAGE_CALLS = 1000;
-    /** A message with more characters is sent at once. Even in three-byte characters it is far below 5 MiB. */
-    private static final int MAX_MESSAGE_CHARS = 1 << 16;
-    private static final int MAX_MESSAGE_BYTES = 5 << 20;
+    /** A message of this length takes no further call. */
+    private static final int FULL_MESSAGE_CHARS = 64 << 10;
+    /** The gateway would close the connection for a message above 5 MiB, at every retry. */
+    private static final int MAX_CALL_BYTES = (5 << 20) - 4 * FULL_MESSAGE_CHARS;
 
     private final Loop loop;
     private final Dialer dialer;
@@ -36,6 +38,7 @@ final class Transport implements Connection.Listener {
     private final Queue<Long> abandoned = new ArrayDeque<>();
     private long lastId;
     private Connection connection;
+    private Moment connectedAt;
     private boolean dialing;
     private boolean closed;
     /** The start of the write that is queued or under way, or null. */
@@ -139,21 +142,21 @@ final class Transport implements Connection.Listener {
         for (; count < MAX_MESSAGE_CALLS && !abandoned.isEmpty(); count++) {
             message.add(Json.object("id", abandoned.remove(), "abandon", true).toString());
         }
-        while (count < MAX_MESSAGE_CALLS && message.length() < MAX_MESSAGE_CHARS && !ready.isEmpty()) {
+        while (count < MAX_MESSAGE_CALLS && message.length() < FULL_MESSAGE_CHARS && !ready.isEmpty()) {
             var call = ready.remove();
-            if (!call.result.isDone()) {
-                var item = call.attempt(++lastId, now);
-                if (Connection.exceeds(item, MAX_MESSAGE_BYTES - 4 * MAX_MESSAGE_CHARS)) {
-                    // The gateway would close the connection, at every retry.
-                    call.id = 0;
-                    fail(call, WardlockException.of("too-large", "the request has more than 4.75 MiB", null));
-                    continue;
-                }
-                message.add(item);
-                inFlight.put(call.id, call);
-                loop.tickBy(now.plus(call.patience));
-                count++;
+            if (call.result.isDone()) {
+                continue;
             }
+            // Encoding also replaces an unpaired surrogate, for which the JDK would refuse the whole message.
+            var item = call.attempt(++lastId, now).getBytes(StandardCharsets.UTF_8);
+            if (item.length > MAX_CALL_BYTES) {
+                fail(call, WardlockException.of("too-large", "the request has more than 4.75 MiB", null));
+                continue;
+            }
+            message.add(new String(item, StandardCharsets.UTF_8));
+            inFlight.put(call.id, call);
+            loop.tickBy(now.plus(call.patience));
+            count++;
         }
         writingSince = count == 0 ? null : now;
         if (count == 0) {
@@ -176,6 +179,7 @@ final class Transport implements Connection.Listener {
             refusals = 0;
             dialError = null;
             connection = dialed;
+            connectedAt = Moment.now();
             if (closed) {
                 close();
                 return;
@@ -188,7 +192,7 @@ final class Transport implements Connection.Listener {
     }
 
     private void onDialFailed(WardlockException error) {
-        Loop.LOG.log(Level.DEBUG, error::getMessage);
+        Loop.LOG.log(failures < dialer.size() ? Level.INFO : Level.DEBUG, error::getMessage);
         boolean refused = !(error instanceof UnavailableException);
         failures++;
         refusals = refused ? refusals + 1 : 0;
@@ -199,6 +203,7 @@ final class Transport implements Connection.Listener {
         dialAt = Moment.in(backoff());
         ready.removeIf(call -> call.result.isDone());
         if (refusals > dialer.size()) {
+            refusals = 0;
             open.stream().filter(Call::mayGiveUp).toList().forEach(call -> fail(call, error));
         }
     }
@@ -256,7 +261,7 @@ final class Transport implements Connection.Listener {
             var error = WardlockException.of(body);
             onError(call, status, error, Json.number(response, "retryAfterMs"));
             // Another connection has a new token, or a gateway that can reach the cluster.
-            if (status == 401 || status == 503 && dialer.size() > 1 && isGatewayTrouble(error)) {
+            if (status == 401 || isWorthAnotherGateway(error)) {
                 reconnect = error.getMessage();
             }
         }
@@ -265,8 +270,10 @@ final class Transport implements Connection.Listener {
         }
     }
 
-    private static boolean isGatewayTrouble(WardlockException error) {
-        return error.is("unavailable") || error.is("not-ready") || error.is("too-many-watches");
+    /** The trouble may also be the whole cluster's, so a new connection is kept for a while in any case. */
+    private boolean isWorthAnotherGateway(WardlockException error) {
+        return (error.is("unavailable") || error.is("not-ready") || error.is("too-many-watches"))
+                && dialer.size() > 1 && connectedAt.plus(Call.GIVE_UP).hasPassed();
     }
 
     private void onError(Call call, long status, WardlockException error, long retryAfterMs) {
@@ -274,24 +281,14 @@ final class Transport implements Connection.Listener {
         if (status == 504) {
             call.doubt();
         }
-        // These refusals come before the cluster looks for the result of an earlier attempt.
-        boolean unjudged = status == 403 || status == 429 || status == 500 || error.is("disk-full");
-        if (unjudged && call.mayGiveUp()) {
-            fail(call, error);
-        } else if (call.inDoubt && (status == 403 || !call.repeatable)) {
+        // A full disk or quota is final for most calls, but says nothing about an earlier attempt.
+        boolean retries = status == 429 || status == 500 || error.is("disk-full")
+                ? !call.mayGiveUp()
+                : status == 401 || status == 503 || status == 504;
+        if (call.inDoubt && (status == 403 || !call.repeatable)) {
             timeOut(call);
-        } else if (status == 401 || status == 503 || status == 504 || unjudged && status != 403) {
-            if (call.wait.isZero()) {
-                call.unservedSince(call.lastSent);
-            } else {
-                if (call.lastSent.plus(Call.PATIENCE).hasPassed()) {
-                    // It has been waiting in a queue, so its earlier errors belong to another outage.
-                    call.giveUpAt = null;
-                }
-                call.unservedSince(Moment.now());
-            }
-            var pause = retryAfterMs > 0 ? Moment.min(Duration.ofMillis(retryAfterMs), call.patience) : backoff();
-            call.retryAt = Moment.in(pause);
+        } else if (retries) {
+            call.pause(retryAfterMs > 0 ? Moment.min(Duration.ofMillis(retryAfterMs), call.patience) : backoff());
             loop.tickBy(call.retryAt);
         } else {
             fail(call, error);

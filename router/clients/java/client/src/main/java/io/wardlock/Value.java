@@ -9,7 +9,6 @@ import java.util.regex.Pattern;
 
 /** The contents of a configuration path: up to 1 MiB with a media type. It is immutable. */
 public final class Value {
-    private static final int MAX_BASE64_BYTES = 768 << 10;
     private static final Pattern JSON_TYPE = Pattern.compile("(?i)\\s*(application/json|[^;]*\\+json)\\s*(;.*)?");
 
     private final String contentType;
@@ -57,21 +56,15 @@ public final class Value {
         if (Json.string(document, "encoding") != null) {
             return new Value(type, Base64.getDecoder().decode(value.getAsString()));
         }
-        var text = isJson(type) || !value.isJsonPrimitive() ? value.toString() : value.getAsString();
+        boolean isJson = JSON_TYPE.matcher(type).matches();
+        var text = isJson || !value.isJsonPrimitive() ? value.toString() : value.getAsString();
         return new Value(type, text.getBytes(StandardCharsets.UTF_8));
     }
 
-    /** Returns the fields of a request. Base64 carries every type unchanged, but a large value fits only as text. */
+    /** Returns the fields of a request. Base64 carries every type unchanged. */
     JsonObject toJson() {
-        if (bytes.length > MAX_BASE64_BYTES && Arrays.equals(bytes, text().getBytes(StandardCharsets.UTF_8))) {
-            return Json.object("value", isJson(contentType) ? Json.parse(text()) : text(), "contentType", contentType);
-        }
         return Json.object(
                 "value", Base64.getEncoder().encodeToString(bytes), "encoding", "base64", "contentType", contentType);
-    }
-
-    private static boolean isJson(String type) {
-        return JSON_TYPE.matcher(type).matches();
     }
 
     @Override

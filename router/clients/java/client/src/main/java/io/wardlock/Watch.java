@@ -126,7 +126,7 @@ public final class Watch implements AutoCloseable {
         } catch (ExecutionException e) {
             request = null;
             var error = WardlockException.from(e).copy();
-            if (error instanceof UnavailableException) {
+            if (error instanceof UnavailableException || error.is("tls") || error.is("no-socket")) {
                 return true;
             }
             if (error instanceof WatchGapException) {

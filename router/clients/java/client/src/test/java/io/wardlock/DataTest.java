@@ -16,7 +16,7 @@ import org.junit.jupiter.api.Test;
 class DataTest extends ClusterTest {
     @Test
     void valuesReadBackAsTheyWereWritten() {
-        var values = List.of(Value.of(""), Value.of("größe \"🔒\"\n"), Value.of("x".repeat(1 << 20)),
+        var values = List.of(Value.of(""), Value.of("größe \"🔒\"\n"), Value.of("\n".repeat(1 << 20)),
                 Value.json("{\"a\":[1.50,null,12345678901234567890]}"), Value.json("\"text\""), Value.json("null"),
                 Value.of("image/png", new byte[] {-1, 0, 1}));
         for (var value : values) {

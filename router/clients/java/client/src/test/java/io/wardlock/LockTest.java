@@ -44,6 +44,12 @@ class LockTest extends ClusterTest {
     }
 
     @Test
+    void malformedTextDoesNotBreakTheConnection() {
+        client.lock(name, LockOptions.noWait().withMetadata(Map.of("cut", "🔒".substring(0, 1))));
+        assertEquals(Map.of("cut", "?"), client.holders(name).get(0).metadata());
+    }
+
+    @Test
     void invalidArgumentsAreExplained() {
         assertThrows(WardlockException.class, () -> client.lock(""));
         assertFails("invalid-name", () -> client.lock("x".repeat(2000)));
