@@ -1,0 +1,72 @@
+//! The suite's own calls of the HTTP API. They pass no proxy, so they show what the cluster really holds.
+
+use std::net::SocketAddr;
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use http::{Request, header};
+use http_body_util::{BodyExt, Full};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use tokio::net::TcpStream;
+
+use crate::{
+    outcome::Outcome,
+    process::{START_TIMEOUT, retry},
+};
+
+/// Makes a call, and retries it while the gateway cannot serve it. For `GET`, `fields` become the query.
+pub(crate) async fn call(gateway: SocketAddr, method: &str, path: &str, fields: &Value) -> Result<Outcome> {
+    let (target, body) = match (method, fields.as_object().filter(|fields| !fields.is_empty())) {
+        (_, None) => (encode(path), String::new()),
+        ("GET", Some(fields)) => {
+            let pairs: Vec<_> = fields.iter().map(|(name, value)| format!("{name}={}", encode(&text(value)))).collect();
+            (format!("{}?{}", encode(path), pairs.join("&")), String::new())
+        }
+        (_, Some(_)) => (encode(path), fields.to_string()),
+    };
+    let mut request = Request::builder().method(method).uri(format!("/api/v1{target}"));
+    if !matches!(method, "GET") && !path.ends_with("/break") {
+        request = request.header("idempotency-key", rand::random::<u64>());
+    }
+    let request = request.header(header::CONTENT_TYPE, "application/json").body(Bytes::from(body))?;
+    retry(START_TIMEOUT, async || {
+        let (status, body) = send(gateway, request.clone()).await?;
+        let body: Value = serde_json::from_slice(&body)?;
+        ensure!(status < 500, "{method} {path}: {body}");
+        let code = if status < 300 { "ok".to_owned() } else { text(&body["code"]) };
+        Ok(Outcome { code, body })
+    })
+    .await
+}
+
+/// Returns the document at a path.
+pub(crate) async fn get(gateway: SocketAddr, path: &str, query: &Value) -> Result<Value> {
+    call(gateway, "GET", path, query).await?.into_body()
+}
+
+/// Succeeds if the server answers a `GET` of the path with 200.
+pub(crate) async fn probe(server: SocketAddr, path: &str) -> Result<()> {
+    let (status, body) = send(server, Request::get(path).body(Bytes::new())?).await?;
+    ensure!(status == 200, "{server}{path}: {status} {}", String::from_utf8_lossy(&body));
+    Ok(())
+}
+
+async fn send(server: SocketAddr, mut request: Request<Bytes>) -> Result<(u16, Bytes)> {
+    request.headers_mut().insert(header::HOST, server.to_string().try_into()?);
+    let stream = TokioIo::new(TcpStream::connect(server).await?);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    tokio::spawn(connection);
+    let response = sender.send_request(request.map(Full::new)).await?;
+    Ok((response.status().as_u16(), response.into_body().collect().await?.to_bytes()))
+}
+
+/// Returns a string without its quotes, and any other value as JSON.
+pub(crate) fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn encode(text: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.:".contains(&byte);
+    text.bytes().map(|byte| if plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }).collect()
+}

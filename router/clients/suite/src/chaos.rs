@@ -1,0 +1,106 @@
+//! Runs the clients side by side while routers and leaders are killed.
+//!
+//! # Checks
+//! 1. **Never two holders.** All languages contend for the same locks. At each grant, every other guard of that lock
+//!    must say that it is lost, and the fencing token must be higher than all before it.
+//! 2. **No lock is left behind.** The clients cancel some waits. No wait may last a minute, and at the end no lock is
+//!    held or waited for, although the clients and their sessions still live.
+//! 3. **No event is lost.** Each client watches the locks and the values. It must see every grant and every version
+//!    once and in order, and its cache must end with the last values.
+//! 4. **Each change is made once.** A value has one writer, whose `put` must raise the version by one.
+//! 5. **Nothing fails.** An outage is much shorter than the TTL, so no guard is lost. A call may only be `unavailable`.
+
+mod participant;
+
+use std::{cell::Cell, path::Path, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use futures_util::future::try_join_all;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use self::participant::{History, Participant};
+use crate::{api, client::Client, cluster::Cluster, mistakes::Mistake, process::retry};
+
+const SHARDS: usize = 3;
+/// The time in which the clients must have caught up after the last fault.
+const SETTLE: Duration = Duration::from_secs(30);
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The time for which faults go on
+    #[arg(long, default_value = "10m", value_parser = humantime::parse_duration)]
+    duration: Duration,
+    /// Plant the clients' mistake for this rule, to see the checks fail
+    #[arg(long, value_name = "RULE", value_parser = clap::value_parser!(u8).range(1..=9))]
+    mistake: Option<u8>,
+}
+
+pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) -> Result<()> {
+    try_join_all(clients.iter().map(Client::build)).await?;
+    let (mut clients, mut copies) = (clients.to_vec(), Vec::new());
+    if let Some(rule) = options.mistake {
+        for client in &mut clients {
+            let mistake = Mistake::load_all(client)?.into_iter().find(|mistake| mistake.rule == rule);
+            let (copy, directory) = mistake.context("the rule has no mistake")?.plant(client).await?;
+            *client = copy;
+            copies.push(directory);
+        }
+    }
+    let cluster = Cluster::start(binary, 3, SHARDS as u64).await?;
+    let since = api::get(cluster.api, "/config", &json!({})).await?["token"].take();
+    let participants = try_join_all(clients.iter().map(|client| Participant::join(client, &cluster, &since))).await?;
+
+    let (history, is_over) = (History::default(), Cell::new(false));
+    let faults = async {
+        let kills = inject_faults(&cluster, &participants, options.duration).await;
+        is_over.set(true);
+        kills
+    };
+    let work = try_join_all(participants.iter().map(|it| it.work(&history, &is_over)));
+    let ((routers, leaders), _) = tokio::try_join!(faults, work)?;
+
+    retry(SETTLE, async || {
+        let left = api::get(cluster.api, "/locks", &json!({"prefix": participant::PREFIX})).await?["locks"].take();
+        ensure!(left == json!([]), "check 2: locks are left behind: {left}");
+        Ok(())
+    })
+    .await?;
+    for participant in &participants {
+        println!("{}", retry(SETTLE, async || participant.verify(&history).await).await?);
+    }
+    let duration = humantime::format_duration(options.duration);
+    println!("all checks hold after {duration} with {routers} routers and {leaders} leaders killed");
+    Ok(())
+}
+
+/// Kills a router and a leader by turns, and restarts each. Returns the numbers of killed routers and leaders.
+async fn inject_faults(cluster: &Cluster, participants: &[Participant<'_>], duration: Duration) -> Result<(u32, u32)> {
+    let (end, mut routers, mut leaders) = (Instant::now() + duration, 0, 0);
+    while Instant::now() < end {
+        pause(1000..3000).await;
+        if routers == leaders {
+            let index = routers as usize % 2;
+            // A kill then catches calls that were applied but not yet answered.
+            participants.iter().for_each(Participant::hold_responses);
+            pause(100..400).await;
+            cluster.kill_router(index)?;
+            pause(50..100).await;
+            participants.iter().for_each(Participant::pass);
+            pause(0..2000).await;
+            cluster.start_router(index).await?;
+            routers += 1;
+        } else {
+            let node = cluster.kill_leader(rand::random_range(1..=SHARDS)).await?;
+            pause(500..3000).await;
+            cluster.start_node(node).await?;
+            leaders += 1;
+        }
+    }
+    Ok((routers, leaders))
+}
+
+/// Sleeps for a random number of milliseconds.
+async fn pause(millis: std::ops::Range<u64>) {
+    sleep(Duration::from_millis(rand::random_range(millis))).await;
+}

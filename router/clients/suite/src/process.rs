@@ -1,0 +1,83 @@
+//! Child processes that never outlive the suite.
+
+use std::{
+    ffi::OsStr,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    process::Stdio,
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::{
+    process::{Child, Command},
+    time::{Instant, sleep},
+};
+
+/// The time that a server has to start. It is long, because the machine may be busy.
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Returns a command whose process the kernel kills if the suite dies. It inherits no setting of Wardlock.
+pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "--"]).arg(program).stdin(Stdio::null()).process_group(0);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"WARDLOCK_")) {
+        command.env_remove(name);
+    }
+    command
+}
+
+/// A process group, which is killed when this is dropped.
+pub(crate) struct Process {
+    pub(crate) child: Child,
+    group: Pid,
+}
+
+impl Process {
+    pub(crate) fn spawn(command: &mut Command) -> Result<Process> {
+        let child = command.spawn().context("cannot run setpriv, which is part of util-linux")?;
+        let group = child.id().and_then(|id| Pid::from_raw(id as i32)).context("the process has no id")?;
+        Ok(Process { child, group })
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process_group(self.group, signal)?)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // Once the child has been waited for, its id may belong to another process.
+        if self.child.id().is_some() {
+            let _ = self.signal(Signal::KILL);
+        }
+    }
+}
+
+/// Runs a command to its end and returns its stdout. If it fails, the error has its output.
+pub(crate) async fn output(command: &mut Command) -> Result<String> {
+    let (stdout, stderr) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
+    // With pipes, a daemon that a build tool leaves behind would keep the output open.
+    let status = Process::spawn(command.stdout(stdout.reopen()?).stderr(stderr.reopen()?))?.child.wait().await?;
+    let read = |file| std::fs::read(file).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let (stdout, stderr) = (read(&stdout)?, read(&stderr)?);
+    let words: Vec<_> = command.as_std().get_args().skip_while(|word| *word != "--").skip(1).collect();
+    ensure!(status.success(), "`{}` failed ({status}):\n{stdout}{stderr}", words.join(" ".as_ref()).display());
+    Ok(stdout)
+}
+
+/// Returns an address on loopback that was free a moment ago, for a server that cannot report its port.
+pub(crate) fn free_address() -> Result<SocketAddr> {
+    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?)
+}
+
+/// Repeats `attempt` until it succeeds. After `timeout` it returns the last error.
+pub(crate) async fn retry<T>(timeout: Duration, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(100)).await,
+            result => return result,
+        }
+    }
+}

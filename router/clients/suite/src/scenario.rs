@@ -1,0 +1,249 @@
+//! Runs the steps of one script with one client's driver.
+
+mod faults;
+mod values;
+
+use std::{
+    cell::Cell,
+    collections::HashMap,
+    fs,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use self::values::Values;
+use crate::{
+    api,
+    client::{Client, Transport},
+    cluster::Cluster,
+    driver::{Driver, Handle},
+    outcome::Outcome,
+    proxy::Proxy,
+    script::{Script, Step},
+};
+
+/// The time that a step may take. It only ends a test that has failed, so it is generous.
+const STEP_TIMEOUT: Duration = Duration::from_secs(45);
+/// The pause between two attempts of an `until`.
+const POLL: Duration = Duration::from_millis(50);
+/// The TTL of a client that names none: no pause of a busy machine makes it expire.
+const LONG_TTL: Duration = Duration::from_secs(120);
+/// The length of `$large`. It needs the longest form of a WebSocket frame, and an event leaves such a value out.
+const LARGE_BYTES: usize = 200_000;
+
+/// The number of scenarios so far, which makes their names unique.
+static STARTED: AtomicU64 = AtomicU64::new(0);
+
+pub(crate) struct Scenario<'a> {
+    client: &'a Client,
+    driver: &'a Driver,
+    cluster: &'a Cluster,
+    values: Values,
+    /// The driver's objects by their names. A step with copies creates several.
+    objects: HashMap<String, Vec<Handle>>,
+    /// The number of events of each object that steps have taken.
+    events_taken: HashMap<Handle, usize>,
+    /// The proxy of each client, by the client's name.
+    proxies: HashMap<String, Proxy>,
+}
+
+impl<'a> Scenario<'a> {
+    pub(crate) fn new(client: &'a Client, driver: &'a Driver, cluster: &'a Cluster, slowdown: u32) -> Scenario<'a> {
+        let prefix = format!("{}-{}-", client.name, STARTED.fetch_add(1, Ordering::Relaxed));
+        let results = HashMap::from([("large".to_owned(), "x".repeat(LARGE_BYTES).into())]);
+        let values = Values { prefix, slowdown, results };
+        let (objects, events_taken, proxies) = Default::default();
+        Scenario { client, driver, cluster, values, objects, events_taken, proxies }
+    }
+
+    /// Runs the script. An error names the line, the expected and the actual outcome.
+    pub(crate) async fn run(mut self, script: &Script) -> Result<()> {
+        let stderr_before = self.driver.stderr_len();
+        let mut result = Ok(());
+        for step in &script.steps {
+            if let Err(error) = self.check(step).await {
+                let stats = self.proxies.iter().map(|(name, it)| format!("\nproxy {name}: {}", it.network().stats()));
+                let (stats, stderr) = (stats.collect::<String>(), self.driver.stderr_report(stderr_before));
+                result = Err(anyhow!("{}:{}: {}\n{error:#}{stats}{stderr}", script.file, step.line, step.text));
+                break;
+            }
+        }
+        self.close_clients().await;
+        result
+    }
+
+    /// Closes the clients, so that they do not burden a shared driver. Rule 9 has its own scenarios.
+    async fn close_clients(&self) {
+        let closing = self.proxies.iter().filter_map(|(name, proxy)| {
+            proxy.network().pass();
+            let client = self.objects[name][0];
+            self.driver.try_response(client)?.is_ok().then(|| self.driver.call("close", client, json!({})))
+        });
+        let _ = timeout(Duration::from_secs(5), try_join_all(closing)).await;
+    }
+
+    async fn check(&mut self, step: &Step) -> Result<()> {
+        if step.needs_socket && self.client.transport != Transport::Socket {
+            return Ok(());
+        }
+        if step.text.contains("$certs") {
+            self.values.results.insert("certs".to_owned(), self.cluster.certs().await?.directories.clone());
+        }
+        let expectation = self.values.expectation(step)?;
+        let limit = STEP_TIMEOUT * self.values.slowdown;
+        let deadline = Instant::now() + limit;
+        let mut got = format!("nothing within {} s", limit.as_secs());
+        while let Ok(outcomes) = timeout_at(deadline, self.execute(step)).await {
+            let mut outcomes = outcomes?;
+            let Some(wrong) = outcomes.iter().find(|outcome| !expectation.is_met_by(outcome)) else {
+                // The name of a step in the background gets its result from `await`.
+                let name = step.name.as_ref().or(step.words.get(1).filter(|_| step.words[0] == "await"));
+                self.values.results.extend(name.cloned().zip(outcomes.pop().map(|outcome| outcome.body)));
+                return Ok(());
+            };
+            got = wrong.to_string();
+            if !step.until || Instant::now() >= deadline {
+                break;
+            }
+            sleep(POLL).await;
+        }
+        bail!("expected: {expectation}\n     got: {got}")
+    }
+
+    /// Returns the outcomes of a step: one for each copy, or for each object of its subject.
+    async fn execute(&mut self, step: &Step) -> Result<Vec<Outcome>> {
+        let words: Vec<_> = step.words.iter().map(String::as_str).collect();
+        let copies: Vec<_> = step.copies.map_or(vec![None], |count| (0..count).map(Some).collect());
+        let (driver, cluster, values) = (self.driver, self.cluster, &self.values);
+        let fields = values.fields(step, None)?;
+        match *words.as_slice() {
+            ["await", name] => return try_join_all(self.handles(name)?.iter().map(|it| driver.response(*it))).await,
+            ["peek", name] => {
+                let peek = |handle| driver.try_response(handle).unwrap_or(Outcome::new("pending", Value::Null));
+                return Ok(self.handles(name)?.into_iter().map(peek).collect());
+            }
+            ["event", name] => return self.next_events(name).await,
+            ["events", name] => {
+                let count = |handle| Outcome::ok(json!({"count": driver.events(handle).len()}));
+                return Ok(self.handles(name)?.into_iter().map(count).collect());
+            }
+            ["http", method, path] => {
+                let call = async |copy| {
+                    api::call(cluster.api, method, &values.path(path, copy)?, &values.fields(step, copy)?).await
+                };
+                return stream::iter(copies).map(call).buffered(32).try_collect().await;
+            }
+            ["proxy", name, ref words @ ..] => {
+                let proxy = self.proxies.get(name).with_context(|| format!("there is no client {name}"))?;
+                return Ok(vec![Outcome::ok(faults::execute(&mut proxy.network(), words, &fields)?)]);
+            }
+            ["connect", name] => self.connect(name, fields).await?,
+            ["contend", name] => self.contend(self.handles(name)?[0], &fields).await?,
+            ["sleep", time] => sleep(values.duration(time).context("that is no duration")?).await,
+            ["driver", "stop"] => driver.signal(Signal::STOP)?,
+            ["driver", "continue"] => driver.signal(Signal::CONT)?,
+            ["kill", "leader"] => _ = cluster.kill_leader(1).await?,
+            ["kill", "router", number @ ("1" | "2")] => cluster.kill_router(usize::from(number == "2"))?,
+            ["start", "router", number @ ("1" | "2")] => cluster.start_router(usize::from(number == "2")).await?,
+            ["flood", "locks"] => cluster.flood_locks(&api::text(&fields["prefix"])).await?,
+            ["flood", "config"] => cluster.flood_config(&api::text(&fields["prefix"])).await?,
+            ["access", "on"] => cluster.enable_access_control().await?,
+            ["token", "issue"] => return self.issue_token(&fields).await.map(|token| vec![Outcome::ok(token)]),
+            [subject, op] => return self.command(step, subject, op, &copies).await,
+            _ => bail!("there is no such step"),
+        }
+        Ok(vec![Outcome::ok(Value::Null)])
+    }
+
+    fn handles(&self, name: &str) -> Result<Vec<Handle>> {
+        self.objects.get(name).cloned().with_context(|| format!("no step has created {name}"))
+    }
+
+    async fn connect(&mut self, name: &str, mut fields: Value) -> Result<()> {
+        let fields = fields.as_object_mut().context("fields are an object")?;
+        let kinds: Vec<String> = serde_json::from_value(fields.remove("via").unwrap_or(json!(["up", "up"])))?;
+        let proxy = Proxy::start(self.cluster, self.client.transport, &kinds).await?;
+        let mut settings = proxy.settings.clone();
+        settings["clientId"] = format!("{}{name}", self.values.prefix).into();
+        settings["ttlMs"] = (LONG_TTL.as_millis() as u64).into();
+        fields.iter().for_each(|(name, value)| settings[name] = value.clone());
+        let handle = self.driver.send("connect", None, settings);
+        self.objects.insert(name.to_owned(), vec![handle]);
+        self.proxies.insert(name.to_owned(), proxy);
+        // A client may connect now or at its first call, so `command` reports an error in both cases.
+        self.driver.response(handle).await.map(drop)
+    }
+
+    /// Sends a command of the driver protocol to each object of `subject`.
+    async fn command(&mut self, step: &Step, subject: &str, op: &str, copies: &[Option<usize>]) -> Result<Vec<Outcome>> {
+        let subjects = self.handles(subject)?;
+        if self.proxies.contains_key(subject)
+            && let Some(refusal) = self.driver.try_response(subjects[0]).filter(|outcome| !outcome.is_ok())
+        {
+            return Ok(vec![refusal]);
+        }
+        let mut handles = Vec::new();
+        for of in subjects {
+            for copy in copies {
+                let mut fields = self.values.fields(step, *copy)?;
+                if let Some(guard) = fields["guard"].as_str() {
+                    fields["guard"] = json!(self.handles(guard)?[0]);
+                }
+                handles.push(self.driver.send(op, Some(of), fields));
+            }
+        }
+        self.objects.extend(step.name.clone().map(|name| (name, handles.clone())));
+        let mut outcomes = Vec::new();
+        if !step.in_background {
+            for handle in handles {
+                outcomes.push(self.driver.response(handle).await?);
+            }
+        }
+        Ok(outcomes)
+    }
+
+    async fn next_events(&mut self, name: &str) -> Result<Vec<Outcome>> {
+        let mut events = Vec::new();
+        for handle in self.handles(name)? {
+            let taken = self.events_taken.entry(handle).or_default();
+            events.push(self.driver.event(handle, *taken).await?);
+            *taken += 1;
+        }
+        Ok(events)
+    }
+
+    /// Lets many tasks of one client take the same lock once each, and checks that they exclude each other.
+    async fn contend(&self, client: Handle, fields: &Value) -> Result<()> {
+        let (name, is_held, last_token) = (&fields["name"], Cell::new(false), Cell::new(0));
+        let task = async || {
+            let guard = self.driver.send("lock", Some(client), json!({"name": name}));
+            let token = self.driver.response(guard).await?.into_body()?["token"].as_u64().context("no token")?;
+            ensure!(!is_held.replace(true), "token {token} was granted while token {} was held", last_token.get());
+            let last = last_token.replace(token);
+            ensure!(token > last, "token {token} came after token {last}");
+            let checks = json!({"checks": [{"name": name, "fencingToken": token}]});
+            let verdict = api::call(self.cluster.api, "POST", "/fence/check", &checks).await?.into_body()?;
+            ensure!(verdict["valid"] == true, "the cluster does not know token {token} as a holder");
+            is_held.set(false);
+            self.driver.call("unlock", guard, json!({})).await?.into_body()
+        };
+        let tasks = fields["tasks"].as_u64().context("the step needs tasks")?;
+        try_join_all((0..tasks).map(|_| task())).await.map(drop)
+    }
+
+    /// Replaces the scenario's token file with a new token. All tokens are of the same identity.
+    async fn issue_token(&self, fields: &Value) -> Result<Value> {
+        let ttl = format!("--ttl={}ms", fields["ttlMs"].as_u64().context("the step needs ttl")?);
+        let token = self.cluster.cli(&["access", "token", "create", "application", &ttl]).await?;
+        let (draft, file) = (self.cluster.path("token.new"), self.cluster.path("token"));
+        fs::write(&draft, format!("{}\r\n", token.trim()))?;
+        fs::rename(draft, &file)?;
+        Ok(json!({"file": file}))
+    }
+}
