@@ -43,7 +43,11 @@ impl Client {
         let known: Vec<_> = all.iter().map(|client| client.name.clone()).collect();
         ensure!(!known.is_empty(), "no folder in {} has a driver", root.display());
         for name in names {
-            ensure!(known.contains(name), "there is no client {name:?} with a driver; choose from {}", known.join(", "));
+            ensure!(
+                known.contains(name),
+                "there is no client {name:?} with a driver; choose from {}",
+                known.join(", ")
+            );
         }
         all.retain(|client| names.is_empty() || names.contains(&client.name));
         Ok(all)

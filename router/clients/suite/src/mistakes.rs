@@ -70,7 +70,9 @@ impl Mistake {
         let copy = Client { folder: directory.path().join(&client.name), ..client.clone() };
         let file = copy.folder.join(&self.file);
         fs::write(&file, fs::read_to_string(&file)?.replace(&self.old, &self.new))?;
-        copy.build().await.with_context(|| format!("{}'s mistake for rule {} does not build", client.name, self.rule))?;
+        copy.build()
+            .await
+            .with_context(|| format!("{}'s mistake for rule {} does not build", client.name, self.rule))?;
         Ok((copy, directory))
     }
 }
@@ -112,7 +114,8 @@ async fn catch(runner: &Runner<'_>, scripts: &[Script], client: &Client, mistake
     let (copy, _directory) = mistake.plant(client).await?;
     let driver = Driver::start(&copy)?;
     let run = async |script| (script, runner.run(&copy, &driver, script).await);
-    let chosen = scripts.iter().filter(|script| script.rules.contains(&mistake.rule) && script.applies_to(copy.transport));
+    let chosen =
+        scripts.iter().filter(|script| script.rules.contains(&mistake.rule) && script.applies_to(copy.transport));
     let mut runs = chosen.map(run).collect::<FuturesUnordered<_>>();
     while let Some((script, result)) = runs.next().await {
         let Err(failure) = result else { continue };

@@ -74,7 +74,10 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
         eprintln!("round {rounds} is done after {} s", began.elapsed().as_secs());
     }
 
-    println!("\nAn acquire with its release: the rate, and the client's CPU time. Medians of {rounds} × {} s.\n", options.seconds);
+    println!(
+        "\nAn acquire with its release: the rate, and the client's CPU time. Medians of {rounds} × {} s.\n",
+        options.seconds
+    );
     println!("| Client | System | Library | 1 in flight | CPU | 64 in flight | CPU | Against etcd, 64 in flight |");
     println!("|---|---|---|--:|--:|--:|--:|--:|");
     for client in &clients {

@@ -181,7 +181,13 @@ impl<'a> Scenario<'a> {
     }
 
     /// Sends a command of the driver protocol to each object of `subject`.
-    async fn command(&mut self, step: &Step, subject: &str, op: &str, copies: &[Option<usize>]) -> Result<Vec<Outcome>> {
+    async fn command(
+        &mut self,
+        step: &Step,
+        subject: &str,
+        op: &str,
+        copies: &[Option<usize>],
+    ) -> Result<Vec<Outcome>> {
         let subjects = self.handles(subject)?;
         if self.proxies.contains_key(subject)
             && let Some(refusal) = self.driver.try_response(subjects[0]).filter(|outcome| !outcome.is_ok())

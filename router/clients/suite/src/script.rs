@@ -59,7 +59,8 @@ impl Script {
         for path in paths {
             let file = path.file_name().unwrap_or_default().to_string_lossy();
             for (index, line) in fs::read_to_string(&path)?.trim_start_matches('\u{feff}').lines().enumerate() {
-                add_line(&mut scripts, &file, index + 1, line.trim()).with_context(|| format!("{file}:{}", index + 1))?;
+                add_line(&mut scripts, &file, index + 1, line.trim())
+                    .with_context(|| format!("{file}:{}", index + 1))?;
             }
         }
         Ok(scripts)

@@ -78,7 +78,19 @@ impl<'a> Participant<'a> {
         let anchor = create("lock", Some(client), json!({"name": format!("anchor/{name}")})).await?;
         let cache = create("cache", Some(client), json!({"kind": "config", "prefix": PREFIX})).await?;
         let (grants, cancels, unavailable) = Default::default();
-        Ok(Participant { name, driver, proxy, client, anchor, lock_watch, config_watch, cache, grants, cancels, unavailable })
+        Ok(Participant {
+            name,
+            driver,
+            proxy,
+            client,
+            anchor,
+            lock_watch,
+            config_watch,
+            cache,
+            grants,
+            cancels,
+            unavailable,
+        })
     }
 
     pub(super) fn hold_responses(&self) {
@@ -175,13 +187,15 @@ impl<'a> Participant<'a> {
         let check = async {
             self.ensure_held(self.anchor, "the lock that was held all the time").await?;
             ensure!(self.grants.get() > 0, "it never got a lock");
-            let (lock_events, config_events) = (self.driver.events(self.lock_watch), self.driver.events(self.config_watch));
+            let (lock_events, config_events) =
+                (self.driver.events(self.lock_watch), self.driver.events(self.config_watch));
             verify_grants(&lock_events, &history.tokens.borrow())?;
             verify_versions(&config_events, &history.versions.borrow())?;
 
             let view = self.driver.call("view", self.cache, json!({})).await?.into_body()?;
             let versions = history.versions.borrow();
-            let expected = json!(versions.iter().map(|(path, last)| (path, value_of(*last))).collect::<BTreeMap<_, _>>());
+            let expected =
+                json!(versions.iter().map(|(path, last)| (path, value_of(*last))).collect::<BTreeMap<_, _>>());
             ensure!(view["entries"] == expected, "check 3: the cache has {view}, not {expected}");
             Ok(format!(
                 "{}: {} grants, {} cancelled waits, {} writes, {} events, {} calls unavailable",
@@ -218,7 +232,9 @@ fn verify_grants(events: &[Outcome], tokens: &BTreeMap<String, Vec<u64>>) -> Res
         let mut seen = Vec::new();
         for pair in events.remove(name).unwrap_or_default().chunks(2) {
             match *pair {
-                [("granted", token), ("ended", ended)] if token == ended && seen.last() < Some(&token) => seen.push(token),
+                [("granted", token), ("ended", ended)] if token == ended && seen.last() < Some(&token) => {
+                    seen.push(token)
+                }
                 _ => bail!("check 3: after token {:?} of {name}, the watch delivered {pair:?}", seen.last()),
             }
         }

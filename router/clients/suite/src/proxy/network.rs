@@ -32,7 +32,10 @@ pub(crate) enum Action {
     Hold,
     Delay(Duration),
     /// Answers with this error. A request is not forwarded; a response is replaced.
-    Fail { status: u64, code: String },
+    Fail {
+        status: u64,
+        code: String,
+    },
 }
 
 #[derive(Debug)]
@@ -126,7 +129,8 @@ impl Network {
     }
 
     fn action_for(&self, direction: Direction, kind: Option<&str>) -> Option<Action> {
-        let hits = |fault: &&Fault| fault.direction == direction && (fault.kind.is_none() || fault.kind.as_deref() == kind);
+        let hits =
+            |fault: &&Fault| fault.direction == direction && (fault.kind.is_none() || fault.kind.as_deref() == kind);
         self.faults.iter().rev().find(hits).map(|fault| fault.action.clone())
     }
 

@@ -78,7 +78,12 @@ impl Entrance {
     }
 
     /// Hands all messages of one direction to the network: the HTTP head, and then the frames.
-    async fn read(&self, id: ConnectionId, direction: Direction, mut source: impl AsyncBufRead + Unpin) -> io::Result<()> {
+    async fn read(
+        &self,
+        id: ConnectionId,
+        direction: Direction,
+        mut source: impl AsyncBufRead + Unpin,
+    ) -> io::Result<()> {
         let receive = |message| self.network.lock().unwrap().receive(id, direction, message);
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
