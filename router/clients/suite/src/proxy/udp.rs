@@ -51,10 +51,15 @@ struct Flow {
 impl Flow {
     async fn run(self, mut outlets: Outlets) -> io::Result<()> {
         let (upstream, mut buffer) = (UdpSocket::bind(ANY_PORT).await?, vec![0; DATAGRAM_BYTES]);
+        // A datagram that cannot be sent is lost, as on any network.
         loop {
             tokio::select! {
-                Some(Message::Bytes(bytes)) = outlets.to_cluster.recv() => _ = upstream.send_to(&bytes, self.node).await,
-                Some(Message::Bytes(bytes)) = outlets.to_client.recv() => _ = self.socket.send_to(&bytes, self.client).await,
+                Some(Message::Bytes(bytes)) = outlets.to_cluster.recv() => {
+                    let _ = upstream.send_to(&bytes, self.node).await;
+                }
+                Some(Message::Bytes(bytes)) = outlets.to_client.recv() => {
+                    let _ = self.socket.send_to(&bytes, self.client).await;
+                }
                 length = upstream.recv(&mut buffer) => {
                     let message = Message::Bytes(buffer[..length?].to_vec());
                     self.network.lock().unwrap().receive(self.id, Direction::Responses, message);
