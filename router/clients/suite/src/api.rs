@@ -30,7 +30,7 @@ pub(crate) async fn call(gateway: SocketAddr, method: &str, path: &str, fields: 
         request = request.header("idempotency-key", rand::random::<u64>());
     }
     let request = request.header(header::CONTENT_TYPE, "application/json").body(Bytes::from(body))?;
-    retry(START_TIMEOUT, async || {
+    retry(START_TIMEOUT, || async {
         let (status, body) = send(gateway, request.clone()).await?;
         let body: Value = serde_json::from_slice(&body)?;
         ensure!(status < 500, "{method} {path}: {body}");

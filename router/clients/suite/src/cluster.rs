@@ -21,11 +21,10 @@ use crate::{
     process::{self, Process, START_TIMEOUT, retry},
 };
 
-/// The access rules: the command line administers, tokens work, and the suite's own calls read.
+/// The access rules. Only a token may write: all other calls have the identity of the cluster's client certificate.
 const ACCESS: &str = r#"
-role.operators = { members = ["client"], rules = ["administer cluster"] }
+role.suite = { members = ["client"], rules = ["administer cluster", "read * *"] }
 role.applications = { members = ["token:*"], rules = ["write * *"] }
-role.suite = { members = ["anonymous"], rules = ["read * *"] }
 "#;
 
 /// The current addresses of the two gateways that clients use. A restarted router has a new one.

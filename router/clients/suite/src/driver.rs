@@ -18,7 +18,7 @@ use tokio::{
 use crate::{client::Client, outcome::Outcome, process::Process};
 
 /// The number of lines of stderr that a failure shows.
-const SHOWN_LINES: usize = 30;
+const SHOWN_LINES: usize = 20;
 
 /// The id of a command, which is also the handle of the object that it creates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize)]

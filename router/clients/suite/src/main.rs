@@ -5,6 +5,7 @@
 //! README.md describes the scripts and the driver protocol.
 
 mod api;
+mod canary;
 mod certs;
 mod chaos;
 mod client;

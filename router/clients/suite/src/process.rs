@@ -72,7 +72,7 @@ pub(crate) fn free_address() -> Result<SocketAddr> {
 }
 
 /// Repeats `attempt` until it succeeds. After `timeout` it returns the last error.
-pub(crate) async fn retry<T>(timeout: Duration, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(timeout: Duration, attempt: impl Fn() -> F) -> Result<T> {
     let deadline = Instant::now() + timeout;
     loop {
         match attempt().await {

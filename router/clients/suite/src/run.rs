@@ -14,6 +14,7 @@ use futures_util::{
 use tokio::time::Instant;
 
 use crate::{
+    canary::Canary,
     client::{CLIENTS, Client, repository},
     cluster::Cluster,
     driver::Driver,
@@ -23,6 +24,8 @@ use crate::{
 
 /// The number of heavy scenarios of one client that run at once.
 const HEAVY_JOBS: usize = 2;
+/// The number of times that a scenario is repeated if it fails while the machine stalls.
+const REPEATS: usize = 2;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -62,15 +65,32 @@ impl ScriptOptions {
 pub(crate) struct Runner<'a> {
     binary: &'a Path,
     cluster: Cluster,
+    canary: Canary,
     slowdown: u32,
 }
 
 impl<'a> Runner<'a> {
     pub(crate) async fn start(binary: &'a Path, options: &ScriptOptions) -> Result<Runner<'a>> {
-        Ok(Runner { binary, cluster: Cluster::start(binary, 3, 3).await?, slowdown: options.slow.get() })
+        let cluster = Cluster::start(binary, 3, 3).await?;
+        Ok(Runner { binary, canary: Canary::start(cluster.api), cluster, slowdown: options.slow.get() })
     }
 
+    /// Runs a scenario. Only a failure during a [stall](crate::canary) is given another chance.
     pub(crate) async fn run(&self, client: &Client, driver: &Driver, script: &Script) -> Result<()> {
+        for _ in 0..REPEATS {
+            let began = Instant::now();
+            match self.run_once(client, driver, script).await {
+                Err(error) if self.canary.has_stalled_since(began) => {
+                    let step = error.to_string().lines().next().unwrap_or_default().to_owned();
+                    println!("repeating {} {}: the machine stalled, and it failed at {step}", client.name, script.name);
+                }
+                result => return result,
+            }
+        }
+        self.run_once(client, driver, script).await
+    }
+
+    async fn run_once(&self, client: &Client, driver: &Driver, script: &Script) -> Result<()> {
         let own_driver = script.needs_own_driver().then(|| Driver::start(client)).transpose()?;
         let own_cluster = match script.nodes {
             // With one shard, a fault hits the session and all names.

@@ -29,7 +29,9 @@ use crate::{
 };
 
 /// The time that a step may take. It only ends a test that has failed, so it is generous.
-const STEP_TIMEOUT: Duration = Duration::from_secs(45);
+const STEP_TIMEOUT: Duration = Duration::from_secs(40);
+/// The same for a heavy scenario, where one step can make thousands of calls.
+const HEAVY_STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause between two attempts of an `until`.
 const POLL: Duration = Duration::from_millis(50);
 /// The TTL of a client that names none: no pause of a busy machine makes it expire.
@@ -65,9 +67,10 @@ impl<'a> Scenario<'a> {
     /// Runs the script. An error names the line, the expected and the actual outcome.
     pub(crate) async fn run(mut self, script: &Script) -> Result<()> {
         let stderr_before = self.driver.stderr_len();
+        let limit = if script.is_heavy { HEAVY_STEP_TIMEOUT } else { STEP_TIMEOUT } * self.values.slowdown;
         let mut result = Ok(());
         for step in &script.steps {
-            if let Err(error) = self.check(step).await {
+            if let Err(error) = self.check(step, limit).await {
                 let stats = self.proxies.iter().map(|(name, it)| format!("\nproxy {name}: {}", it.network().stats()));
                 let (stats, stderr) = (stats.collect::<String>(), self.driver.stderr_report(stderr_before));
                 result = Err(anyhow!("{}:{}: {}\n{error:#}{stats}{stderr}", script.file, step.line, step.text));
@@ -88,7 +91,7 @@ impl<'a> Scenario<'a> {
         let _ = timeout(Duration::from_secs(5), try_join_all(closing)).await;
     }
 
-    async fn check(&mut self, step: &Step) -> Result<()> {
+    async fn check(&mut self, step: &Step, limit: Duration) -> Result<()> {
         if step.needs_socket && self.client.transport != Transport::Socket {
             return Ok(());
         }
@@ -96,7 +99,6 @@ impl<'a> Scenario<'a> {
             self.values.results.insert("certs".to_owned(), self.cluster.certs().await?.directories.clone());
         }
         let expectation = self.values.expectation(step)?;
-        let limit = STEP_TIMEOUT * self.values.slowdown;
         let deadline = Instant::now() + limit;
         let mut got = format!("nothing within {} s", limit.as_secs());
         while let Ok(outcomes) = timeout_at(deadline, self.execute(step)).await {

@@ -117,6 +117,7 @@ impl Network {
             return "other";
         };
         let (kind, counts) = match direction {
+            Direction::Requests if item["abandon"] == true => ("abandon", &mut self.sent),
             Direction::Requests => {
                 let kind = *connection.kinds.entry(call).insert_entry(kind_of(item)).get();
                 self.first_calls.entry(kind).or_insert_with(|| item.clone());
