@@ -11,7 +11,7 @@ use crate::{
     client::Client,
     driver::Driver,
     process,
-    run::{Runner, ScriptOptions},
+    run::{Runner, ScriptOptions, summary},
     script::Script,
 };
 
@@ -93,7 +93,7 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
         for mistake in mistakes {
             let title = format!("{}, rule {}: {}", client.name, mistake.rule, mistake.what);
             match catch(&runner, &scripts, client, mistake).await? {
-                Some(failure) => println!("caught {title}\n    {}", failure.replace('\n', "\n    ")),
+                Some(failure) => println!("caught {title}\n    {failure}"),
                 None => {
                     println!("MISSED {title}");
                     missed += 1;
@@ -122,8 +122,7 @@ async fn catch(runner: &Runner<'_>, scripts: &[Script], client: &Client, mistake
         // A scenario that also fails without the mistake proves nothing.
         let unchanged = runner.run(client, &Driver::start(client)?, script).await;
         unchanged.with_context(|| format!("{} fails {} without a mistake", client.name, script.name))?;
-        let summary: Vec<_> = failure.to_string().lines().take(3).map(|line| format!("{line:.160}")).collect();
-        return Ok(Some(format!("by {}, at {}", script.name, summary.join("\n"))));
+        return Ok(Some(format!("by {}, at {}", script.name, summary(&failure))));
     }
     Ok(None)
 }

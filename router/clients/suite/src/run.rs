@@ -81,8 +81,8 @@ impl<'a> Runner<'a> {
             let began = Instant::now();
             match self.run_once(client, driver, script).await {
                 Err(error) if self.canary.has_stalled_since(began) => {
-                    let step = error.to_string().lines().next().unwrap_or_default().to_owned();
-                    println!("repeating {} {}: the machine stalled, and it failed at {step}", client.name, script.name);
+                    let title = format!("{} {}", client.name, script.name);
+                    println!("repeating {title}, which failed while the machine stalled\n    {}", summary(&error));
                 }
                 result => return result,
             }
@@ -147,4 +147,9 @@ async fn report(runner: &Runner<'_>, client: &Client, driver: &Driver, script: &
         Err(error) => println!("FAILED {title}\n    {}\n", format!("{error:#}").replace('\n', "\n    ")),
     }
     result.is_ok()
+}
+
+/// Returns the step, the expected and the actual outcome of a failure, indented after the first line.
+pub(crate) fn summary(failure: &anyhow::Error) -> String {
+    failure.to_string().lines().take(3).map(|line| format!("{line:.160}")).collect::<Vec<_>>().join("\n    ")
 }
