@@ -47,7 +47,7 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
             copies.push(directory);
         }
     }
-    let cluster = Cluster::start(binary, 3, SHARDS as u64).await?;
+    let cluster = Cluster::start(binary, 3, SHARDS as u64).await?.with_routers().await?;
     let since = api::get(cluster.api, "/config", &json!({})).await?["token"].take();
     let participants = try_join_all(clients.iter().map(|client| Participant::join(client, &cluster, &since))).await?;
 

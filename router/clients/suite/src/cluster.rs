@@ -1,4 +1,4 @@
-//! A cluster of real processes: `wardlock dev`, and two routers if it has several nodes.
+//! A cluster of real processes: `wardlock dev`, and up to two routers.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ role.suite = { members = ["client"], rules = ["administer cluster", "read * *"] 
 role.applications = { members = ["token:*"], rules = ["write * *"] }
 "#;
 
-/// The current addresses of the two gateways that clients use. A restarted router has a new one.
+/// The current addresses of the two gateways that clients use: those of the routers, once they are started.
 pub(crate) type Gateways = Arc<Mutex<[SocketAddr; 2]>>;
 
 pub(crate) struct Cluster {
@@ -74,7 +74,7 @@ impl Cluster {
 
         let members = api::get(api, "/cluster", &Value::Null).await?;
         let addresses = members["nodes"].as_array().into_iter().flatten().map(|node| api::text(&node["quic"]).parse());
-        let cluster = Cluster {
+        Ok(Cluster {
             binary: binary.to_owned(),
             api,
             gateways: Arc::new(Mutex::new([api; 2])),
@@ -84,11 +84,7 @@ impl Cluster {
             processes: Mutex::new(vec![dev]),
             certs: OnceCell::new(),
             directory,
-        };
-        if nodes > 1 {
-            tokio::try_join!(cluster.start_router(0), cluster.start_router(1))?;
-        }
-        Ok(cluster)
+        })
     }
 
     /// Returns a path in the cluster's temporary directory.
@@ -104,6 +100,11 @@ impl Cluster {
     /// Returns the right and the wrong certificates, which are created at first use.
     pub(crate) async fn certs(&self) -> Result<&Certs> {
         self.certs.get_or_try_init(|| Certs::create(&self.binary, self.certs_directory(), self.path("certs"))).await
+    }
+
+    pub(crate) async fn with_routers(self) -> Result<Cluster> {
+        tokio::try_join!(self.start_router(0), self.start_router(1))?;
+        Ok(self)
     }
 
     pub(crate) async fn start_router(&self, index: usize) -> Result<()> {

@@ -51,7 +51,7 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
         let version = process::output(process::command(program).arg("--version")).await;
         println!("{}", version.with_context(|| format!("install {program}"))?.lines().next().unwrap_or_default());
     }
-    let cluster = Cluster::start(binary, 3, 3).await?;
+    let cluster = Cluster::start(binary, 3, 3).await?.with_routers().await?;
     let (etcd, _members) = start_etcd(&cluster).await?;
     let (redis, _server) = start_redis(&cluster).await?;
     let systems = [("wardlock", cluster.gateways.lock().unwrap()[0]), ("etcd", etcd), ("redis", redis)];

@@ -71,34 +71,36 @@ pub(crate) struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     pub(crate) async fn start(binary: &'a Path, options: &ScriptOptions) -> Result<Runner<'a>> {
-        let cluster = Cluster::start(binary, 3, 3).await?;
+        // No scenario kills a node here. A single node needs no elections, which a busy machine would disturb.
+        let cluster = Cluster::start(binary, 1, 3).await?.with_routers().await?;
         Ok(Runner { binary, canary: Canary::start(cluster.api), cluster, slowdown: options.slow.get() })
     }
 
     /// Runs a scenario. Only a failure during a [stall](crate::canary) is given another chance.
     pub(crate) async fn run(&self, client: &Client, driver: &Driver, script: &Script) -> Result<()> {
-        for _ in 0..REPEATS {
+        let mut repeats = 0;
+        loop {
+            let own_driver = script.needs_own_driver().then(|| Driver::start(client)).transpose()?;
+            let own_cluster = match script.nodes {
+                // With one shard, a fault hits the session and all names.
+                Some(nodes) => Some(Cluster::start(self.binary, nodes, 1).await?),
+                None => None,
+            };
+            let own_canary = own_cluster.as_ref().map(|cluster| Canary::start(cluster.api));
+            let driver = own_driver.as_ref().unwrap_or(driver);
+            let cluster = own_cluster.as_ref().unwrap_or(&self.cluster);
+            let canary = own_canary.as_ref().unwrap_or(&self.canary);
+
             let began = Instant::now();
-            match self.run_once(client, driver, script).await {
-                Err(error) if self.canary.has_stalled_since(began) => {
+            match Scenario::new(client, driver, cluster, self.slowdown).run(script).await {
+                Err(error) if repeats < REPEATS && canary.has_stalled_since(began) => {
                     let title = format!("{} {}", client.name, script.name);
                     println!("repeating {title}, which failed while the machine stalled\n    {}", summary(&error));
+                    repeats += 1;
                 }
                 result => return result,
             }
         }
-        self.run_once(client, driver, script).await
-    }
-
-    async fn run_once(&self, client: &Client, driver: &Driver, script: &Script) -> Result<()> {
-        let own_driver = script.needs_own_driver().then(|| Driver::start(client)).transpose()?;
-        let own_cluster = match script.nodes {
-            // With one shard, a fault hits the session and all names.
-            Some(nodes) => Some(Cluster::start(self.binary, nodes, 1).await?),
-            None => None,
-        };
-        let (driver, cluster) = (own_driver.as_ref().unwrap_or(driver), own_cluster.as_ref().unwrap_or(&self.cluster));
-        Scenario::new(client, driver, cluster, self.slowdown).run(script).await
     }
 }
 
