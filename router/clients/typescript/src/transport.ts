@@ -307,5 +307,7 @@ function wasServed(call: Call): boolean {
 /** Keeps an error that names a cause on the caller's side, such as a refused token. All others are `unavailable`. */
 function withoutService(error: WardlockError): WardlockError {
   if ((error.problem?.status ?? 0) < 500) return error;
-  return new WardlockError("unavailable", error.message, { cause: error, problem: error.problem });
+  // Only a harmless call is given up after a 504, whose advice to retry would mislead.
+  const message = error.problem?.status === 504 ? "the cluster did not respond in time" : error.message;
+  return new WardlockError("unavailable", message, { cause: error, problem: error.problem });
 }
