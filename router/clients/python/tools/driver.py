@@ -155,9 +155,7 @@ async def respond(id: int) -> None:
 
 async def main() -> None:
     logging.basicConfig(level=logging.INFO)
-    stdin = asyncio.StreamReader(limit=1 << 24)
-    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(stdin), sys.stdin)
-    async for line in stdin:
+    while line := await asyncio.to_thread(sys.stdin.buffer.readline):
         command = json.loads(line)
         commands[command["id"]] = asyncio.create_task(run(command["id"], command))
         spawn(respond(command["id"]))
