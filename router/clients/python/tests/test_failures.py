@@ -76,6 +76,9 @@ def test_certificates(tmp_path: Path) -> None:
         theirs.rename(tmp_path / "certs")
         with pytest.raises(wardlock.TLSError, match="certificate verify failed"):
             client.get("a")
+        (ours / "ca.pem").replace(tmp_path / "certs" / "ca.pem")
+        with pytest.raises(wardlock.TLSError, match="alert"):
+            client.get("a")
         for file in ours.iterdir():
             file.replace(tmp_path / "certs" / file.name)
         assert client.get("a") is None

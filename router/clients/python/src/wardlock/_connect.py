@@ -69,6 +69,14 @@ class Settings:
         return {"Authorization": f"Bearer {token}"}
 
 
+class _Connection(ClientConnection):
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Keep the alert with which TLS 1.3 rejects a client certificate. It arrives in place of the response."""
+        super().connection_lost(exc)
+        if self.protocol.handshake_exc and isinstance(exc, ssl.SSLError):
+            self.protocol.handshake_exc = exc
+
+
 class _Connect(connect):
     def process_redirect(self, exc: Exception) -> Exception:
         """Follow no redirect, so that the token goes only to the configured addresses."""
@@ -82,6 +90,7 @@ async def open_socket(settings: Settings, address: str, timeout: float) -> Clien
     try:
         return await _Connect(
             f"ws{address[4:].rstrip('/').removesuffix('/api/v1')}/api/v1/socket",
+            create_connection=_Connection,
             ssl=tls,
             additional_headers=headers,
             compression=None,
@@ -94,12 +103,8 @@ async def open_socket(settings: Settings, address: str, timeout: float) -> Clien
     except InvalidStatus as error:
         raise _refusal(address, error.response) from None
     except Exception as error:
-        # With TLS 1.3, a rejected client certificate shows only when the response is read.
-        cause: BaseException | None = error
-        while cause and not isinstance(cause, ssl.SSLError):
-            cause = cause.__cause__ or cause.__context__
-        if cause and not isinstance(cause, ssl.SSLEOFError | ssl.SSLWantReadError):
-            raise TLSError(f"TLS with {address} failed: {cause}") from error
+        if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
+            raise TLSError(f"TLS with {address} failed: {error}") from error
         hint = "; if the gateway uses TLS, use https://" if isinstance(error, InvalidMessage) and not tls else ""
         raise Unavailable(f"cannot connect to {address}: {str(error) or 'timed out'}{hint}") from error
 

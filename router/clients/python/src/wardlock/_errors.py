@@ -98,5 +98,6 @@ def from_problem(status: int, problem: Json, context: str) -> Error:
     """Convert an error response to its exception."""
     code = problem.get("code", "internal")
     kind = _BY_CODE.get(code) or _BY_STATUS.get(status, Error)
-    text = ": ".join(filter(None, [context, problem.get("title"), problem.get("detail")]))
+    title = problem.get("title") if status < 500 else None  # The detail of a server's error repeats its title.
+    text = ": ".join(filter(None, [context, title, problem.get("detail")]))
     return kind(f"{text} ({code})", code, problem)

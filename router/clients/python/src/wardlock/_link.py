@@ -263,6 +263,7 @@ class Link:
         error = from_problem(status, body, str(call))
         if status == 504:
             call.unanswered()
+            error = Unavailable(f"{call}: the cluster has not answered in time")
         if status == 401:
             # The next connection has a freshly read token.
             self._disconnect()
