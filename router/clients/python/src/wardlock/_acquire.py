@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Generic, Literal, TypeVar
 
 from ._clock import now, seconds
-from ._errors import Error, Json, LockLost, NotAcquired
+from ._errors import Error, Json, LockLost, NotAcquired, Unavailable
 from ._grants import MAX_WAIT, Leadership, Lock, LockSet, Registration, lease_end, needs_cancel
 from ._guard import Guard, Names
 from ._link import Call, segment
@@ -94,11 +94,13 @@ class Request(Generic[G]):
             except NotAcquired as error:
                 if error.code != "wait-timeout" or wait <= MAX_WAIT or now() >= end:
                     raise
-            except LockLost:
+            except LockLost as error:
                 # The caller has held nothing yet, so the wait can go on in a new session.
                 pool.link.runner.check()
-                if pool.explicit or not session.loss() or (wait and now() >= end) or now() >= end + pool.ttl:
+                if pool.explicit or not session.loss():
                     raise
+                if now() >= end + pool.link.timeout:
+                    raise Unavailable(f"no session has lasted long enough: {session.loss()}") from error
 
 
 async def _ask(session: LiveSession, names: Names, path: str, body: Json, wait: float) -> tuple[Call, Json]:

@@ -45,7 +45,7 @@ class Client(Locker, Closing):
         token_file: A file with the token, read for each new connection. The default is `WARDLOCK_TOKEN_FILE`.
         client_id: The name that others see as the holder of your locks; by default the host name and the process id.
         ttl: The seconds after which the locks of a dead process are free. A shorter TTL survives only shorter outages.
-        timeout: The maximum seconds for a call with its retries. A request for a lock has its `wait` and 5 more.
+        timeout: The maximum seconds for a call with its retries, beyond its `wait`.
     """
 
     def __init__(

@@ -95,7 +95,7 @@ class Link:
 
     def __init__(self, runner: Runner, settings: Settings, timeout: float, connect_timeout: float) -> None:
         self.runner, self.settings = runner, settings
-        self._timeout, self._connect_timeout = timeout, connect_timeout
+        self.timeout, self._connect_timeout = timeout, connect_timeout
         self._addresses = itertools.cycle(settings.addresses)
         self._ids = itertools.count()
         self._open: set[Call] = set()
@@ -117,7 +117,7 @@ class Link:
             raise Error(f"{call}: the request has {len(call.encoded)} bytes, which is too large", "too-large")
         loop, start = asyncio.get_running_loop(), now()
         call.answer = loop.create_future()
-        call.deadline = start + (self._timeout if call.limit is None else call.limit)
+        call.deadline = start + (self.timeout if call.limit is None else call.limit)
         call.give_up = start + GIVE_UP
         self._task = self._task or self.runner.spawn(self._stay_connected())
         self._timer = self._timer or loop.call_later(TICK, self._tick)
@@ -153,11 +153,11 @@ class Link:
             if time >= call.deadline or (time >= call.give_up and not in_flight and not call.persistent):
                 if in_flight:
                     call.unanswered()
-                cause = call.error or "no gateway has answered"
+                cause = str(call.error or "no gateway has answered").removeprefix(f"{call}: ")
                 if call.maybe_applied:
                     call.fail(OutcomeUnknown(f"{call} may or may not have been applied: {cause}"))
                 else:
-                    call.fail(Unavailable(str(cause)))
+                    call.fail(Unavailable(f"{call}: {cause}"))
             if in_flight and time >= call.last_sent + call.patience:
                 self._disconnect()
         self._timer = asyncio.get_running_loop().call_later(TICK, self._tick) if self._open else None

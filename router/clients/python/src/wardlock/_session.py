@@ -58,7 +58,7 @@ class LiveSession:
         self._unanswered[self._seq] = None
         call = Call("POST", path, {**body, "seq": self._seq, "low": next(iter(self._unanswered))})
         if wait is not None:
-            call.limit, call.patience = wait + GIVE_UP, wait + call.patience
+            call.limit, call.patience = wait + self.link.timeout, wait + call.patience
         return call
 
     def forget(self, call: Call) -> None:
