@@ -228,10 +228,10 @@ final class Transport implements Connection.Listener {
                 call.id = 0;
                 call.doubt();
                 call.lastError = error;
-                if (call.repeatable) {
-                    ready.add(call);
-                } else {
+                if (!call.repeatable || call.mayGiveUp() && call.giveUpAt.hasPassed()) {
                     timeOut(call);
+                } else {
+                    ready.add(call);
                 }
             }
         }
