@@ -85,7 +85,7 @@ final class Acquisition<G extends Guard> {
         var body = Json.with(claim.fields(), "sessionId", session.id(), "wait", wait.isZero() ? null : wait);
         var sent = claim.kind() == Kind.SERVICE
                 ? new Call("PUT", claim.path(), body, pool.timeout).keyed()
-                : new Call("POST", claim.path(), session.number(body), wait.plus(Call.PATIENCE)).waiting(wait);
+                : new Call("POST", claim.path(), session.number(body), wait.plus(pool.timeout)).waiting(wait);
         call = sent;
         pool.loop.whenDone(session.send(sent), (response, error) -> {
             call = null;

@@ -25,6 +25,7 @@ final class Dialer {
     private final Supplier<SSLContext> tls;
     private final Supplier<String> token;
     private int next;
+    private boolean warm;
     private HttpClient http;
 
     /** Creates a dialer. A supplier returns null for the JDK's default context, or for no token. */
@@ -39,11 +40,13 @@ final class Dialer {
         return addresses.size();
     }
 
-    /** Connects to the next address. The time limit is short at first, and grows with each round of failures. */
+    /** Connects to the next address. The time limit is short, and grows with each round of failures. */
     CompletableFuture<Connection> dial(Connection.Listener listener, int failures) {
         var address = addresses.get(next);
         next = (next + 1) % size();
-        var timeout = Duration.ofMillis(1500L << Math.min(failures / size(), 2));
+        // The very first attempt also loads the JDK's network and TLS classes.
+        var timeout = warm ? Duration.ofMillis(1500L << Math.min(failures / size(), 2)) : Call.GIVE_UP;
+        warm = true;
         var connection = new Connection(address, loop, listener);
         // Reading files, the application's token source and the name lookup can all block.
         var opening = CompletableFuture.supplyAsync(() -> open(address, connection, timeout), loop.workers())

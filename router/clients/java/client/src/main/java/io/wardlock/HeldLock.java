@@ -73,7 +73,7 @@ public final class HeldLock extends Guard {
         inTurn(() -> change(() -> {
             converted = new CompletableFuture<>();
             var body = session.number(Json.object("lockId", grant.lockId(), "mode", mode.toString(), "wait", limit));
-            return new Call("POST", path + "/convert", body, limit.plus(Call.PATIENCE)).waiting(limit);
+            return new Call("POST", path + "/convert", body, limit.plus(session.pool.timeout)).waiting(limit);
         }, this::onConverted));
     }
 

@@ -38,7 +38,7 @@ public final class LockOptions {
 
     /**
      * Returns options that wait in the lock's queue for a limited time. While the cluster does not respond, the call
-     * can take several seconds longer.
+     * can take longer, by up to the client's {@linkplain Wardlock.Builder#timeout timeout}.
      *
      * @throws IllegalArgumentException if {@code wait} is negative
      */

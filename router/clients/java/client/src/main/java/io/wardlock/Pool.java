@@ -25,7 +25,7 @@ final class Pool {
     private static final long CALLBACK_MILLIS = 1000;
 
     final Loop loop;
-    /** The time limit of calls that do not wait in a queue. */
+    /** The time that a call may take beyond its wait. */
     final Duration timeout;
     private final Transport transport;
     private final JsonObject fields;

@@ -91,7 +91,7 @@ final class Transport implements Connection.Listener {
                 if (loop.isDue(call.lastSent.plus(call.wait).plus(call.patience))) {
                     onBroken(connection, "it does not respond");
                 }
-            } else if (call.giveUpAt != null && call.mayGiveUp() && loop.isDue(call.giveUpAt) && triedAll()) {
+            } else if (call.mayGiveUp() && isUnserved(call) && loop.isDue(call.giveUpAt)) {
                 timeOut(call);
             } else if (call.retryAt != null) {
                 if (loop.isDue(call.retryAt)) {
@@ -105,9 +105,9 @@ final class Transport implements Connection.Listener {
         pump();
     }
 
-    /** Returns whether a call without a connection has had its chance at every address, and at the first one twice. */
-    private boolean triedAll() {
-        return connection != null || failures > dialer.size();
+    /** Returns whether a call was refused, or has had its chance at every address and at the first one twice. */
+    private boolean isUnserved(Call call) {
+        return connection != null ? call.retryAt != null : failures > dialer.size();
     }
 
     private void enqueue(Call call) {

@@ -359,14 +359,14 @@ public final class Wardlock extends Locker implements AutoCloseable {
         }
 
         /**
-         * Sets the time limit, with all retries, of each call that does not wait for a lock or an event. The default is
-         * 30 seconds.
+         * Sets the time that a call may take with all its retries, beyond its wait for a lock. The default is 30
+         * seconds. A call that has certainly changed nothing gives up earlier, after 5 seconds without service.
          */
         public Builder timeout(Duration limit) {
             if (limit.isNegative() || limit.isZero()) {
                 throw new IllegalArgumentException("the timeout must be positive, not " + limit);
             }
-            timeout = limit;
+            timeout = Moment.min(limit, Moment.FOREVER);
             return this;
         }
 
