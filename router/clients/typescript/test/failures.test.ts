@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { describe, type TestContext, test } from "node:test";
 import { Wardlock } from "wardlock";
 import { startCluster } from "wardlock/testing";
-import { aborted, mockGateway, problem, runNode, withClient } from "./support.js";
+import { aborted, eventually, mockGateway, problem, runNode, withClient } from "./support.js";
 
 const ok = { status: 200, body: { version: 1 } };
 
@@ -127,6 +127,15 @@ describe("failures", { concurrency: true }, () => {
       return (await client.config.get("a"))?.version;
     };
     assert.deepEqual(await Promise.all([read(silent.url), read(cutOff.url)]), [1, 1]);
+  });
+
+  test("a gateway that answers pings but no keep-alive is replaced", async (t) => {
+    const granted = { status: 200, body: { sessionId: "1", lockId: "1", fencingToken: 1 } };
+    const deaf = await mockGateway(t, ({ path }) => (path.endsWith("/keepalive") ? undefined : granted));
+    const working = await mockGateway(t, () => granted);
+    await using client = new Wardlock([deaf.url, working.url], { ttl: 15_000 });
+    await client.locks.acquire("a");
+    await eventually(() => working.messages.flat().some(({ path }) => path.endsWith("/keepalive")));
   });
 
   test("the fixture explains a missing program", async () => {
