@@ -11,17 +11,15 @@ use wardlock_client::{Client, Token};
 async fn main() -> Result<(), Box<dyn Error>> {
     let server = env::var("WARDLOCK_SERVER").unwrap_or_else(|_| "http://127.0.0.1:7400".to_owned());
     let client = Client::at(&server, None).await?;
-    // If this process dies, the lock is free again after the session's TTL.
-    let session = client.session("reporter").ttl(Duration::from_secs(10)).open().await?;
 
-    let guard = session.lock("reports/daily").wait(Duration::from_secs(60)).acquire().await?;
+    // If this process dies, the lock is free again after 10 seconds.
+    let guard = client.lock("reports/daily").wait(Duration::from_secs(60)).acquire().await?;
     tokio::select! {
         () = guard.lost() => return Err("the lock was lost, so the job was stopped".into()),
         () = write_report(guard.fencing_token()) => {}
     }
 
     guard.release().await?;
-    session.close().await?;
     Ok(())
 }
 

@@ -5,28 +5,27 @@
 
 use std::{env, error::Error, time::Duration};
 
-use wardlock_client::{Client, Session};
+use wardlock_client::Client;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let name = env::args().nth(1).ok_or("usage: leader NAME [PRIORITY]")?;
     let priority = env::args().nth(2).map_or(Ok(0), |priority| priority.parse())?;
     let server = env::var("WARDLOCK_SERVER").unwrap_or_else(|_| "http://127.0.0.1:7400".to_owned());
-    let client = Client::at(&server, None).await?;
-    let session = client.session(name).open().await?;
+    let client = Client::at(&server, None).await?.with_client_id(name);
 
     let result = tokio::select! {
-        result = lead(&session, priority) => result,
+        result = lead(&client, priority) => result,
         result = tokio::signal::ctrl_c() => Ok(result?),
     };
-    // Closing the session resigns, so the next candidate need not wait for the TTL.
-    session.close().await?;
+    // Closing the client resigns, so the next candidate need not wait for the TTL.
+    client.close().await?;
     result
 }
 
-async fn lead(session: &Session, priority: i32) -> Result<(), Box<dyn Error>> {
-    let leadership = session.election("scheduler").priority(priority).campaign(Duration::from_secs(3_600)).await?;
-    println!("{} leads with fencing token {}", session.client_id(), leadership.fencing_token());
+async fn lead(client: &Client, priority: i32) -> Result<(), Box<dyn Error>> {
+    let leadership = client.election("scheduler").priority(priority).campaign(Duration::from_secs(3_600)).await?;
+    println!("{} leads with fencing token {}", client.client_id(), leadership.fencing_token());
 
     // The leader's work is one more branch here, so that it stops with the leadership.
     tokio::select! {

@@ -5,7 +5,7 @@
 
 use std::{env, error::Error};
 
-use wardlock_client::{Client, Kind, WatchError};
+use wardlock_client::Client;
 
 const PATH: &str = "payments/limit";
 
@@ -14,17 +14,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let server = env::var("WARDLOCK_SERVER").unwrap_or_else(|_| "http://127.0.0.1:7400".to_owned());
     let client = Client::at(&server, None).await?;
 
-    // The watch opens before the first read, so no change can fall between them.
-    let mut watch = client.watch().name(Kind::Config, PATH).open().await?;
+    // Reading the cache makes no call. To get every single change as an event, use `client.watch()`.
+    let mut settings = client.cache_values(PATH).await?;
     loop {
-        match client.config(PATH).get().await?.and_then(|entry| entry.value) {
+        match settings.get(PATH).and_then(|entry| entry.value.clone()) {
             Some(value) => println!("{PATH} is {}", String::from_utf8_lossy(&value)),
             None => println!("{PATH} is not set"),
         }
-        match watch.next().await {
-            // `Compacted` means that events were missed. The watch continues, and the next read catches up.
-            Ok(_) | Err(WatchError::Compacted { .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
+        settings.changed().await?;
     }
 }

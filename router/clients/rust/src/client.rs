@@ -15,11 +15,12 @@ use wardlock_wire::access::Credential;
 use crate::{
     BootClock, Clock, Error,
     lock_set::SingleFlight,
+    pool::Pool,
     routing::{
         Dialer, ShardRouter,
         credentials::{Credentials, TokenSource},
     },
-    session::{cleanup::CleanupQueue, keep_alive::KeepAliveLoop},
+    session::{SessionDefaults, cleanup::CleanupQueue, keep_alive::KeepAliveLoop},
     txn::CONCURRENT_KIB,
     watch::Feeds,
 };
@@ -32,7 +33,8 @@ use crate::{
 ///
 /// Each client runs three tasks, however many sessions it has: one keeps the map fresh, one keeps the sessions alive,
 /// and one cleans up after dropped guards. They end with the last handle. Each connection with calls in flight has one
-/// more task, which watches their deadlines.
+/// more task, which watches their deadlines. Each session of [`Client::lock`] has one that closes it when it is idle, and
+/// that counts as a handle until then.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
@@ -41,6 +43,8 @@ pub struct Client {
 pub(crate) struct Inner {
     router: Arc<ShardRouter>,
     keep_alives: OnceLock<Arc<KeepAliveLoop>>,
+    pub(crate) defaults: SessionDefaults,
+    pool: OnceLock<Arc<Pool>>,
     pub(crate) cleanup: CleanupQueue,
     pub(crate) feeds: Feeds,
     pub(crate) keyed_sets: SingleFlight,
@@ -81,6 +85,8 @@ impl Client {
             inner: Arc::new(Inner {
                 router,
                 keep_alives,
+                defaults: SessionDefaults::default(),
+                pool: OnceLock::new(),
                 cleanup,
                 feeds: Feeds::default(),
                 keyed_sets: SingleFlight::default(),
@@ -115,11 +121,31 @@ impl Client {
         self.with_credentials(Credentials::Source(TokenSource::new(source)))
     }
 
+    /// Returns a client that others see as `client_id`: it is the `holder` of the locks of [`Client::lock`], and the
+    /// candidate of [`Client::election`]. The default is the host name and the process id.
+    pub fn with_client_id(&self, client_id: impl Into<String>) -> Client {
+        let client_id = Some(Arc::from(client_id.into()));
+        self.derive(Arc::clone(self.router()), SessionDefaults { client_id, ttl: self.inner.defaults.ttl })
+    }
+
+    /// Returns a client whose sessions have this [TTL](crate::SessionBuilder::ttl), unless they set their own. The locks
+    /// of a dead process are free after this time. The default is 10 s.
+    pub fn with_session_ttl(&self, ttl: Duration) -> Client {
+        self.derive(Arc::clone(self.router()), SessionDefaults { ttl, ..self.inner.defaults.clone() })
+    }
+
     pub(crate) fn with_credentials(&self, credentials: Credentials) -> Client {
-        let (router, stop) = (Arc::new(self.router().acting_for(credentials)), CancellationToken::new());
+        self.derive(Arc::new(self.router().acting_for(credentials)), self.inner.defaults.clone())
+    }
+
+    /// Returns a client with the same connections, and its own sessions and watches.
+    fn derive(&self, router: Arc<ShardRouter>, defaults: SessionDefaults) -> Client {
+        let stop = CancellationToken::new();
         Client {
             inner: Arc::new(Inner {
                 keep_alives: OnceLock::new(),
+                defaults,
+                pool: OnceLock::new(),
                 cleanup: self.inner.cleanup.through(Arc::clone(&router)),
                 router,
                 feeds: Feeds::default(),
@@ -164,6 +190,10 @@ impl Client {
 
     pub(crate) fn router(&self) -> &Arc<ShardRouter> {
         &self.inner.router
+    }
+
+    pub(crate) fn pool(&self) -> &Arc<Pool> {
+        self.inner.pool.get_or_init(Arc::default)
     }
 
     pub(crate) fn keep_alives(&self) -> &KeepAliveLoop {

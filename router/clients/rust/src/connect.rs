@@ -61,11 +61,15 @@ impl Client {
     pub fn builder() -> ClientBuilder {
         let cluster = std::env::var("WARDLOCK_CLUSTER").unwrap_or_else(|_| ANY_CLUSTER.to_owned());
         let certs = std::env::var_os("WARDLOCK_CERTS").map(PathBuf::from);
-        ClientBuilder { cluster, certs, identity: None, timeout: Duration::from_secs(10) }
+        ClientBuilder { cluster, certs, ..ClientBuilder::without_environment() }
     }
 }
 
 impl ClientBuilder {
+    pub(crate) fn without_environment() -> ClientBuilder {
+        ClientBuilder { cluster: ANY_CLUSTER.to_owned(), certs: None, identity: None, timeout: Duration::from_secs(10) }
+    }
+
     /// Sets the cluster's name; nodes of other clusters refuse the client. The default is `WARDLOCK_CLUSTER`, or else
     /// the cluster for which the certificate was made.
     pub fn cluster(mut self, name: impl Into<String>) -> ClientBuilder {

@@ -33,6 +33,14 @@ pub struct Election<'a> {
     lock: Lock<'a>,
 }
 
+impl Client {
+    /// Prepares a candidacy in the election `name`. The candidate's id is the [client id](Client::with_client_id), unless
+    /// [`Election::candidate`] sets another. The client chooses the session, as for [`Client::lock`].
+    pub fn election<'a>(&'a self, name: &'a str) -> Election<'a> {
+        Election { lock: Lock { kind: Kind::Election, value: Some(self.client_id()), ..self.lock(name) } }
+    }
+}
+
 impl Session {
     /// Prepares a candidacy in the election `name`. The candidate's id is the session's client id, unless
     /// [`Election::candidate`] sets another.

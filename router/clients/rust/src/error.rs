@@ -61,12 +61,28 @@ pub enum Error {
     /// Nothing was changed: a quota of the caller or of the name is used up. Retry after a second.
     #[error("over quota: {0}")]
     OverQuota(String),
+    /// Nothing was changed: the client is [closed](crate::Client::close). Create a new one.
+    #[error("the client is closed")]
+    Closed,
 }
+
+/// The beginning of the message for a refused certificate.
+const HANDSHAKE_FAILED: &str = "the TLS handshake failed";
 
 impl Error {
     /// Whether the cluster has refused the caller, so that only another credential or rule helps.
     pub fn is_access_error(&self) -> bool {
         matches!(self, Error::Denied(_) | Error::Unauthenticated(_) | Error::CredentialExpired)
+    }
+
+    /// Whether the nodes are [unreachable](Error::Unreachable) because one side does not accept the other's certificate.
+    pub fn is_certificate_error(&self) -> bool {
+        matches!(self, Error::Unreachable { why } if why.starts_with(HANDSHAKE_FAILED))
+    }
+
+    /// Whether nothing was changed, and the same call can succeed in a moment.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Error::Unavailable { .. } | Error::Unreachable { .. } | Error::Overloaded)
     }
 
     /// The time that a shard usually needs to elect a leader.
@@ -95,9 +111,7 @@ impl Error {
                  gateway, TCP is enough)"
             ),
             Some(Rejection::Certificate) => {
-                format!(
-                    "the TLS handshake failed: {why}; check that the certificate and ca.pem are valid for this cluster"
-                )
+                format!("{HANDSHAKE_FAILED}: {why}; check that the certificate and ca.pem are valid for this cluster")
             }
             Some(Rejection::Refused) => format!("the connection was rejected: {why}"),
         };

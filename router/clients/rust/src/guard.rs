@@ -16,6 +16,7 @@ use crate::{
     Error, Session,
     clock::{BootTime, Clock, less_drift, reached},
     lock::{LockError, to_duration, to_millis, wait_for_grant},
+    pool::Claim,
     routing::retry::GIVE_UP,
     session::{
         cleanup::CleanupJob,
@@ -37,6 +38,8 @@ pub struct Guard {
     /// Renewals run one at a time, so that the end of the lease is that of the last one.
     renewing: tokio::sync::Mutex<()>,
     released: bool,
+    /// Keeps other acquires of this name out of the session, if that belongs to the client's pool.
+    claim: Option<Arc<Claim>>,
 }
 
 /// The time until which a guard is valid. Shared with the futures that wait for its end.
@@ -73,14 +76,20 @@ impl Validity {
 }
 
 impl Guard {
-    pub(crate) fn new(session: Session, key: Key, grant: Grant, lease_end: Option<BootTime>) -> Guard {
+    pub(crate) fn new(
+        session: Session,
+        key: Key,
+        grant: Grant,
+        lease_end: Option<BootTime>,
+        claim: Option<Arc<Claim>>,
+    ) -> Guard {
         let clock = session.client().router().clock.clone();
         let ended = session.liveness().lost().child_token();
         let validity =
             Validity { clock, liveness: session.liveness().clone(), lease_end: watch::Sender::new(lease_end), ended };
         let validity = Arc::new(validity);
         session.liveness().grants.insert(key.clone(), grant.lock_id, &validity);
-        Guard { session, key, grant, validity, renewing: tokio::sync::Mutex::default(), released: false }
+        Guard { session, key, grant, validity, renewing: tokio::sync::Mutex::default(), released: false, claim }
     }
 
     /// Returns the fencing token. Send it with every write that this lock protects; the resource must refuse a token
@@ -115,7 +124,8 @@ impl Guard {
         &self.grant
     }
 
-    /// Returns the session that holds the lock.
+    /// Returns the session that holds the lock. A session of [`Client::lock`](crate::Client::lock) also holds other
+    /// locks of the client: ask it for its state, but do not close it or take locks in it.
     pub fn session(&self) -> &Session {
         &self.session
     }
@@ -205,7 +215,7 @@ impl Guard {
             return Err(self.why_lost());
         }
         let session = self.session.clone();
-        let open = session.requests().begin();
+        let open = session.requests().begin().with_claim(self.claim.clone());
         let (request, key, lock_id) = (open.id(), self.key.clone(), self.lock_id());
         let convert = Convert { request, key, lock_id, mode, wait: to_millis(wait) };
         let sent = self.validity.clock.now();
@@ -293,8 +303,8 @@ impl Drop for Guard {
         self.validity.ended.cancel();
         self.session.liveness().grants.remove(self.lock_id());
         if !self.released {
-            let (requests, key) = (self.session.requests().clone(), self.key.clone());
-            self.session.clean_up(CleanupJob::Release { requests, key, lock_id: self.lock_id() });
+            let (requests, key, claim) = (self.session.requests().clone(), self.key.clone(), self.claim.take());
+            self.session.clean_up(CleanupJob::Release { requests, key, lock_id: self.lock_id(), claim });
         }
     }
 }

@@ -7,11 +7,10 @@
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::at("http://127.0.0.1:7400", None).await?; // the address of `wardlock dev`
-//! let session = client.session("worker-7").open().await?;
-//! let guard = session.lock("orders/42").wait(Duration::from_secs(5)).acquire().await?;
+//! let guard = client.lock("orders/42").wait(Duration::from_secs(5)).acquire().await?;
 //! println!("fencing token {}", guard.fencing_token());
 //! guard.release().await?;
-//! session.close().await?;
+//! client.close().await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -19,11 +18,14 @@
 //! | to | start at |
 //! |---|---|
 //! | connect | [`Client::at`], [`Client::builder`] |
-//! | take a lock, or several at once | [`Client::session`], then [`Session::lock`] or [`Session::locks`] |
-//! | elect or follow a leader | [`Session::election`], [`Client::observe_leader`] |
+//! | take a lock, or several at once | [`Client::lock`], [`Client::locks`] |
+//! | bind locks to a session of your own | [`Client::session`], then [`Session::lock`] |
+//! | elect or follow a leader | [`Client::election`], [`Client::observe_leader`] |
 //! | read and write configuration | [`Client::config`], [`Client::txn`] |
 //! | register or find a service | [`Session::register`], [`Client::service`] |
 //! | follow changes | [`Client::watch`] |
+//! | read without a call | [`Client::cache_values`], [`Client::cache_locks`], [`Client::cache_services`] |
+//! | test your code against a real cluster | [`testing::DevCluster`] |
 //! | operate a cluster | [`Client::admin`] |
 //! | send single commands, as a gateway does | [`Client::raw`] |
 //!
@@ -43,8 +45,10 @@
 #![forbid(unsafe_code)]
 
 pub mod admin;
+mod cache;
 mod client;
 mod clock;
+mod closing;
 mod compat;
 mod config;
 mod connect;
@@ -55,10 +59,12 @@ mod error;
 mod guard;
 mod lock;
 mod lock_set;
+mod pool;
 pub mod raw;
 mod routing;
 mod services;
 mod session;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod txn;
@@ -77,6 +83,7 @@ pub use wardlock_protocol::{
 pub use self::compat::*;
 pub use self::{
     admin::{Admin, AdminError},
+    cache::Cache,
     client::Client,
     clock::{BootClock, BootTime, Clock},
     config::{ConfigEntry, ConfigError},

@@ -3,16 +3,17 @@
 mod error;
 mod inspect;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wardlock_protocol::{Acquire, Command, Grant, Key, Kind, Metadata, Millis, Mode, Name, Outcome, check_path};
 
 pub use self::error::LockError;
 use crate::{
-    Error, HierarchyMode, Session, SessionState,
+    Client, Error, HierarchyMode, Session, SessionState,
     clock::less_drift,
     guard::Guard,
+    pool::{Claim, PooledAcquire},
     routing::{request::FOREVER, retry::GIVE_UP},
     session::{cleanup::CleanupJob, request_ids::OpenRequest},
 };
@@ -20,42 +21,79 @@ use crate::{
 /// The pause before the client asks again about a request that still queues.
 pub(crate) const ASK_AGAIN: Duration = Duration::from_millis(50);
 
+/// The session in which a request is made.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Owner<'a> {
+    Session(&'a Session),
+    /// One from the [pool](crate::pool) of this client.
+    Pool(&'a Client),
+}
+
+impl<'a> Owner<'a> {
+    pub(crate) fn client(self) -> &'a Client {
+        match self {
+            Owner::Session(session) => session.client(),
+            Owner::Pool(client) => client,
+        }
+    }
+}
+
 /// A request for a lock. Its methods set the options, and [`acquire`](Lock::acquire) sends it.
 #[derive(Clone, Debug)]
 #[must_use = "a lock is requested by `acquire`"]
 pub struct Lock<'a> {
-    pub(crate) session: &'a Session,
+    pub(crate) owner: Owner<'a>,
     pub(crate) kind: Kind,
     pub(crate) name: &'a str,
     pub(crate) mode: Mode,
     pub(crate) lease: Option<Duration>,
     pub(crate) wait: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) priority: i32,
     pub(crate) lock_delay: Duration,
     pub(crate) metadata: Metadata,
     pub(crate) value: Option<String>,
 }
 
-impl Session {
-    /// Prepares a request for the lock `name`. By default it is exclusive, does not wait, and the grant lives as long
-    /// as the session.
+impl Client {
+    /// Prepares a request for the lock `name`. By default it is exclusive, does not wait, and is held until its guard is
+    /// released or dropped.
+    ///
+    /// The guard owns the lock, and locks are not reentrant: two tasks of one process exclude each other. The client
+    /// opens the sessions for this, and replaces lost ones. Up to 16 guards and requests for one name can exist at a time;
+    /// further requests wait within the client. A lost guard counts until it is dropped.
+    ///
+    /// The locks of a [hierarchy](Lock::hierarchy) need a [session](Client::session) of your own.
     pub fn lock<'a>(&'a self, name: &'a str) -> Lock<'a> {
+        Lock::new(Owner::Pool(self), name)
+    }
+}
+
+impl Session {
+    /// Prepares a request for the lock `name` in this session, which can hold or wait for it only once. By default it is
+    /// exclusive, does not wait, and the grant lives as long as the session.
+    pub fn lock<'a>(&'a self, name: &'a str) -> Lock<'a> {
+        Lock::new(Owner::Session(self), name)
+    }
+}
+
+impl<'a> Lock<'a> {
+    fn new(owner: Owner<'a>, name: &'a str) -> Lock<'a> {
         Lock {
-            session: self,
+            owner,
             kind: Kind::Lock,
             name,
             mode: Mode::Exclusive,
             lease: None,
             wait: Duration::ZERO,
+            timeout: GIVE_UP,
             priority: 0,
             lock_delay: Duration::ZERO,
             metadata: Metadata::new(),
             value: None,
         }
     }
-}
 
-impl Lock<'_> {
     /// Requests the lock in shared mode: other sessions can hold it in shared mode at the same time.
     pub fn shared(mut self) -> Self {
         self.mode = if let Mode::Tree(_) = self.mode { Mode::Tree(HierarchyMode::Shared) } else { Mode::Shared };
@@ -90,9 +128,16 @@ impl Lock<'_> {
         self
     }
 
-    /// Waits up to `wait` in the queue.
+    /// Waits up to `wait` in the queue, at most 30 days.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
+        self
+    }
+
+    /// Sets how long after the end of the wait the client retries a request whose answer is missing. It then fails with
+    /// [`Error::OutcomeUnknown`]. The default is 5 seconds.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
@@ -121,16 +166,39 @@ impl Lock<'_> {
 
     /// Requests the lock, and waits as long as [`Lock::wait`] allows. If the future is dropped, the client leaves the
     /// queue or releases the grant in the background.
-    pub async fn acquire(mut self) -> Result<Guard, LockError> {
-        let credentials = &self.session.client().router().credentials;
+    pub async fn acquire(self) -> Result<Guard, LockError> {
+        let owner = self.owner;
+        let result = match owner {
+            Owner::Session(session) => self.acquire_in(session, None).await,
+            // Boxed, so that the future does not hold a second copy of the request.
+            Owner::Pool(client) => Box::pin(self.acquire_in_pool(client)).await,
+        };
+        result.map_err(|error| owner.client().router().closing.explain(error))
+    }
+
+    async fn acquire_in_pool(self, client: &Client) -> Result<Guard, LockError> {
+        check_pooled(self.mode)?;
+        let key = Key { kind: self.kind, name: Name::new(self.name)? };
+        let mut pooled = PooledAcquire::begin(client, vec![key], self.wait).await?;
+        loop {
+            let session = pooled.session().await?;
+            match self.clone().wait(pooled.wait()).acquire_in(&session, Some(&pooled.claim)).await {
+                Err(error) if pooled.retries_after(&error) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn acquire_in(mut self, session: &Session, claim: Option<&Arc<Claim>>) -> Result<Guard, LockError> {
+        let credentials = &session.client().router().credentials;
         if self.wait.is_zero() || !credentials.is_renewable() {
-            return self.request().await;
+            return self.request(session, claim).await;
         }
         let until = Instant::now() + self.wait.min(FOREVER);
         loop {
             let credential = credentials.current();
             // Boxed, so that the future of every other acquire stays small.
-            match Box::pin(self.clone().request()).await {
+            match Box::pin(self.clone().request(session, claim)).await {
                 // A shard cancels the waits of a revoked token. This one has been replaced, so the wait goes on.
                 Err(LockError::Cancelled) if credential != credentials.current() => {
                     self.wait = until.saturating_duration_since(Instant::now());
@@ -140,8 +208,7 @@ impl Lock<'_> {
         }
     }
 
-    async fn request(self) -> Result<Guard, LockError> {
-        let session = self.session;
+    async fn request(self, session: &Session, claim: Option<&Arc<Claim>>) -> Result<Guard, LockError> {
         let key = Key { kind: self.kind, name: Name::new(self.name)? };
         if let Mode::Tree(_) = self.mode {
             check_path(self.name)?;
@@ -149,7 +216,7 @@ impl Lock<'_> {
         if session.state() == SessionState::Lost {
             return Err(LockError::SessionLost);
         }
-        let open = session.requests().begin();
+        let open = session.requests().begin().with_claim(claim.cloned());
         let acquire = Acquire {
             session: session.id(),
             request: open.id(),
@@ -169,7 +236,7 @@ impl Lock<'_> {
         let result = tokio::select! {
             biased;
             () = session.liveness().lost().cancelled() => Err(LockError::SessionLost),
-            result = wait_for_grant(session, command, self.wait.saturating_add(GIVE_UP)) => result,
+            result = wait_for_grant(session, command, self.wait.saturating_add(self.timeout)) => result,
         };
         match result {
             Ok(grant) => {
@@ -177,7 +244,7 @@ impl Lock<'_> {
                 let lease_end = grant
                     .lease
                     .map(|lease| sent + less_drift(to_duration(grant.waited).saturating_add(to_duration(lease))));
-                let guard = Guard::new(session.clone(), key, grant, lease_end);
+                let guard = Guard::new(session.clone(), key, grant, lease_end, claim.cloned());
                 // If the answer took longer than the lease, dropping the guard releases the rest.
                 if guard.is_held() { Ok(guard) } else { Err(guard.why_lost()) }
             }
@@ -188,6 +255,15 @@ impl Lock<'_> {
                 Err(error)
             }
         }
+    }
+}
+
+/// Refuses a mode of a hierarchy. The locks of one session do not conflict with each other there, so in a pool it would
+/// be a matter of chance whether two tasks exclude each other.
+pub(crate) fn check_pooled(mode: Mode) -> Result<(), Error> {
+    match mode {
+        Mode::Tree(_) => Err(Error::Malformed("a lock of a hierarchy needs a session: use `Client::session`".into())),
+        _ => Ok(()),
     }
 }
 

@@ -5,7 +5,7 @@ mod coordinator;
 mod part;
 mod single_flight;
 
-use std::{fmt, future::Future, ops::Index, time::Duration};
+use std::{fmt, future::Future, ops::Index, sync::Arc, time::Duration};
 
 use futures_util::future::{join_all, select_all};
 use wardlock_protocol::{FailedMember, Key, Member, Metadata, Mode, Name, Outcome, Token, limits};
@@ -15,10 +15,11 @@ pub use self::part::SetId;
 use self::part::SetRequestIds;
 pub(crate) use self::single_flight::SingleFlight;
 use crate::{
-    Error, Session, SessionState,
+    Client, Error, Session, SessionState,
     clock::BootTime,
     guard::Guard,
-    lock::{LockError, to_millis},
+    lock::{LockError, Owner, check_pooled, to_millis},
+    pool::{Claim, PooledAcquire},
 };
 
 /// A [`LockError`] with the name of its lock. After a failed [`LockSet::acquire`], none of the set's locks is held.
@@ -52,7 +53,7 @@ impl<E: Into<LockError>> From<E> for SetError {
 #[derive(Clone, Debug)]
 #[must_use = "locks are requested by `acquire`"]
 pub struct LockSet<'a> {
-    session: &'a Session,
+    owner: Owner<'a>,
     members: Vec<(String, Mode)>,
     lease: Option<Duration>,
     wait: Duration,
@@ -61,23 +62,36 @@ pub struct LockSet<'a> {
     metadata: Metadata,
 }
 
-impl Session {
-    /// Prepares a request for several locks. By default they are exclusive, the request does not wait, and the grants
-    /// live as long as the session. Either all locks are granted or none, whatever shards they are in, and sets never
-    /// wait for each other in a cycle. At most [`limits::SET`] locks.
+impl Client {
+    /// Prepares a request for several locks. By default they are exclusive, and the request does not wait. Either all
+    /// locks are granted or none, whatever shards they are in, and sets never wait for each other in a cycle. At most
+    /// [`limits::SET`] locks. The client chooses the session, as for [`Client::lock`].
     ///
     /// ```no_run
-    /// # async fn example(session: wardlock_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn example(client: wardlock_client::Client) -> Result<(), Box<dyn std::error::Error>> {
     /// # use std::time::Duration;
-    /// let guards = session.locks(["accounts/7", "accounts/9"]).shared("rates").wait(Duration::from_secs(5)).acquire().await?;
+    /// let guards = client.locks(["accounts/7", "accounts/9"]).shared("rates").wait(Duration::from_secs(5)).acquire().await?;
     /// println!("token for account 7: {}", guards["accounts/7"].fencing_token());
     /// guards.release().await?;
     /// # Ok(())
     /// # }
     /// ```
     pub fn locks<'a>(&'a self, names: impl IntoIterator<Item = impl Into<String>>) -> LockSet<'a> {
+        LockSet::new(Owner::Pool(self), names)
+    }
+}
+
+impl Session {
+    /// Like [`Client::locks`], in this session.
+    pub fn locks<'a>(&'a self, names: impl IntoIterator<Item = impl Into<String>>) -> LockSet<'a> {
+        LockSet::new(Owner::Session(self), names)
+    }
+}
+
+impl<'a> LockSet<'a> {
+    fn new(owner: Owner<'a>, names: impl IntoIterator<Item = impl Into<String>>) -> LockSet<'a> {
         LockSet {
-            session: self,
+            owner,
             members: names.into_iter().map(|name| (name.into(), Mode::Exclusive)).collect(),
             lease: None,
             wait: Duration::ZERO,
@@ -86,9 +100,7 @@ impl Session {
             metadata: Metadata::new(),
         }
     }
-}
 
-impl LockSet<'_> {
     /// Adds a lock in exclusive mode.
     pub fn and(self, name: impl Into<String>) -> Self {
         self.with(name, Mode::Exclusive)
@@ -143,11 +155,19 @@ impl LockSet<'_> {
     /// Requests all locks, and waits as long as [`LockSet::wait`] allows. If the future is dropped, the client releases
     /// the locks that it already has in the background.
     pub async fn acquire(self) -> Result<Guards, SetError> {
-        let session = self.session;
+        let members = self.sorted_members()?;
+        let result = match self.owner {
+            Owner::Session(session) => self.acquire_in(session, None, members, self.wait).await,
+            Owner::Pool(client) => Box::pin(self.acquire_in_pool(client, members)).await,
+        };
+        result.map_err(|error| SetError { why: self.owner.client().router().closing.explain(error.why), ..error })
+    }
+
+    fn sorted_members(&self) -> Result<Vec<Member>, SetError> {
         let mut members = Vec::new();
-        for (name, mode) in self.members {
-            let key = Key::lock(Name::new(&name).map_err(|why| SetError { name: Some(name), why: why.into() })?);
-            members.push(Member { key, mode });
+        for (name, mode) in &self.members {
+            let key = Key::lock(Name::new(name).map_err(|why| LockError::from(why).with_name(name))?);
+            members.push(Member { key, mode: *mode });
         }
         members.sort_by(|a, b| a.key.cmp(&b.key));
         if let Some(twice) = members.windows(2).find(|pair| pair[0].key == pair[1].key) {
@@ -157,6 +177,29 @@ impl LockSet<'_> {
         if !(1..=limits::SET).contains(&members.len()) {
             return Err(Error::Malformed(format!("a set has 1 to {} locks", limits::SET)).into());
         }
+        Ok(members)
+    }
+
+    async fn acquire_in_pool(&self, client: &Client, members: Vec<Member>) -> Result<Guards, SetError> {
+        members.iter().try_for_each(|member| check_pooled(member.mode))?;
+        let keys = members.iter().map(|member| member.key.clone()).collect();
+        let mut pooled = PooledAcquire::begin(client, keys, self.wait).await?;
+        loop {
+            let session = pooled.session().await?;
+            match self.acquire_in(&session, Some(&pooled.claim), members.clone(), pooled.wait()).await {
+                Err(error) if pooled.retries_after(&error.why) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn acquire_in(
+        &self,
+        session: &Session,
+        claim: Option<&Arc<Claim>>,
+        members: Vec<Member>,
+        wait: Duration,
+    ) -> Result<Guards, SetError> {
         if session.state() == SessionState::Lost {
             return Err(LockError::SessionLost.into());
         }
@@ -164,18 +207,21 @@ impl LockSet<'_> {
             session: session.id(),
             members,
             lease: self.lease.map(to_millis),
-            wait: self.wait,
+            wait,
             priority: self.priority,
             lock_delay: to_millis(self.lock_delay),
-            metadata: self.metadata,
+            metadata: self.metadata.clone(),
         };
-        let ids = SetRequestIds::Native(session.requests().clone());
+        let ids = SetRequestIds::Native(session.requests().clone(), claim.cloned());
         let acquired = tokio::select! {
             biased;
             () = session.liveness().lost().cancelled() => return Err(LockError::SessionLost.into()),
             acquired = session.client().acquire_all(&request, &ids) => acquired.map_err(|why| refused(session, why))?,
         };
-        let guard = |acquired: AcquiredLock| Guard::new(session.clone(), acquired.key, acquired.grant, acquired.until);
+        let guard = |AcquiredLock { key, grant, until }| {
+            let claim = claim.map(|claim| claim.only(&key));
+            Guard::new(session.clone(), key, grant, until, claim)
+        };
         let guards = Guards { guards: acquired.locks.into_iter().map(guard).collect() };
         // If the answer took longer than the lease, dropping the guards releases the rest.
         match guards.guards.iter().find(|guard| !guard.is_held()) {

@@ -9,7 +9,7 @@ pub(crate) mod request_ids;
 use std::{
     fmt,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -30,6 +30,19 @@ use crate::{Client, Error, clock::BootTime, error::text::limit_text};
 const TTL: Duration = Duration::from_secs(10);
 /// The timeout of opening and of closing a session.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The settings of the sessions that a client opens by itself.
+#[derive(Clone)]
+pub(crate) struct SessionDefaults {
+    pub(crate) client_id: Option<Arc<str>>,
+    pub(crate) ttl: Duration,
+}
+
+impl Default for SessionDefaults {
+    fn default() -> SessionDefaults {
+        SessionDefaults { client_id: None, ttl: TTL }
+    }
+}
 
 /// The reason why a session could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,8 +73,26 @@ impl Client {
     /// Prepares a session for the client called `client_id`, which other clients see as `holder`.
     pub fn session(&self, client_id: impl Into<String>) -> SessionBuilder {
         let client_id = client_id.into();
-        SessionBuilder { client: self.clone(), client_id, ttl: TTL, metadata: Metadata::new() }
+        SessionBuilder { client: self.clone(), client_id, ttl: self.inner.defaults.ttl, metadata: Metadata::new() }
     }
+
+    /// Returns the name that others see for the locks of [`Client::lock`]: see [`Client::with_client_id`].
+    pub fn client_id(&self) -> String {
+        match &self.inner.defaults.client_id {
+            Some(client_id) => client_id.to_string(),
+            None => format!("{}:{}", host_name(), std::process::id()),
+        }
+    }
+}
+
+#[cfg(unix)]
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+#[cfg(windows)]
+fn host_name() -> String {
+    std::env::var("COMPUTERNAME").unwrap_or_default()
 }
 
 impl SessionBuilder {
@@ -108,7 +139,9 @@ impl SessionBuilder {
         client.keep_alives().keep(liveness.clone());
         let (requests, closed) = (Arc::default(), AtomicBool::new(false));
         let inner = SessionInner { client, liveness, client_id: holder.client_id, requests, closed };
-        Ok(Session { inner: Arc::new(inner) })
+        let session = Session { inner: Arc::new(inner) };
+        session.client().router().closing.add(&session)?;
+        Ok(session)
     }
 }
 
@@ -117,6 +150,15 @@ impl SessionBuilder {
 #[derive(Clone)]
 pub struct Session {
     inner: Arc<SessionInner>,
+}
+
+/// A reference that does not keep a session open.
+pub(crate) struct WeakSession(Weak<SessionInner>);
+
+impl WeakSession {
+    pub(crate) fn upgrade(&self) -> Option<Session> {
+        self.0.upgrade().map(|inner| Session { inner })
+    }
 }
 
 struct SessionInner {
@@ -184,13 +226,25 @@ impl Session {
     /// Closes the session and releases all its locks. Every handle of the session is lost at once.
     pub async fn close(self) -> Result<(), Error> {
         self.inner.liveness.lose();
-        let closing = Command::CloseSession { session: self.id() };
-        let outcome = self.client().raw().finish(closing, TIMEOUT).await?;
-        self.inner.closed.store(true, Ordering::Relaxed);
-        match outcome {
+        self.end().await
+    }
+
+    /// Ends a lost session in the cluster. After an error, the cleanup task goes on with that.
+    pub(crate) async fn end(&self) -> Result<(), Error> {
+        let outcome = self.client().raw().finish(Command::CloseSession { session: self.id() }, TIMEOUT).await;
+        // Guards can keep the session from being dropped for long.
+        let was_closed = self.inner.closed.swap(true, Ordering::Relaxed);
+        if outcome.is_err() && !was_closed {
+            self.clean_up(CleanupJob::Close { session: self.id() });
+        }
+        match outcome? {
             Outcome::Closing | Outcome::Done | Outcome::Ended | Outcome::UnknownSession => Ok(()),
             other => Err(Error::Malformed(format!("unexpected outcome of closing a session: {other:?}"))),
         }
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakSession {
+        WeakSession(Arc::downgrade(&self.inner))
     }
 
     pub(crate) fn liveness(&self) -> &Arc<Liveness> {
@@ -209,6 +263,7 @@ impl Session {
 impl Drop for SessionInner {
     fn drop(&mut self) {
         self.liveness.lose();
+        self.client.router().closing.remove(self.liveness.id);
         if !self.closed.load(Ordering::Relaxed) {
             self.client.inner.cleanup.push(CleanupJob::Close { session: self.liveness.id });
         }

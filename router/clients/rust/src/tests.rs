@@ -1,9 +1,12 @@
 //! Tests of the client on a paused clock, against a fake cluster whose faults each test chooses.
 
+mod caches;
+mod closing;
 mod elections;
 mod fake;
 mod guards;
 mod lock_sets;
+mod pool;
 mod retries;
 mod services;
 mod sessions;

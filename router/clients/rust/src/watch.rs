@@ -228,6 +228,29 @@ async fn ask(
     }
 }
 
+/// Reads the events of one shard from a revision up to the current one. Returns `None` if there is a gap.
+async fn read_until_now(
+    router: &Arc<ShardRouter>,
+    group: GroupId,
+    mut after: Revision,
+    patterns: &Arc<[Pattern]>,
+) -> Result<Option<Vec<Event>>, Error> {
+    // A page does not say whether it is the last, so the end must be known in advance.
+    let Err(NoEvents::Ahead { now }) = ask(router, group, Revision(u64::MAX), patterns, READING).await? else {
+        return Ok(None);
+    };
+    if after > now {
+        return Ok(None);
+    }
+    let mut events = Vec::new();
+    while after < now {
+        let Ok(page) = ask(router, group, after, patterns, READING).await? else { return Ok(None) };
+        events.extend(page.events);
+        after = page.upto;
+    }
+    Ok(Some(events))
+}
+
 type Reading = BoxFuture<'static, (usize, Result<Result<EventPage, NoEvents>, Error>)>;
 
 /// An open watch. Dropping it ends it.
@@ -267,13 +290,14 @@ impl fmt::Debug for Watch {
 
 impl Watch {
     /// Returns the next event. An error reports a gap, and the watch goes on behind it; or the caller has lost the
-    /// right to read one of its patterns. Dropping the future is harmless: no event is lost.
+    /// right to read one of its patterns; or the client is closed. Dropping the future is harmless: no event is lost.
     pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
         let mut origins = self.client.router().origin.subscribe();
         loop {
             if *origins.borrow_and_update() != self.origin {
                 return Err(WatchError::Restored);
             }
+            self.client.router().closing.check()?;
             let count = self.parts.len();
             for part in (self.next_part..count).chain(0..self.next_part) {
                 if let Some(event) = self.take_event(part) {
@@ -303,6 +327,16 @@ impl Watch {
         }
         let positions: BTreeMap<_, _> = self.parts.iter().map(|part| (part.group, part.position)).collect();
         WatchToken { positions, ..self.origin }
+    }
+
+    /// Returns all events that were complete at the start of this call and have not been delivered; `next` still delivers
+    /// them. These reads are linearizable, whereas a poll can be silent because its leader has been deposed.
+    pub(crate) async fn undelivered(&mut self) -> Result<Vec<Event>, WatchError> {
+        let token = self.token();
+        let (router, patterns) = (self.client.router(), &self.patterns);
+        let reads = token.positions.iter().map(|(group, after)| read_until_now(router, *group, *after, patterns));
+        let parts: Option<Vec<Vec<Event>>> = try_join_all(reads).await?.into_iter().collect();
+        Ok(parts.ok_or(WatchError::Compacted { resume: token })?.concat())
     }
 
     /// Returns the next event of a part, if it is here. Otherwise makes sure that it will come.

@@ -13,6 +13,7 @@ use crate::{
     Client, Error,
     guard::TIMEOUT,
     lock::{ASK_AGAIN, to_millis},
+    pool::Claim,
     routing::{request::FOREVER, retry::GIVE_UP},
     session::{
         cleanup::CleanupJob,
@@ -45,8 +46,8 @@ impl SetId {
 /// The source of a set's request ids.
 #[derive(Clone, Debug)]
 pub(crate) enum SetRequestIds {
-    /// The session's own ids.
-    Native(Arc<RequestIds>),
+    /// The session's own ids, and the set's claim if the session belongs to a pool.
+    Native(Arc<RequestIds>, Option<Arc<Claim>>),
     /// Random ids, if there will be no retry.
     Random,
     /// Ids derived from the caller's: a retry sends the same requests, and so gets the earlier results.
@@ -63,8 +64,8 @@ impl SetRequestIds {
 
     pub(super) fn next(&self, shard: GroupId, round: u32) -> (RequestId, Option<OpenRequest>) {
         match self {
-            SetRequestIds::Native(requests) => {
-                let open = requests.begin();
+            SetRequestIds::Native(requests, claim) => {
+                let open = requests.begin().with_claim(claim.clone());
                 (open.id(), Some(open))
             }
             SetRequestIds::Random => (RequestId::Keyed { key: random::any() }, None),

@@ -120,6 +120,7 @@ impl ShardRouter {
             let Some(node) = next.take().filter(|node| replicas.contains(node)).or_else(any) else {
                 return Err(Error::unavailable("the shard has no replicas"));
             };
+            self.closing.check()?;
             self.credentials.refresh(request.body_mut());
             let now = Instant::now();
             let own_timeout = answer_timeout.min(deadline.saturating_duration_since(now));

@@ -22,6 +22,7 @@ use wardlock_protocol::{Acquire, Command, Convert, Key, LockId, Millis, Outcome,
 use super::request_ids::{OpenRequest, RequestIds};
 use crate::{
     Error,
+    pool::Claim,
     routing::{ShardRouter, route_table::Target},
 };
 
@@ -65,7 +66,7 @@ pub(crate) enum CleanupJob {
     CancelAcquire { acquire: Box<Acquire>, open: Option<OpenRequest> },
     /// Releases a grant. The request gets its id when it is sent, because a shard may have seen too many later ids by
     /// then.
-    Release { requests: Arc<RequestIds>, key: Key, lock_id: LockId },
+    Release { requests: Arc<RequestIds>, key: Key, lock_id: LockId, claim: Option<Arc<Claim>> },
     /// Cancels one part of a set; `known` if its request was answered.
     CancelPart { reserve: Box<Reserve>, known: bool, open: Option<OpenRequest> },
     /// Withdraws a set that this caller has given up, but that a retry with the same key may still claim.
@@ -205,8 +206,8 @@ async fn run_job(router: &ShardRouter, job: &CleanupJob) -> Result<Outcome, Erro
         CleanupJob::ReleaseConverted { convert, open: _open } => {
             release_converted(router, Convert::clone(convert)).await
         }
-        CleanupJob::Release { requests, key, lock_id } => {
-            let open = requests.begin();
+        CleanupJob::Release { requests, key, lock_id, claim } => {
+            let open = requests.begin().with_claim(claim.clone());
             write(router, Command::Release { request: open.id(), key: key.clone(), lock_id: *lock_id }).await
         }
         CleanupJob::CancelPart { reserve, known, open: _open } => {

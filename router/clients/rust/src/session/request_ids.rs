@@ -12,6 +12,8 @@ use std::{
 
 use wardlock_protocol::RequestId;
 
+use crate::pool::Claim;
+
 /// The counter and the open requests of one session.
 #[derive(Debug, Default)]
 pub(crate) struct RequestIds {
@@ -33,7 +35,7 @@ impl RequestIds {
         numbers.open.insert(seq);
         let low = numbers.open.first().copied().unwrap_or(seq);
         assert!(low <= seq, "promise 2: the lowest open request {low} is above {seq}");
-        OpenRequest { requests: self.clone(), seq, low }
+        OpenRequest { requests: self.clone(), seq, low, claim: None }
     }
 }
 
@@ -43,9 +45,16 @@ pub(crate) struct OpenRequest {
     requests: Arc<RequestIds>,
     seq: u64,
     low: u64,
+    claim: Option<Arc<Claim>>,
 }
 
 impl OpenRequest {
+    /// Keeps the names of a pooled acquire in use for as long as the request is open.
+    pub(crate) fn with_claim(mut self, claim: Option<Arc<Claim>>) -> OpenRequest {
+        self.claim = claim;
+        self
+    }
+
     /// Returns the request's id, which every repeat has, too.
     pub(crate) fn id(&self) -> RequestId {
         RequestId::Native { seq: self.seq, low: self.low }

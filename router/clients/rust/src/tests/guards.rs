@@ -151,7 +151,7 @@ async fn a_dropped_conversion_releases_the_grant_that_it_left() {
     assert!(writes.iter().any(|write| matches!(write, Command::Cancel { .. })));
 }
 
-fn blank() -> Acquire {
+pub(super) fn blank() -> Acquire {
     Acquire {
         session: SessionId(0),
         request: RequestId::Keyed { key: 0 },

@@ -13,18 +13,18 @@ use wardlock_wire::{Op, Response};
 use super::fake::*;
 use crate::{Client, Watch, WatchError, WatchEvent, WatchToken};
 
-const SHARDS: u32 = 4;
+pub(super) const SHARDS: u32 = 4;
 
 /// How long a fake shard holds a watch without events.
 const HELD: Duration = Duration::from_millis(20);
 
-struct Shards {
+pub(super) struct Shards {
     machines: Mutex<Vec<Machine>>,
     requests: Mutex<u128>,
 }
 
 impl Shards {
-    fn new() -> Arc<Shards> {
+    pub(super) fn new() -> Arc<Shards> {
         let machine = || {
             let mut machine = Machine::new();
             let (epoch, incarnation) = (RangeEpoch(1), Incarnation(7));
@@ -35,17 +35,23 @@ impl Shards {
         Arc::new(Shards { machines: Mutex::new((0..SHARDS).map(|_| machine()).collect()), requests: Mutex::new(0) })
     }
 
-    fn put(&self, path: &str) {
+    pub(super) fn put(&self, path: &str) {
+        self.put_value(path, path.as_bytes());
+    }
+
+    pub(super) fn put_value(&self, path: &str, value: &[u8]) {
+        self.change(path, Change::Put(Content { content_type: "t/t".into(), value: Blob::new(value) }));
+    }
+
+    pub(super) fn change(&self, path: &str, change: Change) {
         let mut requests = self.requests.lock().unwrap();
         *requests += 1;
-        let name = Name::new(path).unwrap();
-        let content = Content { content_type: "t/t".into(), value: Blob::new(path.as_bytes()) };
-        let (change, request) = (Change::Put(content), *requests);
+        let (name, request) = (Name::new(path).unwrap(), *requests);
         let put = Command::Configure(Configure { request, key: Key::config(name), change, expected: None });
         self.machines.lock().unwrap()[shard_of(path) as usize - 1].follow(Term(1), batch(put));
     }
 
-    fn answer(&self, group: GroupId, op: &Op) -> Reply {
+    pub(super) fn answer(&self, group: GroupId, op: &Op) -> Reply {
         let (query, held) = match op {
             Op::Read(query) => (query, Duration::ZERO),
             Op::Marked(query) => {
@@ -63,7 +69,7 @@ impl Shards {
         }
     }
 
-    async fn client(self: &Arc<Shards>) -> (Client, Arc<Fake>) {
+    pub(super) async fn client(self: &Arc<Shards>) -> (Client, Arc<Fake>) {
         let shards = Arc::clone(self);
         let fake = Fake::new(map(1, SHARDS), move |_, group, op| shards.answer(group, op));
         (fake.client().await, fake)

@@ -1,0 +1,82 @@
+//! Closing a client.
+//!
+//! The order matters. New calls are refused first, then all guards are marked lost, and only then do the sessions end.
+//! So the program learns that it must stop before another client can get its locks.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use futures_util::future::join_all;
+use tokio_util::sync::CancellationToken;
+use wardlock_protocol::SessionId;
+
+use crate::{Client, Error, LockError, Session, session::WeakSession};
+
+/// Knows whether a client is closed, and the sessions that closing must end.
+#[derive(Default)]
+pub(crate) struct Closing {
+    /// Every call reads this, and asking the token would take a lock.
+    is_closed: AtomicBool,
+    closed: CancellationToken,
+    sessions: Mutex<BTreeMap<SessionId, WeakSession>>,
+}
+
+impl Client {
+    /// Marks all guards and sessions of this client as lost, and then ends the sessions, which frees their locks.
+    ///
+    /// Waiting acquires, watches, caches and all later calls fail with [`Error::Closed`]. Any other call in flight can
+    /// still get its answer, but is not retried. This applies to every client that shares these connections: the clones,
+    /// and those from methods such as [`Client::with_token`]. Closing again does no harm.
+    ///
+    /// After an error the client goes on ending the sessions in the background. At the latest they expire after their TTL.
+    pub async fn close(&self) -> Result<(), Error> {
+        let closing = &self.router().closing;
+        closing.is_closed.store(true, Ordering::Relaxed);
+        let sessions: Vec<Session> = closing.sessions().values().filter_map(WeakSession::upgrade).collect();
+        sessions.iter().for_each(|session| session.liveness().lose());
+        closing.closed.cancel();
+        // This wakes the watches.
+        self.router().origin.send_modify(|_| {});
+        join_all(sessions.iter().map(Session::end)).await.into_iter().collect()
+    }
+}
+
+impl Closing {
+    fn sessions(&self) -> MutexGuard<'_, BTreeMap<SessionId, WeakSession>> {
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
+    /// Fails if the client is closed.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if self.is_closed() { Err(Error::Closed) } else { Ok(()) }
+    }
+
+    /// Completes when the client is closed.
+    pub(crate) async fn closed(&self) {
+        self.closed.cancelled().await;
+    }
+
+    /// Names the cause if an acquire has lost its session because the client was closed.
+    pub(crate) fn explain(&self, error: LockError) -> LockError {
+        if error == LockError::SessionLost && self.is_closed() { Error::Closed.into() } else { error }
+    }
+
+    /// Adds a new session. The lock orders this with [`Client::close`]: either that finds the session, or this fails.
+    pub(crate) fn add(&self, session: &Session) -> Result<(), Error> {
+        self.sessions().insert(session.id(), session.downgrade());
+        self.check()
+    }
+
+    pub(crate) fn remove(&self, session: SessionId) {
+        self.sessions().remove(&session);
+    }
+}
