@@ -43,7 +43,7 @@ use self::{
     request::{SILENCE, millis},
     route_table::RouteTable,
 };
-use crate::{Error, WatchToken, clock::Clock};
+use crate::{Error, WatchToken, clock::Clock, closing::Closing};
 
 /// How long a node may hold the request for a newer map.
 const MAP_POLL: Duration = Duration::from_secs(30);
@@ -117,6 +117,7 @@ impl Deref for ShardRouter {
 pub(crate) struct Routing {
     pub(crate) dialer: Arc<dyn Dialer>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) closing: Closing,
     routes: RwLock<Arc<RouteTable>>,
     /// The node that this client runs in, if any, and the address at which others reach it.
     home: OnceLock<(NodeId, String)>,
@@ -143,6 +144,7 @@ impl ShardRouter {
         let routing = Routing {
             dialer,
             clock,
+            closing: Closing::default(),
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
             home: OnceLock::new(),
             peers: Mutex::default(),

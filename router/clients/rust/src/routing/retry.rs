@@ -171,7 +171,8 @@ impl ShardRouter {
         }
     }
 
-    /// Sends the request to `node`, or to the node that should lead its group. `None` if the map has no such group.
+    /// Sends the request to `node`, or to the node that should lead its group. `None` if the map has no such group,
+    /// or if the client is closed.
     fn attempt(
         &self,
         request: &mut ShardRequest,
@@ -180,6 +181,9 @@ impl ShardRouter {
         deadline: Instant,
         answer_timeout: Duration,
     ) -> Option<Attempt> {
+        if self.is_closed_for(request) {
+            return None;
+        }
         let routes = self.routes();
         let (group, epoch) = request.target().and_then(|target| routes.resolve(target))?;
         let node = node.or_else(|| group.leader()).or_else(|| group.replicas.first().copied())?;
@@ -190,6 +194,11 @@ impl ShardRouter {
         let body = request.address(group, epoch, deadline.saturating_duration_since(began));
         let reply = self.dialer.ask(node, Lane::Client, body);
         Some(Attempt { routes, group, node, began, until, sent, reply })
+    }
+
+    /// A closed client still cancels, releases and ends its sessions.
+    fn is_closed_for(&self, request: &ShardRequest) -> bool {
+        self.closing.is_closed() && !request.finishes
     }
 
     /// Retries after a first attempt that was not answered or could not be made.
@@ -222,6 +231,7 @@ impl ShardRouter {
                             let answered = poll_fn(|context| attempt.poll(context)).await;
                             (attempt, answered)
                         }
+                        None if self.is_closed_for(&request) => return Err(call.final_error(Error::Closed)),
                         None if request.target().is_none() => {
                             return Err(Error::Malformed("this request needs the name of a group".into()));
                         }
@@ -432,6 +442,7 @@ impl ShardRouter {
         let (mut body, deadline) = (self.for_caller(body), Instant::now() + timeout.min(FOREVER));
         let mut call = RetryState::new(deadline, PAUSE_MAX, "the node does not answer");
         loop {
+            self.closing.check()?;
             let answered = self.dialer.ask(node, Lane::Client, &body).by(call.deadline).await;
             call.last = match answered {
                 Some(Ok(response)) => return Ok(response),
