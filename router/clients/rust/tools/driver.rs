@@ -1,0 +1,394 @@
+//! The driver for the clients' test suite: see `router/clients/suite/README.md`.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::Path,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::{FutureExt, future::BoxFuture};
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+use wardlock_client::{
+    Cache, Client, ConfigError, Error, EventKind, Guard, Guards, Identity, Kind, Leadership, LockError, NodeId,
+    OpenError, RegisterError, Registration, Session, SessionState, SetError, Token, TxnError, Version, WatchError,
+    raw::{
+        Dialer,
+        link::{
+            CallError, PendingReply, Rejection, Transport,
+            quic::{DialError, Endpoint, LinkConfig},
+        },
+        wire::{ANY_CLUSTER, Body, Lane},
+    },
+};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The wait of a command that names no limit.
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+/// The objects that commands have created, by their handles.
+static OBJECTS: Mutex<BTreeMap<u64, Object>> = Mutex::new(BTreeMap::new());
+
+#[derive(Clone)]
+enum Object {
+    Client(Client),
+    /// A command that is still running.
+    Running(CancellationToken),
+    /// Releasing consumes a guard, so it is taken out then.
+    Held(Arc<tokio::sync::Mutex<Option<Held>>>),
+    Cache(Arc<dyn Fn() -> Value + Send + Sync>),
+}
+
+enum Held {
+    Lock(Guard),
+    Set(Guards),
+    Leadership(Leadership),
+    Instance(Registration),
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let runtime = tokio::runtime::Handle::current();
+    let reading = tokio::task::spawn_blocking(move || {
+        for line in io::stdin().lines().map_while(Result::ok) {
+            let command: Value = serde_json::from_str(&line).expect("a command is JSON");
+            let cancel = CancellationToken::new();
+            store(&command, Object::Running(cancel.clone()));
+            runtime.spawn(async move {
+                let id = &command["id"];
+                let response = match cancel.run_until_cancelled(execute(&command)).await {
+                    Some(Ok(result)) => json!({"id": id, "ok": result}),
+                    Some(Err(Failure(code, message))) => json!({"id": id, "error": code, "message": message}),
+                    None => json!({"id": id, "error": "cancelled", "message": "the future was dropped"}),
+                };
+                println!("{response}");
+            });
+        }
+    });
+    reading.await.expect("the commands are well-formed");
+}
+
+async fn execute(command: &Value) -> Result<Value, Failure> {
+    let op = text(command, "op");
+    if op == "connect" {
+        return Ok(store(command, Object::Client(connect(command).await?)));
+    }
+    match object(&command["of"]) {
+        Object::Client(client) => call(&client, command).await,
+        Object::Running(cancel) if op == "cancel" => {
+            cancel.cancel();
+            Ok(json!({}))
+        }
+        _ if op == "cancel" => Ok(json!({})),
+        Object::Running(_) => Err(Failure("no-object", "the command has created nothing".to_owned())),
+        Object::Cache(view) => Ok(view()),
+        Object::Held(held) => {
+            let mut held = held.lock().await;
+            match (op, &*held) {
+                ("state", held) => return Ok(json!({"state": held.as_ref().map_or("lost", Held::state)})),
+                ("renew", Some(Held::Lock(guard))) => guard.renew(millis(command, "leaseMs")).await?,
+                ("proclaim", Some(Held::Leadership(leadership))) => leadership.proclaim(text(command, "value")).await?,
+                _ => {
+                    let taken = held.take().ok_or(LockError::Expired)?;
+                    drop(held);
+                    taken.release().await?;
+                }
+            }
+            Ok(json!({}))
+        }
+    }
+}
+
+async fn connect(command: &Value) -> Result<Client, Failure> {
+    let tls = |error: &dyn std::error::Error| Failure("tls", error.to_string());
+    let identity = Identity::from_dir(Path::new(text(command, "certs")), "client").map_err(|error| tls(&error))?;
+    let endpoint = Endpoint::client(&identity, ANY_CLUSTER, LinkConfig::default()).map_err(|error| tls(&error))?;
+    let dialer = Relayed { endpoint, relays: command["relays"].clone() };
+    let client = Client::with_dialer(Arc::new(dialer), texts(command, "addresses"));
+    client.ready(Duration::from_secs(10)).await?;
+    let ttl = millis(command, "ttlMs").expect("a TTL");
+    let client = client.with_client_id(text(command, "clientId")).with_session_ttl(ttl);
+    Ok(match command["tokenFile"].as_str().map(str::to_owned) {
+        Some(file) => client.with_token_source(move || fs::read_to_string(&file)),
+        None => client,
+    })
+}
+
+async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
+    let (name, wait) = (text(command, "name"), millis(command, "waitMs").unwrap_or(DAY));
+    let (path, value) = (text(command, "path"), text(command, "value").as_bytes());
+    let entry = client.config(path).timeout(TIMEOUT);
+    Ok(match text(command, "op") {
+        "close" => client.close().await.map(|()| json!({}))?,
+        "lock" => {
+            let lock = client.lock(name).wait(wait).timeout(TIMEOUT);
+            let lock = match text(command, "mode") {
+                "shared" => lock.shared(),
+                "semaphore" => lock.permits(number(command, "permits") as u32),
+                _ => lock,
+            };
+            let lock = if let Some(lease) = millis(command, "leaseMs") { lock.lease(lease) } else { lock };
+            let guard = lock.acquire().await?;
+            let result = json!({"token": guard.fencing_token()});
+            hold(command, guard.lost(), Held::Lock(guard));
+            result
+        }
+        "lockAll" => {
+            let names = texts(command, "names");
+            let guards = client.locks(names.clone()).wait(wait).acquire().await?;
+            let tokens: Vec<Token> = names.iter().map(|name| guards[*name].fencing_token()).collect();
+            hold(command, guards.lost(), Held::Set(guards));
+            json!({"tokens": tokens})
+        }
+        "campaign" => {
+            let leadership = client.election(name).candidate(text(command, "candidate")).campaign(DAY).await?;
+            let result = json!({"token": leadership.fencing_token()});
+            hold(command, leadership.lost(), Held::Leadership(leadership));
+            result
+        }
+        "leader" => json!({"leader": client.leader(name, TIMEOUT).await?.and_then(|grant| grant.value)}),
+        "put" => {
+            let expected = command["expectedVersion"].as_u64().map(Version);
+            let entry = if let Some(version) = expected { entry.expecting(version) } else { entry };
+            json!({"version": entry.put("text/plain", value).await?.version})
+        }
+        "get" => match entry.get().await? {
+            Some(view) => json!({"value": view.value.as_deref().map(String::from_utf8_lossy), "version": view.version}),
+            None => json!({"value": null, "version": 0}),
+        },
+        "delete" => entry.delete().await.map(|_| json!({}))?,
+        "txn" => {
+            let mut txn = client.txn().timeout(TIMEOUT).version(path, number(command, "version"));
+            if let Some(Object::Held(held)) = command.get("guard").map(object)
+                && let Some(Held::Lock(guard)) = &*held.lock().await
+            {
+                txn = txn.holds(guard);
+            }
+            json!({"succeeded": txn.put(path, "text/plain", value).commit().await?.success})
+        }
+        "register" => {
+            let session = client.session(client.client_id()).open().await?;
+            let instance = session.register(text(command, "service"), text(command, "instance"));
+            let instance = instance.address(text(command, "address")).port(number(command, "port") as u16);
+            hold(command, std::future::pending(), Held::Instance(instance.open().await?));
+            json!({})
+        }
+        "instances" => {
+            let instances = client.service(text(command, "service")).timeout(TIMEOUT).list().await?;
+            json!({"instances": instances.iter().map(|view| view.instance.as_str()).collect::<Vec<_>>()})
+        }
+        "watch" => {
+            tokio::spawn(watch(client.clone(), command.clone()));
+            json!({})
+        }
+        "cache" => store(command, cache(client, text(command, "kind"), text(command, "prefix")).await?),
+        op => return Err(Failure("unknown-op", op.to_owned())),
+    })
+}
+
+async fn watch(client: Client, command: Value) {
+    let kind = match text(&command, "kind") {
+        "lock" => Kind::Lock,
+        "election" => Kind::Election,
+        "config" => Kind::Config,
+        _ => Kind::Service,
+    };
+    let (id, since) = (&command["id"], text(&command, "since").parse().expect("a watch token"));
+    let builder = client.watch().prefix(kind, text(&command, "prefix")).timeout(TIMEOUT);
+    let mut watch = match builder.since(since).open().await {
+        Ok(watch) => watch,
+        Err(error) => return eprintln!("watch {id} does not open: {error}"),
+    };
+    loop {
+        let mut line = match watch.next().await {
+            Ok(next) => {
+                let mut line = describe(&next.event.what);
+                line["name"] = next.event.key.name.as_str().into();
+                line
+            }
+            Err(WatchError::Compacted { .. }) => json!({"event": "gap"}),
+            Err(WatchError::Cluster(Error::Closed)) => return,
+            Err(error) => return eprintln!("watch {id} has ended: {error}"),
+        };
+        line["id"] = id.clone();
+        println!("{line}");
+    }
+}
+
+fn describe(event: &EventKind) -> Value {
+    match event {
+        EventKind::Granted { lock_id, .. } => json!({"event": "granted", "token": lock_id.token}),
+        EventKind::Ended { lock_id, .. } => json!({"event": "ended", "token": lock_id.token}),
+        EventKind::Configured { version, deleted: true, .. } => json!({"event": "deleted", "version": version}),
+        EventKind::Configured { version, .. } => json!({"event": "put", "version": version}),
+        EventKind::Proclaimed { .. } => json!({"event": "proclaimed"}),
+        EventKind::Enrolled { .. } => json!({"event": "enrolled"}),
+        EventKind::Registered { .. } => json!({"event": "registered"}),
+        EventKind::Deregistered { .. } => json!({"event": "deregistered"}),
+        EventKind::Health { .. } => json!({"event": "health"}),
+    }
+}
+
+async fn cache(client: &Client, kind: &str, prefix: &str) -> Result<Object, WatchError> {
+    fn view<T: Send + Sync + 'static>(cache: Cache<T>, rows: fn(String, &T) -> Vec<(String, Value)>) -> Object {
+        Object::Cache(Arc::new(move || {
+            let age = cache.age().as_millis() as u64;
+            let entries: Value = cache.snapshot().into_iter().flat_map(|(name, entry)| rows(name, &entry)).collect();
+            json!({"entries": entries, "ageMs": age})
+        }))
+    }
+    Ok(match kind {
+        "config" => view(client.cache_values(prefix).await?, |path, entry| {
+            vec![(path, json!(entry.value.as_deref().map(String::from_utf8_lossy)))]
+        }),
+        "lock" => view(client.cache_locks(prefix).await?, |name, holders| {
+            vec![(name, json!(holders.iter().map(|grant| grant.lock_id.token).max()))]
+        }),
+        _ => view(client.cache_services(prefix).await?, |service, instances| {
+            instances.iter().map(|view| (format!("{service}/{}", view.instance), json!(view.spec.port))).collect()
+        }),
+    })
+}
+
+impl Held {
+    fn state(&self) -> &'static str {
+        let session: Option<&Session> = match self {
+            Held::Lock(guard) => guard.is_held().then(|| guard.session()),
+            Held::Set(guards) => guards.iter().next().filter(|_| guards.is_held()).map(Guard::session),
+            Held::Leadership(leadership) => leadership.is_held().then(|| leadership.session()),
+            Held::Instance(registration) => Some(registration.session()),
+        };
+        match session.map(Session::state) {
+            Some(SessionState::Healthy) => "held",
+            Some(SessionState::Jeopardy) => "jeopardy",
+            Some(SessionState::Lost) | None => "lost",
+        }
+    }
+
+    async fn release(self) -> Result<(), Failure> {
+        match self {
+            Held::Lock(guard) => guard.release().await?,
+            Held::Set(guards) => guards.release().await?,
+            Held::Leadership(leadership) => leadership.resign().await?,
+            Held::Instance(registration) => registration.deregister().await?,
+        }
+        Ok(())
+    }
+}
+
+/// Stores a guard, and reports its loss.
+fn hold(command: &Value, lost: impl Future<Output = ()> + Send + 'static, held: Held) {
+    store(command, Object::Held(Arc::new(Some(held).into())));
+    let line = json!({"id": command["id"], "event": "lost"});
+    tokio::spawn(lost.map(move |()| println!("{line}")));
+}
+
+/// Stores the object of a command, and returns an empty result.
+fn store(command: &Value, object: Object) -> Value {
+    OBJECTS.lock().expect("no panic").insert(number(command, "id"), object);
+    json!({})
+}
+
+fn object(handle: &Value) -> Object {
+    OBJECTS.lock().expect("no panic")[&handle.as_u64().expect("a handle")].clone()
+}
+
+fn text<'a>(command: &'a Value, field: &str) -> &'a str {
+    command[field].as_str().unwrap_or_default()
+}
+
+fn texts<'a>(command: &'a Value, field: &str) -> Vec<&'a str> {
+    command[field].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+}
+
+fn number(command: &Value, field: &str) -> u64 {
+    command[field].as_u64().unwrap_or_default()
+}
+
+fn millis(command: &Value, field: &str) -> Option<Duration> {
+    command[field].as_u64().map(Duration::from_millis)
+}
+
+/// Dials the runner's relays in place of the addresses in the shard map.
+struct Relayed {
+    endpoint: Endpoint,
+    relays: Value,
+}
+
+impl Transport for Relayed {
+    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+        self.endpoint.call(to, lane, body)
+    }
+}
+
+impl Dialer for Relayed {
+    fn set_peer(&self, node: NodeId, address: String) {
+        self.endpoint.set_peer(node, self.relays[address].as_str().expect("every node has a relay").to_owned());
+    }
+
+    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
+        Dialer::connect_seed(&self.endpoint, address)
+    }
+
+    fn dial_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, DialError>> {
+        self.endpoint.dial_seed(address)
+    }
+
+    fn rejection(&self, node: NodeId) -> Option<Rejection> {
+        self.endpoint.rejection(node)
+    }
+}
+
+/// The code of an error, and its message.
+struct Failure(&'static str, String);
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        let code = match error {
+            _ if error.is_certificate_error() => "tls",
+            Error::Unavailable { .. } | Error::Unreachable { .. } | Error::Overloaded => "unavailable",
+            Error::OutcomeUnknown => "outcome-unknown",
+            Error::Denied(_) => "access-denied",
+            Error::Unauthenticated(_) => "unauthenticated",
+            Error::CredentialExpired => "credential-expired",
+            Error::Closed => "closed",
+            _ => "other",
+        };
+        Failure(code, error.to_string())
+    }
+}
+
+impl From<SetError> for Failure {
+    fn from(error: SetError) -> Failure {
+        error.why.into()
+    }
+}
+
+/// Converts an error type: the variant that wraps an [`Error`], then the codes of its other variants.
+macro_rules! codes {
+    ($type:ident::$call:ident $(, $pattern:pat => $code:literal)*) => {
+        impl From<$type> for Failure {
+            fn from(error: $type) -> Failure {
+                match error {
+                    $type::$call(error) => error.into(),
+                    $($pattern => Failure($code, error.to_string()),)*
+                    _ => Failure("other", error.to_string()),
+                }
+            }
+        }
+    };
+}
+
+codes!(LockError::Call,
+    LockError::Held(_) => "held",
+    LockError::WaitTimeout(_) => "wait-timeout",
+    LockError::Mismatch(_) => "mode-mismatch",
+    LockError::SessionLost | LockError::Expired => "lock-lost"
+);
+codes!(ConfigError::Call, ConfigError::VersionMismatch { .. } => "version-mismatch");
+codes!(OpenError::Call);
+codes!(RegisterError::Call);
+codes!(TxnError::Call);
+codes!(WatchError::Cluster);
