@@ -1,7 +1,7 @@
 //! Notices when the machine stalls.
 //!
 //! A correct client loses its locks and gives up its calls if the cluster stands still for seconds. A scenario that
-//! fails during such a stall says nothing about the client.
+//! fails in this way during a stall says nothing about the client.
 
 use std::{net::SocketAddr, time::Duration};
 

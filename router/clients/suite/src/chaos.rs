@@ -37,6 +37,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) -> Result<()> {
+    eprintln!("building the drivers");
     try_join_all(clients.iter().map(Client::build)).await?;
     let (mut clients, mut copies) = (clients.to_vec(), Vec::new());
     if let Some(rule) = options.mistake {
@@ -47,6 +48,7 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
             copies.push(directory);
         }
     }
+    eprintln!("starting the cluster");
     let cluster = Cluster::start(binary, 3, SHARDS as u64).await?.with_routers().await?;
     let since = api::get(cluster.api, "/config", &json!({})).await?["token"].take();
     let participants = try_join_all(clients.iter().map(|client| Participant::join(client, &cluster, &since))).await?;
@@ -85,6 +87,7 @@ async fn inject_faults(cluster: &Cluster, participants: &[Participant<'_>], dura
             participants.iter().for_each(Participant::hold_responses);
             pause(100..400).await;
             cluster.kill_router(index)?;
+            eprintln!("killed router {}", index + 1);
             pause(50..100).await;
             participants.iter().for_each(Participant::pass);
             pause(0..2000).await;
@@ -92,6 +95,7 @@ async fn inject_faults(cluster: &Cluster, participants: &[Participant<'_>], dura
             routers += 1;
         } else {
             let node = cluster.kill_leader(rand::random_range(1..=SHARDS)).await?;
+            eprintln!("killed node {node}, a leader");
             pause(500..3000).await;
             cluster.start_node(node).await?;
             leaders += 1;

@@ -11,6 +11,7 @@ mod chaos;
 mod client;
 mod cluster;
 mod driver;
+mod failure;
 mod mistakes;
 mod outcome;
 mod process;

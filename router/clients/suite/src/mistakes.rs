@@ -10,8 +10,9 @@ use tempfile::TempDir;
 use crate::{
     client::Client,
     driver::Driver,
+    failure::Cause,
     process,
-    run::{Runner, ScriptOptions, summary},
+    run::{Runner, ScriptOptions},
     script::Script,
 };
 
@@ -109,7 +110,7 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
     Ok(())
 }
 
-/// Returns the first failure of a scenario that checks the mistake's rule.
+/// Returns the first missed expectation of a scenario that checks the mistake's rule.
 async fn catch(runner: &Runner<'_>, scripts: &[Script], client: &Client, mistake: &Mistake) -> Result<Option<String>> {
     let (copy, _directory) = mistake.plant(client).await?;
     let driver = Driver::start(&copy)?;
@@ -117,12 +118,25 @@ async fn catch(runner: &Runner<'_>, scripts: &[Script], client: &Client, mistake
     let chosen =
         scripts.iter().filter(|script| script.rules.contains(&mistake.rule) && script.applies_to(copy.transport));
     let mut runs = chosen.map(run).collect::<FuturesUnordered<_>>();
-    while let Some((script, result)) = runs.next().await {
-        let Err(failure) = result else { continue };
-        // A scenario that also fails without the mistake proves nothing.
-        let unchanged = runner.run(client, &Driver::start(client)?, script).await;
-        unchanged.with_context(|| format!("{} fails {} without a mistake", client.name, script.name))?;
-        return Ok(Some(format!("by {}, at {}", script.name, summary(&failure))));
-    }
-    Ok(None)
+    let (script, failure) = loop {
+        match runs.next().await {
+            None => return Ok(None),
+            Some((_, Ok(()))) => {}
+            Some((script, Err(failure))) if failure.cause == Cause::Broken => {
+                println!(
+                    "{} {} could not run, which does not count\n    {}",
+                    client.name,
+                    script.name,
+                    failure.summary()
+                );
+            }
+            Some((script, Err(failure))) => break (script, failure),
+        }
+    };
+    drop(runs);
+    drop(driver);
+    // A scenario that also fails without the mistake proves nothing.
+    let unchanged = runner.run(client, &Driver::start(client)?, script).await;
+    unchanged.with_context(|| format!("{} fails {} without a mistake", client.name, script.name))?;
+    Ok(Some(format!("by {}, at {}", script.name, failure.summary())))
 }

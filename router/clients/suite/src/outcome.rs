@@ -54,6 +54,17 @@ impl Expectation {
     pub(crate) fn is_met_by(&self, outcome: &Outcome) -> bool {
         self.codes.contains(&outcome.code) && self.conditions.iter().all(|it| it.holds_for(&outcome.body))
     }
+
+    /// Returns whether an unexpected outcome errs on the safe side: the client gave up a call, or trusts a lock less than
+    /// it could. A guard that should be lost and is not, a wrong token and a wrong version never do.
+    pub(crate) fn is_missed_safely_by(&self, outcome: &Outcome) -> bool {
+        let expects_held = |it: &Condition| it.relation == Relation::Equal && it.path == "state" && it.value == "held";
+        match (outcome.code.as_str(), outcome.body["state"].as_str()) {
+            ("unavailable" | "outcome-unknown" | "lock-lost", _) | ("ok", Some("lost")) => true,
+            ("ok", Some("jeopardy")) => self.conditions.iter().any(expects_held),
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for Expectation {
@@ -138,6 +149,20 @@ mod tests {
         assert!(holds("token", Relation::Greater, json!(6)));
         assert!(!holds("token", Relation::Greater, json!(7)));
         assert!(!holds("token", Relation::Different, json!(7)));
+    }
+
+    #[test]
+    fn only_giving_up_errs_on_the_safe_side() {
+        let is_safe = |expected: &str, got: Outcome| {
+            let condition = Condition { path: "state".to_owned(), relation: Relation::Equal, value: json!(expected) };
+            Expectation { codes: vec!["ok".to_owned()], conditions: vec![condition] }.is_missed_safely_by(&got)
+        };
+        let state = |state: &str| Outcome::ok(json!({"state": state}));
+        assert!(is_safe("held", state("jeopardy")) && is_safe("held", state("lost")));
+        assert!(is_safe("held", Outcome::new("unavailable", Value::Null)));
+        assert!(!is_safe("lost", state("jeopardy")) && !is_safe("lost", state("held")));
+        assert!(!is_safe("held", Outcome::new("lock-free", Value::Null)));
+        assert!(!is_safe("held", Outcome::ok(json!({"version": 3}))));
     }
 
     #[test]

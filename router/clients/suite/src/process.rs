@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
     process::{Child, Command},
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout_at},
 };
 
 /// The time that a server has to start. It is long, because the machine may be busy.
@@ -71,13 +71,19 @@ pub(crate) fn free_address() -> Result<SocketAddr> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?)
 }
 
-/// Repeats `attempt` until it succeeds. After `timeout` it returns the last error.
+/// Repeats `attempt` until it succeeds. After `timeout` it returns the last error, also if an attempt is still running.
 pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(timeout: Duration, attempt: impl Fn() -> F) -> Result<T> {
     let deadline = Instant::now() + timeout;
-    loop {
-        match attempt().await {
-            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(100)).await,
-            result => return result,
+    let mut last = anyhow!("no result within {} s", timeout.as_secs());
+    while let Ok(result) = timeout_at(deadline, attempt()).await {
+        match result {
+            Ok(value) => return Ok(value),
+            Err(error) => last = error,
         }
+        if Instant::now() >= deadline {
+            break;
+        }
+        sleep(Duration::from_millis(100)).await;
     }
+    Err(last)
 }

@@ -18,13 +18,14 @@ use crate::{
     client::{CLIENTS, Client, repository},
     cluster::Cluster,
     driver::Driver,
+    failure::{Cause, Failure},
     scenario::Scenario,
     script::Script,
 };
 
 /// The number of heavy scenarios of one client that run at once.
 const HEAVY_JOBS: usize = 2;
-/// The number of times that a scenario is repeated if it fails while the machine stalls.
+/// The number of times that a scenario is repeated if its client gives up while the machine stalls.
 const REPEATS: usize = 2;
 
 #[derive(clap::Args)]
@@ -76,8 +77,9 @@ impl<'a> Runner<'a> {
         Ok(Runner { binary, canary: Canary::start(cluster.api), cluster, slowdown: options.slow.get() })
     }
 
-    /// Runs a scenario. Only a failure during a [stall](crate::canary) is given another chance.
-    pub(crate) async fn run(&self, client: &Client, driver: &Driver, script: &Script) -> Result<()> {
+    /// Runs a scenario. It is repeated only if the client [gave up](Cause::GaveUp) and the machine has
+    /// [stalled](crate::canary): a stall is just when a client is most likely to trust a lock for too long.
+    pub(crate) async fn run(&self, client: &Client, driver: &Driver, script: &Script) -> Result<(), Failure> {
         let mut repeats = 0;
         loop {
             let own_driver = script.needs_own_driver().then(|| Driver::start(client)).transpose()?;
@@ -93,9 +95,14 @@ impl<'a> Runner<'a> {
 
             let began = Instant::now();
             match Scenario::new(client, driver, cluster, self.slowdown).run(script).await {
-                Err(error) if repeats < REPEATS && canary.has_stalled_since(began) => {
+                Err(failure)
+                    if failure.cause == Cause::GaveUp && repeats < REPEATS && canary.has_stalled_since(began) =>
+                {
                     let title = format!("{} {}", client.name, script.name);
-                    println!("repeating {title}, which failed while the machine stalled\n    {}", summary(&error));
+                    println!(
+                        "repeating {title}: the client gave up while the machine stalled\n    {}",
+                        failure.summary()
+                    );
                     repeats += 1;
                 }
                 result => return result,
@@ -146,12 +153,7 @@ async fn report(runner: &Runner<'_>, client: &Client, driver: &Driver, script: &
     match &result {
         Ok(()) if verbose => println!("ok     {title}"),
         Ok(()) => {}
-        Err(error) => println!("FAILED {title}\n    {}\n", format!("{error:#}").replace('\n', "\n    ")),
+        Err(failure) => println!("FAILED {title}\n    {}\n", failure.report.replace('\n', "\n    ")),
     }
     result.is_ok()
-}
-
-/// Returns the step, the expected and the actual outcome of a failure, indented after the first line.
-pub(crate) fn summary(failure: &anyhow::Error) -> String {
-    failure.to_string().lines().take(3).map(|line| format!("{line:.160}")).collect::<Vec<_>>().join("\n    ")
 }

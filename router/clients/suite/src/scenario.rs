@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -23,6 +23,7 @@ use crate::{
     client::{Client, Transport},
     cluster::Cluster,
     driver::{Driver, Handle},
+    failure::{Cause, Failure},
     outcome::Outcome,
     proxy::Proxy,
     script::{Script, Step},
@@ -64,16 +65,17 @@ impl<'a> Scenario<'a> {
         Scenario { client, driver, cluster, values, objects, events_taken, proxies }
     }
 
-    /// Runs the script. An error names the line, the expected and the actual outcome.
-    pub(crate) async fn run(mut self, script: &Script) -> Result<()> {
+    /// Runs the script. A failure names the line, the expected and the actual outcome.
+    pub(crate) async fn run(mut self, script: &Script) -> Result<(), Failure> {
         let stderr_before = self.driver.stderr_len();
         let limit = if script.is_heavy { HEAVY_STEP_TIMEOUT } else { STEP_TIMEOUT } * self.values.slowdown;
         let mut result = Ok(());
         for step in &script.steps {
-            if let Err(error) = self.check(step, limit).await {
+            if let Err(Failure { cause, report }) = self.check(step, limit).await {
                 let stats = self.proxies.iter().map(|(name, it)| format!("\nproxy {name}: {}", it.network().stats()));
                 let (stats, stderr) = (stats.collect::<String>(), self.driver.stderr_report(stderr_before));
-                result = Err(anyhow!("{}:{}: {}\n{error:#}{stats}{stderr}", script.file, step.line, step.text));
+                let report = format!("{}:{}: {}\n{report}{stats}{stderr}", script.file, step.line, step.text);
+                result = Err(Failure { cause, report });
                 break;
             }
         }
@@ -91,7 +93,7 @@ impl<'a> Scenario<'a> {
         let _ = timeout(Duration::from_secs(5), try_join_all(closing)).await;
     }
 
-    async fn check(&mut self, step: &Step, limit: Duration) -> Result<()> {
+    async fn check(&mut self, step: &Step, limit: Duration) -> Result<(), Failure> {
         if step.needs_socket && self.client.transport != Transport::Socket {
             return Ok(());
         }
@@ -101,6 +103,7 @@ impl<'a> Scenario<'a> {
         let expectation = self.values.expectation(step)?;
         let deadline = Instant::now() + limit;
         let mut got = format!("nothing within {} s", limit.as_secs());
+        let mut cause = if step.is_for_cluster() { Cause::Broken } else { Cause::WrongOutcome };
         while let Ok(outcomes) = timeout_at(deadline, self.execute(step)).await {
             let mut outcomes = outcomes?;
             let Some(wrong) = outcomes.iter().find(|outcome| !expectation.is_met_by(outcome)) else {
@@ -110,12 +113,14 @@ impl<'a> Scenario<'a> {
                 return Ok(());
             };
             got = wrong.to_string();
+            let is_safe = |outcome| expectation.is_met_by(outcome) || expectation.is_missed_safely_by(outcome);
+            cause = if outcomes.iter().all(is_safe) { Cause::GaveUp } else { Cause::WrongOutcome };
             if !step.until || Instant::now() >= deadline {
                 break;
             }
             sleep(POLL).await;
         }
-        bail!("expected: {expectation}\n     got: {got}")
+        Err(Failure { cause, report: format!("expected: {expectation}\n     got: {got}") })
     }
 
     /// Returns the outcomes of a step: one for each copy, or for each object of its subject.
@@ -146,7 +151,7 @@ impl<'a> Scenario<'a> {
                 return Ok(vec![Outcome::ok(faults::execute(&mut proxy.network(), words, &fields)?)]);
             }
             ["connect", name] => self.connect(name, fields).await?,
-            ["contend", name] => self.contend(self.handles(name)?[0], &fields).await?,
+            ["contend", name] => return self.contend(self.handles(name)?[0], &fields).await,
             ["sleep", time] => sleep(values.duration(time).context("that is no duration")?).await,
             ["driver", "stop"] => driver.signal(Signal::STOP)?,
             ["driver", "continue"] => driver.signal(Signal::CONT)?,
@@ -226,23 +231,25 @@ impl<'a> Scenario<'a> {
         Ok(events)
     }
 
-    /// Lets many tasks of one client take the same lock once each, and checks that they exclude each other.
-    async fn contend(&self, client: Handle, fields: &Value) -> Result<()> {
+    /// Lets many tasks of one client take the same lock once each, and checks that they exclude each other. Returns the
+    /// outcome of each task's last command.
+    async fn contend(&self, client: Handle, fields: &Value) -> Result<Vec<Outcome>> {
         let (name, is_held, last_token) = (&fields["name"], Cell::new(false), Cell::new(0));
+        let wrong = |what: &str, token: u64| Failure::wrong_outcome(format!("token {token} {what}"));
         let task = async || {
             let guard = self.driver.send("lock", Some(client), json!({"name": name}));
-            let token = self.driver.response(guard).await?.into_body()?["token"].as_u64().context("no token")?;
-            ensure!(!is_held.replace(true), "token {token} was granted while token {} was held", last_token.get());
-            let last = last_token.replace(token);
-            ensure!(token > last, "token {token} came after token {last}");
+            let granted = self.driver.response(guard).await?;
+            let Some(token) = granted.body["token"].as_u64() else { return Ok(granted) };
+            ensure!(!is_held.replace(true), wrong("was granted while another task held the lock", token));
+            ensure!(token > last_token.replace(token), wrong("is not higher than the one before it", token));
             let checks = json!({"checks": [{"name": name, "fencingToken": token}]});
             let verdict = api::call(self.cluster.api, "POST", "/fence/check", &checks).await?.into_body()?;
-            ensure!(verdict["valid"] == true, "the cluster does not know token {token} as a holder");
+            ensure!(verdict["valid"] == true, wrong("is not that of a holder, says the cluster", token));
             is_held.set(false);
-            self.driver.call("unlock", guard, json!({})).await?.into_body()
+            self.driver.call("unlock", guard, json!({})).await
         };
         let tasks = fields["tasks"].as_u64().context("the step needs tasks")?;
-        try_join_all((0..tasks).map(|_| task())).await.map(drop)
+        try_join_all((0..tasks).map(|_| task())).await
     }
 
     /// Replaces the scenario's token file with a new token. All tokens are of the same identity.

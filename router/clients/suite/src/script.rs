@@ -113,6 +113,11 @@ fn add_line(scripts: &mut Vec<Script>, file: &str, line: usize, text: &str) -> R
 }
 
 impl Step {
+    /// Returns whether only the cluster, and no client, can keep the step from ending.
+    pub(crate) fn is_for_cluster(&self) -> bool {
+        matches!(self.words[0].as_str(), "http" | "kill" | "start" | "flood" | "access" | "token")
+    }
+
     fn parse(line: usize, text: &str) -> Result<Step> {
         let (action, expectation) = text.split_once("->").unwrap_or((text, "ok"));
         let mut step = Step { line, text: text.to_owned(), ..Step::default() };

@@ -142,7 +142,7 @@ impl<'a> Participant<'a> {
         history.tokens.borrow_mut().entry(name.clone()).or_default().push(token);
         ensure!(last < Some(token), "check 1: token {token} of {name} came after {last:?}");
         if let Some((driver, other)) = previous {
-            let state = driver.call("state", other, json!({})).await?;
+            let state = timeout(STUCK, driver.call("state", other, json!({}))).await??;
             ensure!(state.body["state"] == "lost", "check 1: {name} has two holders; the earlier one says {state}");
         }
 

@@ -41,7 +41,8 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub(crate) struct Fault {
     pub(crate) direction: Direction,
-    /// The kind of call, as [`kind_of`] names it. Without one, the fault hits every message.
+    /// The kind of call, as [`kind_of`] names it. Without one, the fault hits every message. Datagrams are encrypted, so
+    /// every fault hits them.
     pub(crate) kind: Option<String>,
     pub(crate) action: Action,
 }
@@ -91,16 +92,15 @@ impl Network {
     }
 
     pub(crate) fn receive(&mut self, id: ConnectionId, direction: Direction, message: Message) {
-        if self.connections.get(&id).is_none_or(|connection| connection.is_silent) {
-            return;
-        }
+        let Some(&Connection { is_silent: false, is_udp, .. }) = self.connections.get(&id) else { return };
         let Message::Items(items) = message else {
-            return self.apply(self.action_for(direction, None), id, direction, message);
+            let action = self.action_for(direction, |fault| is_udp || fault.kind.is_none());
+            return self.apply(action, id, direction, message);
         };
         let mut passing = Vec::new();
         for item in items {
             let kind = self.count(id, direction, &item);
-            match self.action_for(direction, Some(kind)) {
+            match self.action_for(direction, |fault| fault.kind.as_ref().is_none_or(|hit| hit == kind)) {
                 _ if direction == Direction::Responses && item["id"] == REPEATED_ID => {}
                 None => passing.push(item),
                 action => self.apply(action, id, direction, Message::Items(vec![item])),
@@ -129,10 +129,9 @@ impl Network {
         kind
     }
 
-    fn action_for(&self, direction: Direction, kind: Option<&str>) -> Option<Action> {
-        let hits =
-            |fault: &&Fault| fault.direction == direction && (fault.kind.is_none() || fault.kind.as_deref() == kind);
-        self.faults.iter().rev().find(hits).map(|fault| fault.action.clone())
+    /// Returns the action of the newest fault that hits a message.
+    fn action_for(&self, direction: Direction, hits: impl Fn(&Fault) -> bool) -> Option<Action> {
+        self.faults.iter().rev().find(|fault| fault.direction == direction && hits(fault)).map(|it| it.action.clone())
     }
 
     fn apply(&mut self, action: Option<Action>, id: ConnectionId, direction: Direction, message: Message) {
@@ -251,6 +250,17 @@ mod tests {
         assert!(outlets.to_cluster.is_empty());
         network.pass();
         assert_eq!(outlets.to_cluster.try_recv(), Ok(Message::Items(vec![acquire])));
+    }
+
+    #[test]
+    fn a_fault_for_one_kind_hits_all_datagrams_but_no_control_frames() {
+        let mut network = Network::default();
+        network.inject(Fault { direction: Direction::Responses, kind: Some("put".into()), action: Action::Hold });
+        for (is_udp, delivered) in [(true, 0), (false, 1)] {
+            let (id, outlets) = network.open(is_udp);
+            network.receive(id, Direction::Responses, Message::Bytes(vec![1]));
+            assert_eq!(outlets.to_client.len(), delivered);
+        }
     }
 
     #[test]
