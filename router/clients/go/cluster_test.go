@@ -222,7 +222,7 @@ func TestValuesKeepTheirBytes(t *testing.T) {
 		{Data: []byte(`"text"`), ContentType: "application/json"},
 		{Data: []byte(`null`), ContentType: "application/json"},
 		{Data: []byte(`not JSON`), ContentType: "application/json"},
-		{Data: bytes.Repeat([]byte{0xff}, 512<<10), ContentType: "image/png"},
+		{Data: bytes.Repeat([]byte{0xff}, 1<<20), ContentType: "image/png"},
 	} {
 		version := must(client.Put(ctx, t.Name(), value.Data, wardlock.WithContentType(value.ContentType)))
 		result := must(client.Commit(ctx, wardlock.Txn{
