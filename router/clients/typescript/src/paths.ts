@@ -7,7 +7,8 @@ export function route(parts: TemplateStringsArray, ...names: string[]): string {
     if (typeof name !== "string" || name === "") {
       throw new TypeError(`a name must be a string that is not empty, but is ${JSON.stringify(name)}`);
     }
-    path += encodeURIComponent(name) + parts[index + 1];
+    // Unescaped, `/leader/election/resign` would be a campaign in the election `resign`.
+    path += (name === "election" ? "%65lection" : encodeURIComponent(name)) + parts[index + 1];
   }
   return path;
 }

@@ -119,6 +119,9 @@ final class Json {
 
     /** Escapes a name for a path or a query. */
     static String escape(String name) {
-        return URLEncoder.encode(name, StandardCharsets.UTF_8).replace("+", "%20");
+        // Unescaped, /leader/election/resign would be a campaign in the election "resign".
+        return name.equals("election")
+                ? "%65lection"
+                : URLEncoder.encode(name, StandardCharsets.UTF_8).replace("+", "%20");
     }
 }
