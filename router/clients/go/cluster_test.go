@@ -154,6 +154,18 @@ func TestABrokenLockIsLostAndOthersStay(t *testing.T) {
 	is(t, other.Unlock())
 }
 
+func TestABreakIsFoundAmongManyLongNames(t *testing.T) {
+	t.Parallel()
+	client := must(wardlock.Dial(ctx))
+	defer client.Close()
+	var lock *wardlock.Lock
+	for i := range 64 {
+		lock = must(client.Lock(ctx, fmt.Sprintf("%01024d", i)))
+	}
+	is(t, client.Call(ctx, "POST", "/locks/"+lock.Name()+"/break", map[string]string{"reason": "test"}, nil))
+	<-lock.Context().Done()
+}
+
 func TestACancelledUpgradeKeepsTheLock(t *testing.T) {
 	t.Parallel()
 	session := must(client.NewSession(ctx, wardlock.SessionOptions{}))

@@ -245,11 +245,12 @@ func (s *Session) verifyGuards() {
 		guard *guard
 	}
 	var locks, leaderships []check
+	var longestName int
 	s.mu.Lock()
 	for g := range s.guards {
 		for _, held := range g.grants {
 			if c := (check{held.Name, held.Token, g}); g.seen && g.claim.keys[0].kind == KindLock {
-				locks = append(locks, c)
+				locks, longestName = append(locks, c), max(longestName, len(c.Name))
 			} else if g.seen {
 				leaderships = append(leaderships, c)
 			}
@@ -268,7 +269,8 @@ func (s *Session) verifyGuards() {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, s.ttl)
 	defer cancel()
-	for checks := range slices.Chunk(locks, 128) {
+	// A call takes 128 checks and 64 KiB. JSON needs up to six bytes for a character.
+	for checks := range slices.Chunk(locks, min(128, 65_000/(6*longestName+50))) {
 		var verdicts struct{ Results []struct{ Valid bool } }
 		r := &request{Method: http.MethodPost, Path: "/fence/check", Body: map[string]any{"checks": checks}}
 		if s.do(ctx, s.ctx, r, &verdicts) == nil && len(verdicts.Results) == len(checks) {

@@ -106,6 +106,14 @@ def test_keep_alives_reveal_a_break_of_a_set_and_a_forced_resignation(wardlock_u
         eventually(lambda: not client.holders(f"{name}/b"))
 
 
+def test_keep_alives_reveal_a_break_among_many_long_names(wardlock_url: str) -> None:
+    with Client(wardlock_url, ttl=6) as client:
+        broken, *others = [client.lock(str(index).ljust(1024, "x")).acquire() for index in range(64)]
+        break_lock(client, broken.name)
+        assert broken.wait_lost(PATIENCE)
+        assert not any(lock.lost for lock in others)
+
+
 @pytest.mark.parametrize("election", ["election", "a/b c?#%é/", ".."])
 def test_elections_with_awkward_names(client: Client, rival: Client, election: str) -> None:
     with client.campaign(election) as leadership:

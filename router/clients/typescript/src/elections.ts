@@ -1,5 +1,5 @@
 import { acquire, notGranted, type WaitOptions } from "./acquire.js";
-import { ignore } from "./errors.js";
+import { hasCode, ignore } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
 import { route } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
@@ -44,6 +44,17 @@ export class Leadership extends Guard {
   async proclaim(value: string, { signal, timeout }: CallOptions = {}): Promise<void> {
     const body = { lockId: this.#lockId, value };
     await this.whileHeld(() => this.session.post(route`/leader/${this.name}/proclaim`, body, { signal, timeout }));
+  }
+
+  /** @internal */
+  override async verify(): Promise<void> {
+    const leads = await this.session
+      .send<Leader>({ method: "GET", path: route`/leader/${this.name}`, background: true })
+      .then(
+        ({ body }) => body.fencingToken === this.token,
+        (error) => !hasCode(error, "no-leader"),
+      );
+    if (!leads) this.lose("the cluster has ended it");
   }
 
   /** @internal */

@@ -105,6 +105,9 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
     return [];
   }
 
+  /** @internal Loses the guard if the cluster has ended a grant that `/fence/check` does not know. */
+  async verify(): Promise<void> {}
+
   /** @internal A listener runs outside the client's own code, so that it cannot disturb it by throwing. */
   announce(event: "jeopardy" | "recovered"): void {
     queueMicrotask(() => this.emit(event));

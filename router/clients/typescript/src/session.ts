@@ -13,8 +13,6 @@ import type { Guard, GuardState } from "./guard.js";
 import { duration, lessDrift, now, POLL_INTERVAL, randomBetween } from "./time.js";
 import { GIVE_UP, type Request, type Transport } from "./transport.js";
 
-const MAX_FENCE_CHECKS = 128;
-
 export interface SessionSpec {
   clientId: string;
   ttl: number;
@@ -197,7 +195,7 @@ export class LiveSession {
 
   async #keepAlive(): Promise<void> {
     this.#keepAliveAt = Number.POSITIVE_INFINITY;
-    if (!this.#checking) void this.#checkFences(this.#keepAlives);
+    if (!this.#checking) void this.#checkGuards(this.#keepAlives);
     this.#keepAlives++;
     try {
       const reply = await this.send({
@@ -215,14 +213,19 @@ export class LiveSession {
     }
   }
 
-  /** Finds the locks that an operator has broken, among those that are older than the previous keep-alive. */
-  async #checkFences(keepAlives: number): Promise<void> {
-    const fences = [...this.#guards]
-      .filter(([, before]) => before < keepAlives)
-      .flatMap(([guard]) => guard.fences().map((fence) => ({ guard, fence })));
+  /** Finds the grants that an operator has ended, among those that are older than the previous keep-alive. */
+  async #checkGuards(keepAlives: number): Promise<void> {
+    const guards = [...this.#guards].filter(([, before]) => before < keepAlives).map(([guard]) => guard);
     this.#checking = true;
-    for (let start = 0; start < fences.length; start += MAX_FENCE_CHECKS) {
-      const batch = fences.slice(start, start + MAX_FENCE_CHECKS);
+    await Promise.all([this.#checkFences(guards), ...guards.map((guard) => guard.verify())]);
+    this.#checking = false;
+  }
+
+  async #checkFences(guards: Guard[]): Promise<void> {
+    const fences = guards.flatMap((guard) => guard.fences().map((fence) => ({ guard, fence })));
+    const size = checksPerCall(fences.reduce((longest, { fence }) => Math.max(longest, fence.name.length), 0));
+    for (let start = 0; start < fences.length; start += size) {
+      const batch = fences.slice(start, start + size);
       // After a failure the guards stay as they are, and the next keep-alive checks again.
       const reply = await this.send<{ results: { valid: boolean }[] }>({
         method: "POST",
@@ -237,6 +240,10 @@ export class LiveSession {
         if (ended) guard.lose("an operator broke it, or the cluster ended it");
       }
     }
-    this.#checking = false;
   }
+}
+
+/** A call takes 128 checks and 64 KiB. JSON needs up to six bytes for a character. */
+function checksPerCall(longestName: number): number {
+  return Math.min(128, Math.floor(65_000 / (6 * longestName + 50)));
 }

@@ -98,6 +98,15 @@ describe("locks", () => {
     await assert.rejects(request, { code: "lock-lost" });
   });
 
+  test("a keep-alive reveals a break among many locks with long names", async (t) => {
+    const client = connect(t, { ttl: 6000 });
+    const names = Array.from({ length: 64 }, (_, index) => `${index}`.padEnd(1024, "x"));
+    const locks = await Promise.all(names.map((name) => client.locks.acquire(name)));
+    await client.call("POST", `/locks/${names[0]}/break`, { reason: "test" });
+    await eventually(() => locks[0]?.state === "lost");
+    assert.notEqual(locks[1]?.state, "lost");
+  });
+
   test("a blocked event loop loses the lock before any timer runs, and the client recovers", async (t) => {
     const client = connect(t, { ttl: 3000 });
     const lock = await client.locks.acquire("blocked");

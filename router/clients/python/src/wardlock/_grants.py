@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from ._session import LiveSession
 
 MAX_WAIT = 30 * 24 * 3600
-FENCE_CHECKS = 128
 
 
 class Lock(Guard):
@@ -222,7 +221,9 @@ async def verify(session: "LiveSession", guards: Sequence[Guard]) -> None:
             if any(gone):
                 guard._ended(entirely=all(gone))
 
+    # A call takes 128 checks and 64 KiB. JSON needs up to six bytes for a character.
+    size = min(128, 65_000 // (6 * max((len(name) for _, name, _ in checks), default=0) + 50))
     await asyncio.gather(
-        *(check(checks[start : start + FENCE_CHECKS]) for start in range(0, len(checks), FENCE_CHECKS)),
+        *(check(checks[start : start + size]) for start in range(0, len(checks), size)),
         *(guard._verify() for guard in guards if isinstance(guard, Leadership)),
     )
