@@ -142,6 +142,18 @@ func TestAChangeInDoubtIsRetriedUnchanged(t *testing.T) {
 	is(t, errorOf(client.Put(limited, "doubt", nil)), wardlock.ErrOutcomeUnknown, context.Canceled)
 }
 
+func TestABreakIsNotRepeated(t *testing.T) {
+	t.Parallel()
+	var attempts atomic.Int32
+	client := dial(t, wardlock.Dialer{}, gateway(t, func(call) (int, string) {
+		if attempts.Add(1) == 1 {
+			return 0, ""
+		}
+		return 200, "{}"
+	}))
+	is(t, client.Call(ctx, "POST", "/locks/a/break", nil, nil), wardlock.ErrOutcomeUnknown)
+}
+
 func TestAGapIsReportedAndACacheLoadsAgain(t *testing.T) {
 	t.Parallel()
 	var lists atomic.Int32

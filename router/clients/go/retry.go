@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -85,6 +86,10 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 			default:
 				return problem
 			}
+		}
+		// The cluster does not recognize the retry of a break, which could hit the next holder.
+		if r.inDoubt && r.Method == http.MethodPost && strings.HasSuffix(r.Path, "/break") {
+			return newError(ErrOutcomeUnknown, nil, "the lock may have been broken, after %v", err)
 		}
 		// Only the answer to a retry can tell what became of an attempt that is in doubt.
 		if !r.inDoubt && !isTransient {

@@ -118,6 +118,18 @@ def test_retries_are_the_same_request(status: int, code: str, retried: bool) -> 
     assert failure.value.code in ({code, "outcome-unknown"} if retried else {code})
 
 
+def test_a_break_is_not_repeated() -> None:
+    calls = []
+
+    def time_out(call: dict[str, Any]) -> dict[str, Any]:
+        calls.append(call)
+        return {"status": 504, "body": {"code": "outcome-unknown"}}
+
+    with gateway(time_out) as url, Client(url) as client, pytest.raises(wardlock.OutcomeUnknown):
+        client.call("POST", "/locks/a/break", {"reason": "test"})
+    assert len(calls) == 1
+
+
 def test_close_ends_guards_waits_and_later_calls(client: Client, rival: Client, name: str) -> None:
     lock, cache, events = client.lock(name).acquire(), client.cache_values(name), client.watch(config=name)
     with ThreadPoolExecutor(32) as pool:

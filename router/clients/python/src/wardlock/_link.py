@@ -84,6 +84,9 @@ class Call:
 
     def unanswered(self) -> None:
         self.maybe_applied = not self.harmless and self.method != "GET"
+        # The cluster does not recognize the retry of a break, which could hit the next holder.
+        if self.method == "POST" and self.path.endswith("/break"):
+            self.fail(OutcomeUnknown(f"{self} may or may not have been applied: look at the lock"))
 
     def fail(self, error: Error) -> None:
         if not self.answer.done():
