@@ -5,8 +5,8 @@ import type { Health } from "./services.js";
 import type { Reply, Transport } from "./transport.js";
 import { decode, type Value } from "./values.js";
 
-/** @internal */
-export const PAGE_SIZE = 1000;
+/** @internal The gateway reads this many events from each shard, so only a shorter page has all that there are. */
+export const PAGE_SIZE = 256;
 const POLL_SECONDS = 20;
 
 /** The kinds of names that you can watch. */

@@ -15,7 +15,7 @@ from ._errors import Closed, Error, Gap
 from ._link import Link
 from ._runner import Closing, Resource, log, operation
 from ._types import Kind
-from ._watch import page_call
+from ._watch import PAGE, page_call
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -141,7 +141,7 @@ class Cache(Mapping[str, T], Closing, Resource):
                 self._entries[name] = state
             else:
                 self._entries.pop(name, None)
-        if len(page["events"]) < _reads.PAGE:  # A full page may have left events behind.
+        if len(page["events"]) < PAGE:  # A full page may have left events behind.
             self._current_at = call.last_sent
         return str(page["next"])
 

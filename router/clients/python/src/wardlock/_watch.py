@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from ._clock import now, seconds
 from ._errors import Closed, Error, Gap, Json, Unavailable
 from ._link import GIVE_UP, Call, Link, query
-from ._reads import PAGE
 from ._runner import Closing, operation
 from ._types import Event, parse_event
 
@@ -16,6 +15,8 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
 WAIT = 30
+PAGE = 256
+"""The gateway reads this many events from each shard, so only a shorter page has all that there are."""
 
 
 def page_call(selection: Json, since: str | None, wait: float) -> Call:

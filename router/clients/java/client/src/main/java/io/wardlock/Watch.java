@@ -29,7 +29,8 @@ import java.util.concurrent.TimeoutException;
 public final class Watch implements AutoCloseable {
     /** A short wait reveals a dead connection soon, and keeps the age of a cache low. */
     private static final Duration PAGE_WAIT = Duration.ofSeconds(4);
-    private static final int PAGE_SIZE = 1000;
+    /** The gateway reads this many events from each shard, so only a shorter page has all that there are. */
+    private static final int PAGE_SIZE = 256;
 
     private final Wardlock client;
     private final String query;
