@@ -1,7 +1,8 @@
 //! Compares each language's clients for Wardlock, etcd and Redis, by the folder's `bench`.
 //!
-//! Wardlock and etcd have three nodes that write to disk. Redis is one server that writes nothing, as it usually is
-//! for locks. The systems take turns, so that a slow minute of the machine hits all of them.
+//! Wardlock and etcd each have one Raft group of three nodes that write to disk: more shards would only compete for this
+//! machine's cores and disk. Redis is one server that writes nothing, as it usually is for locks. The systems take turns,
+//! so that a slow minute of the machine hits all of them.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::Path, time::Duration};
 
@@ -51,7 +52,7 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
         let version = process::output(process::command(program).arg("--version")).await;
         println!("{}", version.with_context(|| format!("install {program}"))?.lines().next().unwrap_or_default());
     }
-    let cluster = Cluster::start(binary, 3, 3).await?.with_routers().await?;
+    let cluster = Cluster::start(binary, 3, 1).await?.with_routers().await?;
     let (etcd, _members) = start_etcd(&cluster).await?;
     let (redis, _server) = start_redis(&cluster).await?;
     let systems = [("wardlock", cluster.gateways.lock().unwrap()[0]), ("etcd", etcd), ("redis", redis)];
