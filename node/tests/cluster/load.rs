@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{join, join_all};
+use futures_util::{
+    FutureExt,
+    future::{join, join_all},
+};
 use tokio::time::{Instant, sleep};
 use wardlock_machine::*;
 use wardlock_node::{
@@ -136,7 +139,8 @@ fn a_watch_that_catches_up_gets_every_value() {
         }
         let mut watch = watch().since(token).open().await.unwrap();
         for n in 0..120 {
-            let event = watch.next().await.unwrap().event;
+            // The events exceed one response. A gateway puts only those into a page that the opening has read.
+            let event = watch.next().now_or_never().expect("the event has been read").unwrap().event;
             let What::Configured { value, .. } = &event.what else { panic!("{event:?}") };
             assert!(value.as_deref() == Some(&[n; 15_000][..]), "value {n} is missing");
         }

@@ -214,6 +214,8 @@ fn owner(routes: &crate::routing::route_table::RouteTable, pattern: &Pattern) ->
     routes.resolve(Target::Key(&key)).map(|(group, _)| group.id)
 }
 
+/// Reads up to [`PAGE`] events of a shard. A shorter page has all that there are, which the caches of a gateway's clients
+/// rely on for their age. So if a response may have ended at its limit of bytes, the rest is read, too.
 async fn ask(
     router: &Arc<ShardRouter>,
     group: GroupId,
@@ -221,10 +223,29 @@ async fn ask(
     patterns: &Arc<[Pattern]>,
     timeout: Duration,
 ) -> Result<Result<EventPage, NoEvents>, Error> {
-    let query = Query::Events { after, patterns: patterns.to_vec(), limit: PAGE };
-    match router.run(ShardRequest::op_for(group, Op::Read(query)), timeout).await?.response {
-        Response::Answer(Answer::Events(answer)) => Ok(answer),
-        other => Err(unexpected(&other)),
+    let mut page = EventPage { events: Vec::new(), upto: after };
+    loop {
+        let limit = PAGE.saturating_sub(page.events.len() as u32);
+        let query = Query::Events { after: page.upto, patterns: patterns.to_vec(), limit };
+        let read = match router.run(ShardRequest::op_for(group, Op::Read(query)), timeout).await?.response {
+            Response::Answer(Answer::Events(Ok(read))) => read,
+            // The events before a gap come first, and the next read reports it.
+            Response::Answer(Answer::Events(Err(gap))) => return Ok(if limit < PAGE { Ok(page) } else { Err(gap) }),
+            other => return Err(unexpected(&other)),
+        };
+        let may_be_cut = read.events.iter().map(bytes_with_value).sum::<usize>() > limits::ANSWER_BYTES / 2;
+        page.events.extend(read.events);
+        page.upto = read.upto;
+        if !may_be_cut || page.events.len() >= PAGE as usize {
+            return Ok(Ok(page));
+        }
+    }
+}
+
+fn bytes_with_value(event: &Event) -> usize {
+    match &event.what {
+        What::Configured { value: Some(value), .. } => event.bytes() + value.len(),
+        _ => event.bytes(),
     }
 }
 
