@@ -4,8 +4,8 @@
 //! their next request. So a node pauses only where that pays:
 //!
 //! 1. With fewer than [`COMPANY`] operations under way it never pauses.
-//! 2. Below [`LIGHT`] operations a second it pauses for a fixed time. Without that, a light load keeps it as busy as a
-//!    heavy one. The load may be light only because of the pause, so some waves leave it out ([`PROBES`]).
+//! 2. Below a load of [`LIGHT`] it pauses for a fixed time. Without that, a light load keeps it as busy as a heavy
+//!    one. The load may be light only because of the pause, so some waves leave it out ([`PROBES`]).
 //! 3. If rounds or entries take longer than they can, they queue for a processor or a disk. Then the pause is a
 //!    multiple of that delay. The time that a distant node or a slow disk always takes causes no pause.
 //! 4. While entries pause, those of the next wave also wait for those of the last, but not for a group that hangs.
@@ -16,9 +16,12 @@ use tokio::time::Instant;
 
 /// The least number of operations under way for a pause.
 const COMPANY: f64 = 3.0;
-/// The operations a second up to which a node's load is light. From 10,000 on, the pause would hold back 200 clients in a
-/// closed loop, which `tests/costs.rs` shows.
-const LIGHT: f64 = 8_000.0;
+/// The reads a second up to which a node's load is light: 8,000 operations if a fifth of them are commands. With a
+/// quarter more, the pause would hold back 200 clients in a closed loop, which `tests/costs.rs` shows.
+const LIGHT: f64 = 14_400.0;
+/// A command counts as this many reads. Entries have the longer pause, so clients that only write would otherwise
+/// never get past [`LIGHT`].
+const COMMAND_WEIGHT: usize = 5;
 /// So many waves of so many have no fixed pause: enough for the moving averages to follow.
 const PROBES: (u64, u64) = (24, 512);
 
@@ -80,9 +83,9 @@ pub(super) struct Schedule {
     /// The operations under way, and their highest number since the last wave.
     operations: usize,
     peak: usize,
-    /// The operations that began since the last wave.
+    /// The weight of the operations that began since the last wave.
     begun: usize,
-    /// Moving averages of the peaks, of the operations in a wave, and of the seconds between two waves.
+    /// Moving averages of the peaks, of the weight of a wave, and of the seconds between two waves.
     load: f64,
     size: f64,
     interval: f64,
@@ -160,16 +163,20 @@ impl Schedule {
         self.last
     }
 
-    /// Notes that operations are under way.
-    pub(super) fn begin(&mut self, operations: usize) {
+    /// Notes that reads are under way.
+    pub(super) fn begin(&mut self, reads: usize) {
+        self.count(reads, 1);
+    }
+
+    fn count(&mut self, operations: usize, weight: usize) {
         self.operations += operations;
-        self.begun += operations;
+        self.begun += operations * weight;
         self.peak = self.peak.max(self.operations);
     }
 
     /// The same for the commands of an entry. Returns the number of its wave.
     pub(super) fn begin_entry(&mut self, commands: usize) -> u64 {
-        self.begin(commands);
+        self.count(commands, COMMAND_WEIGHT);
         if self.entries.wave != self.wave {
             self.entries = Entries { wave: self.wave, at: self.at, under_way: 0 };
         }
@@ -227,6 +234,17 @@ mod tests {
             schedule.start(schedule.earliest(Wave::Reads).max(schedule.at + MS / 2));
             schedule.begin(8);
             schedule.end(8, None, MS / 4);
+        }
+        assert_eq!(pauses(&schedule), [0.0, 0.0]);
+    }
+
+    #[test]
+    fn twenty_clients_that_only_write_get_rid_of_the_pause() {
+        let mut schedule = after(8, MS, MS);
+        for _ in 0..PROBES.1 {
+            schedule.start(schedule.earliest(Wave::Full).max(schedule.at + 3 * MS));
+            let wave = schedule.begin_entry(20);
+            schedule.end(20, Some(wave), MS);
         }
         assert_eq!(pauses(&schedule), [0.0, 0.0]);
     }
