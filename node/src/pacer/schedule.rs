@@ -4,8 +4,8 @@
 //! their next request. So a node pauses only where that pays:
 //!
 //! 1. With fewer than [`COMPANY`] operations under way it never pauses.
-//! 2. Below a load of [`LIGHT`] it pauses for a fixed time. Without that, a light load keeps it as busy as a heavy
-//!    one. The load may be light only because of the pause, so some waves leave it out ([`PROBES`]).
+//! 2. Below [`LIGHT`] operations a second it pauses for a fixed time. Without that, a light load keeps it as busy as a
+//!    heavy one. The load may be light only because of the pause, so some waves leave it out ([`PROBES`]).
 //! 3. If rounds or entries take longer than they can, they queue for a processor or a disk. Then the pause is a
 //!    multiple of that delay. The time that a distant node or a slow disk always takes causes no pause.
 //! 4. While entries pause, those of the next wave also wait for those of the last, but not for a group that hangs.
@@ -16,12 +16,11 @@ use tokio::time::Instant;
 
 /// The least number of operations under way for a pause.
 const COMPANY: f64 = 3.0;
-/// The reads a second up to which a node's load is light: 8,000 operations if a fifth of them are commands. With a
-/// quarter more, the pause would hold back 200 clients in a closed loop, which `tests/costs.rs` shows.
-const LIGHT: f64 = 14_400.0;
-/// A command counts as this many reads. Entries have the longer pause, so clients that only write would otherwise
-/// never get past [`LIGHT`].
-const COMMAND_WEIGHT: usize = 5;
+/// The operations a second up to which a node's load is light. From 10,000 on, the pause would hold back 200 clients in a
+/// closed loop, which `tests/costs.rs` shows.
+const LIGHT: f64 = 8_000.0;
+/// The same for commands alone. Entries have the longer pause, so clients that only write would never get past [`LIGHT`].
+const LIGHT_COMMANDS: f64 = LIGHT / 5.0;
 /// So many waves of so many have no fixed pause: enough for the moving averages to follow.
 const PROBES: (u64, u64) = (24, 512);
 
@@ -83,11 +82,13 @@ pub(super) struct Schedule {
     /// The operations under way, and their highest number since the last wave.
     operations: usize,
     peak: usize,
-    /// The weight of the operations that began since the last wave.
+    /// The operations that began since the last wave, and the commands among them.
     begun: usize,
-    /// Moving averages of the peaks, of the weight of a wave, and of the seconds between two waves.
+    begun_commands: usize,
+    /// Moving averages of the peaks, of the operations and the commands in a wave, and of the seconds between two waves.
     load: f64,
     size: f64,
+    commands: f64,
     interval: f64,
     round_delay: Delay,
     entry_delay: Delay,
@@ -105,8 +106,10 @@ impl Schedule {
             operations: 0,
             peak: 0,
             begun: 0,
+            begun_commands: 0,
             load: 0.0,
             size: 0.0,
+            commands: 0.0,
             interval: 0.0,
             round_delay: Delay::default(),
             entry_delay: Delay::default(),
@@ -135,7 +138,9 @@ impl Schedule {
 
     fn pause(&self, pauses: &Pauses, delay: Delay) -> Duration {
         let pause = (delay.mean * pauses.per_delay).min(pauses.most);
-        let is_light = self.size < LIGHT * self.interval && self.wave % PROBES.1 >= PROBES.0;
+        let is_light = self.size < LIGHT * self.interval
+            && self.commands < LIGHT_COMMANDS * self.interval
+            && self.wave % PROBES.1 >= PROBES.0;
         match () {
             () if self.load < COMPANY => Duration::ZERO,
             () if is_light => pause.max(pauses.fixed),
@@ -154,6 +159,7 @@ impl Schedule {
         average(&mut self.load, (peak as f64).min(4.0 * COMPANY));
         average(&mut self.interval, (now - self.at).min(ENTRIES.most).as_secs_f64());
         average(&mut self.size, std::mem::take(&mut self.begun) as f64);
+        average(&mut self.commands, std::mem::take(&mut self.begun_commands) as f64);
         (self.wave, self.at) = (self.wave + 1, now);
         self.last
     }
@@ -163,20 +169,17 @@ impl Schedule {
         self.last
     }
 
-    /// Notes that reads are under way.
-    pub(super) fn begin(&mut self, reads: usize) {
-        self.count(reads, 1);
-    }
-
-    fn count(&mut self, operations: usize, weight: usize) {
+    /// Notes that operations are under way.
+    pub(super) fn begin(&mut self, operations: usize) {
         self.operations += operations;
-        self.begun += operations * weight;
+        self.begun += operations;
         self.peak = self.peak.max(self.operations);
     }
 
     /// The same for the commands of an entry. Returns the number of its wave.
     pub(super) fn begin_entry(&mut self, commands: usize) -> u64 {
-        self.count(commands, COMMAND_WEIGHT);
+        self.begin(commands);
+        self.begun_commands += commands;
         if self.entries.wave != self.wave {
             self.entries = Entries { wave: self.wave, at: self.at, under_way: 0 };
         }
