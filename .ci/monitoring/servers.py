@@ -1,6 +1,7 @@
 """Handles on a cluster of processes and on a Prometheus, all on loopback."""
 
 import contextlib
+import http.client
 import json
 import os
 import re
@@ -34,7 +35,7 @@ def request(url, body=None, method=None, headers=None):
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as refusal:
         return refusal.code, refusal.read().decode()
-    except OSError as error:
+    except (OSError, http.client.HTTPException) as error:
         return 0, str(error)
 
 
