@@ -34,7 +34,7 @@ const TTL: Duration = Duration::from_secs(30);
 /// The time after which a call counts as stuck.
 const STUCK: Duration = Duration::from_secs(60);
 
-/// All that the clients were told.
+/// Records the grants and versions that the clients receive, so that the runner can check them against each other.
 #[derive(Default)]
 pub(super) struct History {
     /// The fencing tokens of each lock, in the order of their grants.
