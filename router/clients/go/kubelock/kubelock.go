@@ -10,6 +10,7 @@ package kubelock
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ type Lock struct {
 	client   *wardlock.Client
 	path     string
 	identity string
+	writer   string        // marks the records that this Lock writes
 	version  atomic.Uint64 // the version that this candidate has last read or written
 }
 
@@ -36,30 +38,36 @@ var _ resourcelock.Interface = (*Lock)(nil)
 
 // New returns the lock of one candidate. All candidates use the same path, and each has an identity of its own.
 func New(client *wardlock.Client, path, identity string) *Lock {
-	return &Lock{client: client, path: path, identity: identity}
+	return &Lock{client: client, path: path, identity: identity, writer: rand.Text()}
 }
 
 // Get returns the record and its bytes, or a NotFound error of Kubernetes.
 func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
-	value, err := l.client.Get(ctx, l.path)
-	if errors.Is(err, wardlock.ErrNoValue) {
-		return nil, nil, apierrors.NewNotFound(resource, l.path)
-	} else if err != nil {
+	stored, value, err := l.read(ctx)
+	if err != nil {
 		return nil, nil, err
-	}
-	var stored record
-	if err := json.Unmarshal(value.Data, &stored); err != nil || stored.Write == 0 {
-		return nil, nil, fmt.Errorf("kubelock: the value of %q is not the record of an election", l.path)
 	}
 	l.version.Store(value.Version)
 	return &stored.LeaderElectionRecord, value.Data, nil
+}
+
+func (l *Lock) read(ctx context.Context) (record, wardlock.Value, error) {
+	var stored record
+	value, err := l.client.Get(ctx, l.path)
+	if errors.Is(err, wardlock.ErrNoValue) {
+		err = apierrors.NewNotFound(resource, l.path)
+	} else if err == nil && (json.Unmarshal(value.Data, &stored) != nil || stored.Write == 0) {
+		err = fmt.Errorf("kubelock: the value of %q is not the record of an election", l.path)
+	}
+	return stored, value, err
 }
 
 // A record differs with every write. Candidates detect a renewal by comparing bytes, and the record's times alone have
 // only whole seconds.
 type record struct {
 	resourcelock.LeaderElectionRecord
-	Write uint64 `json:"write"`
+	Write  uint64 `json:"write"`
+	Writer string `json:"writer"`
 }
 
 // Create writes the first record. It fails with an AlreadyExists error of Kubernetes if there is one.
@@ -71,8 +79,8 @@ func (l *Lock) Create(ctx context.Context, election resourcelock.LeaderElectionR
 	return err
 }
 
-// Update replaces the record. It fails with a Conflict error of Kubernetes if the record has changed since this lock
-// last read or wrote it.
+// Update replaces the record. It fails with a Conflict error of Kubernetes if someone else has changed the record
+// since this lock last read or wrote it.
 func (l *Lock) Update(ctx context.Context, election resourcelock.LeaderElectionRecord) error {
 	version := l.version.Load()
 	if version == 0 {
@@ -80,13 +88,20 @@ func (l *Lock) Update(ctx context.Context, election resourcelock.LeaderElectionR
 	}
 	err := l.put(ctx, election, version)
 	if errors.Is(err, wardlock.ErrVersionMismatch) {
+		// A renewal that was cancelled in flight can be applied after the next Get. It must not fail the release of
+		// a leader that shuts down, or its successor waits for the whole lease.
+		if stored, value, readErr := l.read(ctx); readErr == nil && stored.Writer == l.writer {
+			err = l.put(ctx, election, value.Version)
+		}
+	}
+	if errors.Is(err, wardlock.ErrVersionMismatch) {
 		return apierrors.NewConflict(resource, l.path, err)
 	}
 	return err
 }
 
 func (l *Lock) put(ctx context.Context, election resourcelock.LeaderElectionRecord, expected uint64) error {
-	data, err := json.Marshal(record{election, expected + 1})
+	data, err := json.Marshal(record{election, expected + 1, l.writer})
 	if err != nil {
 		return err
 	}

@@ -122,3 +122,30 @@ func TestOnlyOneOfTwoWritersSucceeds(t *testing.T) {
 		t.Fatalf("Get of a foreign value would let a candidate overwrite it: %v", err)
 	}
 }
+
+func TestALateRenewalDoesNotFailTheRelease(t *testing.T) {
+	ctx, client := t.Context(), wardlocktest.New(t).Client(t)
+	// A second process with the same identity is still someone else.
+	a, twin := kubelock.New(client, "election", "a"), kubelock.New(client, "election", "a")
+	if err := a.Create(ctx, resourcelock.LeaderElectionRecord{HolderIdentity: "a"}); err != nil {
+		t.Fatal(err)
+	}
+	_, renewal, err := twin.Get(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := client.Put(ctx, "election", renewal); err != nil {
+		t.Fatal(err)
+	}
+
+	var released resourcelock.LeaderElectionRecord
+	if err := twin.Update(ctx, released); !apierrors.IsConflict(err) {
+		t.Fatalf("Update after someone else's write: %v", err)
+	}
+	if err := a.Update(ctx, released); err != nil {
+		t.Fatalf("Update after its own write: %v", err)
+	}
+	if got, _, err := twin.Get(ctx); err != nil || got.HolderIdentity != "" {
+		t.Fatalf("Get = %+v, %v", got, err)
+	}
+}
