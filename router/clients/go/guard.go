@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -167,6 +168,7 @@ func (g *guard) endLocked(cause error, delay time.Duration) {
 	g.setLeaseLocked(time.Time{})
 	delete(g.session.guards, g)
 	g.released = start(func() (struct{}, error) {
+		growStack()
 		defer g.claim.free()
 		if delay > 0 {
 			sleep(g.session.ctx, delay)
@@ -175,6 +177,15 @@ func (g *guard) endLocked(cause error, delay time.Duration) {
 		defer g.changing.Unlock()
 		return struct{}{}, g.giveBack()
 	})
+}
+
+// growStack gives a new goroutine the stack that encoding/json needs. Growing it inside the encoder, where the runtime
+// must adjust many frames, costs a tenth of the CPU time of an acquire and its release.
+//
+//go:noinline
+func growStack() {
+	var frame [4 << 10]byte
+	runtime.KeepAlive(&frame)
 }
 
 // releaseWait is the time for which a caller waits for the answer to a release, unless the session is lost before.
