@@ -159,6 +159,9 @@ impl Bench {
         work: impl Future<Output = ()>,
     ) -> anyhow::Result<Report> {
         let ResolvedWorkload { rate, clients, reads, duration, .. } = workload;
+        // The search reads every socket of the machine, which blocks this thread for 100 ms or more. Under load, that
+        // would count as latency.
+        let pids = self.server_pids();
         let start = Instant::now();
         let from = start + workload.warmup;
         let mut end = from + duration;
@@ -185,7 +188,6 @@ impl Bench {
         if !workload.warmup.is_zero() {
             progress::wait(&self.load, "warming up", from).await;
         }
-        let pids = self.server_pids();
         let threads = proc::Threads::of(&pids);
         let before = (Instant::now(), proc::cpu(&pids), proc::own_cpu());
         tokio::select! {

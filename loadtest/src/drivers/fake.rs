@@ -141,7 +141,9 @@ impl Fake {
         Some((10 + (name % 4) as u32, Some(1)))
     }
 
+    /// A real search blocks the generator, so it must not run under load.
     pub(crate) fn server_pids(&self) -> Vec<u32> {
+        assert!(self.state().held.is_empty(), "the search for the servers delays operations");
         Vec::new()
     }
 
