@@ -1,1 +1,1 @@
-"""The parts of `loadtest/figures` and `loadtest/ratios`."""
+"""The parts of `loadtest/figures`, `loadtest/ratios` and `loadtest/count-calls`."""

@@ -140,10 +140,9 @@ def count(text: str) -> int:
     return int(text)
 
 
-def make_parser(description: str | None, names: Iterable[str], rounds: int) -> argparse.ArgumentParser:
-    """A parser with the options of both commands. `names` are the values of --only."""
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    add, choices = parser.add_argument, list(names)
+def add_binaries(parser: argparse.ArgumentParser) -> None:
+    """Adds the options `wardlock` and `loadtest`."""
+    add = parser.add_argument
     add(
         "wardlock",
         nargs="?",
@@ -159,6 +158,13 @@ def make_parser(description: str | None, names: Iterable[str], rounds: int) -> a
         metavar="BINARY",
         help="the load generator (default: target/release/wardlock-loadtest)",
     )
+
+
+def make_parser(description: str | None, names: Iterable[str], rounds: int) -> argparse.ArgumentParser:
+    """A parser for a command that measures in rounds. `names` are the values of --only."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    add_binaries(parser)
+    add, choices = parser.add_argument, list(names)
     add("--only", nargs="+", choices=choices, default=choices, metavar="NAME", help=f"some of {', '.join(choices)}")
     add("--rounds", type=count, default=rounds, metavar="COUNT", help=f"default: {rounds}")
     add("--minutes", type=float, default=float("inf"), help="start no round that would end later than this")

@@ -84,3 +84,8 @@ def number(value: float) -> str:
     """Rounds to three significant digits, or to two below 1."""
     rounded = float(f"{value:.3g}" if value >= 1 else f"{value:.2g}")
     return f"{rounded:,.0f}" if rounded >= 100 else f"{rounded:g}"
+
+
+def table(head: list[str], rows: list[list[str]]) -> str:
+    """A table in Markdown."""
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in [head, ["---"] * len(head), *rows])

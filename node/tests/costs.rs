@@ -1,6 +1,6 @@
 //! The costs of an operation, in counts that do not depend on the machine or its load: allocations, wake-ups of tasks,
-//! messages between nodes, commits of the log, and bytes to the disk. System calls and context switches depend on timing, so
-//! the script `count-calls` prints them instead.
+//! messages between nodes, commits of the log, and bytes to the disk. The system calls, context switches and instructions
+//! of real processes depend on timing. `loadtest/count-calls` records them in the same file, and this test skips them.
 //!
 //! A cluster of three nodes on one thread, with a paused clock, gets a fixed load: 200 clients with one operation at a time,
 //! four of five of them reads. They use the Rust client, then HTTP, then sockets. The test fails if a count differs from
@@ -27,6 +27,8 @@ const NAMES: u64 = 1_000;
 const OPERATIONS: u64 = 100;
 /// The counts vary with the order of hash maps.
 const TOLERANCE: f64 = 0.10;
+/// The prefix of the counts that `loadtest/count-calls` records.
+const OF_PROCESSES: &str = "processes, ";
 
 /// Picks the operations of one client.
 struct Picker {
@@ -129,12 +131,15 @@ fn measure() -> BTreeMap<&'static str, f64> {
 fn the_costs_of_an_operation_are_as_recorded() {
     let record = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs.json");
     let found = measure();
+    let text = std::fs::read_to_string(record).unwrap();
+    let all: BTreeMap<&str, f64> = serde_json::from_str(&text).unwrap();
+    let (mut others, recorded): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        all.into_iter().partition(|(what, _)| what.starts_with(OF_PROCESSES));
     if std::env::var_os("WARDLOCK_WRITE_COSTS").is_some() {
-        let text = serde_json::to_string_pretty(&found).unwrap() + "\n";
-        std::fs::write(record, text).unwrap();
+        others.extend(found);
+        std::fs::write(record, serde_json::to_string_pretty(&others).unwrap() + "\n").unwrap();
         return;
     }
-    let recorded: BTreeMap<String, f64> = serde_json::from_str(&std::fs::read_to_string(record).unwrap()).unwrap();
     assert!(recorded.keys().eq(found.keys()), "costs.json records other counts: {:?}", recorded.keys());
     let mut off = Vec::new();
     for (what, now) in found {
