@@ -106,7 +106,7 @@ func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (grant
 func (s *Session) withdraw(path string, body callBody, result any) {
 	defer s.finish(body.sequence)
 	body.Cancel = true
-	if err := s.settle(post(path, &body), result); err != nil && s.ctx.Err() == nil {
+	if err := s.settle(context.Background(), post(path, &body), result); err != nil && s.ctx.Err() == nil {
 		s.client.settings.Logger.Warn("wardlock: cannot cancel a request", "path", path, "error", err)
 	}
 }
@@ -123,7 +123,8 @@ func (a *acquisition) hold(g *guard, s *Session, claim *claim, response granted,
 		held.Name = k.name
 		g.grants = append(g.grants, held)
 	}
-	g.giveBack = func() error { return g.releaseGrants(a.releasePath, response.Locks != nil) }
+	path, isSet := a.releasePath, response.Locks != nil
+	g.giveBack = func(ctx context.Context) error { return g.releaseGrants(ctx, path, isSet) }
 	var leaseEnd time.Time
 	if a.body.Lease != nil {
 		leaseEnd = safeEnd(sent, time.Duration(response.WaitedMs)*time.Millisecond+a.lease)
@@ -131,7 +132,7 @@ func (a *acquisition) hold(g *guard, s *Session, claim *claim, response granted,
 	return g.adopt(s, claim, leaseEnd)
 }
 
-func (g *guard) releaseGrants(path string, isSet bool) error {
+func (g *guard) releaseGrants(ctx context.Context, path string, isSet bool) error {
 	type heldLock struct {
 		Name string `json:"lockName"`
 		ID   string `json:"lockId"`
@@ -150,7 +151,7 @@ func (g *guard) releaseGrants(path string, isSet bool) error {
 	}
 	for {
 		body.sequence = g.session.begin()
-		err := g.session.settle(post(path, &body), nil)
+		err := g.session.settle(ctx, post(path, &body), nil)
 		g.session.finish(body.sequence)
 		// A release that the cluster no longer recognizes may not have been applied, and a second one does no harm.
 		if codeOf(err) != "request-too-old" {

@@ -83,6 +83,9 @@ func parseProblem(status int, body []byte) *Error {
 
 // codeOf returns the code of the outermost [Error] in err, or "".
 func codeOf(err error) Code {
+	if err == nil {
+		return "" // errors.As would cost every successful call an allocation
+	}
 	var e *Error
 	if errors.As(err, &e) {
 		return e.Code

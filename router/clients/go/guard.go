@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -34,10 +32,10 @@ type guard struct {
 	session   *Session
 	claim     *claim
 	lockDelay time.Duration
-	giveBack  func() error // releases the grants in the cluster
+	giveBack  func(context.Context) error // releases the grants in the cluster
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
-	changing  sync.Mutex // orders the calls that change the grants, the release among them
+	changing  chan struct{} // a mutex that orders the calls that change the grants, the release among them
 
 	// The session's mutex guards these fields.
 	grants     []grant // one for each key of the claim
@@ -46,7 +44,6 @@ type guard struct {
 	converting bool
 	seen       bool // a keep-alive has been sent since the grant
 	changed    chan struct{}
-	released   *future[struct{}]
 }
 
 type grant struct {
@@ -57,7 +54,7 @@ type grant struct {
 
 // adopt makes the guard one of the session's. It is lost at once if the session or the lease has ended.
 func (g *guard) adopt(s *Session, c *claim, leaseEnd time.Time) error {
-	g.session, g.claim = s, c
+	g.session, g.claim, g.changing = s, c, make(chan struct{}, 1)
 	g.ctx, g.cancel = context.WithCancelCause(context.Background())
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,9 +146,16 @@ func (g *guard) setLeaseLocked(end time.Time) {
 }
 
 func (g *guard) loseLocked(reason string, cause error) {
-	if g.ctx.Err() == nil {
-		g.endLocked(g.lostError(reason, cause), g.lockDelay)
+	if g.ctx.Err() != nil {
+		return
 	}
+	g.endLocked(g.lostError(reason, cause))
+	// The cluster may still count the guard as held. It is released after the lock delay, which a release would cut
+	// short.
+	go func() {
+		sleep(g.session.ctx, g.lockDelay)
+		g.finish(context.Background())
+	}()
 }
 
 func (g *guard) lostError(reason string, cause error) error {
@@ -160,32 +164,28 @@ func (g *guard) lostError(reason string, cause error) error {
 
 var errReleased = newError(ErrReleased, nil, "the guard is released")
 
-// endLocked ends the guard for its owner, and then in the cluster (rule 6). The cluster may still count a lost guard
-// as held, so that is released, too, but only after the lock delay, which a release would cut short.
-func (g *guard) endLocked(cause error, delay time.Duration) {
+// endLocked ends the guard for its owner. That comes before its end in the cluster (rule 6).
+func (g *guard) endLocked(cause error) {
 	g.cancel(cause)
 	g.notifyLocked()
 	g.setLeaseLocked(time.Time{})
 	delete(g.session.guards, g)
-	g.released = start(func() (struct{}, error) {
-		growStack()
-		defer g.claim.free()
-		if delay > 0 {
-			sleep(g.session.ctx, delay)
-		}
-		g.changing.Lock()
-		defer g.changing.Unlock()
-		return struct{}{}, g.giveBack()
-	})
 }
 
-// growStack gives a new goroutine the stack that encoding/json needs. Growing it inside the encoder, where the runtime
-// must adjust many frames, costs a tenth of the CPU time of an acquire and its release.
-//
-//go:noinline
-func growStack() {
-	var frame [4 << 10]byte
-	runtime.KeepAlive(&frame)
+// finish ends the guard in the cluster, and frees its claim. If ctx ends first, that goes on in the background.
+func (g *guard) finish(ctx context.Context) error {
+	select {
+	case g.changing <- struct{}{}:
+		err := g.giveBack(ctx)
+		<-g.changing
+		if ctx.Err() == nil || codeOf(err) != ErrOutcomeUnknown {
+			g.claim.free()
+			return err
+		}
+	case <-ctx.Done():
+	}
+	go g.finish(context.Background())
+	return newError(ErrOutcomeUnknown, nil, "the release of %s goes on in the background", describe(g.claim.keys))
 }
 
 // releaseWait is the time for which a caller waits for the answer to a release, unless the session is lost before.
@@ -196,24 +196,21 @@ func (g *guard) release() error {
 	g.checkLocked()
 	ended := context.Cause(g.ctx)
 	if ended == nil {
-		g.endLocked(errReleased, 0)
+		g.endLocked(errReleased)
 	}
-	released := g.released
 	g.session.mu.Unlock()
 	if ended == error(errReleased) {
 		return nil
 	} else if ended != nil {
 		return ended
 	}
-	select {
-	case <-released.done:
-	case <-time.After(releaseWait):
-		return newError(ErrOutcomeUnknown, nil, "the release of %s goes on in the background", describe(g.claim.keys))
+	ctx, cancel := context.WithTimeout(context.Background(), releaseWait)
+	defer cancel()
+	err := g.finish(ctx)
+	if codeOf(err) == "expired" {
+		return g.lostError("it had ended before the release", err)
 	}
-	if codeOf(released.err) == "expired" {
-		return g.lostError("it had ended before the release", released.err)
-	}
-	return released.err
+	return err
 }
 
 // change runs a call that changes the guard, after the earlier ones. If ctx ends first, the call finishes in the
@@ -223,8 +220,8 @@ func (g *guard) change(ctx context.Context, call func() error) error {
 		return interrupted(ctx, nil)
 	}
 	f := start(func() (struct{}, error) {
-		g.changing.Lock()
-		defer g.changing.Unlock()
+		g.changing <- struct{}{}
+		defer func() { <-g.changing }()
 		if err := g.Err(); err != nil {
 			return struct{}{}, err
 		}

@@ -45,7 +45,7 @@ func TestEveryQuestionReadsTheClock(t *testing.T) {
 		s := &Session{client: c, ttl: time.Hour, deadline: time.Now().Add(time.Hour), guards: map[*guard]struct{}{}}
 		s.ctx, s.cancel = context.WithCancelCause(t.Context())
 		claim, _ := newPool(c, 1).claim(t.Context(), []key{{KindLock, "a"}}, false)
-		g := &guard{giveBack: func() error { return nil }}
+		g := &guard{giveBack: func(context.Context) error { return nil }}
 		g.adopt(s, claim, time.Time{})
 		ctx, changed := g.Context(), g.Changed()
 
@@ -63,6 +63,39 @@ func TestEveryQuestionReadsTheClock(t *testing.T) {
 		}
 		if s.extend(time.Now()); g.State() != Lost {
 			t.Errorf("%s: a late keep-alive has revived the guard", name)
+		}
+	}
+}
+
+func TestAReleaseThatTakesTooLongKeepsItsNameUntilItIsAnswered(t *testing.T) {
+	for _, behindAChange := range []bool{false, true} {
+		pool, keys, answered := newPool(&Client{ctx: t.Context()}, 1), []key{{KindLock, "a"}}, make(chan struct{})
+		g := &guard{changing: make(chan struct{}, 1), giveBack: func(ctx context.Context) error {
+			select {
+			case answered <- struct{}{}:
+				return nil
+			case <-ctx.Done():
+				return newError(ErrOutcomeUnknown, nil, "no answer")
+			}
+		}}
+		g.claim, _ = pool.claim(t.Context(), keys, false)
+		if behindAChange {
+			g.changing <- struct{}{}
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if err := g.finish(ctx); !errors.Is(err, ErrOutcomeUnknown) {
+			t.Fatalf("finish: %v", err)
+		}
+		if _, err := pool.claim(t.Context(), keys, false); !errors.Is(err, ErrHeld) {
+			t.Fatalf("a claim before the answer: %v", err)
+		}
+		if behindAChange {
+			<-g.changing
+		}
+		<-answered
+		if _, err := pool.claim(t.Context(), keys, true); err != nil {
+			t.Fatalf("a claim after the answer: %v", err)
 		}
 	}
 }

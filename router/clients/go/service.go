@@ -62,9 +62,8 @@ func (c *Client) Register(ctx context.Context, instance Instance) (*Registration
 			"tags": slices.Clone(instance.Tags), "metadata": maps.Clone(instance.Metadata),
 		},
 	}
-	r.giveBack = func() error {
-		return s.settle(&request{Method: http.MethodDelete, Path: r.path + "?sessionId=" + s.id, Key: rand.Text()}, nil)
-	}
+	remove := &request{Method: http.MethodDelete, Path: r.path + "?sessionId=" + s.id, Key: rand.Text()}
+	r.giveBack = func(ctx context.Context) error { return s.settle(ctx, remove, nil) }
 	if err = r.adopt(s, claim, time.Time{}); err == nil {
 		err = r.SetHealth(ctx, cmp.Or(instance.Health, Passing))
 	}

@@ -285,10 +285,10 @@ func post(path string, body any) *request {
 	return &request{Method: http.MethodPost, Path: path, Body: body, changes: true}
 }
 
-// settle makes a call until it is answered or the session is lost (rule 6).
-func (s *Session) settle(r *request, result any) error {
+// settle makes a call until it is answered, the session is lost (rule 6), or ctx ends.
+func (s *Session) settle(ctx context.Context, r *request, result any) error {
 	r.inDoubt = true
-	return s.do(context.Background(), s.ctx, r, result)
+	return s.do(ctx, s.ctx, r, result)
 }
 
 // safeEnd returns the time before which the cluster cannot have seen d pass since start, even with a clock that runs

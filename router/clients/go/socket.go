@@ -1,6 +1,7 @@
 package wardlock
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,9 @@ const (
 	maxCallBytes    = maxMessageBytes - 64 // leaves room for the id and the brackets
 	maxAnswerBytes  = 64 << 20
 )
+
+// keptBufferBytes is the largest read buffer that a socket keeps for the next message.
+const keptBufferBytes = 64 << 10
 
 const (
 	pingAfter   = 2 * time.Second
@@ -146,13 +150,17 @@ func pack(items []item) (message []byte, rest []item) {
 }
 
 func (s *socket) read() error {
+	var message bytes.Buffer
+	var answers []answer
 	for {
-		_, message, err := s.conn.Read(context.Background())
+		_, reader, err := s.conn.Reader(context.Background())
 		if err != nil {
 			return err
 		}
-		var answers []answer
-		if err := json.Unmarshal(message, &answers); err != nil {
+		if _, err := message.ReadFrom(reader); err != nil {
+			return err
+		}
+		if err := json.Unmarshal(message.Bytes(), &answers); err != nil {
 			return fmt.Errorf("malformed message from the gateway: %w", err)
 		}
 		s.mu.Lock()
@@ -169,6 +177,11 @@ func (s *socket) read() error {
 		s.mu.Unlock()
 		if err != nil {
 			return err
+		}
+		// The callers own the bodies now, and Unmarshal would overwrite them.
+		clear(answers)
+		if message.Reset(); message.Cap() > keptBufferBytes {
+			message, answers = bytes.Buffer{}, nil
 		}
 	}
 }
