@@ -10,12 +10,17 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, place};
+use crate::support::{Dev, fleet::Fleet, place};
 
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn sample(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(file)
+}
+
+/// What must be found in an archive or a backup.
+fn contents(name: &str) -> Value {
+    serde_json::from_slice(&std::fs::read(sample(&format!("{name}.json"))).unwrap()).unwrap()
 }
 
 /// The contents of the directory, and its path.
@@ -23,8 +28,7 @@ fn unpack(version: &str, to: &Path) -> (Value, PathBuf) {
     let archive = sample(&format!("{version}.tar.gz"));
     let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(to).status().unwrap();
     assert!(unpacked.success(), "tar cannot unpack {}", archive.display());
-    let holds = std::fs::read(sample(&format!("{version}.json"))).unwrap();
-    (serde_json::from_slice(&holds).unwrap(), to.join("data"))
+    (contents(version), to.join("data"))
 }
 
 fn each<'a>(holds: &'a Value, kind: &str) -> impl Iterator<Item = (&'a str, &'a Value)> {
@@ -39,7 +43,7 @@ fn opens_whole(version: &str) {
     let dir = tempfile::tempdir().unwrap();
     let (holds, data) = unpack(version, dir.path());
     let dev = Dev::start(&data, &["--shards", "4"]);
-    let get = |path: &str| dev.until(path, SOON, |_| true);
+    let get = |path: &str| dev.until(path, TIMEOUT, |_| true);
     let encoded = |name: &str| name.replace('/', "%2F").replace('{', "%7B").replace('}', "%7D");
 
     let session = holds["session"].as_str().unwrap();
@@ -91,4 +95,32 @@ fn data_of_0_1_0_is_whole() {
 #[test]
 fn data_of_0_1_0_keeps_its_access_rules() {
     opens_whole("0.1.0-access");
+}
+
+#[test]
+fn data_of_0_2_0_is_whole() {
+    opens_whole("0.2.0");
+}
+
+#[test]
+fn data_of_0_2_0_keeps_its_access_rules() {
+    opens_whole("0.2.0-access");
+}
+
+#[test]
+fn a_backup_of_0_2_0_restores_every_value_with_its_versions() {
+    let mut fleet = Fleet::unstarted();
+    std::fs::copy(sample("0.2.0-config.backup"), fleet.dir.path().join("saved")).unwrap();
+    let summary: Value = serde_json::from_str(&fleet.ok("backup inspect saved -o json")).unwrap();
+    let contents = contents("0.2.0-config");
+    let values = contents.as_object().unwrap();
+    assert_eq!(summary["values"], values.len());
+
+    fleet.ok("backup restore saved --data-dir d1 --stopped-at now --wait 0");
+    fleet.start(1, &format!("--cluster {} --data-dir d1", summary["cluster"].as_str().unwrap()));
+    for (path, expected) in values {
+        let get = |query: &str| fleet.http(1, "GET", &format!("/config/{path}{query}"), &Value::Null).json();
+        let versions = get("?versions")["versions"].as_array().map(Vec::len);
+        assert_eq!(json!([get("")["value"], versions]), *expected, "{path}");
+    }
 }

@@ -10,7 +10,7 @@ use clap::{Arg, Command, CommandFactory};
 use serde_json::{Value, json};
 use wardlock::cli::Cli;
 
-use super::{SOON, sample};
+use super::{TIMEOUT, sample};
 use crate::support::{Dev, exchange, place, wait_until};
 
 /// The interface of this version.
@@ -123,8 +123,15 @@ fn metrics(dev: &Dev) -> BTreeSet<String> {
     text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).map(str::to_owned).collect()
 }
 
+/// The lines of all releases' lists, each once.
 fn released() -> String {
-    std::fs::read_to_string(sample("0.1.0.surface.txt")).unwrap()
+    let lists = ["0.1.0", "0.2.0"].map(|version| {
+        let list = std::fs::read_to_string(sample(&format!("{version}.surface.txt"))).unwrap();
+        assert!(list.lines().count() > 2_000, "the list of {version} is incomplete");
+        list
+    });
+    let lines: BTreeSet<_> = lists.iter().flat_map(|list| list.lines()).collect();
+    Vec::from_iter(lines).join("\n")
 }
 
 /// Starts a cluster, and returns its interface once it has sampled its gauges.
@@ -134,7 +141,7 @@ fn current() -> Surface {
     assert_eq!(dev.acquire("a", &dev.open("me", 600.0)).status, 200);
     let released = released();
     let mut missing: Vec<_> = released.lines().filter(|line| !line.contains(' ')).collect();
-    wait_until("all released metrics exist", SOON, || {
+    wait_until("all released metrics exist", TIMEOUT, || {
         let (found, before) = (metrics(&dev), missing.len());
         missing.retain(|metric| !found.contains(*metric));
         if missing.len() < before {
@@ -146,9 +153,8 @@ fn current() -> Surface {
 }
 
 #[test]
-fn all_that_0_1_0_offered_is_offered() {
+fn all_that_a_release_offered_is_offered() {
     let released = released();
-    assert!(released.lines().count() > 2_000);
     let lacks = current().lacks(&released);
     assert!(lacks.is_empty(), "released, and now missing:\n{}", lacks.join("\n"));
 }
