@@ -174,6 +174,6 @@ rare stalls. {bench.notes()} This took {results.seconds() / 60:.0f} minutes:
 ```sh server
 apt-get install --no-install-recommends etcd-server zookeeper redis-server default-jre-headless
 {BUILD}
-loadtest/figures > loadtest/FIGURES.md
+loadtest/figures --write
 ```
 """

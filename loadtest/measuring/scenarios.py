@@ -12,7 +12,7 @@ from .results import Figures
 from .shell import find, output
 
 SWEEP = "sweep --shards 3,16 --clients 256,1000,4000 --reads 0,80,100 --gateways --warmup 300ms --duration 1s"
-PLAN = "--load 100K --reads 80 --p99 50ms"
+PLAN = "--rate 100K --reads 80 --p99 50ms"
 FLEET = "fleet --clients 10000 --duration 5s"
 FAULTS = "faults --kills 4 --pauses 2 --cuts 2 --every 4s --reads 0"
 # A role for the generator among 100 others, and a rule for its locks among 20 others.

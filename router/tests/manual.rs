@@ -7,9 +7,9 @@ use serde_json::Value;
 use wardlock_machine::{Millis, limits};
 use wardlock_router::api::{BODY_BYTES, Code, openapi};
 
+const DATA: &str = include_str!("../DATA.md");
 const GUIDE: &str = include_str!("../GUIDE.md");
 const HTTP: &str = include_str!("../HTTP.md");
-const README: &str = include_str!("../../README.md");
 
 /// Each example to the letter, so that the indentation is the manual's.
 #[rustfmt::skip]
@@ -29,7 +29,7 @@ impl Store {
     }
 }
 
-async fn readme(store: Store, order: String) -> Result<(), Box<dyn Error>> {
+async fn first_lock(store: Store, order: String) -> Result<(), Box<dyn Error>> {
 let client = Client::at("http://127.0.0.1:7400", None).await?;
 let session = client.session("worker-7").open().await?;
 let guard = session.lock("orders/42").wait(Duration::from_secs(15)).acquire().await?;
@@ -39,8 +39,6 @@ Ok(())
 }
 
 async fn guide(client: Client, session: Session) -> Result<(), Box<dyn Error>> {
-let guard = session.lock("orders/42").wait(Duration::from_secs(5)).acquire().await?;
-
 let leadership = session.election("scheduler").priority(5).campaign(Duration::from_secs(60)).await?;
 leadership.proclaim("worker-7: ready").await?;
 let challenger = leadership.outranked().await;
@@ -65,7 +63,7 @@ Ok(())
 #[test]
 fn every_rust_example_of_the_manual_compiles() {
     let compiled = include_str!("manual.rs");
-    for page in [README, GUIDE] {
+    for page in [GUIDE, DATA] {
         for block in page.split("```rust\n").skip(1) {
             let example = block.split("```").next().unwrap_or_default();
             assert!(compiled.contains(example), "it must stand in this file to the letter:\n{example}");
