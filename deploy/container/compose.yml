@@ -43,7 +43,7 @@ services:
   router:
     <<: *wardlock
     restart: unless-stopped
-    command: [router, "--seed=wl1:7401", "--seed=wl2:7401", "--seed=wl3:7401", --certs=/certs, "--http=0.0.0.0:7400"]
+    command: [router, "--join=wl1:7401,wl2:7401,wl3:7401", --certs=/certs, "--listen-http=0.0.0.0:7400"]
     environment:
       WARDLOCK_LISTEN_PROBES: 0.0.0.0:7409
     volumes: ["certs:/certs:ro"]

@@ -21,6 +21,7 @@ mod console;
 mod doctor;
 mod elect;
 mod events;
+mod help;
 mod history;
 mod hold;
 mod lock;
@@ -44,7 +45,7 @@ pub use crate::common::{cluster_view::Cluster as ClusterView, failure, gateway, 
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::common::{failure::Failure, reader, runtime::block_on};
 
@@ -101,7 +102,9 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> Result<ExitCode, Failure> {
-    match Cli::parse().command {
+    let mut matches = help::grouped(Cli::command()).get_matches();
+    let cli = Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit());
+    match cli.command {
         Command::Dev(args) => crate::dev::run(&args, doctor::report),
         Command::Node(args) => node::run(*args),
         Command::Router(args) => router::run(args),

@@ -11,3 +11,4 @@ pub(crate) mod runtime;
 pub mod shutdown;
 pub mod signals;
 mod terminal;
+pub(crate) mod wrap;

@@ -9,7 +9,9 @@
 //! 2. The processes that it starts end with it, however it ends. A temporary directory is removed unless it was
 //!    killed.
 //! 3. Nothing listens beyond loopback.
+//! 4. With `--output json`, stdout gets one line when the cluster is ready, and nothing else.
 
+mod description;
 pub mod greeting;
 pub mod observe;
 pub mod plan;
@@ -46,6 +48,7 @@ use wardlock_router::{
 };
 
 use self::{
+    description::Endpoints,
     greeting::greeting,
     observe::Observers,
     plan::{CLUSTER, Plan, PlannedNode, Size},
@@ -57,7 +60,8 @@ use crate::common::{
     cluster_view::Cluster,
     failure::{Failure, chain},
     gateway::{self, Listeners},
-    output, reader, runtime, shutdown,
+    output::{self, Format},
+    reader, runtime, shutdown,
     signals::Signals,
 };
 
@@ -78,9 +82,10 @@ const CHECK: Duration = Duration::from_millis(100);
 Examples:
   wardlock dev
   wardlock dev --nodes 5 --data-dir ./cluster
-  wardlock dev --webhook-target http://127.0.0.1:9000
+  wardlock dev --webhook-targets http://127.0.0.1:9000
   wardlock dev --observe        # with dashboards and alerts
-  wardlock dev --processes      # then kill -9 a node, and paste its line to restart it")]
+  wardlock dev --processes      # then kill -9 a node, and paste its line to restart it
+  wardlock dev -o json --exit-with-stdin --listen-http 127.0.0.1:0    # in a test fixture")]
 pub struct DevArgs {
     /// Number of nodes. [default: 3, or that of the cluster in --data-dir]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=9))]
@@ -96,7 +101,8 @@ pub struct DevArgs {
     threads: Option<usize>,
 
     /// Listen address of the gateway. The nodes use the UDP ports that follow it; port 0 picks free ports for all.
-    #[arg(long, value_name = "IP:PORT", default_value_t = HTTP, value_parser = gateway::loopback)]
+    #[arg(long = "listen-http", alias = "http", value_name = "IP:PORT", default_value_t = HTTP,
+          value_parser = gateway::loopback)]
     http: SocketAddr,
 
     /// Maximum number of connections to the gateway. A low hard limit on open files (`ulimit -Hn`) reduces it.
@@ -111,12 +117,12 @@ pub struct DevArgs {
     #[arg(long, env = "WARDLOCK_CONSOLE", value_name = "MODE", default_value = "on")]
     console: ConsoleMode,
 
-    /// Additional web origin allowed to call the gateway from a browser (CORS), such as `http://localhost:3000`. May be
-    /// repeated. [default: none]
-    #[arg(long, value_name = "URL")]
+    /// Additional web origins allowed to call the gateway from a browser (CORS), such as `http://localhost:3000`. May
+    /// be repeated. [default: none]
+    #[arg(long = "http-origins", alias = "http-origin", value_name = "URL", value_delimiter = ',')]
     http_origin: Vec<Origin>,
 
-    /// Listen address for DNS service discovery, UDP and TCP. [default: 127.0.0.1:7453, unless --http is given]
+    /// Listen address for DNS service discovery, UDP and TCP. [default: 127.0.0.1:7453, unless --listen-http is given]
     #[arg(long, value_name = "IP:PORT", value_parser = gateway::loopback)]
     dns_listen: Option<SocketAddr>,
 
@@ -137,17 +143,24 @@ pub struct DevArgs {
     #[arg(long)]
     observe: bool,
 
-    /// Origin that webhooks may deliver to. May be repeated. [default: none, so webhooks are off]
-    #[arg(long, value_name = "URL")]
+    /// Origins that webhooks may deliver to. May be repeated. [default: none, so webhooks are off]
+    #[arg(long = "webhook-targets", alias = "webhook-target", value_name = "URL", value_delimiter = ',')]
     webhook_target: Vec<Origin>,
 
     /// How long to retry a failed webhook delivery. [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds::<u64>)]
     webhook_retry_s: Option<u64>,
 
-    /// Stop when stdin ends. In this way a cluster ends with the program that started it, even if that is killed.
-    #[arg(long, hide = true)]
+    /// Stop when stdin is closed. With a pipe as stdin, the cluster stops with its parent process, even if that is
+    /// killed.
+    #[arg(long)]
     exit_with_stdin: bool,
+
+    /// Output format: `table` or `json`. With `json`, stdout gets a single line when the cluster is ready, with its
+    /// addresses, directories and processes.
+    // WARDLOCK_OUTPUT has no effect here: released fixtures inherit it from the user's shell, and read the text.
+    #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t, hide_possible_values = true)]
+    output: Format,
 }
 
 /// The directory of the cluster.
@@ -224,10 +237,10 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     // Bind the gateway first, because its port is the one that people type.
     let listener = gateway::listen(args.http).await?;
     let http = listener.local_addr().map_err(Failure::error)?;
-    let (mut redis, mut redis_line) = (None, String::new());
+    let (mut redis, mut redis_at) = (None, None);
     if let Some(address) = args.redis_listen {
         let listener = gateway::listen(address).await?;
-        redis_line = format!("Redis locks: redis://{}\n", listener.local_addr().map_err(Failure::error)?);
+        redis_at = Some(listener.local_addr().map_err(Failure::error)?);
         redis = Some((listener, None));
     }
     let size = Size::of(args.nodes, args.shards, plan::founded(&directory.path)?);
@@ -301,13 +314,30 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     let mut observers = Observers::default();
     let running = async {
         let mut lines = if args.observe { observers.start(&plan, args.http, http).await? } else { String::new() };
-        if args.console != ConsoleMode::Off {
-            lines += &format!("Console: http://{http}/ui/\n");
-        }
-        lines += &redis_line;
-        let greeting = greeting(&plan, &size, &http.to_string(), at, &program, directory.temporary.is_some(), &lines);
-        reader::read_or_not(output::print(&greeting))?;
-        nodes.print_processes()?;
+        let endpoints = Endpoints {
+            http,
+            dns: at,
+            console: (args.console != ConsoleMode::Off).then(|| format!("http://{http}/ui/")),
+            redis: redis_at.map(|at| format!("redis://{at}")),
+        };
+        let ready = match args.output {
+            Format::Json => {
+                // These lines say why Prometheus or Grafana is off.
+                output::complain(&lines);
+                format!("{}\n", description::describe(&plan, &endpoints, &observers, nodes.processes(), &program))
+            }
+            Format::Table => {
+                lines.extend(endpoints.console.map(|url| format!("Console: {url}\n")));
+                lines.extend(endpoints.redis.map(|url| format!("Redis locks: {url}\n")));
+                let is_temporary = directory.temporary.is_some();
+                let mut text = greeting(&plan, &size, &http.to_string(), at, &program, is_temporary, &lines);
+                if let Some(processes) = nodes.processes() {
+                    text += &format!("\n{}\n", processes.lines().collect::<Vec<_>>().join("\n"));
+                }
+                text
+            }
+        };
+        reader::read_or_not(output::print(&ready))?;
         Err(nodes.failed().await)
     };
     let ended = tokio::select! {
@@ -373,10 +403,11 @@ impl Nodes {
         }
     }
 
-    fn print_processes(&self) -> Result<(), Failure> {
-        let Nodes::Processes(processes) = self else { return Ok(()) };
-        let lines: String = processes.lines().map(|line| format!("{line}\n")).collect();
-        reader::read_or_not(output::print(&format!("\n{lines}")))
+    fn processes(&self) -> Option<&Processes> {
+        match self {
+            Nodes::Threads(_) => None,
+            Nodes::Processes(processes) => Some(processes),
+        }
     }
 
     async fn shutdown(self) {

@@ -74,7 +74,7 @@ enum AccessCommand {
         #[arg(required = true, num_args = 1..=3, value_name = "VERB KIND NAME")]
         right: Vec<String>,
         /// Check against this rules file instead of the cluster.
-        #[arg(long, value_name = "FILE")]
+        #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
     /// Evaluate and record each request, but allow every client with a certificate.

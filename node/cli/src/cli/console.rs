@@ -42,10 +42,11 @@ const CONNECTIONS: usize = 256;
 Examples:
   wardlock console
   wardlock console --server wl1:7401 --certs certs/ops --read-only
-  wardlock console --no-open --listen 127.0.0.1:7410   # on a bastion host, behind ssh -L 7410:127.0.0.1:7410")]
+  wardlock console --no-open --listen-http 127.0.0.1:7410   # behind ssh -L 7410:127.0.0.1:7410")]
 pub(super) struct ConsoleArgs {
     /// Listen address, which must be loopback. Port 0 picks a free port.
-    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:0", value_parser = gateway::loopback)]
+    #[arg(long = "listen-http", alias = "listen", value_name = "IP:PORT", default_value = "127.0.0.1:0",
+          value_parser = gateway::loopback)]
     listen: SocketAddr,
 
     /// Offer no action that changes the cluster.

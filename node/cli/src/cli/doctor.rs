@@ -26,7 +26,7 @@ use super::{
 };
 use crate::common::{
     failure::{Code, Failure},
-    output,
+    output, wrap,
 };
 
 /// How long a node may take to list its clients, or the moves.
@@ -134,7 +134,7 @@ fn text(diagnosis: &Diagnosis) -> String {
     for Finding { what, act, .. } in &diagnosis.notes {
         text += &format!("note: {}; {}\n", output::printable(what), output::printable(act));
     }
-    text
+    wrap::fill(&text, wrap::columns(), 4)
 }
 
 const _: () = assert!(CHECKED as usize <= limits::PAGE);

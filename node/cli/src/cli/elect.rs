@@ -96,8 +96,9 @@ Exit status: 0 proclaimed, 76 if the leadership has ended.
 
 Examples:
   wardlock elect proclaim scheduler --lock-id 0001b2…-1042-05f6a3c1 'web1 ready'
-  wardlock elect run scheduler -- sh -c \
-    'wardlock elect proclaim \"$WARDLOCK_NAME\" --session \"$WARDLOCK_SESSION\" ready; exec ./scheduler'")]
+  wardlock elect run scheduler -- sh -c '
+    wardlock elect proclaim \"$WARDLOCK_NAME\" --session \"$WARDLOCK_SESSION\" ready
+    exec ./scheduler'")]
 struct Proclaim {
     /// Election name.
     #[arg(value_parser = args::name)]

@@ -120,7 +120,7 @@ Example:
   wardlock lock ls --prefix orders/ --held")]
 struct Ls {
     /// Only names with this prefix.
-    #[arg(long, value_name = "TEXT", default_value = "")]
+    #[arg(long, value_name = "PREFIX", default_value = "")]
     prefix: String,
 
     /// Only locks that are held.

@@ -40,8 +40,8 @@ pub(super) struct NodeArgs {
     #[arg(long)]
     pub print_config: bool,
 
-    /// Stop when stdin ends. In this way the nodes of `wardlock dev --processes` end with it, even if it is killed.
-    #[arg(long, hide = true)]
+    /// Stop when stdin is closed. With a pipe as stdin, the node stops with its parent process, even if that is killed.
+    #[arg(long)]
     pub exit_with_stdin: bool,
 
     #[command(flatten, next_help_heading = "Settings")]

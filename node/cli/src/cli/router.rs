@@ -40,16 +40,17 @@ use crate::common::{
 On a non-loopback address it serves HTTPS and requires client certificates.
 
 Example:
-  wardlock router --seed wl1:7401 --seed wl2:7401 --http 127.0.0.1:7400 --certs /etc/wardlock/certs
-  wardlock router --seed wl1:7401 --certs certs --dns-listen 127.0.0.1:7453
+  wardlock router --join wl1:7401,wl2:7401 --listen-http 127.0.0.1:7400 --certs /etc/wardlock/certs
+  wardlock router --join wl1:7401 --certs certs --dns-listen 127.0.0.1:7453
   dig @127.0.0.1 -p 7453 SRV payments.service.wardlock")]
 pub(super) struct RouterArgs {
-    /// QUIC address of a node, from which the router discovers the others. May be repeated.
-    #[arg(long, value_name = "HOST:PORT", required = true, value_parser = seed)]
+    /// QUIC addresses of one or more nodes, from which the router discovers the others.
+    #[arg(long = "join", alias = "seed", value_name = "HOST:PORT", required = true, value_parser = seed,
+          value_delimiter = ',')]
     seed: Vec<String>,
 
     /// Listen address of the HTTP gateway.
-    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7400")]
+    #[arg(long = "listen-http", alias = "http", value_name = "IP:PORT", default_value = "127.0.0.1:7400")]
     http: SocketAddr,
 
     /// Maximum number of connections to the gateway, over all clients. A low hard limit on open files (`ulimit -Hn`)
@@ -70,10 +71,16 @@ pub(super) struct RouterArgs {
     #[arg(long, env = "WARDLOCK_LISTEN_PROBES", value_name = "IP:PORT")]
     listen_probes: Option<SocketAddr>,
 
-    /// Web origin allowed to call the gateway from a browser (CORS). The gateway's own origin is allowed if its host is
-    /// `localhost` or an IP address; add it if browsers use another name, such as that of a proxy. May be repeated.
+    /// Web origins allowed to call the gateway from a browser (CORS). The gateway's own origin is allowed if its host
+    /// is `localhost` or an IP address; add it if browsers use another name, such as that of a proxy. May be repeated.
     /// [default: none]
-    #[arg(long, env = "WARDLOCK_HTTP_ORIGINS", value_name = "URL", value_delimiter = ',')]
+    #[arg(
+        long = "http-origins",
+        alias = "http-origin",
+        env = "WARDLOCK_HTTP_ORIGINS",
+        value_name = "URL",
+        value_delimiter = ','
+    )]
     http_origin: Vec<Origin>,
 
     /// Cluster name.
@@ -85,9 +92,15 @@ pub(super) struct RouterArgs {
     #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR")]
     certs: PathBuf,
 
-    /// Origin that webhooks may deliver to. The nodes must allow it too. May be repeated. [default: none, so this
+    /// Origins that webhooks may deliver to. The nodes must allow them too. May be repeated. [default: none, so this
     /// gateway rejects webhooks]
-    #[arg(long, env = "WARDLOCK_WEBHOOK_TARGETS", value_name = "URL", value_delimiter = ',')]
+    #[arg(
+        long = "webhook-targets",
+        alias = "webhook-target",
+        env = "WARDLOCK_WEBHOOK_TARGETS",
+        value_name = "URL",
+        value_delimiter = ','
+    )]
     webhook_target: Vec<Origin>,
 
     /// Listen address for Redis lock clients. A non-loopback address serves TLS, and requires a client certificate or a

@@ -29,8 +29,10 @@ comparisons succeed, --get, --put and --delete are executed; otherwise --or-get 
 Exit status: 0 if all comparisons succeed, 3 if one fails. The matching branch is executed in both cases.
 
 Example:
-  wardlock txn --held orders/42=1042 --expect orders/42/state=3 --put orders/42/state=paid --or-get orders/42/state
-  echo '{\"compare\": [{\"path\": \"a\", \"exists\": false}], \"success\": [{\"op\": \"put\", \"path\": \"a\", \"value\": \"1\"}]}' |
+  wardlock txn --held orders/42=1042 --expect orders/42/state=3 \\
+    --put orders/42/state=paid --or-get orders/42/state
+  echo '{\"compare\": [{\"path\": \"a\", \"exists\": false}],
+         \"success\": [{\"op\": \"put\", \"path\": \"a\", \"value\": \"1\"}]}' |
     wardlock txn -")]
 pub(super) struct TxnArgs {
     #[command(flatten)]

@@ -1,6 +1,11 @@
 //! The text that `wardlock dev` prints when it is ready. Its commands work when you paste them.
+//!
+//! Its lines must stay as they are. Releases up to 0.2.0 have no `--output json`, so programs that start any release
+//! read this text: the clients' fixtures read its first line, and the load generator some more.
 
 use std::{net::SocketAddr, path::Path};
+
+use wardlock_placement::NodeId;
 
 use super::plan::{Plan, Size};
 use crate::common::output;
@@ -52,10 +57,15 @@ Ctrl-C drains and stops.
 }
 
 /// The command that restarts a node, from any shell and any directory.
-pub fn restart_command(plan: &Plan, node: wardlock_placement::NodeId, program: &Path) -> String {
+pub fn restart_command(plan: &Plan, node: NodeId, program: &Path) -> String {
+    restart_arguments(plan, node, program).iter().map(|word| output::word(word)).collect::<Vec<_>>().join(" ")
+}
+
+/// The words of [`restart_command`], unquoted.
+pub(super) fn restart_arguments(plan: &Plan, node: NodeId, program: &Path) -> Vec<String> {
+    let text = |path: &Path| path.display().to_string();
     // Some shells set WARDLOCK_CERTS to another directory, which the flag overrides.
-    let (file, certs) = (quote(&plan.file(node)), quote(&plan.certs()));
-    format!("{} node --config {file} --certs {certs}", quote(program))
+    vec![text(program), "node".into(), "--config".into(), text(&plan.file(node)), "--certs".into(), text(&plan.certs())]
 }
 
 fn quote(path: &Path) -> String {
@@ -65,8 +75,6 @@ fn quote(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
-
-    use wardlock_placement::NodeId;
 
     use super::*;
 

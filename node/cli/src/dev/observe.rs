@@ -35,7 +35,11 @@ const WITH_STDIN: &str = r#"exec 3<&0; { read -r _ <&3; kill 0; } & exec "$0" "$
 
 /// The running servers.
 #[derive(Default)]
-pub struct Observers(Vec<Child>);
+pub struct Observers {
+    children: Vec<Child>,
+    pub(super) prometheus: Option<SocketAddr>,
+    pub(super) grafana: Option<SocketAddr>,
+}
 
 impl Observers {
     /// Starts the servers that are installed, and returns a line about each for the user. `wanted` is the gateway's
@@ -53,9 +57,13 @@ impl Observers {
         if let Err(why) = self.serve("Prometheus", prometheus(prometheus_at), &dir, prometheus_at).await {
             return Ok(format!("Prometheus and Grafana are off: {why}\n"));
         }
+        self.prometheus = Some(prometheus_at);
         let dir = plan.dir.join("grafana");
         let grafana = match self.serve("Grafana", grafana(&dir, grafana_at), &dir, grafana_at).await {
-            Ok(()) => format!("Grafana: http://{grafana_at}/d/wardlock-overview"),
+            Ok(()) => {
+                self.grafana = Some(grafana_at);
+                format!("Grafana: http://{grafana_at}/d/wardlock-overview")
+            }
             Err(why) => format!("Grafana is off: {why}"),
         };
         Ok(format!("Prometheus: http://{prometheus_at}/alerts\n{grafana}\n"))
@@ -80,13 +88,13 @@ impl Observers {
         };
         started.map_err(|why| format!("{name} {why}; its log is {}", log.display()))?;
         child.stdin = stdin;
-        self.0.push(child);
+        self.children.push(child);
         Ok(())
     }
 
     /// Stops the servers, so that their directory can be removed.
     pub async fn shutdown(self) {
-        for mut child in self.0 {
+        for mut child in self.children {
             drop(child.stdin.take());
             if timeout(STOP, child.wait()).await.is_err() {
                 // It fails only if the server has ended just now.

@@ -119,6 +119,11 @@ impl Plan {
         file(&self.dir, node)
     }
 
+    /// The file with the output of a node's process.
+    pub(super) fn log(&self, node: NodeId) -> PathBuf {
+        self.dir.join(format!("node-{node}.log"))
+    }
+
     /// Writes the configuration of each node. If the directory has a cluster already, its numbers of nodes and shards
     /// must match, and it must not be running, because running nodes use these files.
     ///
@@ -186,7 +191,7 @@ pub fn addresses(http: SocketAddr, nodes: u32) -> Result<Vec<SocketAddr>, Failur
         let port = |n: u32| u32::from(http.port()).checked_add(n).and_then(|port| u16::try_from(port).ok());
         let all: Option<Vec<u16>> = (1..=nodes).map(port).collect();
         let all = all.ok_or_else(|| {
-            Failure::usage(format!("--http: there are fewer than {nodes} ports after {}", http.port()))
+            Failure::usage(format!("--listen-http: there are fewer than {nodes} ports after {}", http.port()))
         })?;
         all.into_iter().map(|port| SocketAddr::new(http.ip(), port)).collect()
     };
@@ -212,7 +217,8 @@ fn probe(at: SocketAddr) -> Result<UdpSocket, Failure> {
     UdpSocket::bind(at).map_err(|e| {
         let ip: IpAddr = at.ip();
         Failure::error(format!(
-            "UDP port {} on {ip} cannot be used: {e}; with --http IP:PORT the nodes use the ports after PORT, with --http {ip}:0 any free ones",
+            "UDP port {} on {ip} cannot be used: {e}; with --listen-http IP:PORT the nodes use the ports after PORT, \
+             with --listen-http {ip}:0 any free ones",
             at.port()
         ))
     })

@@ -27,6 +27,7 @@ pub struct Processes {
     order: watch::Sender<Order>,
     ends: mpsc::Receiver<(NodeId, String)>,
     lines: Vec<(NodeId, String)>,
+    pids: Vec<(NodeId, u32)>,
 }
 
 impl Processes {
@@ -37,12 +38,13 @@ impl Processes {
     pub fn start(plan: &Plan, program: &Path) -> Result<Processes, Failure> {
         let (sender, ends) = mpsc::channel(plan.nodes.len().max(1));
         let (order, orders) = watch::channel(Order::Run);
-        let mut processes = Processes { tasks: JoinSet::new(), order, ends, lines: Vec::new() };
+        let mut processes = Processes { tasks: JoinSet::new(), order, ends, lines: Vec::new(), pids: Vec::new() };
         for node in &plan.nodes {
-            let log = plan.dir.join(format!("node-{}.log", node.id));
+            let log = plan.log(node.id);
             let child = spawn(program, &plan.file(node.id), plan.threads, &log)?;
             // The id is known until the child has been reaped.
             let pid = child.id().unwrap_or_default();
+            processes.pids.push((node.id, pid));
             let restart = restart_command(plan, node.id, program);
             processes.lines.push((node.id, format!("node {} is process {pid}; to start it again: {restart}", node.id)));
             let (sender, id, orders) = (sender.clone(), node.id, orders.clone());
@@ -59,6 +61,11 @@ impl Processes {
     /// One line for each node, with its process id and the command that restarts it.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
         self.lines.iter().map(|(_, line)| line.as_str())
+    }
+
+    /// The process id with which a node was started.
+    pub(super) fn pid(&self, node: NodeId) -> Option<u32> {
+        self.pids.iter().find(|(id, _)| *id == node).map(|(_, pid)| *pid)
     }
 
     /// Completes when the process of a node has ended. Returns the node and a message.

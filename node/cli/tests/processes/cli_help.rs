@@ -1,7 +1,11 @@
 //! The help of every command: its words, its examples, and the flags of earlier releases.
 
-use clap::{Command, CommandFactory, Parser, error::ErrorKind};
+use std::collections::BTreeMap;
+
+use clap::{Arg, Command, CommandFactory, Parser, error::ErrorKind};
 use wardlock::cli::Cli;
+
+use crate::support::{unwrapped, wardlock};
 
 /// Every command with its full name, such as `wardlock lock run`.
 pub(crate) fn commands() -> Vec<(String, Command)> {
@@ -19,7 +23,7 @@ pub(crate) fn commands() -> Vec<(String, Command)> {
 
 /// The long help on one line, in lowercase.
 fn help(command: &mut Command) -> String {
-    command.render_long_help().to_string().to_lowercase().split_whitespace().collect::<Vec<_>>().join(" ")
+    unwrapped(&command.render_long_help().to_string().to_lowercase())
 }
 
 #[test]
@@ -59,7 +63,7 @@ fn help_uses_the_terms_that_users_search_for() {
 
 #[test]
 fn each_command_has_its_own_description_and_an_example_of_itself() {
-    let mut described = std::collections::BTreeMap::new();
+    let mut described = BTreeMap::new();
     for (path, command) in commands() {
         let about = command.get_about().unwrap_or_else(|| panic!("{path} has no description")).to_string();
         assert_eq!(described.insert(about, path.clone()), None, "{path} shares its description");
@@ -103,5 +107,81 @@ fn renamed_flags_keep_their_old_name_as_a_hidden_alias() {
         assert!(both.to_string().contains(new), "{both}");
         let help = parse("--help").unwrap_err().to_string();
         assert!(help.contains(new) && !help.contains(old), "{help}");
+    }
+}
+
+#[test]
+fn the_gateway_flags_of_0_2_0_are_aliases() {
+    let router = "router --certs c --join a:1";
+    for (commands, old, new) in [
+        (&["dev", router][..], "--http 127.0.0.1:1", "--listen-http 127.0.0.1:1"),
+        (&["console"], "--listen 127.0.0.1:1", "--listen-http 127.0.0.1:1"),
+        (&["dev", router], "--http-origin http://a --http-origin http://b", "--http-origins http://a,http://b"),
+        (
+            &["dev", router],
+            "--webhook-target http://a --webhook-target http://b",
+            "--webhook-targets http://a,http://b",
+        ),
+        (&["router --certs c"], "--seed a:1 --seed b:1", "--join a:1,b:1"),
+    ] {
+        let parsed = |command: &str, flags: &str| {
+            let cli = Cli::try_parse_from(format!("wardlock {command} {flags}").split(' '));
+            format!("{:?}", cli.unwrap_or_else(|error| panic!("{error}")))
+        };
+        for command in commands {
+            assert_eq!(parsed(command, old), parsed(command, new));
+        }
+    }
+}
+
+#[test]
+fn the_same_thing_has_the_same_flag() {
+    /// The flags of the commands with a gateway that are no settings of a node.
+    const OWN: [&str; 8] = ["nodes", "processes", "observe", "output", "read-only", "no-open", "server", "token-file"];
+    let commands: BTreeMap<String, Command> = commands().into_iter().collect();
+    let of_node = |flag: &str| commands["wardlock node"].get_arguments().find(|arg| arg.get_long() == Some(flag));
+    let (mut by_variable, mut short_forms) = (BTreeMap::new(), BTreeMap::new());
+    for (path, command) in &commands {
+        let has_gateway = matches!(path.as_str(), "wardlock dev" | "wardlock router" | "wardlock console");
+        for (flag, arg) in command.get_arguments().filter_map(|arg| Some((arg.get_long()?, arg))) {
+            assert!(!arg.is_hide_set(), "{path} hides --{flag}");
+            assert!(arg.get_visible_aliases().unwrap_or_default().is_empty(), "{path} --{flag} has two spellings");
+            if let Some(variable) = arg.get_env() {
+                assert_eq!(*by_variable.entry(variable).or_insert(flag), flag, "{path}: the flags of {variable:?}");
+            }
+            let short = short_forms.entry((flag, arg.get_action().takes_values())).or_insert(arg.get_short());
+            assert_eq!(*short, arg.get_short(), "{path}: the short forms of --{flag}");
+            if has_gateway && !OWN.contains(&flag) {
+                let delimiter = of_node(flag).map(Arg::get_value_delimiter);
+                assert_eq!(delimiter, Some(arg.get_value_delimiter()), "{path} --{flag} differs from a node's flag");
+            }
+        }
+    }
+}
+
+#[test]
+fn wrapping_the_help_breaks_no_example() {
+    for (path, command) in commands() {
+        let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let help = command.term_width(100).render_long_help().to_string();
+        for example in after.lines().filter(|line| line.starts_with("  ")) {
+            assert!(help.contains(example), "{path}: continue this line with a backslash:\n{example}");
+        }
+    }
+}
+
+#[test]
+fn the_help_is_grouped_and_every_command_has_a_man_page_and_completions() {
+    let print = |words: &[&str]| String::from_utf8(wardlock().args(words).output().unwrap().stdout).unwrap();
+    let help = print(&["--help"]);
+    assert!(help.contains("Operate a cluster:\n  doctor ") && help.contains("--version"), "{help}");
+    assert_eq!(print(&["help"]), help);
+
+    let pages = tempfile::tempdir().unwrap();
+    print(&["man", pages.path().to_str().unwrap()]);
+    let completions = print(&["completions", "elvish"]);
+    for (path, _) in commands() {
+        assert!(pages.path().join(path.replace(' ', "-") + ".1").is_file(), "{path} has no man page");
+        assert!(completions.contains(&format!("'{}'", path.replace(' ', ";"))), "{path} has no completions");
     }
 }

@@ -86,9 +86,9 @@ fn dev_refuses_what_it_cannot_do() {
     for (arguments, expected) in [
         (&["dev", "--nodes", "0"][..], "--nodes"),
         (&["dev", "--shards", "0"], "--shards"),
-        (&["dev", "--http", "0.0.0.0:7400"], "not a loopback address"),
-        (&["dev", "--http", "7400"], "not IP:PORT"),
-        (&["dev", "--http-origin", "localhost"], "--http-origin"),
+        (&["dev", "--listen-http", "0.0.0.0:7400"], "not a loopback address"),
+        (&["dev", "--listen-http", "7400"], "not IP:PORT"),
+        (&["dev", "--http-origins", "localhost"], "--http-origins"),
     ] {
         let out = wardlock(arguments);
         assert_eq!(out.status.code(), Some(2), "{arguments:?}");
@@ -100,7 +100,7 @@ fn dev_refuses_what_it_cannot_do() {
 fn dev_names_a_port_that_is_taken() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let out = wardlock(&["dev", "--http", &address]);
+    let out = wardlock(&["dev", "--listen-http", &address]);
     assert_eq!(out.status.code(), Some(1));
     assert!(stderr(&out).contains(&format!("TCP port {} ", taken.local_addr().unwrap().port())), "{}", stderr(&out));
     assert!(stdout(&out).is_empty());

@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::json;
 
-use crate::support::{Dev, exchange, free_port, http::begin, place, wait_until, wardlock};
+use crate::support::{Dev, exchange, free_port, http::begin, place, unwrapped, wait_until, wardlock};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: &str = "/api/v1/watch?config=x&wait=120";
@@ -44,7 +44,7 @@ fn fill(port: u16, polls: usize) -> Vec<TcpStream> {
 fn doctor_says(port: u16, text: &str) {
     wait_until(&format!("doctor says {text:?}"), TIMEOUT, || {
         let doctor = wardlock().args(["doctor", "--server", &format!("http://127.0.0.1:{port}")]).output().unwrap();
-        String::from_utf8_lossy(&doctor.stdout).contains(text) && !doctor.status.success()
+        unwrapped(&String::from_utf8_lossy(&doctor.stdout)).contains(text) && !doctor.status.success()
     });
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::support::{
     exchange,
     fleet::{Fleet, TIMEOUT},
-    wait_until,
+    unwrapped, wait_until,
 };
 
 impl Fleet {
@@ -121,7 +121,7 @@ fn a_node_that_others_cannot_dial_gets_no_work_and_says_why() {
     assert_eq!(fleet.addresses(1), before);
     wait_until("`doctor` names node 4", TIMEOUT, || {
         let said = fleet.command(&format!("doctor {}", fleet.at(1))).output().unwrap().stdout;
-        String::from_utf8_lossy(&said).contains("node 4 cannot be dialed")
+        unwrapped(&String::from_utf8_lossy(&said)).contains("node 4 cannot be dialed")
     });
     wait_until("nodes 1 and 2 lead", TIMEOUT, || fleet.leaders(1).iter().all(|leader| *leader == 1 || *leader == 2));
 }

@@ -10,7 +10,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::support::{Dev, free_port, place, wait_until, wardlock};
+use crate::support::{Dev, free_port, place, unwrapped, wait_until, wardlock};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -112,7 +112,7 @@ impl Hosts {
             let ended;
             (ended, said) = self.run(words);
             println!("{words}: {ended}: {said}");
-            ended == status && said.contains(text)
+            ended == status && unwrapped(&said).contains(text)
         });
         said
     }
@@ -151,6 +151,7 @@ fn the_manual_repairs_and_grows_the_cluster_that_it_installed() {
     }
     let said = hosts.until("doctor", 1, "the data is missing on nodes 2, 3");
     assert!(said.contains("wardlock cluster recover") && !said.contains("unreachable"), "{said}");
+    assert!(said.lines().all(|line| line.chars().count() <= 100), "{said}");
 
     (1..=3).for_each(|n| hosts.kill(n));
     let [inspect, recover, rejoin] = &blocks("Recover from a lost majority")[..] else { panic!("three blocks") };
@@ -177,5 +178,8 @@ fn the_doctor_names_a_limit_that_is_nearly_full() {
         assert_eq!(acquired.status, 200, "{acquired:?}");
     }
     let (status, said) = finish(wardlock().args(["doctor", "--server", &dev.server()]));
-    assert!(status == 1 && said.contains("the limit `locks_per_session` is 81 % full in shard 1"), "{status}: {said}");
+    assert!(
+        status == 1 && unwrapped(&said).contains("the limit `locks_per_session` is 81 % full in shard 1"),
+        "{status}: {said}"
+    );
 }

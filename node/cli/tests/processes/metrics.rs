@@ -60,10 +60,8 @@ fn nodes_in_one_process_add_up() {
 fn nodes_in_processes_serve_their_own() {
     let _place = place();
     let dev = Dev::anywhere(&["--processes"]);
-    let port = |line: &String| {
-        line.strip_prefix("Metrics of node")?.strip_suffix("/metrics")?.rsplit(':').next()?.parse().ok()
-    };
-    let ports: Vec<u16> = dev.said.iter().filter_map(port).collect();
+    let port = |node: &serde_json::Value| node["probes"].as_str()?.rsplit(':').next()?.parse().ok();
+    let ports: Vec<u16> = dev.ready["nodes"].as_array().unwrap().iter().filter_map(port).collect();
     assert_eq!(ports.len(), 3);
     counts_everything_once(&dev, &ports);
 }

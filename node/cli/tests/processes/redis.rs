@@ -68,7 +68,7 @@ impl<S: Read + Write> Redis<S> {
 #[test]
 fn redis_commands_and_scripts_work_on_native_locks() {
     let (_place, dev) = (place(), Dev::anywhere(&["--nodes", "1", "--shards", "2", "--redis-listen", "127.0.0.1:0"]));
-    let mut redis = Redis::connect(dev.said.iter().find_map(|line| line.split_once("redis://")).unwrap().1);
+    let mut redis = Redis::connect(dev.ready["redis"].as_str().unwrap().strip_prefix("redis://").unwrap());
     commands(&mut redis);
     scripts(&mut redis);
     pipelines(&mut redis);

@@ -2,15 +2,16 @@
 //! directories and ports that belong to another.
 
 use std::{
+    io::{BufRead, BufReader, Lines},
     net::{TcpListener, UdpSocket},
     path::Path,
-    process::{Command, Output},
+    process::{Child, ChildStdout, Command, Output, Stdio},
     time::Duration,
 };
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Signal, free_port, place, runs, wait_until, wardlock};
+use crate::support::{Dev, Signal, free_port, place, runs, send, wait_until, wardlock};
 
 fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
@@ -20,13 +21,54 @@ fn shell(lines: &[&str]) -> Output {
     Command::new("sh").arg("-c").arg(lines.join("\n")).output().unwrap()
 }
 
+/// Starts `wardlock dev` as a fixture does, in the shell of a user who prefers JSON from the other commands.
+fn fixture(flags: &str) -> (Child, Lines<BufReader<ChildStdout>>) {
+    let mut command = wardlock();
+    command.args(["dev", "--exit-with-stdin"]).args(flags.split(' ')).env("WARDLOCK_OUTPUT", "json");
+    let mut dev = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(dev.stdout.take().unwrap()).lines();
+    (dev, lines)
+}
+
+#[test]
+fn the_json_is_one_line_with_all_that_a_fixture_needs() {
+    let _place = place();
+    let everything = "--processes --redis-listen 127.0.0.1:0 --dns-listen 127.0.0.1:0";
+    for (flags, is_on) in [("--console off", false), (everything, true)] {
+        let (mut dev, mut lines) = fixture(&format!("-o json --nodes 1 --listen-http 127.0.0.1:0 {flags}"));
+        let ready: Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
+        let field = |pointer: &str| ready.pointer(pointer).unwrap_or_else(|| panic!("no {pointer} in {ready}"));
+        let string = |pointer: &str| field(pointer).as_str().unwrap();
+        assert_eq!((field("/pid"), field("/shards")), (&json!(dev.id()), &json!(1)));
+        assert!(field("/prometheus").is_null() && field("/grafana").is_null(), "{ready}");
+        for part in "/console /redis /dns /nodes/0/pid /nodes/0/probes /nodes/0/log /nodes/0/restart".split(' ') {
+            assert_eq!(!field(part).is_null(), is_on, "{part} in {ready}");
+        }
+        for path in ["/dataDir", "/nodes/0/dataDir", "/nodes/0/config", "/nodes/0/log"] {
+            assert!(field(path).as_str().is_none_or(|path| Path::new(path).exists()), "{path} in {ready}");
+        }
+        for server in ["/url", "/nodes/0/quic"] {
+            let flags = ["--server", string(server), "--certs", string("/certs"), "--cluster", string("/cluster")];
+            let ran = wardlock().args(["lock", "run", "a"]).args(flags).args(["--", "true"]).output().unwrap();
+            assert!(ran.status.success(), "{server}: {}", text(&ran));
+        }
+
+        // Waiting closes stdin.
+        assert!(dev.wait().unwrap().success());
+        assert_eq!(lines.next().transpose().unwrap(), None);
+        assert!(!Path::new(string("/dataDir")).exists());
+    }
+}
+
 #[test]
 fn the_greeting_works_as_it_stands_and_ctrl_c_leaves_nothing() {
     let _place = place();
-    let dev = Dev::anywhere(&["--shards", "2"]);
-    let data = dev.temporary().unwrap();
+    let (mut dev, lines) = fixture("--shards 2 --http 127.0.0.1:0");
+    let said: Vec<String> = lines.map_while(Result::ok).take_while(|line| !line.starts_with("Ctrl-C drains")).collect();
+    let said: Vec<&str> = said.iter().map(String::as_str).collect();
+    assert!(said[0].starts_with("Wardlock is ready at http://127.0.0.1:"), "fixtures read this line: {said:#?}");
+    let data = Path::new(said[1].split_once("data in ").unwrap().1.trim_end_matches(", removed at the end"));
     assert!(data.is_dir());
-    let said: Vec<&str> = dev.said.iter().map(String::as_str).collect();
     let curls: Vec<&str> = said.iter().copied().filter(|line| line.contains("curl ")).collect();
     assert_eq!(curls.len(), 3, "{said:#?}");
     let pasted = shell(&curls);
@@ -43,7 +85,9 @@ fn the_greeting_works_as_it_stands_and_ctrl_c_leaves_nothing() {
     let pasted = shell(&commands);
     assert!(text(&pasted).starts_with("fencing token ") && pasted.status.success(), "{commands:?}: {}", text(&pasted));
 
-    assert!(dev.stop_by(Signal::INT).success());
+    let _stays_open = dev.stdin.take();
+    send(dev.id(), Signal::INT);
+    assert!(dev.wait().unwrap().success());
     assert!(!data.exists(), "{} is still there", data.display());
 }
 

@@ -63,7 +63,10 @@ pub struct Dev {
     /// The gateway's port. The nodes use the ports after it.
     pub port: u16,
     /// Each node's process id and restart command.
-    pub nodes: BTreeMap<u32, (u32, String)>,
+    pub nodes: BTreeMap<u32, (u32, Vec<String>)>,
+    /// The document of `--output json`.
+    pub ready: Value,
+    is_temporary: bool,
     /// The output so far.
     pub said: Vec<String>,
     lines: Mutex<mpsc::Receiver<String>>,
@@ -109,7 +112,7 @@ impl Dev {
 
     fn spawn(mut program: Command, port: u16, arguments: &[&str]) -> Result<Dev, (ExitStatus, String)> {
         let mut child = program
-            .args(["dev", "--http", &format!("127.0.0.1:{port}")])
+            .args(["dev", "-o", "json", "--listen-http", &format!("127.0.0.1:{port}")])
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -119,12 +122,22 @@ impl Dev {
         let (tell, lines) = mpsc::channel();
         follow(child.stdout.take().unwrap(), tell.clone());
         follow(child.stderr.take().unwrap(), tell);
-        let (nodes, said) = (BTreeMap::new(), Vec::new());
-        let mut dev =
-            Dev { child, port, nodes, said, lines: Mutex::new(lines), restarted: Vec::new(), frozen: Vec::new() };
-        let processes = if arguments.contains(&"--processes") { 3 } else { 0 };
-        if dev.wait_for("Ctrl-C drains", TIMEOUT) && (0..processes).all(|_| dev.wait_for("to start it again", TIMEOUT))
-        {
+        let mut dev = Dev {
+            child,
+            port,
+            nodes: BTreeMap::new(),
+            ready: Value::Null,
+            is_temporary: !arguments.contains(&"--data-dir"),
+            said: Vec::new(),
+            lines: Mutex::new(lines),
+            restarted: Vec::new(),
+            frozen: Vec::new(),
+        };
+        if dev.wait_for(r#""url":"#, TIMEOUT) {
+            dev.ready = serde_json::from_str(dev.said.last().unwrap()).unwrap();
+            let process =
+                |node: &Value| serde_json::from_value(json!([node["id"], [node["pid"], node["restart"]]])).ok();
+            dev.nodes = dev.ready["nodes"].as_array().unwrap().iter().filter_map(process).collect();
             return Ok(dev);
         }
         let _ = dev.child.kill();
@@ -137,7 +150,6 @@ impl Dev {
         let until = Instant::now() + timeout;
         while let Ok(line) = self.lines.get_mut().unwrap().recv_timeout(until.saturating_duration_since(Instant::now()))
         {
-            self.note(&line);
             let found = line.contains(text);
             self.said.push(line);
             if found {
@@ -147,20 +159,9 @@ impl Dev {
         false
     }
 
-    fn note(&mut self, line: &str) {
-        let Some((head, command)) = line.split_once("; to start it again: ") else { return };
-        let mut words = head.split_whitespace();
-        if let (Some("node"), Some(id), Some("is"), Some("process"), Some(pid)) =
-            (words.next(), words.next(), words.next(), words.next(), words.next())
-        {
-            self.nodes.insert(id.parse().unwrap(), (pid.parse().unwrap(), command.to_owned()));
-        }
-    }
-
     /// The temporary data directory, if the test gave none. `wardlock dev` removes it at a clean shutdown.
     pub fn temporary(&self) -> Option<PathBuf> {
-        let place = |line: &String| Some(line.strip_prefix("data in ")?.strip_suffix(", removed at the end")?.into());
-        self.said.iter().find_map(place)
+        self.ready["dataDir"].as_str().filter(|_| self.is_temporary).map(PathBuf::from)
     }
 
     /// The nodes' QUIC addresses.
@@ -208,12 +209,12 @@ impl Dev {
         }
     }
 
-    /// Restarts a node with the printed command, as a shell would.
+    /// Restarts a node with the printed command.
     pub fn restart(&mut self, node: u32) {
         let command = self.nodes[&node].1.clone();
-        let mut shell = Command::new("sh");
-        shell.arg("-c").arg(format!("exec {command}")).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = shell.spawn().unwrap();
+        let mut process = Command::new(&command[0]);
+        process.args(&command[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let child = process.spawn().unwrap();
         self.nodes.insert(node, (child.id(), command));
         self.restarted.push(child);
     }
@@ -332,6 +333,11 @@ pub fn wardlock() -> Command {
         }
     }
     command
+}
+
+/// Wrapped text on one line, so that a phrase can be found in it.
+pub fn unwrapped(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Sends a signal to a process that exists.

@@ -20,6 +20,7 @@ use crate::{
         failure::Failure,
         output::{self, printable},
         signals::Signals,
+        wrap,
     },
 };
 
@@ -35,7 +36,8 @@ use crate::{
 #[command(after_help = "\
 Example:
   wardlock backup restore production.backup --data-dir /var/lib/wardlock --stopped-at now
-  wardlock backup restore production.backup --data-dir new --shards 64 --stopped-at 2026-01-01T10:00:00Z
+  wardlock backup restore production.backup --data-dir new --shards 64 \\
+    --stopped-at 2026-01-01T10:00:00Z
   wardlock backup restore production.backup --data-dir drill --drill")]
 pub(super) struct RestoreArgs {
     #[command(flatten)]
@@ -46,7 +48,7 @@ pub(super) struct RestoreArgs {
     data_dir: PathBuf,
 
     /// The number of shards. [default: as in the backup]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=limits::SHARDS as i64))]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=limits::SHARDS as i64))]
     shards: Option<u32>,
 
     /// The time at which the last node of the old cluster stopped: `now`, or a time such as 2026-01-01T10:00:00Z.
@@ -55,7 +57,7 @@ pub(super) struct RestoreArgs {
 
     /// How long after --stopped-at old clients may rely on their locks. [default: the longest TTL plus the longest
     /// lock-delay in the backup, and at least 60s]
-    #[arg(long, value_name = "DURATION", value_parser = args::seconds)]
+    #[arg(short, long, value_name = "DURATION", value_parser = args::seconds)]
     wait: Option<Duration>,
 
     /// The number of the node that starts on the directory.
@@ -138,7 +140,8 @@ pub(super) async fn run(args: &RestoreArgs, server: &Server) -> Result<ExitCode,
             view::time(summary.header.taken),
             count(shards, "shard"),
         );
-        std::iter::once(restored).chain(advice(args, &cluster, &summary)).map(|line| printable(&line) + "\n").collect()
+        let advice: String = advice(args, &cluster, &summary).iter().map(|line| printable(line) + "\n").collect();
+        format!("{}\n{}", printable(&restored), wrap::fill(&advice, wrap::columns(), 3))
     };
     output::show(server.output, document, text)
 }
@@ -188,7 +191,7 @@ fn advice(args: &RestoreArgs, cluster: &str, summary: &Summary) -> Vec<String> {
         ));
     }
     let (node, dir) = (args.node, output::word(&args.data_dir.display().to_string()));
-    let flags = format!("--cluster {} --node {node} --data-dir {dir}", output::word(cluster));
+    let flags = format!("`--cluster {} --node {node} --data-dir {dir}`", output::word(cluster));
     if args.drill {
         lines.push(
             "This is a drill. Its fencing tokens are higher than the real cluster's: keep them from real storage."

@@ -12,6 +12,7 @@ use crate::{
     common::{
         failure::{Failure, chain},
         output::{self, Format, Table},
+        wrap,
     },
 };
 
@@ -25,7 +26,8 @@ use crate::{
 #[command(after_help = "\
 Example:
   wardlock cluster recover --data-dir /var/lib/wardlock --data-dir copy-of-node-2
-  wardlock cluster recover --data-dir /var/lib/wardlock --data-dir copy-of-node-2 --force-new /var/lib/wardlock-new")]
+  wardlock cluster recover --data-dir /var/lib/wardlock --data-dir copy-of-node-2 \\
+    --force-new /var/lib/wardlock-new")]
 pub(super) struct RecoverArgs {
     /// The data directory of a stopped node, or a copy of it. May be repeated. The new cluster keeps the first
     /// node's number.
@@ -64,7 +66,7 @@ pub(super) async fn run(args: &RecoverArgs, format: Format) -> Result<ExitCode, 
             let entries = cell(|source| source.last.index.to_string());
             table.row([id.to_string(), cell(|source| source.node.to_string()), copies, entries, missing(source)]);
         }
-        format!("{}\n{}", table.lines(), advice(args, &recovery))
+        format!("{}\n{}", table.lines(), wrap::fill(&advice(args, &recovery), wrap::columns(), 3))
     };
     output::show(format, document, text)
 }
@@ -97,7 +99,7 @@ fn advice(args: &RecoverArgs, recovery: &Recovery) -> String {
          part. All values have new versions.\n\
          1. Make sure that no node of the old cluster runs, and wait for the longest TTL of its sessions.\n\
          2. Give the directory to the node's user, and start it with its usual settings and \
-         --cluster {cluster} --node {node} --data-dir {}.\n\
+         `--cluster {cluster} --node {node} --data-dir {}`.\n\
          3. Start the other nodes with empty data directories, and with node {node} in `peers` or `join`.",
         output::word(&dir.display().to_string())
     )

@@ -44,7 +44,8 @@ Without a command: 0 after a signal, 76 if the cluster rejects the credential.
 
 Examples:
   wardlock service register web --address 10.0.0.7 --port 8080 --tag eu -- ./server --listen :8080
-  wardlock service register payments --id db-1 --address db-1.internal --port 5432 --weight 3 --meta zone=a")]
+  wardlock service register payments --id db-1 --address db-1.internal --port 5432 \\
+    --weight 3 --meta zone=a")]
 pub(super) struct Register {
     /// Service name.
     #[arg(value_parser = args::name)]
