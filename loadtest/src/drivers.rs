@@ -152,7 +152,13 @@ pub(crate) struct TargetArgs {
     /// A gateway provides the shard map and the nodes' QUIC addresses. With several gateways, separated by commas, the
     /// connections of --protocol http and socket are spread over all of them. With the feature `peers`, `etcd://`,
     /// `zookeeper://` and `redis://` addresses also work.
-    #[arg(long, env = "WARDLOCK_SERVER", value_name = "ADDRESS", default_value = "http://127.0.0.1:7400")]
+    #[arg(
+        long = "server",
+        alias = "target",
+        env = "WARDLOCK_SERVER",
+        value_name = "ADDRESS",
+        default_value = "http://127.0.0.1:7400"
+    )]
     pub(crate) target: String,
     /// Protocol.
     #[arg(long, value_enum, default_value_t)]
@@ -373,7 +379,7 @@ mod tests {
     fn the_library_gets_all_nodes_or_the_first_gateway() {
         for (target, seeds) in [("a:1,b:2", "a:1,b:2"), ("http://a:1", "http://a:1"), ("http://a:1,b:2", "http://a:1")]
         {
-            assert_eq!(options(&["--target", target]).target_args.seeds(), seeds);
+            assert_eq!(options(&["--server", target]).target_args.seeds(), seeds);
         }
     }
 

@@ -47,7 +47,7 @@ Examples, beside `wardlock dev --processes`:
   wardlock-loadtest run --rate 20000 --duration 20s
   wardlock-loadtest run --closed-loop --clients 256 --json figures.json
   wardlock-loadtest run --profile fleet --clients 1000 --duration 20s --json fleet.json
-  wardlock-loadtest watch --watchers 1000 --rate 200
+  wardlock-loadtest watch --watches 1000 --rate 200
 
 These start a cluster of their own:
   wardlock-loadtest ramp --cluster --slo 'p99<10ms,errors<0.1%'
@@ -56,10 +56,10 @@ These start a cluster of their own:
   wardlock-loadtest chaos --duration 60s
   wardlock-loadtest elastic
   wardlock-loadtest fleet --clients 10000 --waiters 5000
-  wardlock-loadtest watch-through --changes 100000 --failovers 10 --reconnects 3
+  wardlock-loadtest watch-through --changes 100000 --kills 10 --reconnects 3
   wardlock-loadtest config --fill 10000
   wardlock-loadtest elections --elections 100
-  wardlock-loadtest services --instances 10000 --kill 1000
+  wardlock-loadtest services --instances 10000 --kills 1000
   wardlock-loadtest deadlocks --cycles 2,5,50
   wardlock-loadtest sets --acquisitions 100000
   wardlock-loadtest bank --duration 60s
@@ -219,6 +219,47 @@ mod tests {
             Arguments::try_parse_from(["wardlock-loadtest", command, old, value]).map(drop).unwrap();
             let help = Arguments::command().find_subcommand_mut(command).unwrap().render_long_help().to_string();
             assert!(!help.contains(if old == "--profile" { value } else { old }), "{help}");
+        }
+    }
+
+    #[test]
+    fn the_same_thing_has_the_same_flag_and_the_spellings_of_0_2_0_are_aliases() {
+        let root = Arguments::command();
+        for (flag, old, renamed_in) in [
+            ("server", "target", "run ramp sweep faults fleet watch webhooks"),
+            ("ttl", "session-ttl", "run ramp sweep faults"),
+            ("duration", "step", "ramp"),
+            ("warmup", "settle", "ramp"),
+            ("rate", "load", "plan"),
+            ("watches", "watchers", "watch"),
+            ("changes", "events", "webhooks"),
+            ("clients", "writers", "webhooks"),
+            ("kills", "kill", "services"),
+            ("kills", "failovers", "watch-through"),
+            ("names", "locks", "fleet"),
+            #[cfg(feature = "peers")]
+            ("data-dir", "dir", "peers"),
+        ] {
+            for command in commands(&root) {
+                let name = command.get_name();
+                let find = |long| command.get_arguments().find(|argument| argument.get_long() == Some(long));
+                // `elastic --locks` counts the locks that are held beside the load, not the names that the load uses.
+                assert!(find(old).is_none() || (name, old) == ("elastic", "locks"), "{name} --{old} must be --{flag}");
+                if renamed_in.split(' ').any(|renamed| renamed == name) {
+                    assert_eq!(find(flag).and_then(Arg::get_aliases), Some(vec![old]), "{name} --{flag}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn wrapping_the_help_breaks_no_example() {
+        for command in commands(&Arguments::command()) {
+            let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let help = command.term_width(100).render_long_help().to_string();
+            for example in after.lines().filter(|line| line.starts_with("  ")) {
+                assert!(help.contains(example), "continue this line with a backslash:\n{example}");
+            }
         }
     }
 

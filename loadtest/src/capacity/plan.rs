@@ -33,10 +33,13 @@ use crate::{args::nonzero_duration, capacity::sweep_file::Sweep, cluster::Local,
 
 const EXAMPLES: &str = "\
 Examples:
-  wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 --gateways --json sweep.json
-  wardlock-loadtest plan --sweep sweep.json --load 100000 --reads 80 --p99 10ms
-  wardlock-loadtest plan --sweep sweep.json --load 100K --reads 80 --p99 20ms --protocol http --connections 10000
-  wardlock-loadtest plan --sweep sweep.json --load 30K --reads 80 --p99 50ms --cores-per-node 0.4 --check
+  wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 \\
+    --gateways --json sweep.json
+  wardlock-loadtest plan --sweep sweep.json --rate 100000 --reads 80 --p99 10ms
+  wardlock-loadtest plan --sweep sweep.json --rate 100K --reads 80 --p99 20ms \\
+    --protocol http --connections 10000
+  wardlock-loadtest plan --sweep sweep.json --rate 30K --reads 80 --p99 50ms \\
+    --cores-per-node 0.4 --check
 
 Exit status: 0, 1 if no cluster within --nodes-max suffices or the check fails, or 2 if the sweep cannot be used.";
 
@@ -51,7 +54,7 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "FILE")]
     sweep: PathBuf,
     /// Operations per second: 100000, 100K, 1.5M.
-    #[arg(long, value_name = "RATE", value_parser = rate)]
+    #[arg(long = "rate", alias = "load", value_name = "RATE", value_parser = rate)]
     load: f64,
     /// Percentage of reads.
     #[arg(long, value_name = "PERCENT", value_parser = percent)]

@@ -43,8 +43,9 @@ const FIRST: f64 = 1_000.0;
 const EXAMPLES: &str = "\
 Examples:
   wardlock-loadtest ramp --cluster --nodes 3 --shards 16
-  wardlock-loadtest ramp --target http://127.0.0.1:7400 --slo 'write.p99<15ms,errors<0.01%' --json ramp.json
-  wardlock-loadtest ramp --cluster --reads 0 --rate 5000 --step 10s --soak 2m";
+  wardlock-loadtest ramp --server http://127.0.0.1:7400 \\
+    --slo 'write.p99<15ms,errors<0.01%' --json ramp.json
+  wardlock-loadtest ramp --cluster --reads 0 --rate 5000 --duration 10s --soak 2m";
 
 /// Find the highest rate that meets an objective, then hold 70 % of it for a while.
 ///
@@ -56,8 +57,8 @@ Examples:
 #[group(id = "ramp")]
 #[command(
     after_help = EXAMPLES,
-    mut_arg("duration", |arg| arg.long("step").default_value("5s").help("How long each rate is measured")),
-    mut_arg("warmup", |arg| arg.long("settle").default_value("1s").help("How long each rate runs before it is \
+    mut_arg("duration", |arg| arg.alias("step").default_value("5s").help("How long each rate is measured")),
+    mut_arg("warmup", |arg| arg.alias("settle").default_value("1s").help("How long each rate runs before it is \
      measured")),
     mut_arg("rate", |arg| arg.help("First rate, in operations per second [default: 1000]")),
     mut_arg("closed_loop", |arg| arg.hide(true)),
@@ -77,7 +78,7 @@ pub(crate) struct RampArgs {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = args::duration)]
     soak: Duration,
 
-    /// Start a cluster on this machine and end it afterwards, instead of using --target.
+    /// Start a cluster on this machine and end it afterwards, instead of using --server.
     #[arg(long, help_heading = "Cluster")]
     cluster: bool,
     /// Number of nodes.

@@ -1,4 +1,6 @@
 //! Parses the output of `wardlock dev --processes`.
+//!
+//! It reads the text, because `--wardlock` may name any release, and those up to 0.2.0 have no `--output json`.
 
 use std::net::SocketAddr;
 

@@ -37,7 +37,8 @@ const TMPFS: i64 = 0x0102_1994;
 const EXAMPLE: &str = "\
 Example: the same load on all of them, one after the other
   wardlock-loadtest peers up all
-  wardlock-loadtest run --target etcd://127.0.0.1:23791,127.0.0.1:23792,127.0.0.1:23793 --closed-loop
+  wardlock-loadtest run --server etcd://127.0.0.1:23791,127.0.0.1:23792,127.0.0.1:23793 \\
+    --closed-loop
   wardlock-loadtest peers down";
 
 /// The options of `peers`.
@@ -47,7 +48,7 @@ pub(crate) struct PeersArgs {
     #[command(subcommand)]
     command: Verb,
     /// Directory for data and logs. [default: ~/.cache/wardlock-peers]
-    #[arg(long, global = true, value_name = "DIR", env = "WARDLOCK_PEERS")]
+    #[arg(long = "data-dir", alias = "dir", global = true, value_name = "DIR", env = "WARDLOCK_PEERS")]
     dir: Option<PathBuf>,
 }
 
@@ -102,7 +103,7 @@ fn directory(given: Option<&Path>) -> anyhow::Result<PathBuf> {
     let dir = match given {
         Some(dir) => dir.to_owned(),
         None => {
-            let home = std::env::var_os("HOME").context("HOME is not set: choose a directory with --dir DIR")?;
+            let home = std::env::var_os("HOME").context("HOME is not set: choose a directory with --data-dir DIR")?;
             PathBuf::from(home).join(".cache/wardlock-peers")
         }
     };
@@ -114,7 +115,7 @@ fn up(dir: &Path, which: Which) -> anyhow::Result<()> {
     let kind = rustix::fs::statfs(dir).with_context(|| format!("{} cannot be examined", dir.display()))?.f_type;
     ensure!(
         kind != TMPFS,
-        "{} is in memory, where fsync costs nothing: choose a directory on a disk with --dir DIR",
+        "{} is in memory, where fsync costs nothing: choose a directory on a disk with --data-dir DIR",
         dir.display()
     );
     let mut pid_file = PidFile::read(dir)?;

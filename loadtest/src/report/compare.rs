@@ -23,7 +23,8 @@ const EXAMPLES: &str = "\
 Examples:
   wardlock-loadtest compare before.json after.json
   wardlock-loadtest compare main.json branch.json --fail-if 'p99>+10%' --fail-if 'throughput<-5%'
-  wardlock-loadtest compare a1.json,a2.json,a3.json b1.json,b2.json,b3.json --fail-if 'write.p99>15ms'
+  wardlock-loadtest compare a1.json,a2.json,a3.json b1.json,b2.json,b3.json \\
+    --fail-if 'write.p99>15ms'
 
 Exit status: 0, 1 if a condition holds, or 2 if a file or a condition cannot be read or a figure is missing.";
 

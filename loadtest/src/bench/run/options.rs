@@ -75,7 +75,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Sessions")]
     pub(crate) sessions: Option<u32>,
     /// TTL of the sessions. Keep-alives are sent at a third of it. [default: 30s]
-    #[arg(long, value_name = "DURATION", value_parser = nonzero_duration, help_heading = "Sessions")]
+    #[arg(long = "ttl", alias = "session-ttl", value_name = "DURATION", value_parser = nonzero_duration,
+          help_heading = "Sessions")]
     pub(crate) session_ttl: Option<Duration>,
 
     /// Write the figures to this file, as JSON.
@@ -99,9 +100,11 @@ Examples:
   wardlock-loadtest run --closed-loop --clients 256 --reads 50 --json figures.json
   wardlock-loadtest run --workload handoff --clients 50
   wardlock-loadtest run --workload keepalive --closed-loop --sessions 10000
-  wardlock-loadtest run --rate 5000 --names 1000000 --distribution zipf:1.1 --hold exp:200ms --wait 2s
-  wardlock-loadtest run --target http://127.0.0.1:7400 --protocol http --connections 64 --rate 2000
-  wardlock-loadtest run --target http://a:7400,http://b:7400 --protocol http --connections per-client --clients 10000
+  wardlock-loadtest run --rate 5000 --names 1000000 --distribution zipf:1.1 \\
+    --hold exp:200ms --wait 2s
+  wardlock-loadtest run --server http://127.0.0.1:7400 --protocol http --connections 64 --rate 2000
+  wardlock-loadtest run --server http://a:7400,http://b:7400 --protocol http \\
+    --connections per-client --clients 10000
   wardlock-loadtest run --protocol socket --connections 100 --closed-loop --clients 10000";
 
 #[cfg(test)]

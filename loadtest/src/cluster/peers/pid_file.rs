@@ -156,6 +156,7 @@ impl fmt::Display for PidFile {
         for system in systems {
             let of = self.processes.iter().filter(|process| process.system == system);
             let addresses: Vec<_> = of.map(|process| process.address.as_str()).collect();
+            // Scripts find the address by this spelling of --server.
             writeln!(f, "wardlock-loadtest run --target {system}://{}", addresses.join(","))?;
         }
         Ok(())

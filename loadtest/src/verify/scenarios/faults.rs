@@ -59,7 +59,8 @@ const EXAMPLES: &str = "\
 Examples:
   wardlock-loadtest faults --kills 5
   wardlock-loadtest faults --kills 100 --pauses 50 --cuts 50 --reads 0 --json failover.json
-  wardlock-loadtest faults --kills 3 --pauses 3 --pause 5s --rolling 1 --every 15s --json faults.json
+  wardlock-loadtest faults --kills 3 --pauses 3 --pause 5s --rolling 1 --every 15s \\
+    --json faults.json
   wardlock-loadtest faults --nodes 5 --shards 64 --rate 5000 --rolling 2";
 
 /// Kill, pause, cut off and restart nodes under load, and report the outages that clients see.

@@ -52,11 +52,11 @@ const EXAMPLES: &str = "\
 Examples:
   wardlock-loadtest fleet
   wardlock-loadtest fleet --addresses 1000 --json fleet.json
-  wardlock-loadtest fleet --clients 1000 --waiters 500 --duration 10s --target http://127.0.0.1:7400";
+  wardlock-loadtest fleet --clients 1000 --waiters 500 --duration 10s --server http://127.0.0.1:7400";
 
 /// Check that a gateway serves a fleet of clients with an HTTP connection each, and measure its memory.
 ///
-/// Starts a cluster on this machine, unless there is a --target. Exit status: 0, or 1 if a session expired, a connection
+/// Starts a cluster on this machine, unless there is a --server. Exit status: 0, or 1 if a session expired, a connection
 /// was cut, or a wait was refused.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -68,7 +68,8 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "COUNT")]
     waiters: Option<u32>,
     /// Number of locks that they wait for.
-    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(long = "names", alias = "locks", value_name = "COUNT", default_value_t = 10,
+          value_parser = clap::value_parser!(u32).range(1..=1_000))]
     locks: u32,
     /// TTL of the sessions. A client sends a keep-alive in each third of it.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = nonzero_duration)]
@@ -83,7 +84,7 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 1_024, value_parser = clap::value_parser!(u64).range(64..))]
     open_files: u64,
     /// A running gateway on this machine: `http://IP:PORT`.
-    #[arg(long, value_name = "ADDRESS", value_parser = gateway_address)]
+    #[arg(long = "server", alias = "target", value_name = "ADDRESS", value_parser = gateway_address)]
     target: Option<SocketAddr>,
     #[command(flatten)]
     scenario: ScenarioArgs,

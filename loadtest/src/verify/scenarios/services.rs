@@ -47,8 +47,9 @@ const AFTER: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "\
 Examples:
-  wardlock-loadtest services --instances 10000 --kill 1000
-  wardlock-loadtest services --instances 400 --kill 40 --services 4 --shards 4 --ttl 3s --json services.json";
+  wardlock-loadtest services --instances 10000 --kills 1000
+  wardlock-loadtest services --instances 400 --kills 40 --services 4 --shards 4 --ttl 3s \\
+    --json services.json";
 
 /// Measure how soon dead instances disappear, and check that live ones stay.
 ///
@@ -62,7 +63,8 @@ pub(crate) struct ServicesArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(20..=1_000_000))]
     instances: u32,
     /// Number of instances to kill.
-    #[arg(long, value_name = "COUNT", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
+    #[arg(long = "kills", alias = "kill", value_name = "COUNT", default_value_t = 1_000,
+          value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
     kill: u32,
     /// Number of services.
     #[arg(long, value_name = "COUNT", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -80,7 +82,7 @@ fn service_and_id(instance: u32, services: u32) -> (String, String) {
 }
 
 pub(crate) async fn command(options: &ServicesArgs) -> anyhow::Result<ExitCode> {
-    ensure!(options.kill < options.instances, "--kill must be less than --instances");
+    ensure!(options.kill < options.instances, "--kills must be less than --instances");
     options.scenario.run(async |cluster, client| Ok(result(options, run(options, cluster, &client).await?))).await
 }
 

@@ -42,13 +42,14 @@ const OPENING: usize = 64;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example, beside `wardlock dev --processes`:
-  wardlock-loadtest watch --watchers 1000 --rate 200 --duration 10s
-  wardlock-loadtest watch --watchers 1000 --whole --rate 20")]
+  wardlock-loadtest watch --watches 1000 --rate 200 --duration 10s
+  wardlock-loadtest watch --watches 1000 --whole --rate 20")]
 pub(crate) struct WatchArgs {
     #[command(flatten)]
     target_args: TargetArgs,
     /// Number of watches.
-    #[arg(long, value_name = "COUNT", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long = "watches", alias = "watchers", value_name = "COUNT", default_value_t = 1_000,
+          value_parser = clap::value_parser!(u32).range(1..=100_000))]
     watchers: u32,
     /// Number of paths, which are changed in turn.
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]

@@ -57,8 +57,9 @@ const LAST: Duration = Duration::from_secs(30);
 
 const EXAMPLES: &str = "\
 Examples:
-  wardlock-loadtest watch-through --changes 100000 --failovers 10 --reconnects 3
-  wardlock-loadtest watch-through --changes 5000 --failovers 1 --reconnects 1 --shards 4 --json through.json";
+  wardlock-loadtest watch-through --changes 100000 --kills 10 --reconnects 3
+  wardlock-loadtest watch-through --changes 5000 --kills 1 --reconnects 1 --shards 4 \\
+    --json through.json";
 
 /// Check that watches deliver every change once and in order, through failovers and reconnects: those of the Rust
 /// client, and those of browsers over HTTP.
@@ -73,7 +74,8 @@ pub(crate) struct WatchThroughArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=10_000_000))]
     changes: u32,
     /// Number of failovers. Each kills the node that leads the most shards, and starts it again.
-    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(..=1_000))]
+    #[arg(long = "kills", alias = "failovers", value_name = "COUNT", default_value_t = 10,
+          value_parser = clap::value_parser!(u32).range(..=1_000))]
     failovers: u32,
     /// Number of times that each watch disconnects, and resumes by its watch token over a new connection.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(..=1_000))]
