@@ -45,8 +45,8 @@ def queries():
 
 
 def load(cluster, target):
-    options = "--rate 1000 --clients 50 --names 20 --wait 1s --session-ttl 6s --warmup 0s --duration 100s"
-    cluster.spawn([cluster.program.with_name("wardlock-loadtest"), "run", "--target", cluster.url, *options.split()])
+    options = "--rate 1000 --clients 50 --names 20 --wait 1s --ttl 6s --warmup 0s --duration 100s"
+    cluster.spawn([cluster.program.with_name("wardlock-loadtest"), "run", "--server", cluster.url, *options.split()])
     cluster.call("/webhooks", {"url": target, "prefix": "load/"})
     cluster.repeat(0.1, lambda turn: cluster.call(f"/config/load/{turn}", {"value": "1"}, "PUT"))
     cluster.repeat(0.1, lambda _: cluster.call("/config/load/0?consistency=stale&maxAge=1"))
@@ -62,10 +62,10 @@ def check(program, folder, programs, manual):
     receiver = ThreadingHTTPServer(("127.0.0.1", 0), WebhookTarget)
     threading.Thread(target=receiver.serve_forever, daemon=True).start()
     target = f"http://127.0.0.1:{receiver.server_port}"
-    options = ["--observe", "--dns-listen", "127.0.0.1:0", "--webhook-target", target]
+    options = ["--observe", "--dns-listen", "127.0.0.1:0", "--webhook-targets", target]
     cluster = Cluster(program, folder / "observed", 8080, *options, environment={"GRAFANA_HOME": str(home)})
     try:
-        prometheus, grafana = (re.search(f"{name}: (http://[^/]*)", cluster.printed)[1] for name in ("Prometheus", "Grafana"))
+        prometheus, grafana = cluster.ready["prometheus"], cluster.ready["grafana"]
         assert f"url: {prometheus}\n" in request(f"{grafana}/datasources/wardlock.yml")[1]
         provisioned = json.loads(re.search(r"path: (.*)", request(f"{grafana}/dashboards/wardlock.yml")[1])[1])
         assert sorted(os.listdir(provisioned)) == sorted(os.listdir(DEPLOY / "grafana/dashboards"))

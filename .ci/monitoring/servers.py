@@ -4,7 +4,6 @@ import contextlib
 import http.client
 import json
 import os
-import re
 import shlex
 import signal
 import subprocess
@@ -53,18 +52,14 @@ class Cluster:
         self.program, self.folder, self.gateway = program, folder, f"127.0.0.1:{port}"
         self.url = f"http://{self.gateway}"
         self.children, self.paused, self.ending = [], set(), threading.Event()
-        command = [program, "dev", "--exit-with-stdin", "--http", self.gateway, "--data-dir", folder, *options]
-        command += ["--webhook-target", self.url, "--webhook-retry-s", "1"]
+        command = [program, "dev", "-o", "json", "--exit-with-stdin", "--listen-http", self.gateway, *options]
+        command += ["--data-dir", folder, "--webhook-targets", self.url, "--webhook-retry-s", "1"]
         self.dev = self.spawn(command, environment, stdout=subprocess.PIPE, text=True)
-        self.printed, self.pids, self.commands = "", {}, {}
-        for line in self.dev.stdout:
-            self.printed += line
-            self.probes = re.findall(r"Metrics of node \d: http://(.*)/", self.printed)
-            if node := re.match(r"node (\d) is process (\d+); to start it again: (.*) --certs", line):
-                self.pids[int(node[1])], self.commands[int(node[1])] = int(node[2]), shlex.split(node[3])
-                if len(self.pids) == len(self.probes):
-                    return
-        raise AssertionError(f"{folder.name} did not start: {folder.with_suffix('.log').read_text()}")
+        line = self.dev.stdout.readline()
+        assert line, f"{folder.name} did not start: {folder.with_suffix('.log').read_text()}"
+        self.ready = json.loads(line)
+        self.pids = {node["id"]: node["pid"] for node in self.ready["nodes"]}
+        self.probes = [node["probes"].removeprefix("http://") for node in self.ready["nodes"]]
 
     def spawn(self, command, environment=None, **options):
         with self.folder.with_suffix(".log").open("a") as log:
@@ -91,7 +86,8 @@ class Cluster:
         until(f"node {node} ends", lambda: not Path(f"/proc/{pid}").exists())
 
     def start(self, node, *options, environment=None):
-        self.pids[node] = self.spawn([*self.commands[node], "--exit-with-stdin", *options], environment).pid
+        command = [self.program, "node", "--config", self.ready["nodes"][node - 1]["config"], "--exit-with-stdin"]
+        self.pids[node] = self.spawn([*command, *options], environment).pid
 
     def restart(self, node, *options, environment=None):
         self.stop(node, signal.SIGTERM)

@@ -44,9 +44,12 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def dev(wardlock: str, shards: int) -> Iterator[Cluster]:
-    """Runs `wardlock dev --processes`, which has one gateway in a fourth process."""
-    command = [wardlock, "dev", "--processes", "--exit-with-stdin", "--http", "127.0.0.1:0", "--shards", str(shards)]
+def dev(wardlock: str, shards: int, http: str = "127.0.0.1:0") -> Iterator[Cluster]:
+    """Runs `wardlock dev --processes`, which has one gateway in a fourth process.
+
+    It reads the text, because the binary may be any release, and those up to 0.2.0 have no `--output json`.
+    """
+    command = [wardlock, "dev", "--processes", "--exit-with-stdin", "--http", http, "--shards", str(shards)]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True) as process:
         try:

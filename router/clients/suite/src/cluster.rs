@@ -13,7 +13,12 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::{process::Command, sync::OnceCell, time::timeout};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::Command,
+    sync::OnceCell,
+    time::timeout,
+};
 
 use crate::{
     api,
@@ -52,35 +57,26 @@ impl Cluster {
         let directory = TempDir::with_prefix("wardlock-suite-")?;
         let log = directory.path().join("dev.log");
         let mut command = process::command(binary);
-        command.args(["dev", "--exit-with-stdin", "--http", "127.0.0.1:0", "--data-dir"]);
+        command.args(["dev", "-o", "json", "--exit-with-stdin", "--listen-http", "127.0.0.1:0", "--data-dir"]);
         command.arg(directory.path().join("data")).arg(format!("--nodes={nodes}")).arg(format!("--shards={shards}"));
         command.args((nodes > 1).then_some("--processes"));
-        let mut dev = spawn_logged(&mut command, &log)?;
+        let mut dev = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log)?))?;
 
-        let pid_count = if nodes > 1 { nodes as usize } else { 0 };
-        let ready = retry(START_TIMEOUT, async || {
-            let output = fs::read_to_string(&log)?;
-            parse_banner(&output).filter(|(_, pids)| pids.len() == pid_count).context("it is not ready")
-        });
-        // Waiting for a child closes its stdin, which would stop the cluster.
-        let stdin = dev.child.stdin.take();
-        let started = tokio::select! {
-            ready = ready => ready,
-            status = dev.child.wait() => Err(anyhow::anyhow!("it has ended ({})", status?)),
+        let mut lines = BufReader::new(dev.child.stdout.take().context("`wardlock dev` has no stdout")?).lines();
+        let Ok(Ok(Some(line))) = timeout(START_TIMEOUT, lines.next_line()).await else {
+            bail!("`wardlock dev` does not start:\n{}", fs::read_to_string(&log)?);
         };
-        dev.child.stdin = stdin;
-        let output = || fs::read_to_string(&log).unwrap_or_default();
-        let (api, pids) = started.with_context(|| format!("`wardlock dev` does not start:\n{}", output()))?;
-
-        let members = api::get(api, "/cluster", &Value::Null).await?;
-        let addresses = members["nodes"].as_array().into_iter().flatten().map(|node| api::text(&node["quic"]).parse());
+        let ready: Value = serde_json::from_str(&line)?;
+        let api = api::text(&ready["url"]).trim_start_matches("http://").parse()?;
+        let nodes = || ready["nodes"].as_array().into_iter().flatten();
+        let pid = |node: &Value| Some((node["id"].as_u64()?, Pid::from_raw(node["pid"].as_u64()?.try_into().ok()?)?));
         Ok(Cluster {
             binary: binary.to_owned(),
             api,
             gateways: Arc::new(Mutex::new([api; 2])),
-            nodes: addresses.collect::<Result<_, _>>()?,
+            nodes: nodes().map(|node| api::text(&node["quic"]).parse()).collect::<Result<_, _>>()?,
             routers: Mutex::default(),
-            node_pids: Mutex::new(pids),
+            node_pids: Mutex::new(nodes().filter_map(pid).collect()),
             processes: Mutex::new(vec![dev]),
             certs: OnceCell::new(),
             directory,
@@ -114,7 +110,9 @@ impl Cluster {
             let address = process::free_address()?;
             let mut command = process::command(&self.binary);
             command.args(["router", "--cluster=dev", "--certs"]).arg(self.certs_directory());
-            command.arg(format!("--http={address}")).args(self.nodes.iter().map(|node| format!("--seed={node}")));
+            command
+                .arg(format!("--listen-http={address}"))
+                .args(self.nodes.iter().map(|node| format!("--join={node}")));
             let mut router = spawn_logged(&mut command, &log)?;
             tokio::select! {
                 ready = retry(START_TIMEOUT, async || api::probe(address, "/readyz").await) => ready?,
@@ -209,16 +207,4 @@ impl Cluster {
 pub(crate) fn spawn_logged(command: &mut Command, log: &Path) -> Result<Process> {
     let log = File::create(log)?;
     Process::spawn(command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log))
-}
-
-/// Reads the gateway's address and the nodes' process ids from the output of `wardlock dev`.
-fn parse_banner(output: &str) -> Option<(SocketAddr, BTreeMap<u64, Pid>)> {
-    // The last line may be incomplete.
-    let lines = || output.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
-    let address = lines().find_map(|line| line.strip_prefix("Wardlock is ready at http://"))?.parse().ok()?;
-    let pids = lines().filter_map(|line| {
-        let (node, rest) = line.strip_prefix("node ")?.split_once(" is process ")?;
-        Some((node.parse().ok()?, Pid::from_raw(rest.split_once(';')?.0.parse().ok()?)?))
-    });
-    Some((address, pids.collect()))
 }
