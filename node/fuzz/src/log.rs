@@ -21,11 +21,11 @@ fn ample(length: usize) -> usize {
 
 /// A value without its checksum, and its key: `kind · position · key · value`. With an even kind the checksum is made
 /// right, so that the code behind its check is reached.
-fn sealed(data: &[u8]) -> Option<(bool, usize, u64, Vec<u8>)> {
+fn sealed(data: &[u8]) -> Option<(usize, u64, Vec<u8>)> {
     let [kind, position, key, value @ ..] = data else { return None };
     let (is_sealed, key) = (kind % 2 == 0, u64::from(*key));
     let value = if is_sealed { inspect::seal(key, value) } else { value.to_vec() };
-    Some((is_sealed, usize::from(*position), key, value))
+    Some((usize::from(*position), key, value))
 }
 
 /// Whether the last four bytes are the checksum of the others with the key. It follows the description of the format.
@@ -34,54 +34,52 @@ fn has_checksum(key: u64, value: &[u8]) -> bool {
     crc32c::crc32c(&[&key.to_le_bytes(), body].concat()).to_le_bytes() == *sum
 }
 
+/// The value with one bit flipped.
+fn damaged(mut value: Vec<u8>, position: usize) -> Vec<u8> {
+    let at = position % value.len();
+    value[at] ^= 0x10;
+    value
+}
+
 /// Decodes a row.
 ///
 /// It is refused, or stays the same byte for byte when it is written again. A row is refused if its checksum is wrong,
 /// if a byte was changed, or with another number.
 pub fn rows(data: &[u8]) {
-    let Some((_, position, row, value)) = sealed(data) else { return };
+    let Some((position, row, value)) = sealed(data) else { return };
     let read = within(ample(value.len()), "reading a row", || inspect::read(row, &value));
     let Ok(said) = read else { return };
     assert!(has_checksum(row, &value), "a row with a wrong checksum was accepted");
     assert_eq!(inspect::write(row, &said).as_ref(), Ok(&value), "a row is written back differently");
     assert!(inspect::read(row + 1, &value).is_err(), "a row was accepted under another number");
-    let mut damaged = value;
-    let at = position % damaged.len();
-    damaged[at] ^= 0x10;
-    assert!(inspect::read(row, &damaged).is_err(), "a damaged row was read");
+    assert!(inspect::read(row, &damaged(value, position)).is_err(), "a damaged row was read");
 }
 
 /// Decodes a group's hard state.
 ///
 /// It is refused, or stays the same when it is written and read again.
 pub fn marks(data: &[u8]) {
-    let Some((_, position, group, value)) = sealed(data) else { return };
+    let Some((position, group, value)) = sealed(data) else { return };
     let group = GroupId(group as u32);
     let Ok(again) = inspect::marks(group, &value) else { return };
     assert!(has_checksum(group.0.into(), &value), "marks were read whose checksum is wrong");
     assert_eq!(inspect::marks(group, &again).as_ref(), Ok(&again));
     assert!(inspect::marks(GroupId(group.0 + 1), &value).is_err(), "marks stood in for another group's");
-    let mut damaged = value;
-    let at = position % damaged.len();
-    damaged[at] ^= 0x10;
-    assert!(inspect::marks(group, &damaged).is_err(), "damaged marks were read");
+    assert!(inspect::marks(group, &damaged(value, position)).is_err(), "damaged marks were read");
 }
 
 /// Decodes the record beside a snapshot's chunks.
 ///
 /// It is refused, or its checksum is right. A changed byte is noticed.
 pub fn snapshot_records(data: &[u8]) {
-    let Some((_, position, group, value)) = sealed(data) else { return };
+    let Some((position, group, value)) = sealed(data) else { return };
     let group = GroupId(group as u32);
     let read = within(ample(value.len()), "reading a description", || snapshots::inspect(group, &value));
     if read.is_err() {
         return;
     }
     assert!(has_checksum(group.0.into(), &value), "a description was read whose checksum is wrong");
-    let mut damaged = value;
-    let at = position % damaged.len();
-    damaged[at] ^= 0x10;
-    assert!(snapshots::inspect(group, &damaged).is_err(), "a damaged description was read");
+    assert!(snapshots::inspect(group, &damaged(value, position)).is_err(), "a damaged description was read");
 }
 
 /// An invented record of a row.
