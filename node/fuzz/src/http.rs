@@ -1,6 +1,6 @@
 //! The HTTP gateway: paths, whole calls, and connections.
 
-pub(crate) mod backend;
+pub(crate) mod script;
 
 use std::time::Duration;
 
@@ -8,13 +8,10 @@ use bytes::Bytes;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt, Full};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use wardlock_fake::fronts;
 use wardlock_machine::{Name, limits};
-use wardlock_router::{
-    api::path::{self, PREFIX, Route},
-    http::{ServerConfig, server},
-};
+use wardlock_router::api::path::{self, PREFIX, Route};
 
-use self::backend::Fake;
 use crate::{image, random::Random, within};
 
 /// Parses a path, `method · path`.
@@ -186,9 +183,9 @@ pub fn calls(data: &[u8]) {
     }
     let raw = asked.method == Method::GET && asked.uri.contains("/config/");
     let Ok(request) = request.body(Full::new(Bytes::copy_from_slice(asked.body))) else { return };
-    let gateway = Fake::gateway(asked.turn.into());
+    let gateway = script::gateway(asked.turn);
     let (status, kind, body) = within(60 * data.len() + (2 << 20), "answering a call", || {
-        image::run(async { read(gateway.handle(request).await).await })
+        image::run(async { read(fronts::handle(&gateway, request).await).await })
     });
     let known =
         [200, 201, 202, 304, 400, 401, 403, 404, 405, 408, 409, 410, 412, 413, 415, 422, 426, 429, 500, 501, 503, 504];
@@ -229,15 +226,12 @@ async fn read(response: Response<impl BodyExt<Data = Bytes> + Unpin>) -> (u16, S
 pub fn streams(data: &[u8]) {
     let [turn, seed, bytes @ ..] = data else { return };
     let mut random = Random::new(u64::from(*seed));
-    let gateway = Fake::gateway((*turn).into());
+    let gateway = script::gateway(*turn);
     let answer = within(60 * data.len() + (2 << 20), "serving a connection", || {
         image::run(async {
             let (client, stream) = tokio::io::duplex(4096);
             let (mut reading, mut writing) = tokio::io::split(client);
-            let config = ServerConfig::default();
-            let serving = async {
-                server::serve_stream(stream, gateway, &config).await;
-            };
+            let serving = fronts::serve_http(gateway, stream);
             let asking = async {
                 let mut rest = bytes;
                 while !rest.is_empty() {

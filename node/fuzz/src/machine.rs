@@ -339,18 +339,3 @@ pub fn furnished() -> Machine {
     machine.follow(Term(1), batch(30, more));
     machine
 }
-
-/// Two sessions that wait for each other.
-pub fn ring() -> Vec<Wait> {
-    let wait = |number: u8| Wait {
-        key: key(number),
-        session: session(number),
-        holder: format!("client-{number}"),
-        serial: true,
-        arrival: number.into(),
-        priority: 0,
-        since: WallMs(number.into()),
-        blockers: Blockers::All(vec![(session(1 - number), Token(1 + u64::from(number)))]),
-    };
-    vec![wait(0), wait(1)]
-}

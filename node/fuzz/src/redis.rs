@@ -1,12 +1,10 @@
 //! The Redis front: its parser, and whole connections.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use wardlock_router::{
-    http::ServerConfig,
-    redis::{Server, resp},
-};
+use wardlock_fake::fronts;
+use wardlock_router::redis::resp;
 
-use crate::{http::backend::Fake, image, within};
+use crate::{http::script, image, within};
 
 /// Serves a connection, `turn · size of the pieces · bytes`.
 ///
@@ -16,14 +14,14 @@ use crate::{http::backend::Fake, image, within};
 pub fn connections(data: &[u8]) {
     let [turn, piece, bytes @ ..] = data else { return };
     let expected = within(64 * bytes.len() + (16 << 10), "parsing commands", || count_commands(bytes));
-    let server = Server::new(Fake::gateway((*turn).into()).api().clone(), ServerConfig::default());
+    let gateway = script::gateway(*turn);
     let mut replies = Vec::new();
     image::run(async {
         let (client, stream) = tokio::io::duplex(1 + usize::from(*piece));
         let (mut reader, mut writer) = tokio::io::split(client);
         let write = async { writer.write_all(bytes).await.and(writer.shutdown().await) };
         // The server may close the connection before it has read everything.
-        let _ = tokio::join!(server.serve_stream(stream), write, reader.read_to_end(&mut replies));
+        let _ = tokio::join!(fronts::serve_redis(gateway, stream), write, reader.read_to_end(&mut replies));
     });
     let mut rest = &replies[..];
     for _ in 0..expected {

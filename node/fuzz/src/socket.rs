@@ -8,9 +8,9 @@ use tungstenite::protocol::frame::{
     Frame, FrameHeader,
     coding::{Control, Data, OpCode},
 };
-use wardlock_router::http::{ServerConfig, server};
+use wardlock_fake::fronts;
 
-use crate::{http::backend::Fake, image, within};
+use crate::{http::script, image, within};
 
 const HANDSHAKE: &[u8] = b"GET /api/v1/socket HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
     Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
@@ -24,16 +24,16 @@ pub fn connections(data: &[u8]) {
     let [turn, shape, bytes @ ..] = data else { return };
     let is_message = shape % 2 == 0;
     let input = [HANDSHAKE, &if is_message { masked(Data::Binary, true, bytes) } else { bytes.to_vec() }].concat();
-    let gateway = Fake::gateway((*turn).into());
+    let gateway = script::gateway(*turn);
     // A frame's header can reserve a whole message, and an item of two bytes gets a problem document.
     let output = within(2_000 * data.len() + (12 << 20), "serving a socket", || {
         image::run(async {
             let (client, stream) = tokio::io::duplex(16 + usize::from(*shape) * 16);
             let (mut reader, mut writer) = tokio::io::split(client);
-            let (config, mut output) = (ServerConfig::default(), Vec::new());
+            let mut output = Vec::new();
             // The gateway may close the socket before it has read everything.
             let all = async {
-                let serve = server::serve_stream(stream, gateway, &config);
+                let serve = fronts::serve_http(gateway, stream);
                 let _ = tokio::join!(serve, writer.write_all(&input), reader.read_to_end(&mut output));
             };
             tokio::time::timeout(Duration::from_secs(600), all).await.expect("a silent socket stays open");

@@ -9,7 +9,7 @@ use crate::support::*;
 async fn fencing() {
     let fake = Fake::new();
     let gateway = fake.gateway();
-    *fake.fence.lock().unwrap() = Ok(vec![true, false]);
+    *fake.fence.lock().unwrap() = Some(Ok(vec![true, false]));
     let ask = body(json!({"checks": [{"name": "a", "fencingToken": 1}, {"name": "b", "fencingToken": 2}]}));
     let (status, doc) = send(&gateway, "POST", "/api/v1/fence/check", ask).await;
     assert_eq!((status, &doc["valid"]), (200, &json!(false)));
@@ -42,7 +42,7 @@ async fn a_proxy_gets_a_decision_for_each_request() {
     };
     let (lock, token) = ("x-wardlock-lock", "x-wardlock-token");
     let path = "/api/v1/fence/auth";
-    *fake.fence.lock().unwrap() = Ok(vec![true]);
+    *fake.fence.lock().unwrap() = Some(Ok(vec![true]));
     assert_eq!(ask("GET", path, &[(lock, b"orders/42"), (token, b"7")]).await, 200);
     assert_eq!(ask("PUT", "/api/v1/fence/auth/v1/x?y=%zz", &[(lock, "é".as_bytes()), (token, b"7")]).await, 200);
     assert_eq!(ask("GET", path, &[]).await, 401);
@@ -56,10 +56,10 @@ async fn a_proxy_gets_a_decision_for_each_request() {
     assert_eq!(ask("GET", path, &[(lock, b"a"), (token, b"7"), (token, b"8")]).await, 403);
     let unnamed = gateway.handle(request("GET", path, "")).await;
     assert!(unnamed.headers()["www-authenticate"].to_str().unwrap().starts_with("Wardlock "), "a 401 names its scheme");
-    *fake.fence.lock().unwrap() = Ok(vec![false]);
+    *fake.fence.lock().unwrap() = Some(Ok(vec![false]));
     assert_eq!(ask("GET", path, &[(lock, b"a"), (token, b"7")]).await, 403);
     for undecided in [Err(Error::Overloaded), Err(Error::NotAllowed("no".into())), Ok(vec![])] {
-        *fake.fence.lock().unwrap() = undecided;
+        *fake.fence.lock().unwrap() = Some(undecided);
         assert_eq!(ask("GET", path, &[(lock, b"a"), (token, b"7")]).await, 503);
     }
 }

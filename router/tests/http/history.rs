@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use wardlock_machine::*;
+use wardlock_wire::{Heat, HotLock, Hottest};
 
 use crate::support::*;
 
@@ -94,7 +95,11 @@ async fn a_lock_has_a_forecast_of_its_release() {
 
 #[tokio::test]
 async fn contended_locks_are_listed() {
-    let (status, answer) = send(&Fake::new().gateway(), "GET", "/api/v1/locks:top?by=waited&limit=2", "").await;
+    let fake = Fake::new();
+    let lock = HotLock { name: name("orders/42"), waits: 1_204, waited: Millis(87_500), waiters: 3 };
+    *fake.hottest.lock().unwrap() = Hottest { locks: vec![lock], over: Millis(93_200) };
+    let (status, answer) = send(&fake.gateway(), "GET", "/api/v1/locks:top?by=waited&limit=2", "").await;
+    assert_eq!(*fake.rankings.lock().unwrap(), [(Heat::Waited, 2)]);
     let lock = json!({"lockName": "orders/42", "waits": 1_204, "waited": 87.5, "waiters": 3});
     assert_eq!((status, answer), (200, json!({"by": "waited", "seconds": 93.2, "locks": [lock]})));
     for wrong in ["?by=heat", "?limit=0", "?x=1"] {

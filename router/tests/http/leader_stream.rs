@@ -30,7 +30,7 @@ fn token(revision: u8) -> String {
 /// Prepares the watch that the next call opens, at this revision.
 fn opens(fake: &Fake, revision: u8) -> Sender {
     let (sender, events) = mpsc::unbounded_channel();
-    fake.watches.lock().unwrap().push_back(Ok(FakeWatch { events, token: token(revision).parse().unwrap() }));
+    fake.watches.lock().unwrap().push_back(Ok(FakeWatch::new(events, token(revision).parse().unwrap())));
     sender
 }
 

@@ -101,7 +101,7 @@ async fn a_session_that_is_full_or_has_ended_is_replaced() {
 #[tokio::test(start_paused = true)]
 async fn no_lease_starts_that_could_outlast_its_session() {
     let fake = Fake::new();
-    *fake.kept.lock().unwrap() = Err(Error::Overloaded);
+    *fake.kept.lock().unwrap() = Some(Err(Error::Overloaded));
     fake.will(OPENED).will(Outcome::Granted(grant()));
     let mut client = Client::of(&fake);
     assert_eq!(client.ask("SET a v NX EX 60").await, "+OK");
@@ -113,7 +113,7 @@ async fn no_lease_starts_that_could_outlast_its_session() {
     assert_eq!(fake.asked().len(), 2);
 
     // The shard has not yet heard that the session has ended.
-    *fake.kept.lock().unwrap() = Ok(KeptAlive::Ended);
+    *fake.kept.lock().unwrap() = Some(Ok(KeptAlive::Ended));
     fake.answers(held()).will(Outcome::Renewed(grant()));
     assert_eq!(client.ask("EXPIRE a 60").await, ":0");
 }
@@ -129,7 +129,7 @@ async fn a_running_gateway_keeps_its_sessions_alive() {
     fake.will(OPENED).will(Outcome::Granted(grant())).will(Outcome::Granted(grant()));
     assert_eq!(client.ask("SET a v NX").await, "+OK");
     sleep(72 * HOUR).await;
-    *fake.kept.lock().unwrap() = Err(Error::Overloaded);
+    *fake.kept.lock().unwrap() = Some(Err(Error::Overloaded));
     assert_eq!(client.ask("SET b v NX").await, "+OK", "the session has a recent keep-alive");
 }
 

@@ -16,6 +16,7 @@ use wardlock_router::http::{
     server::{check, serve_stream},
 };
 use wardlock_router::tls::{read_certificates, read_private_key};
+use wardlock_wire::Pulse;
 
 use crate::{
     authority::{Authority, Certs, valid},
@@ -253,7 +254,7 @@ async fn silent_and_slow_connections_make_room_and_streams_stay() {
         "GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n",
     ] {
         let (fake, (_sender, events)) = (Fake::new(), tokio::sync::mpsc::unbounded_channel());
-        fake.watches.lock().unwrap().push_back(Ok(FakeWatch { events, token: "AQEBAQU0k7EF".parse().unwrap() }));
+        fake.watches.lock().unwrap().push_back(Ok(FakeWatch::new(events, "AQEBAQU0k7EF".parse().unwrap())));
         let served =
             start_gateway(with_huge_metrics(fake), ServerConfig { connections: 3, ..ServerConfig::default() }).await;
         let send = async |text: &str| {
@@ -289,7 +290,7 @@ async fn a_client_is_cut_off_when_it_has_read_nothing_for_a_minute() {
 async fn stopping_lets_requests_finish_and_streams_end() {
     let fake = Fake::new();
     let (_sender, events) = tokio::sync::mpsc::unbounded_channel();
-    let watch = FakeWatch { events, token: "AQEBAQU0k7EF".parse().unwrap() };
+    let watch = FakeWatch::new(events, "AQEBAQU0k7EF".parse().unwrap());
     fake.watches.lock().unwrap().push_back(Ok(watch));
     fake.answers(Answer::List(Vec::new()));
     let served = start(&fake, ServerConfig { drain: Duration::from_secs(5), ..quick() }).await;
@@ -297,7 +298,7 @@ async fn stopping_lets_requests_finish_and_streams_end() {
     stream.write_all(b"GET /api/v1/leader/e/observe HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     until(&mut stream, "event: leader").await;
     // A session is being closed: the second read reports its end.
-    let ended = || Ok((Answer::Session(Err(SessionGone::Ended)), None));
+    let ended = || Ok((Answer::Session(Err(SessionGone::Ended)), Pulse::default()));
     fake.views.lock().unwrap().extend([Err(wardlock_router::Error::Overloaded), ended()]);
     fake.will(Outcome::Closing);
     let mut busy = TcpStream::connect(served.addr).await.unwrap();

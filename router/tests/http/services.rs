@@ -110,7 +110,7 @@ async fn the_instances_earlier_session_is_closed_after_it_is_replaced() {
         (view(OTHER, true, 5_000), KeptAlive::Ended, Some(OTHER)),
     ] {
         let fake = Fake::new();
-        *fake.kept.lock().unwrap() = Ok(kept);
+        *fake.kept.lock().unwrap() = Some(Ok(kept));
         fake.answers(Answer::Instance(Some(present))).will(Outcome::Opened { created: WallMs(1) }).will(done(replaced));
         if replaced.is_some() {
             fake.will(Outcome::Closing);
@@ -211,7 +211,7 @@ async fn a_refused_heartbeat_has_its_code() {
         (Some(view(OTHER, true, 5_000)), KeptAlive::Unknown, 410, "instance-ended"),
     ] {
         let fake = Fake::new();
-        *fake.kept.lock().unwrap() = Ok(kept);
+        *fake.kept.lock().unwrap() = Some(Ok(kept));
         fake.answers(Answer::Instance(present));
         let (got, problem) = send(&fake.gateway(), "POST", &beat, r#"{"health":"warning"}"#).await;
         assert_eq!((got, &problem["code"]), (status, &json!(code)));

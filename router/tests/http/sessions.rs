@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use wardlock_machine::*;
 use wardlock_router::Error;
-use wardlock_wire::KeptAlive;
+use wardlock_wire::{KeptAlive, Pulse, Tight};
 
 use crate::support::*;
 
@@ -27,7 +27,7 @@ async fn sessions_from_open_to_close() {
     );
     let alive = format!("/api/v1/sessions/{SID}/keepalive");
     for (kept, status) in [(KeptAlive::Alive, 200), (KeptAlive::Ended, 410), (KeptAlive::Unknown, 404)] {
-        *fake.kept.lock().unwrap() = Ok(kept);
+        *fake.kept.lock().unwrap() = Some(Ok(kept));
         assert_eq!(send(&gateway, "POST", &alive, "").await.0, status, "{kept:?}");
     }
     let view = SessionView {
@@ -39,7 +39,8 @@ async fn sessions_from_open_to_close() {
         shards: vec![ShardId(3)],
         closing: true,
     };
-    let look = |answer| Ok((Answer::Session(answer), Some(WallMs(2_000))));
+    let pulse = Pulse { last: Some(WallMs(2_000)), silence: Some(Millis(3_400)), silent: None };
+    let look = |answer| Ok((Answer::Session(answer), pulse));
     let path = format!("/api/v1/sessions/{SID}");
     fake.views.lock().unwrap().extend([
         look(Ok(view.clone())),
@@ -78,7 +79,7 @@ async fn a_close_that_takes_too_long_is_accepted() {
         shards: vec![ShardId(3)],
         closing: true,
     };
-    fake.views.lock().unwrap().push_back(Ok((Answer::Session(Ok(view)), None)));
+    fake.views.lock().unwrap().push_back(Ok((Answer::Session(Ok(view)), Pulse::default())));
     fake.will(Outcome::Closing);
     let (status, answer) = send(&fake.gateway(), "DELETE", &format!("/api/v1/sessions/{SID}"), "").await;
     assert_eq!((status, &answer["state"]), (202, &json!("closing")));
@@ -103,7 +104,20 @@ async fn a_key_opens_one_session() {
 
 #[tokio::test]
 async fn sessions_that_nearly_expired_are_listed() {
-    let gateway = Fake::new().gateway();
+    let fake = Fake::new();
+    let session = SessionView {
+        session: SESSION,
+        client_id: "worker-7".into(),
+        ttl: Millis(10_000),
+        created: WallMs(1_765_792_800_000),
+        metadata: Metadata::new(),
+        shards: vec![ShardId(1)],
+        closing: false,
+    };
+    let pulse =
+        Pulse { last: Some(WallMs(1_765_792_800_000)), silence: Some(Millis(9_100)), silent: Some(Millis(100)) };
+    *fake.near_expiry.lock().unwrap() = vec![Tight { session, pulse }; 3];
+    let gateway = fake.gateway();
     let (status, answer) = send(&gateway, "GET", "/api/v1/sessions?tightest&limit=2", "").await;
     assert_eq!((status, answer["sessions"].as_array().map(Vec::len), &answer["next"]), (200, Some(2), &Value::Null));
     assert_eq!((&answer["sessions"][0]["longestSilence"], &answer["sessions"][0]["ttl"]), (&json!(9.1), &json!(10)));

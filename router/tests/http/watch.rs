@@ -23,7 +23,7 @@ fn token() -> WatchToken {
 /// Prepares the watch that the next call opens.
 fn opens(fake: &Fake) -> Sender {
     let (sender, events) = mpsc::unbounded_channel();
-    fake.watches.lock().unwrap().push_back(Ok(FakeWatch { events, token: token() }));
+    fake.watches.lock().unwrap().push_back(Ok(FakeWatch::new(events, token())));
     sender
 }
 

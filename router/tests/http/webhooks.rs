@@ -26,7 +26,7 @@ fn gateway(fake: &Fake) -> Gateway<Fake> {
 /// Prepares the watch that the next call opens.
 fn opens(fake: &Fake) {
     let (_, events) = mpsc::unbounded_channel();
-    fake.watches.lock().unwrap().push_back(Ok(FakeWatch { events, token: TOKEN.parse().unwrap() }));
+    fake.watches.lock().unwrap().push_back(Ok(FakeWatch::new(events, TOKEN.parse().unwrap())));
 }
 
 fn view() -> HookView {
