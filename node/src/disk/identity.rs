@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn data_without_an_identity_and_a_damaged_identity_are_refused() {
+    fn data_without_an_identity_and_an_unreadable_identity_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let (log, identity) = (dir.path().join(log::FILE), dir.path().join(IDENTITY));
         fs::write(&log, b"a log").unwrap();
@@ -299,6 +299,23 @@ mod tests {
         for text in [&b""[..], b"{", br#"{"format":9,"cluster":"prod","node":2,"used":true}"#, &[b' '; 70_000]] {
             fs::write(&identity, text).unwrap();
             assert!(matches!(claim(dir.path()), Err(ClaimError::Unreadable { .. })));
+        }
+    }
+
+    /// The file has no checksum. The cluster and the node are compared with the configuration, but the format is not.
+    #[test]
+    fn a_flipped_bit_is_refused_unless_it_gives_another_known_format() {
+        let dir = tempfile::tempdir().unwrap();
+        let record = claim(dir.path()).unwrap().record.clone();
+        let identity = dir.path().join(IDENTITY);
+        let stored = fs::read(&identity).unwrap();
+        for bit in 0..8 * stored.len() {
+            let mut damaged = stored.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            fs::write(&identity, damaged).unwrap();
+            if let Ok(claimed) = claim(dir.path()) {
+                assert_ne!(claimed.record.format, record.format, "bit {bit}");
+            }
         }
     }
 }

@@ -328,4 +328,36 @@ mod tests {
         assert!(error().contains("its description"), "{}", error());
         assert!(snapshots.load_meta(G).is_err());
     }
+
+    /// A shard's snapshot has no checksum of its own, so it relies on these.
+    #[test]
+    fn every_flipped_bit_fails_a_checksum() {
+        fn flip_each_bit<K: redb::Key>(table: TableDefinition<'_, K, &'static [u8]>, key: &K::SelfType<'_>) {
+            let snapshots = opened();
+            snapshots.save(G, &meta(1), &data(1, 16)).unwrap();
+            let stored = snapshots
+                .db
+                .begin_read()
+                .unwrap()
+                .open_table(table)
+                .unwrap()
+                .get(key)
+                .unwrap()
+                .unwrap()
+                .value()
+                .to_vec();
+            for bit in 0..8 * stored.len() {
+                let mut damaged = stored.clone();
+                damaged[bit / 8] ^= 1 << (bit % 8);
+                tamper(&snapshots, |txn| drop(txn.open_table(table).unwrap().insert(key, damaged.as_slice()).unwrap()));
+                let loaded = snapshots.load(G);
+                assert!(
+                    matches!(loaded, Err(SnapshotError::Damaged { group: G, fault: DecodeError::Checksum, .. })),
+                    "bit {bit}: {loaded:?}"
+                );
+            }
+        }
+        flip_each_bit(METAS, &G.0);
+        flip_each_bit(CHUNKS, &(G.0, 0));
+    }
 }

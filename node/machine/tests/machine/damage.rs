@@ -1,23 +1,34 @@
-//! Snapshots with a wrong bit.
+//! Damaged snapshots.
+//!
+//! A machine's snapshot has no checksum, so a flipped bit in a name, a value or a time restores to another valid state.
+//! The node refuses such damage before the machine sees it, by a CRC-32C on disk (`disk/snapshots.rs`) and another in
+//! transit (`raft/snapshot.rs`). The machine promises only that it never restores an impossible state.
 
-use wardlock_machine::Machine;
+use wardlock_machine::{Machine, RestoreError};
 
-/// Restores a snapshot with each bit flipped in turn. More than an eighth of these must be refused. The others must be
-/// sound machines, and `check` gets each of them.
-pub(crate) fn flip_each_bit(snapshot: &[u8], check: impl Fn(Machine)) {
-    let mut refused = 0;
-    for at in 0..snapshot.len() {
-        for bit in 0..8 {
-            let mut damaged = snapshot.to_vec();
-            damaged[at] ^= 1 << bit;
-            match Machine::restore(&damaged) {
-                Err(_) => refused += 1,
-                Ok(machine) => {
-                    assert_eq!(Machine::restore(&machine.snapshot()).as_ref(), Ok(&machine));
-                    check(machine);
-                }
+/// Restores a snapshot with every shorter length, with an extra byte, and with each bit flipped in turn.
+///
+/// A wrong length is always refused. A flipped bit is refused, or gives a valid machine, which `check` gets.
+pub(crate) fn restore_damaged(snapshot: &[u8], check: impl Fn(Machine)) {
+    for length in 0..snapshot.len() {
+        assert!(Machine::restore(&snapshot[..length]).is_err(), "the first {length} bytes were accepted");
+    }
+    assert_eq!(Machine::restore(&[snapshot, &[0]].concat()), Err(RestoreError::Trailing(1)));
+
+    let (mut impossible, mut valid) = (0, 0);
+    for bit in 0..8 * snapshot.len() {
+        let mut damaged = snapshot.to_vec();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        match Machine::restore(&damaged) {
+            Err(RestoreError::Broken(_)) => impossible += 1,
+            Err(_) => {}
+            Ok(machine) => {
+                assert_eq!(Machine::restore(&machine.snapshot()).as_ref(), Ok(&machine), "bit {bit}");
+                check(machine);
+                valid += 1;
             }
         }
     }
-    assert!(refused > snapshot.len(), "{refused} of {} were refused", 8 * snapshot.len());
+    assert!(impossible > 0, "no flipped bit broke an invariant");
+    assert!(valid > 0, "no flipped bit was accepted, so `check` never ran");
 }

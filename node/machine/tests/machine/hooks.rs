@@ -2,7 +2,7 @@
 
 use wardlock_machine::*;
 
-use crate::damage::flip_each_bit;
+use crate::damage::restore_damaged;
 
 struct Shard {
     machine: Machine,
@@ -195,14 +195,14 @@ fn a_shard_has_a_limit_of_webhooks_and_their_bytes() {
 }
 
 #[test]
-fn a_damaged_webhook_is_refused() {
+fn a_damaged_webhook_is_refused_or_valid() {
     let mut shard = Shard::new();
     shard.set("a", |ask| ask.cursor.positions = [(ShardId(1), Revision(3))].into());
     shard.advance("a", |ask| ask.dead = vec![letter(4, 2), letter(5, 2)]);
     let again = SettleDead { request: shard.request(), key: hook("a"), redeliver: true };
     shard.one(Command::SettleDead(again));
     shard.advance("a", |ask| ask.dead = vec![letter(6, 2)]);
-    flip_each_bit(&shard.machine.snapshot(), |_| {});
+    restore_damaged(&shard.machine.snapshot(), |_| {});
 }
 
 /// Neither a `Debug` form nor an answer contains the secret.

@@ -2,7 +2,7 @@
 
 use wardlock_machine::*;
 
-use crate::damage::flip_each_bit;
+use crate::damage::restore_damaged;
 
 const SESSION: SessionId = SessionId(1 << 112 | 7);
 
@@ -55,5 +55,5 @@ fn an_owner_never_changes_and_outlives_a_snapshot() {
         assert_eq!(restored.hook_owner(&name("hook")), Some(Some(&name("c"))));
         assert_eq!(restored, machine);
     }
-    flip_each_bit(&machine.snapshot(), drop);
+    restore_damaged(&machine.snapshot(), drop);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use wardlock_machine::*;
 
-use crate::damage::flip_each_bit;
+use crate::damage::restore_damaged;
 
 struct Shard {
     machine: Machine,
@@ -243,7 +243,7 @@ fn a_sample_has_a_limit() {
 }
 
 #[test]
-fn a_damaged_registry_is_refused() {
+fn a_damaged_registry_is_refused_or_valid() {
     let mut shard = Shard::new(2);
     let tagged = InstanceSpec { tags: vec!["a".into(), "b".into()], ..spec() };
     for (who, id, spec) in [(0, "i", tagged.clone()), (1, "j", spec()), (1, "i", tagged)] {
@@ -253,7 +253,7 @@ fn a_damaged_registry_is_refused() {
     let gone = Command::Deregister { request: 99, key: key(), instance: name("j"), session: None };
     shard.one(gone);
     // Dropping every session removes all instances.
-    flip_each_bit(&shard.machine.snapshot(), |mut machine| {
+    restore_damaged(&shard.machine.snapshot(), |mut machine| {
         let sessions: Vec<SessionId> = machine.attached().collect();
         let drop = |session| Command::DropSession { session, reason: EndReason::SessionClosed };
         let commands = sessions.into_iter().map(drop).collect();

@@ -2,7 +2,7 @@
 
 use wardlock_machine::*;
 
-use crate::damage::flip_each_bit;
+use crate::damage::restore_damaged;
 
 struct Shard {
     machine: Machine,
@@ -197,7 +197,7 @@ fn busy() -> Shard {
 #[test]
 fn a_damaged_snapshot_of_sets_is_refused_or_usable() {
     let shard = busy();
-    flip_each_bit(&shard.machine.snapshot(), |mut machine| {
+    restore_damaged(&shard.machine.snapshot(), |mut machine| {
         // A restored machine is sound, so every command works.
         for (session, seq) in [(S1, 1), (S2, 1)] {
             let request = RequestId::Native { seq, low: 1 };

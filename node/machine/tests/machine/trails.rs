@@ -2,7 +2,7 @@
 
 use wardlock_machine::*;
 
-use crate::damage::flip_each_bit;
+use crate::damage::restore_damaged;
 
 const SESSION: SessionId = SessionId(1 << 112 | 1);
 
@@ -154,12 +154,12 @@ fn a_broken_grant_has_its_reason() {
 }
 
 #[test]
-fn damaged_histories_are_refused() {
+fn damaged_histories_are_refused_or_valid() {
     let mut shard = Shard::new(1, 1);
     shard.cycle("a", Metadata::from([("reason".into(), "why".into())]));
     shard.cycle("b", Metadata::new());
     shard.cycle("a", Metadata::new());
-    flip_each_bit(&shard.machine.snapshot(), |machine| {
+    restore_damaged(&shard.machine.snapshot(), |machine| {
         let query = Query::Trail { key: Key::lock(Name::new("a").unwrap()), limit: 100 };
         let Answer::Trail(trail) = machine.query(&query) else { panic!("the query is for a history") };
         assert!(trail.ends.len() <= limits::ENDS_PER_LOCK);

@@ -6,7 +6,7 @@
 use proptest::{collection::vec, prelude::*};
 use wardlock_machine::*;
 
-use crate::damage::flip_each_bit;
+use crate::damage::restore_damaged;
 
 const SESSIONS: u8 = 6;
 const NAMES: [&str; 8] = ["{w}", "{w}/a", "{w}/a/1", "{w}/a/2", "{w}/a/2/x", "{w}/b", "{w}/b/1", "{w}/c"];
@@ -189,7 +189,7 @@ fn a_damaged_hierarchy_is_refused_or_valid() {
     let mode = Mode::Tree(TreeMode::Shared);
     let rises = Convert { request, key: key(0), lock_id: reads, mode, wait: Millis(60_000) };
     assert_eq!(shard.apply(Command::Convert(rises)), Outcome::Queued { position: 1 });
-    flip_each_bit(&shard.machine.snapshot(), |machine| {
+    restore_damaged(&shard.machine.snapshot(), |machine| {
         let mut shard = Shard { machine, requests: 100 };
         let epoch = shard.machine.epoch();
         for session in shard.machine.attached().collect::<Vec<_>>() {

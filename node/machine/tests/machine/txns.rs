@@ -2,7 +2,7 @@
 
 use wardlock_machine::*;
 
-use crate::damage::flip_each_bit;
+use crate::damage::restore_damaged;
 
 struct Shard {
     machine: Machine,
@@ -292,7 +292,7 @@ fn a_damaged_transaction_is_refused_or_ends() {
     };
     let prepare = PrepareTxn { id: id(1), part: 0, key: path("r"), record: path("r"), txn };
     shard.one(Command::BeginTxn(BeginTxn { request: 7, others: vec![path("o")], bytes: 0, prepare }));
-    flip_each_bit(&shard.machine.snapshot(), |machine| {
+    restore_damaged(&shard.machine.snapshot(), |machine| {
         for success in [None, Some(true), Some(false)] {
             let mut machine = machine.clone();
             let now = machine.now().0;
