@@ -1,5 +1,8 @@
 //! A connection to a member, which is a session of ZooKeeper with any number of requests on their way.
 //!
+//! The crate `zookeeper-client` (0.11) would make ZooKeeper look slower: it cannot set `TCP_NODELAY`, and it costs the
+//! generator, which shares its CPUs with the servers, about 50 % more CPU time per operation.
+//!
 //! # Promises
 //! 1. Requests are sent in order without waiting for answers. All waiting requests are sent in one write.
 //! 2. A broken connection is opened again, to the next member and for the same session. Requests on their way fail.
