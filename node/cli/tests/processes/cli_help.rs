@@ -150,7 +150,8 @@ fn the_same_thing_has_the_same_flag() {
                 assert_eq!(*by_variable.entry(variable).or_insert(flag), flag, "{path}: the flags of {variable:?}");
             }
             let short = short_forms.entry((flag, arg.get_action().takes_values())).or_insert(arg.get_short());
-            assert_eq!(*short, arg.get_short(), "{path}: the short forms of --{flag}");
+            // On a membership change, -n would read as a dry run.
+            assert!(*short == arg.get_short() || flag == "no-wait", "{path}: the short forms of --{flag} differ");
             if has_gateway && !OWN.contains(&flag) {
                 let delimiter = of_node(flag).map(Arg::get_value_delimiter);
                 assert_eq!(delimiter, Some(arg.get_value_delimiter()), "{path} --{flag} differs from a node's flag");
