@@ -66,9 +66,9 @@ use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
 };
+use wardlock_link::Transport;
 use wardlock_machine::Term;
 use wardlock_placement::{GroupId, NodeId, ReplicaId};
-use wardlock_router::link::Transport;
 use wardlock_wire::{Body, Lane, LeadershipClaim, Refusal, Response, raft::Vote};
 
 pub use self::round::{Round, Standing, stands};

@@ -1,7 +1,7 @@
 //! Makes certificates: a CA, and the certificates that it signs for nodes and clients.
 //!
 //! They are for trials, and for clusters without a CA of their own. The subject alternative names of a
-//! certificate name its holder ([`wardlock_router::tls`]). Keys are ECDSA on P-256, and files are PEM.
+//! certificate name its holder ([`wardlock_link::tls`]). Keys are ECDSA on P-256, and files are PEM.
 //!
 //! # Promises
 //! 1. Only its owner can read a key file, from the moment it exists.
@@ -24,8 +24,8 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData,
 };
+use wardlock_link::tls::{CLIENT_NAME, Identity, node_name, read_certificates, read_private_key};
 use wardlock_placement::NodeId;
-use wardlock_router::tls::{CLIENT_NAME, Identity, node_name, read_certificates, read_private_key};
 
 /// Certificates are valid from a little before they are made, for clocks that are behind.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
@@ -255,7 +255,7 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use wardlock_router::tls::Identity;
+    use wardlock_link::tls::Identity;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use wardlock_client::BootClock;
 use wardlock_machine::WallMs;
-use wardlock_router::client::BootClock;
 
 /// Two clocks: a monotonic one for decisions, and wall time for people.
 pub trait Clock: Send + Sync + 'static {
@@ -27,7 +27,7 @@ impl SystemClock {
 
 impl Clock for SystemClock {
     fn now(&self) -> Duration {
-        wardlock_router::Clock::now(&BootClock).0
+        wardlock_client::Clock::now(&BootClock).0
     }
 
     fn wall(&self) -> WallMs {

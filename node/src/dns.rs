@@ -6,9 +6,10 @@
 use std::{io, net::SocketAddr, sync::mpsc};
 
 use tokio_util::sync::{CancellationToken, DropGuard};
+use wardlock_client::Client;
 use wardlock_router::{
-    Client,
-    dns::{self, Listener, Zone, ZoneError},
+    dns,
+    dns::{Listener, Zone, ZoneError},
 };
 use wardlock_wire::access::{Credential, Proof};
 
@@ -79,7 +80,7 @@ impl DnsThread {
         let serve = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let served = runtime.and_then(|runtime| {
-                runtime.block_on(async {
+                crate::threads::block_on(&runtime, async {
                     let listener = Listener::bind(settings.listen).await?;
                     // The starting thread waits for this.
                     let _ = send.send(Ok(listener.local_addr()?));

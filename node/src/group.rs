@@ -30,9 +30,9 @@ use std::{
 };
 
 use tokio_util::sync::CancellationToken;
+use wardlock_link::Replier;
 use wardlock_machine::{Usage, UsageScan};
 use wardlock_placement::{GroupId, ReplicaId};
-use wardlock_router::link::Replier;
 use wardlock_wire::Op;
 
 pub use self::{freshness::Freshness, inbox::Inbox};

@@ -25,11 +25,11 @@ use tokio::{
     task::JoinSet,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use wardlock_client::Client;
+use wardlock_link::Replier;
 use wardlock_machine::{HookEpoch, Name};
 use wardlock_placement::GroupId;
 use wardlock_router::{
-    Client,
-    link::Replier,
     open_files,
     webhook::{Roots, Targets},
 };

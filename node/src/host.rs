@@ -50,12 +50,15 @@ mod workers;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use futures_util::future::BoxFuture;
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, watch},
 };
+use wardlock_client::Client;
+use wardlock_link::Transport;
 use wardlock_placement::{Goal, GroupId, NodeId, ShardMap};
-use wardlock_router::{Client, findings::Findings, link::Transport};
+use wardlock_router::findings::Findings;
 use wardlock_wire::Vitals;
 
 use self::{
@@ -152,6 +155,14 @@ pub enum HostError {
 impl Host {
     /// Starts the placement group's replica, if this node has one, and each replica that the shard map gives this node.
     pub async fn start(parts: Parts) -> Result<Arc<Host>, HostError> {
+        Host::start_boxed(parts).await
+    }
+
+    fn start_boxed(parts: Parts) -> BoxFuture<'static, Result<Arc<Host>, HostError>> {
+        Box::pin(Host::assemble(parts))
+    }
+
+    async fn assemble(parts: Parts) -> Result<Arc<Host>, HostError> {
         let cx = Arc::new(Context::new(parts));
         if let Some(policy) = disk::policy::load(&cx.parts.snapshots)? {
             cx.gate.install(policy);

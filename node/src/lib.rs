@@ -1,4 +1,8 @@
 //! One node of a Wardlock cluster: its Raft groups, its disk and its access control. [`node`] puts the parts together.
+//!
+//! A generic or `async` function is compiled in each crate that calls it, with that crate's optimization, and so is
+//! everything generic or `async` that it reaches. So the large entry points of this crate pass their work to a private
+//! function that takes trait objects or returns a boxed future.
 
 #![forbid(unsafe_code)]
 
@@ -12,6 +16,7 @@ pub mod connections;
 pub mod disk;
 pub mod dns;
 pub mod error_chain;
+pub mod gateway;
 pub mod group;
 pub mod hooks;
 pub mod host;

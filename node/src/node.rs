@@ -9,10 +9,9 @@
 //! [threads](crate::threads), too.
 
 mod arrival;
-mod listener;
+mod listeners;
 
 use std::{
-    cell::LazyCell,
     collections::BTreeSet,
     net::SocketAddr,
     path::PathBuf,
@@ -21,30 +20,29 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join_all;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use wardlock_client::Client;
+use wardlock_link::{
+    Transport,
+    quic::{BindError, Endpoint, LinkConfig},
+    tls::TlsError,
+    wakeups,
+};
 use wardlock_placement::{Goal, GoalError, Level, NodeId, ShardMap};
 use wardlock_router::{
-    Client, findings,
-    http::{Gateway, GatewayInfo, MutualTls, ServeError, ServerConfig, console::Console, probes::serve_probes},
-    link::{
-        Transport,
-        quic::{BindError, Endpoint, LinkConfig},
-        unix, wakeups,
-    },
-    open_files::Beside,
-    redis,
-    tls::TlsError,
+    findings,
+    http::{Gateway, GatewayInfo, ServeError},
+    link::unix,
 };
 use wardlock_wire::{Vitals, access::Credential};
 
-use self::listener::ListenerThread;
+use self::listeners::Addresses;
 pub use crate::config::Settings;
 use crate::{
     backup::BackupThread,
     clock::SystemClock,
-    connections::ConnectionLimit,
     disk::{
         self,
         identity::{ClaimError, DataDir},
@@ -54,6 +52,7 @@ use crate::{
         space::{SpaceWatch, Thresholds},
     },
     dns::DnsThread,
+    gateway::Fronts,
     host::{Host, HostError, HostService, Parts, Start},
     metrics,
     threads::Workers,
@@ -70,10 +69,8 @@ pub struct Node {
     endpoint: Arc<Endpoint>,
     log: SharedLog,
     writer: JoinHandle<()>,
-    gateway: Option<ListenerThread>,
-    redis: Option<ListenerThread>,
-    /// Answers until the end, so that probes see the node drain.
-    probes: Option<ListenerThread>,
+    fronts: Fronts,
+    addresses: Addresses,
     dns: Option<DnsThread>,
     backups: Option<BackupThread>,
     /// Cancelled when the node begins to drain.
@@ -139,6 +136,14 @@ pub enum StartError {
 impl Node {
     /// Opens the data directory, starts to listen, and recovers every group.
     pub async fn start(settings: Settings) -> Result<Node, StartError> {
+        Node::start_boxed(settings).await
+    }
+
+    fn start_boxed(settings: Settings) -> BoxFuture<'static, Result<Node, StartError>> {
+        Box::pin(Node::assemble(settings))
+    }
+
+    async fn assemble(settings: Settings) -> Result<Node, StartError> {
         let exporter = metrics::install();
         metrics::start_at_zero();
         wakeups::batch_this_thread();
@@ -162,7 +167,7 @@ impl Node {
             Arc::clone(&service) as _,
             LinkConfig::default(),
         )?);
-        match disk::starts::record(&settings.data_dir, wardlock_router::random::any()) {
+        match disk::starts::record(&settings.data_dir, wardlock_link::random::any()) {
             Ok(starts) => endpoint.set_starts(starts),
             Err(error) => {
                 tracing::warn!("this start cannot be recorded, so an older copy of the data may pass: {error}")
@@ -178,9 +183,10 @@ impl Node {
         let client = Client::with_dialer(Arc::clone(&endpoint) as _, settings.seeds.clone());
         client.raw().set_local_node(settings.node, settings.advertise_quic.clone());
         let stop = CancellationToken::new();
+        let spawn = |task: BoxFuture<'static, ()>| drop(tokio::spawn(stop.clone().run_until_cancelled_owned(task)));
         let maps = watch::Sender::new(Arc::new(ShardMap::default()));
         let dir = Arc::new(Mutex::new(dir));
-        tokio::spawn(stop.clone().run_until_cancelled_owned(note_level(Arc::downgrade(&dir), maps.subscribe())));
+        spawn(Box::pin(note_level(Arc::downgrade(&dir), maps.subscribe())));
         let levels = maps.subscribe();
         let workers = Workers::start(settings.threads)
             .map_err(|source| StartError::Io { what: "the threads of the shards".to_owned(), source })?;
@@ -228,11 +234,11 @@ impl Node {
                 sample_disk_and_clients(sample, &space, &endpoint);
             }
         });
-        tokio::spawn(stop.clone().run_until_cancelled_owned(watch_space(space)));
+        spawn(Box::pin(watch_space(space)));
         let audit = disk::audit_file::run(Arc::clone(host.gate()), settings.data_dir.clone());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(audit));
+        spawn(Box::pin(audit));
         let console = serve_console(settings.data_dir.clone(), settings.node, Arc::clone(&endpoint), levels);
-        tokio::spawn(stop.clone().run_until_cancelled_owned(console));
+        spawn(Box::pin(console));
         let draining = CancellationToken::new();
         let info = GatewayInfo {
             cluster: settings.cluster.clone(),
@@ -247,7 +253,7 @@ impl Node {
             metrics: Arc::new(|| exporter.render()),
         };
         // The node's own client may do everything, so the gateway gets one that always names a caller.
-        let http = Gateway::with_webhooks(
+        let gateway = Gateway::with_webhooks(
             client.raw().on_behalf_of(Credential::default()),
             info,
             settings.webhooks.targets.clone(),
@@ -259,40 +265,7 @@ impl Node {
         })];
         let identity = settings.identity.clone();
         findings.push(host.findings().add_source(move || identity.findings()));
-        let beside = Beside { nodes: 1, webhooks: !settings.webhooks.targets.is_empty() };
-        let limit = LazyCell::new(|| ConnectionLimit::new(settings.http_connections, beside));
-        let gateway = match settings.listen_http {
-            Some(address) => {
-                let tls = settings.http_identity.as_ref().map(MutualTls::new).transpose()?;
-                wardlock_router::http::check(address, tls.as_ref())?;
-                let (http, origins) = (http.clone(), settings.http_origins.clone());
-                let (limit, watched) = (*limit, http.clone());
-                findings.push(host.findings().add_source(move || watched.is_full().then(|| limit.reached())));
-                let config = ServerConfig { tls, origins, connections: limit.max, ..ServerConfig::default() };
-                let web_console = Console::new(settings.console, settings.doctor);
-                let serve = move |listener, stop: CancellationToken| {
-                    web_console.serve(listener, http, stop.cancelled_owned(), config)
-                };
-                Some(ListenerThread::start("http", address, settings.http_threads, serve)?)
-            }
-            None => None,
-        };
-        let redis = match settings.redis_listen {
-            Some(address) => {
-                let tls = (!address.ip().is_loopback()).then(|| MutualTls::new(&settings.identity)).transpose()?;
-                let config = ServerConfig { tls, connections: limit.max, ..ServerConfig::default() };
-                let server = redis::Server::new(http.api().clone(), config);
-                let serve = move |listener, stop: CancellationToken| server.serve(listener, stop.cancelled_owned());
-                Some(ListenerThread::start("redis", address, settings.http_threads, serve)?)
-            }
-            None => None,
-        };
-        let serve = move |listener, stop: CancellationToken| async move {
-            serve_probes(listener, http, stop.cancelled_owned()).await;
-            Ok(())
-        };
-        let probes =
-            settings.listen_probes.map(|address| ListenerThread::start("probes", address, 1, serve)).transpose()?;
+        let (fronts, addresses) = listeners::start(&settings, gateway, host.findings())?;
         let backups = settings.backup.clone().map(|schedule| {
             BackupThread::start(schedule, settings.cluster.clone(), settings.node, client.clone(), exporter)
         });
@@ -311,9 +284,8 @@ impl Node {
             endpoint,
             log,
             writer,
-            gateway,
-            redis,
-            probes,
+            fronts,
+            addresses,
             dns,
             backups,
             draining,
@@ -342,12 +314,12 @@ impl Node {
 
     /// The address of the HTTP gateway.
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.gateway.as_ref().map(|gateway| gateway.address)
+        self.addresses.http
     }
 
     /// The address of the listener for probes and metrics without certificates.
     pub fn probes_address(&self) -> Option<SocketAddr> {
-        self.probes.as_ref().map(|probes| probes.address)
+        self.addresses.probes
     }
 
     /// The address of the DNS listener.
@@ -359,7 +331,7 @@ impl Node {
     pub async fn shutdown(self) {
         self.draining.cancel();
         drop(self.backups);
-        join_all([self.gateway, self.redis].into_iter().flatten().map(ListenerThread::stop)).await;
+        self.fronts.drain().await;
         drop(self.dns);
         self.host.shutdown().await;
         self.stop.cancel();
@@ -369,9 +341,7 @@ impl Node {
         if tokio::task::spawn_blocking(move || writer.join()).await.is_err() {
             tracing::warn!("the log writer did not stop cleanly");
         }
-        if let Some(probes) = self.probes {
-            probes.stop().await;
-        }
+        self.fronts.shutdown().await;
     }
 }
 

@@ -17,11 +17,13 @@ use std::{
     sync::Arc,
 };
 
+use wardlock_link::random;
 use wardlock_machine::{Batch, Command, Incarnation, Machine, RangeEpoch, Term, WallMs};
 use wardlock_placement::{Change, GroupId, NodeId, PLACEMENT, ReplicaId, ShardMap};
-use wardlock_router::random;
-use wardlock_wire::policy::{AccessMode, Policy};
-use wardlock_wire::raft::{LogPos, Members, Payload};
+use wardlock_wire::{
+    policy::{AccessMode, Policy},
+    raft::{LogPos, Members, Payload},
+};
 
 pub use crate::backup::RestoreError as Error;
 use crate::{

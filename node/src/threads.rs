@@ -5,9 +5,10 @@
 
 use std::{io, num::NonZero, thread};
 
+use futures_util::{FutureExt, future::LocalBoxFuture};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use wardlock_router::link::wakeups;
+use wardlock_link::wakeups;
 
 /// The maximum of the settings `threads` and `http_threads`.
 pub const MAX: usize = 64;
@@ -46,6 +47,16 @@ pub fn gateway_runtime(name: &str, threads: usize) -> io::Result<Runtime> {
     }
 }
 
+/// Like [`Runtime::block_on`], but the scheduler's loop is compiled once, and optimized even if the caller is not.
+pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
+    fn run(runtime: &Runtime, future: LocalBoxFuture<'_, ()>) {
+        runtime.block_on(future);
+    }
+    let mut output = None;
+    run(runtime, future.map(|done| output = Some(done)).boxed_local());
+    output.expect("the future has completed")
+}
+
 /// The threads for a node's shards, each with its own runtime. They end when this is dropped.
 pub struct Workers {
     handles: Vec<Handle>,
@@ -69,7 +80,7 @@ impl Workers {
                 wakeups::batch_this_thread();
                 stop.cancelled().await;
             };
-            thread::Builder::new().name(format!("shards-{number}")).spawn(move || runtime.block_on(run))?;
+            thread::Builder::new().name(format!("shards-{number}")).spawn(move || block_on(&runtime, run))?;
         }
         Ok(workers)
     }

@@ -18,8 +18,8 @@ use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use futures_util::future::join_all;
 use support::{Cluster, TIMEOUT, key, open_session};
+use wardlock_client::Client;
 use wardlock_machine::{Acquire, Command, Outcome, Query, RequestId, SessionId};
-use wardlock_router::Client;
 
 const CLIENTS: u64 = 200;
 const SESSIONS: usize = 20;

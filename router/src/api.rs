@@ -2,7 +2,7 @@
 //!
 //! An [`Api`] turns a call into one or two requests to a [`Backend`], and the result into JSON. It keeps no state
 //! between calls, so any gateway can answer any call. It owns no socket: a front such as [`http`](crate::http) reads a
-//! call from its connection and writes the [`Reply`] back. A front needs only [`Api::call`].
+//! call from its connection and writes the [`Reply`] back. Every request takes the same way in, that of [`Api::call`].
 //!
 //! # Guarantees
 //! 1. A refused or malformed call changes nothing: the whole request is checked before the cluster is asked.
@@ -13,6 +13,7 @@
 //! # Where things are
 //! | module | holds |
 //! |---|---|
+//! | `entry` | the way in for all fronts: authentication, admission and metrics |
 //! | `table` | one row for each call. [`Route`], the [`path`] matcher, dispatch and the OpenAPI paths come from it |
 //! | `handlers` | for each call its request type, its handler, and in `spec` its summary, examples and errors |
 //! | `types` | the types of fields. Each has one rule, which gives both its check and its schema |
@@ -28,6 +29,7 @@ mod code;
 mod consistency;
 pub mod documents;
 mod durations;
+mod entry;
 pub(crate) mod handlers;
 pub(crate) mod input;
 pub(crate) mod media_type;
@@ -43,15 +45,9 @@ mod write_window;
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
-use http::StatusCode;
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::Instant,
-};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use wardlock_wire::access::{Credential, Proof};
 
-pub(crate) use self::callers::Caller;
 pub use self::{
     backend::{Backend, EventSource},
     call::Call,
@@ -60,6 +56,10 @@ pub use self::{
     problem::Problem,
     reply::Reply,
     table::Route,
+};
+pub(crate) use self::{
+    callers::Caller,
+    entry::{Answer, Op},
 };
 use self::{
     callers::{Acting, Callers},
@@ -72,9 +72,6 @@ use crate::webhook::Targets;
 
 /// The result of a handler.
 pub(crate) type CallResult = Result<Reply, Problem>;
-
-/// The `op` label of a request that is refused before its call is known.
-pub(crate) const NO_OP: &str = "none";
 
 /// Maximum number of calls with configuration values in memory. A value takes up to 1 MiB, and a few times that while
 /// it is converted from or to JSON.
@@ -152,58 +149,6 @@ impl<B: Backend> Api<B> {
         Api { shared: Arc::new(shared), acting: Acting::new(backend) }
     }
 
-    /// Makes a call for the caller with this credential, and counts it in the metrics. Any number of calls can be in
-    /// flight. To abandon one, drop its future.
-    ///
-    /// [`path::route`] finds the route for a method and a path.
-    pub async fn call(&self, credential: Credential, route: Route, mut call: Call<'_>) -> Reply {
-        call.is_remote = credential.proof != Proof::Local;
-        match self.authenticate(credential, &route).await {
-            Ok(caller) => caller.run(route, call).await,
-            Err(problem) => self.refuse(problem),
-        }
-    }
-
-    /// Makes a call for the caller for whom this value acts.
-    async fn run(&self, route: Route, mut call: Call<'_>) -> Reply {
-        let op = route.op();
-        let reply = async {
-            // A socket has applied its own limits.
-            if let Some(limit) = route.body_limit().filter(|limit| !call.on_socket && call.body.len() > *limit) {
-                return Err(Problem::too_large("body", limit));
-            }
-            let _permit = self.admit(&route, &mut call).await?;
-            self.dispatch(route, &call)?.await
-        };
-        let reply = reply.await.unwrap_or_else(Reply::from);
-        self.record(op, reply.status, call.began);
-        reply
-    }
-
-    /// Refuses a request whose call is not known.
-    pub(crate) fn refuse(&self, problem: Problem) -> Reply {
-        self.record(NO_OP, problem.status(), Instant::now());
-        problem.into()
-    }
-
-    /// Prepares a call before its body is read: finds the scope of its idempotency key, and waits until there is memory
-    /// for its values. The permit must live until the call has its reply.
-    pub(crate) async fn admit(
-        &self,
-        route: &Route,
-        call: &mut Call<'_>,
-    ) -> Result<Option<SemaphorePermit<'_>>, Problem> {
-        if call.has_key() && !route.method().is_safe() && self.may_have_policy() {
-            call.key_space = Box::pin(self.introduction(call.left())).await?.key_space;
-        }
-        let permits @ 1.. = route.value_permits() else { return Ok(None) };
-        // The box keeps the timer out of the futures of all other calls.
-        match Box::pin(tokio::time::timeout(call.left_to_begin(), self.shared.values.acquire_many(permits))).await {
-            Ok(Ok(permit)) => Ok(Some(permit)),
-            _ => Err(overloaded()),
-        }
-    }
-
     /// Waits until a value of this length may be written. If that takes longer than `timeout`, the value is refused,
     /// and nothing is proposed.
     async fn reserve_write(&self, bytes: usize, timeout: Duration) -> Result<Option<WriteSlot<'_>>, Problem> {
@@ -227,11 +172,6 @@ impl<B: Backend> Api<B> {
     pub(crate) fn size_for(&self, connections: usize) -> Arc<Capacity> {
         self.shared.watches.set_max(connections.max(watch::WATCHES));
         Arc::clone(&self.shared.connections)
-    }
-
-    pub(crate) fn record(&self, op: &'static str, status: StatusCode, started: Instant) {
-        debug_assert!(openapi::allows(op, status.as_u16()), "{op} answers {status}, which its spec does not list");
-        self.shared.durations.record(op, status, started.elapsed());
     }
 
     pub(crate) fn backend(&self) -> &B {

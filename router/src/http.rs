@@ -16,7 +16,7 @@ mod sites;
 mod socket;
 mod visitor;
 
-use std::{borrow::Cow, ops::ControlFlow};
+use std::borrow::Cow;
 
 use axum_core::response::Response;
 use bytes::Bytes;
@@ -35,7 +35,7 @@ use self::{
 };
 pub use crate::api::{Backend, EventSource, GatewayInfo, backend, documents, documents::moves::MovesDoc, openapi};
 use crate::{
-    api::{self, Api, Call, NO_OP, Problem, Reply, Route},
+    api::{self, Api, Call, Op, Problem, Reply, Route},
     webhook::Targets,
 };
 
@@ -82,57 +82,43 @@ impl<B: Backend> Gateway<B> {
     where
         R: Body<Data = Bytes>,
     {
-        let started = Instant::now();
         let (head, body) = request.into_parts();
-        let (op, mut response) = match self.identify(sites, visitor, &head).await {
-            ControlFlow::Continue((route, caller)) => {
-                (route.op(), respond(run(&caller, route, sites, visitor, &head, body).await))
-            }
-            ControlFlow::Break(mut response) => {
-                // A client without a valid credential must not occupy a connection.
-                if visitor.proof == Proof::Nothing {
-                    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-                }
-                (NO_OP, response)
-            }
-        };
-        if op == Route::Socket.op() {
-            handshake::complete(&head, Accepted::Socket(visitor.credential(&head.headers)), &mut response);
-        } else if op == Route::Tunnel.op() {
-            handshake::complete(&head, Accepted::Tunnel, &mut response);
-        }
-        if op != Route::FenceAuth.op() {
-            sites.show(&head.headers, &mut response);
-        }
-        self.0.record(op, response.status(), started);
-        response
-    }
-
-    /// Finds the call and its caller. A browser's preflight, an unknown path and an unknown caller end here.
-    async fn identify(
-        &self,
-        sites: &Sites,
-        visitor: &Visitor,
-        head: &Parts,
-    ) -> ControlFlow<Response, (Route, Cow<'_, Api<B>>)> {
-        let refuse = |problem| ControlFlow::Break(respond(Err(problem)));
         let route = match api::path::route(&head.method, head.uri.path()) {
-            Ok(Route::FenceAuth) => Route::FenceAuth,
-            _ if sites::is_preflight(head) => {
-                return sites.check(head).map_or_else(refuse, |()| ControlFlow::Break(sites::preflight(head)));
+            Ok(route) if route == Route::FenceAuth || !sites::is_preflight(&head) => route,
+            Err(why) if !sites::is_preflight(&head) => {
+                return without_call(sites, visitor, &head, self.refuse(why.into()));
             }
-            Ok(route) => route,
-            Err(why) => return refuse(why.into()),
+            _ => return without_call(sites, visitor, &head, self.preflight(sites, &head)),
         };
-        let mut credential = visitor.credential(&head.headers);
+        let (label, mut credential) = (route.op(), visitor.credential(&head.headers));
         if route == Route::FenceAuth {
             // The token belongs to the application that the proxy guards.
             credential.bearer = None;
         }
-        self.0
-            .authenticate(credential, &route)
-            .await
-            .map_or_else(refuse, |caller| ControlFlow::Continue((route, caller)))
+        let mut is_authenticated = false;
+        let served = self.0.serve(credential, Op::of(&route, Instant::now()), |caller| {
+            is_authenticated = true;
+            run(caller, route, sites, visitor, &head, Some(body))
+        });
+        let mut response = respond(served.await);
+        if !is_authenticated {
+            return without_call(sites, visitor, &head, response);
+        }
+        if label == Route::Socket.op() {
+            handshake::complete(&head, Accepted::Socket(visitor.credential(&head.headers)), &mut response);
+        } else if label == Route::Tunnel.op() {
+            handshake::complete(&head, Accepted::Tunnel, &mut response);
+        }
+        if label != Route::FenceAuth.op() {
+            sites.show(&head.headers, &mut response);
+        }
+        response
+    }
+
+    fn preflight(&self, sites: &Sites, head: &Parts) -> Response {
+        let response = sites.check(head).map_or_else(|problem| respond(Err(problem)), |()| sites::preflight(head));
+        self.0.count_without_call(response.status());
+        response
     }
 
     /// Refuses a request whose call is not known.
@@ -141,14 +127,24 @@ impl<B: Backend> Gateway<B> {
     }
 }
 
+/// Completes the response to a browser's preflight, an unknown path or an unknown caller.
+fn without_call(sites: &Sites, visitor: &Visitor, head: &Parts, mut response: Response) -> Response {
+    // A client without a valid credential must not occupy a connection.
+    if visitor.proof == Proof::Nothing {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    sites.show(&head.headers, &mut response);
+    response
+}
+
 /// Checks the headers, reads the body, and runs the call.
 async fn run<B: Backend>(
-    caller: &Api<B>,
+    caller: Cow<'_, Api<B>>,
     route: Route,
     sites: &Sites,
     visitor: &Visitor,
     head: &Parts,
-    body: impl Body<Data = Bytes>,
+    mut unread: Option<impl Body<Data = Bytes>>,
 ) -> Result<Reply, Problem> {
     let mut call = Call::new(head.uri.query().unwrap_or_default(), &[]).with_headers(&head.headers);
     call.is_remote = visitor.proof != Proof::Local;
@@ -159,27 +155,23 @@ async fn run<B: Backend>(
         sites.check(head)?;
         call = call.read_headers()?;
     }
-    let Some(limit) = route.body_limit() else {
-        let _permit = caller.admit(&route, &mut call).await?;
-        return caller.dispatch(route, &call)?.await;
-    };
-    let admitted = async {
-        body::check_whole(&head.headers)?;
-        caller.admit(&route, &mut call).await
-    };
-    let _permit = match admitted.await {
-        Ok(permit) => permit,
-        Err(problem) => {
-            Box::pin(body::discard(&head.headers, body)).await;
-            return Err(problem);
-        }
-    };
-    let body = body::read(body, limit).await?;
     // A configuration value can have any type.
-    if !body.is_empty() && !matches!(route, Route::PutConfig(_)) {
-        body::check_type(&head.headers)?;
+    let (takes_body, takes_any_type) = (route.body_limit().is_some(), matches!(route, Route::PutConfig(_)));
+    let source = &mut unread;
+    let read_body = |limit| async move {
+        body::check_whole(&head.headers)?;
+        let Some(body) = source.take() else { return Ok(None) };
+        let body = body::read(body, limit).await?;
+        if !body.is_empty() && !takes_any_type {
+            body::check_type(&head.headers)?;
+        }
+        Ok(Some(body))
+    };
+    let result = caller.run(route, call, read_body).await;
+    if takes_body && let Some(body) = unread {
+        Box::pin(body::discard(&head.headers, body)).await;
     }
-    caller.dispatch(route, &call.with_body(&body))?.await
+    result
 }
 
 fn respond(result: Result<Reply, Problem>) -> Response {

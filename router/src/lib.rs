@@ -8,6 +8,7 @@ pub mod api;
 pub mod dns;
 pub mod findings;
 pub mod forecast;
+pub mod front;
 pub mod http;
 pub mod link;
 pub mod open_files;

@@ -29,6 +29,8 @@ use std::{
 use clap::Args;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use wardlock_client::Client;
+use wardlock_link::tls::Identity;
 use wardlock_node::{
     certs::Holder,
     config::duration,
@@ -37,13 +39,13 @@ use wardlock_node::{
     threads::{cores, default_for_gateway},
 };
 use wardlock_router::{
-    Client,
+    front::Front,
     http::{
         console::{Console, ConsoleMode, Doctor},
         server::CONNECTIONS,
     },
-    open_files::{self, Beside},
-    tls::Identity,
+    open_files,
+    open_files::Beside,
     webhook::{Origin, Targets},
 };
 
@@ -59,7 +61,7 @@ use crate::common::{
     certs::{self, Existing},
     cluster_view::Cluster,
     failure::{Failure, chain},
-    gateway::{self, Listeners},
+    gateway::{self, Router},
     output::{self, Format},
     reader, runtime, shutdown,
     signals::Signals,
@@ -70,9 +72,9 @@ const HTTP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
 const DNS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7453);
 
 /// How long the cluster may take to become ready.
-const READY: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often readiness is checked.
-const CHECK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Run a local cluster, to try Wardlock.
 ///
@@ -235,13 +237,13 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     tokio::pin!(parent_ended);
     let program = std::env::current_exe().map_err(Failure::error)?;
     // Bind the gateway first, because its port is the one that people type.
-    let listener = gateway::listen(args.http).await?;
-    let http = listener.local_addr().map_err(Failure::error)?;
-    let (mut redis, mut redis_at) = (None, None);
+    let listener = gateway::bind(Front::Http(Console::new(args.console, Some(doctor))), args.http, None).await?;
+    let http = listener.address();
+    let (mut listeners, mut redis_at) = (vec![listener], None);
     if let Some(address) = args.redis_listen {
-        let listener = gateway::listen(address).await?;
-        redis_at = Some(listener.local_addr().map_err(Failure::error)?);
-        redis = Some((listener, None));
+        let listener = gateway::bind(Front::Redis, address, None).await?;
+        redis_at = Some(listener.address());
+        listeners.push(listener);
     }
     let size = Size::of(args.nodes, args.shards, plan::founded(&directory.path)?);
     let quic = plan::addresses(args.http, size.nodes)?;
@@ -273,9 +275,9 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
         Ok::<_, Failure>(client)
     };
     let client = tokio::select! {
-        started = timeout(READY, started) => match started {
+        started = timeout(READY_TIMEOUT, started) => match started {
             Ok(started) => started,
-            Err(_) => Err(Failure::error(format!("the cluster was not ready within {} s", READY.as_secs()))),
+            Err(_) => Err(Failure::error(format!("the cluster was not ready within {} s", READY_TIMEOUT.as_secs()))),
         },
         failure = nodes.failed_at_start() => Err(failure),
         () = async { tokio::select! { _ = signals.next() => {}, () = &mut parent_ended => {} } } => {
@@ -305,10 +307,9 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     let targets = Targets::new(args.webhook_target.iter().cloned(), []);
     let beside = Beside { nodes: if args.processes { 0 } else { plan.nodes.len() }, webhooks: !targets.is_empty() };
     let limit = ConnectionLimit::new(args.http_connections, beside);
-    let console = Console::new(args.console, Some(doctor));
-    let listeners =
-        Listeners { http: listener, limit, tls: None, origins: args.http_origin.clone(), probes: None, console, redis };
-    let serving = gateway::run(listeners, client, CLUSTER.to_owned(), Some(plan.certs()), targets, stopping.clone());
+    let (origins, cluster) = (args.http_origin.clone(), CLUSTER.to_owned());
+    let router = Router { listeners, limit, origins, cluster, certs_hint: Some(plan.certs()), targets };
+    let serving = router.serve(client, stopping.clone());
     tokio::pin!(serving);
     let at = dns.as_ref().map(DnsThread::address);
     let mut observers = Observers::default();
@@ -433,7 +434,7 @@ async fn connect_client(plan: &Plan) -> Result<Client, Failure> {
         // The nodes may not listen yet. The caller limits the time.
         match Client::builder().cluster(CLUSTER).identity(identity.clone()).connect(&seeds).await {
             Ok(client) => return Ok(client),
-            Err(_) => sleep(CHECK).await,
+            Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
 }
@@ -459,6 +460,6 @@ async fn wait_until_ready(client: &Client, plan: &Plan) -> Result<(), Failure> {
             }
             return Ok(());
         }
-        sleep(CHECK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

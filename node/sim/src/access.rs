@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt, rngs::StdRng};
 use tokio::time::sleep;
+use wardlock_client::{Client, raw::DirectDialer};
 use wardlock_machine::{Millis, Name};
-use wardlock_router::{Client, DirectDialer};
 use wardlock_wire::policy::{AccessMode, Edit, RulesFile};
 
 use crate::{clock::Drifting, cluster::Cluster, run_log::RunLog};

@@ -20,8 +20,9 @@ use futures_util::future;
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{sync::watch, time::sleep};
+use wardlock_client::{BootTime, Client, Session, SessionState, raw::DirectDialer};
+use wardlock_link::memory::MemoryNetwork;
 use wardlock_machine::{Key, LockId, Name, Object, Query};
-use wardlock_router::{Client, DirectDialer, Session, SessionState, client::BootTime, link::memory::MemoryNetwork};
 
 use crate::{
     clock::{DRIFT_PPM, Drifting},
@@ -222,7 +223,7 @@ const CHECK: Duration = Duration::from_millis(50);
 
 /// The milliseconds between the end of something and the time when its holder had to expect it.
 fn early(valid_until: BootTime, clock: &Drifting) -> u64 {
-    valid_until.since(wardlock_router::Clock::now(clock)).as_millis() as u64
+    valid_until.since(wardlock_client::Clock::now(clock)).as_millis() as u64
 }
 
 /// Records when a session is lost that its client did not close.

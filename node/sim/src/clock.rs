@@ -9,9 +9,9 @@ use std::{
 };
 
 use tokio::time::Instant;
+use wardlock_client::BootTime;
 use wardlock_machine::WallMs;
 use wardlock_node::clock::Clock;
-use wardlock_router::client::BootTime;
 
 /// The largest error of a clock, in parts per million. Two such clocks stay within the one percent that holders allow
 /// for.
@@ -58,7 +58,7 @@ impl Clock for Drifting {
     }
 }
 
-impl wardlock_router::Clock for Drifting {
+impl wardlock_client::Clock for Drifting {
     fn now(&self) -> BootTime {
         BootTime(self.read().0)
     }

@@ -12,6 +12,8 @@ use std::{
 
 use rand::{RngExt, rngs::StdRng};
 use tokio::sync::{mpsc, watch};
+use wardlock_client::{Client, raw::DirectDialer};
+use wardlock_link::{Transport, memory::MemoryNetwork};
 use wardlock_machine::{Answer, Query, SessionView};
 use wardlock_node::{
     config::Timing,
@@ -22,10 +24,6 @@ use wardlock_node::{
     host::{Host, HostService, Parts, Start},
 };
 use wardlock_placement::{Goal, GroupId, NodeId, PLACEMENT, ReplicaId, ShardMap};
-use wardlock_router::{
-    Client, DirectDialer,
-    link::{Transport, memory::MemoryNetwork},
-};
 use wardlock_wire::{Body, Lane};
 
 use crate::{

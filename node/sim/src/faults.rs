@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
+use wardlock_link::memory::LinkConditions;
 use wardlock_placement::{GroupId, NodeId, PLACEMENT};
-use wardlock_router::link::memory::LinkConditions;
 
 use crate::{
     cluster::{Cluster, Stop},

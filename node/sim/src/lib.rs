@@ -2,7 +2,7 @@
 //! seed.
 //!
 //! The nodes are real: the same host, groups, state machine, sessions, placement and log as in production. Their
-//! surroundings are simulated: the network ([`wardlock_router::link::memory`]), the disks ([`disk`]), the clocks
+//! surroundings are simulated: the network ([`wardlock_link::memory`]), the disks ([`disk`]), the clocks
 //! ([`clock`]), time, and randomness. A seed always gives the same run ([`run`]), with the same trace. The promises
 //! are [`checks`]. Each gets all events that the clients ([`clients`]) and the operator see.
 //!

@@ -7,8 +7,8 @@ use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use tokio::time::{Instant, sleep};
+use wardlock_client::{Client, raw::DirectDialer};
 use wardlock_placement::{Birth, GroupId, NodeId, NodeState, Order};
-use wardlock_router::{Client, DirectDialer};
 
 use crate::{
     clock::Drifting,

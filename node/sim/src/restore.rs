@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt, rngs::StdRng};
+use wardlock_client::{Client, raw::DirectDialer};
 use wardlock_machine::WallMs;
 use wardlock_node::{
     backup::{Backup, Restore, RestoreOptions},
@@ -13,7 +14,6 @@ use wardlock_node::{
     },
 };
 use wardlock_placement::NodeId;
-use wardlock_router::{Client, DirectDialer};
 
 use crate::{
     clients::{self, tellers},

@@ -10,10 +10,10 @@ use tokio::{
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep},
 };
+use wardlock_client::Client;
 use wardlock_machine::Name;
 use wardlock_node::config::Timing;
 use wardlock_placement::NodeId;
-use wardlock_router::Client;
 
 use crate::{
     access,
@@ -60,7 +60,7 @@ pub struct Settings {
 /// Runs a seed on this thread. Returns the record and the simulated time.
 pub fn run(seed: u64, settings: &Settings) -> (Record, Duration) {
     let mut random = StdRng::seed_from_u64(seed);
-    wardlock_router::random::seed(random.random());
+    wardlock_link::random::seed(random.random());
     let chance = RngSeed::from_bytes(&random.random::<[u8; 16]>());
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).rng_seed(chance).build();

@@ -14,7 +14,10 @@ fn a_seed_always_gives_the_same_run_which_keeps_every_promise() {
         faults_for: Duration::from_secs(6),
         traced: true,
     };
-    let (first, second) = (run(1, &settings), run(1, &settings));
+    let (first, second) = std::thread::scope(|scope| {
+        let second = scope.spawn(|| run(1, &settings));
+        (run(1, &settings), second.join().unwrap())
+    });
     let difference = first.0.trace.iter().zip(&second.0.trace).find(|(a, b)| a != b);
     assert_eq!(difference, None);
     assert_eq!(first, second);

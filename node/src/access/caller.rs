@@ -8,8 +8,8 @@ use std::{
     },
 };
 
+use wardlock_link::{Audience, Replier};
 use wardlock_machine::{Blocked, Command, Key, KeyTag, Kind, Machine, Name, Outcome, SeesAll, Viewer, WallMs};
-use wardlock_router::link::{Audience, Replier};
 use wardlock_wire::{Refusal, Response, policy::AccessMode};
 
 use super::{

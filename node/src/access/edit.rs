@@ -40,7 +40,7 @@ pub fn next(present: &Policy, id: u128, edit: Edit, now: WallMs, random: u128) -
             _ if policy.revoked.contains(&token.identity) => {
                 return Err(format!("{0} is revoked: `wardlock access restore {0}` accepts it again", token.identity));
             }
-            Some(name) if wardlock_router::tls::is_client_name(name) => drop(policy.tokens.insert(id, token)),
+            Some(name) if wardlock_link::tls::is_client_name(name) => drop(policy.tokens.insert(id, token)),
             _ => return Err("a token's name may have 63 lower-case letters, digits, - _ and .".to_owned()),
         },
         Edit::RemoveToken(id) => {

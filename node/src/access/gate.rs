@@ -9,9 +9,9 @@ use std::{
 };
 
 use tokio::sync::Notify;
+use wardlock_link::{Peer, random};
 use wardlock_machine::{Key, Name};
 use wardlock_placement::NodeId;
-use wardlock_router::{link::Peer, random};
 use wardlock_wire::{
     Refusal,
     access::{Credential, Proof},

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, de::Error};
-use wardlock_router::tls::is_client_name;
+use wardlock_link::tls::is_client_name;
 use wardlock_wire::policy::RulesFile;
 
 use super::{

@@ -2,11 +2,9 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use wardlock_client::internal::{finishing, split_bearer};
+use wardlock_link::Peer;
 use wardlock_machine::{Name, WallMs, limits};
-use wardlock_router::{
-    client::{finishing, split_bearer},
-    link::Peer,
-};
 use wardlock_wire::{
     Refusal,
     access::{BEARER_BYTES, Credential, Proof},
@@ -187,5 +185,5 @@ impl Rules {
 /// Whether a certificate can have this identity. Tokens and JWTs prove theirs by themselves.
 fn is_of_certificate(identity: &str) -> bool {
     let is_foreign = ["spiffe://", "dns:", "node:"].iter().any(|source| identity.starts_with(source));
-    is_foreign || wardlock_router::tls::is_client_name(identity)
+    is_foreign || wardlock_link::tls::is_client_name(identity)
 }

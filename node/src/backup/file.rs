@@ -181,7 +181,7 @@ impl<W: Write> Writer<W> {
     }
 
     fn record(&mut self, record: &Record) -> io::Result<()> {
-        let mut body = postcard::to_extend(record, std::mem::take(&mut self.body)).map_err(io::Error::other)?;
+        let mut body = encode(record, std::mem::take(&mut self.body))?;
         let length = u32::try_from(body.len()).map_err(io::Error::other)?.to_le_bytes();
         self.bytes(&length)?;
         self.bytes(&checksum(length, &body))?;
@@ -198,12 +198,20 @@ impl<W: Write> Writer<W> {
     }
 }
 
+fn encode(record: &Record, buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+    postcard::to_extend(record, buffer).map_err(io::Error::other)
+}
+
 fn checksum(length: [u8; 4], body: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(&length), body).to_le_bytes()
 }
 
 /// Reads a backup to its end, and passes each record to `each`. Act on the records only after this has succeeded.
-pub fn read(input: impl Read, mut each: impl FnMut(Saved)) -> Result<Summary, FileError> {
+pub fn read(mut input: impl Read, mut each: impl FnMut(Saved)) -> Result<Summary, FileError> {
+    read_dyn(&mut input, &mut each)
+}
+
+fn read_dyn(input: &mut dyn Read, each: &mut dyn FnMut(Saved)) -> Result<Summary, FileError> {
     let input = BufReader::with_capacity(BUFFER_BYTES, input);
     let mut reader = Reader { input, digest: Context::new(&SHA256), buffer: Vec::new(), at: 0 };
     reader.preamble()?;

@@ -15,9 +15,9 @@ use std::{
 };
 
 use futures_util::future::try_join_all;
+use wardlock_link::random;
 use wardlock_machine::{Machine, WallMs};
 use wardlock_placement::{Birth, Disk, GroupId, Level, NodeId, PLACEMENT, Placement, Replica, Roster, ShardMap};
-use wardlock_router::random;
 use wardlock_wire::{
     policy::Policy,
     raft::{LogPos, Members, SnapshotMeta, Vote},

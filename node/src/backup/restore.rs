@@ -7,12 +7,12 @@
 
 use std::{collections::BTreeMap, io::Read, path::Path};
 
+use wardlock_link::random;
 use wardlock_machine::{Footprint, Incarnation, Machine, Name, RangeEpoch, Saved, SavedHook, SavedValue, WallMs};
 use wardlock_placement::{
     Epoch, Group, GroupId, HashKey, MapVersion, Node, NodeId, PLACEMENT, Range, ReplicaId, Roster, ShardMap,
     equal_ranges, hash_name, limits,
 };
-use wardlock_router::random;
 use wardlock_wire::raft::LogPos;
 
 use super::{
@@ -48,7 +48,11 @@ pub struct Backup {
 
 impl Backup {
     /// Reads and checks a backup.
-    pub fn read(input: impl Read) -> Result<Backup, FileError> {
+    pub fn read(mut input: impl Read) -> Result<Backup, FileError> {
+        Backup::read_dyn(&mut input)
+    }
+
+    fn read_dyn(input: &mut dyn Read) -> Result<Backup, FileError> {
         let (mut values, mut hooks) = (Vec::new(), Vec::new());
         let summary = super::read(input, |saved| match saved {
             Saved::Value(value) => values.push(value),

@@ -7,9 +7,10 @@ use std::{
 
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep, sleep_until};
+use wardlock_client::{Client, Error};
+use wardlock_link::random;
 use wardlock_machine::{Blob, CutPage, HolderTimes};
 use wardlock_placement::{GroupId, PLACEMENT, ShardMap};
-use wardlock_router::{Client, Error, random};
 use wardlock_wire::{
     Op, Response,
     backup::{BackupAnswer, BackupCall, BackupId, Description},

@@ -19,8 +19,8 @@ use std::{
 use metrics::counter;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use wardlock_client::Client;
 use wardlock_placement::{Lineage, NodeId};
-use wardlock_router::Client;
 
 use super::{PartialFile, SaveError, partial, save};
 use crate::{
@@ -64,7 +64,7 @@ impl BackupThread {
         let stopped = stop.clone();
         // The runtime is made and dropped on its own thread: it must not be dropped on a thread with another one.
         let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => drop(runtime.block_on(stopped.run_until_cancelled(scheduler.run()))),
+            Ok(runtime) => drop(crate::threads::block_on(&runtime, stopped.run_until_cancelled(scheduler.run()))),
             Err(error) => tracing::error!("scheduled backups cannot start: {error}"),
         };
         std::thread::Builder::new().name("backup".to_owned()).spawn(run)?;

@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
+use wardlock_client::internal::split_host_port;
+use wardlock_link::tls::{Identity, TlsError, node_name};
 use wardlock_placement::NodeId;
 use wardlock_router::{
     http::server::{CONNECTIONS, CONNECTIONS_MIN},
-    split_host_port,
-    tls::{Identity, TlsError, node_name},
     webhook::{Origin, Roots, Targets},
 };
 

@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
+use wardlock_link::tls::Identity;
 use wardlock_placement::NodeId;
 use wardlock_router::{
     http::console::{ConsoleMode, Doctor},
-    tls::Identity,
     webhook::Origin,
 };
 

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use wardlock_router::LogThrottle;
+use wardlock_link::LogThrottle;
 
 use crate::access::Gate;
 

@@ -20,12 +20,12 @@ mod shard_results;
 
 use std::{collections::VecDeque, time::Duration};
 
+use wardlock_link::Replier;
 use wardlock_machine::{
     ClientInfo, Command, Effects, EndReason, Incarnation, Machine, Millis, Outcome, RequestId, SessionId, ShardId,
     Stamp, Term, TxnId, WallMs, limits,
 };
 use wardlock_placement::{GroupId, Level, MapVersion};
-use wardlock_router::link::Replier;
 use wardlock_wire::{Commits, KeptAlive, Refusal, Response};
 
 pub use self::reads::Read;

@@ -17,9 +17,9 @@ use std::{
 
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{sync::watch, time::Instant};
+use wardlock_client::Client;
 use wardlock_machine::{Batch, Outcome, Term};
 use wardlock_placement::ShardMap;
-use wardlock_router::Client;
 use wardlock_wire::Refusal;
 
 use super::{

@@ -33,8 +33,8 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 
+use wardlock_link::{Replier, random};
 use wardlock_machine::{Millis, SessionId, WallMs, limits};
-use wardlock_router::{link::Replier, random};
 use wardlock_wire::{KeptAlive, Pulse, Response};
 
 /// The longest silence of each session is kept for this time, and for up to as long again.

@@ -12,9 +12,10 @@ use std::{
     time::Duration,
 };
 
+use wardlock_client::Client;
+use wardlock_link::random;
 use wardlock_machine::{CheckTxnStatus, Command, DecisionNotice, EndReason, FinishTxn, Outcome, SessionId, ShardId};
 use wardlock_placement::GroupId;
-use wardlock_router::{Client, random};
 
 /// The most sessions whose end is sent to one shard at once.
 const DROPS_PER_SHARD: usize = 8;

@@ -13,7 +13,7 @@
 
 use std::hash::Hash;
 
-use wardlock_router::random;
+use wardlock_link::random;
 
 /// Counts the heaviest keys. See the module.
 #[derive(Debug)]

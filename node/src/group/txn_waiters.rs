@@ -10,8 +10,8 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 
+use wardlock_link::random;
 use wardlock_machine::{BeginTxn, CheckTxnStatus, Command, Convert, Machine, Stamp, TxnId};
-use wardlock_router::random;
 use wardlock_wire::{Op, Refusal};
 
 use super::{GroupRequest, leader::Read, weight};

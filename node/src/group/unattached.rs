@@ -24,8 +24,8 @@
 
 use std::time::Duration;
 
+use wardlock_link::{Replier, random};
 use wardlock_machine::{Command, Name, SessionId};
-use wardlock_router::{link::Replier, random};
 use wardlock_wire::{Refusal, Response};
 
 /// The most requests of one session.

@@ -11,8 +11,8 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 
+use wardlock_link::{Replier, random};
 use wardlock_machine::{AnsweredWaiter, Command, Key, Outcome, RequestId, SessionId};
-use wardlock_router::{link::Replier, random};
 use wardlock_wire::{Refusal, Response};
 
 use super::leader::respond;
@@ -222,8 +222,8 @@ impl Waiters {
 mod tests {
     use std::sync::{Arc, Mutex};
 
+    use wardlock_link::ReplySink;
     use wardlock_machine::Name;
-    use wardlock_router::link::ReplySink;
 
     use super::*;
 

@@ -14,8 +14,9 @@ use std::{
     time::Duration,
 };
 
+use wardlock_client::internal::PatternIndex;
+use wardlock_link::{Replier, random};
 use wardlock_machine::{Answer, EventPage, Kind, Machine, NoEvents, Pattern, Query, Revision};
-use wardlock_router::{PatternIndex, link::Replier, random};
 use wardlock_wire::{Refusal, Response};
 
 use crate::access::Caller;
@@ -206,8 +207,8 @@ impl Watches {
 mod tests {
     use std::sync::{Arc, Mutex};
 
+    use wardlock_link::ReplySink;
     use wardlock_machine::*;
-    use wardlock_router::link::ReplySink;
 
     use super::*;
 

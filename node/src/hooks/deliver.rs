@@ -5,15 +5,15 @@ use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use metrics::{counter, gauge, histogram};
+use wardlock_client::{Client, Watch, WatchError, WatchToken};
+use wardlock_link::random;
 use wardlock_machine::{
     Advance, Command, Cursor, Event, HookEpoch, HookWork, Incarnation, Key, Machine, Name, Outcome, Revision, ShardId,
     WallMs, limits,
 };
 use wardlock_placement::GroupId;
 use wardlock_router::{
-    Client, Watch, WatchError, WatchToken,
     http::documents,
-    random,
     webhook::{Headers, Target, Undelivered, WebhookClient, sign},
 };
 
@@ -229,7 +229,7 @@ impl Deliverer<'_> {
         &self,
         watch: &mut Watch,
         outbox: &mut Outbox,
-        first: Result<wardlock_router::WatchEvent, WatchError>,
+        first: Result<wardlock_client::WatchEvent, WatchError>,
     ) -> bool {
         let mut next = Some(first);
         while let Some(event) = next {

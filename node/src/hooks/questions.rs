@@ -6,9 +6,9 @@ use std::{
 };
 
 use tokio::sync::mpsc::{self, error::TrySendError};
+use wardlock_link::Replier;
 use wardlock_machine::Name;
 use wardlock_placement::GroupId;
-use wardlock_router::link::Replier;
 use wardlock_wire::{LeaderAnswer, Refusal, Response};
 
 /// The most questions that wait for one deliverer.

@@ -15,8 +15,8 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
+use wardlock_link::{LogThrottle, Replier};
 use wardlock_placement::{Level, NodeId};
-use wardlock_router::{LogThrottle, link::Replier};
 use wardlock_wire::{Body, Finding, Lane, Response};
 
 use super::{context::Context, succession::Succession};

@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
+use wardlock_link::{Audience, Replier};
 use wardlock_machine::{Acquire, Command, Convert, Machine, Mode, OWNER, Query, Reserve};
 use wardlock_placement::{GroupId, hash_name};
-use wardlock_router::link::{Audience, Replier};
 use wardlock_wire::{Body, Op, Refusal, access::AccessCall, backup::BackupCall};
 
 use super::context::Context;
-use crate::access::{
-    Caller,
-    needs::{self, ADMINISTER, Demand, Own, READ_CLUSTER},
-    quota::Limited,
-    rule::Verb,
+use crate::{
+    access::{
+        Caller,
+        needs::{self, ADMINISTER, Demand, Own, READ_CLUSTER},
+        quota::Limited,
+        rule::Verb,
+    },
+    group::Group,
 };
-use crate::group::Group;
 
 impl Context {
     /// Decides about a call, and gives its reply the caller.

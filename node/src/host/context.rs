@@ -3,12 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dashmap::DashMap;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use wardlock_link::{Replier, random};
 use wardlock_machine::Term;
 use wardlock_placement::{GroupId, Level, NodeId, PLACEMENT, ReplicaId, ShardMap, founding_replicas};
-use wardlock_router::{findings::Findings, link::Replier, random};
+use wardlock_router::findings::Findings;
 use wardlock_wire::Refusal;
 
 use super::{Parts, Start};
@@ -99,6 +100,10 @@ impl Context {
     }
 
     pub(super) fn spawn_until(&self, stop: CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(stop, Box::pin(task));
+    }
+
+    fn spawn_boxed(&self, stop: CancellationToken, task: BoxFuture<'static, ()>) {
         self.tasks.spawn(async move {
             tokio::select! {
                 biased;

@@ -6,9 +6,9 @@ use std::{
 };
 
 use futures_util::FutureExt;
+use wardlock_link::{CallHandler, Peer, Replier};
 use wardlock_machine::{Limit, Machine, Outcome};
 use wardlock_placement::{GroupId, MapVersion, NodeId, PLACEMENT, ReplicaId};
-use wardlock_router::link::{CallHandler, Peer, Replier};
 use wardlock_wire::{
     Body, LeaderAnswer, LeaderQuery, LeadershipClaim, Op, Refusal, Response, Standing,
     backup::BackupCall,

@@ -11,8 +11,8 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
+use wardlock_link::LogThrottle;
 use wardlock_placement::{MapVersion, NodeId};
-use wardlock_router::LogThrottle;
 use wardlock_wire::{Body, Lane};
 
 use super::context::Context;

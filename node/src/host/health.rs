@@ -8,11 +8,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use wardlock_link::{CallError, Peer, Replier};
 use wardlock_placement::{MapVersion, NodeId};
-use wardlock_router::{
-    findings::Findings,
-    link::{CallError, Peer, Replier},
-};
+use wardlock_router::findings::Findings;
 use wardlock_wire::{Body, Finding, Lane, LimitFill, NodeHealth, Refusal, Response};
 
 use super::{context::Context, readiness::Readiness};

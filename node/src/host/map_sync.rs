@@ -3,8 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use wardlock_link::LogThrottle;
 use wardlock_placement::{NodeId, ShardMap};
-use wardlock_router::LogThrottle;
 use wardlock_wire::{Body, Lane};
 
 use super::context::Context;

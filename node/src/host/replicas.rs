@@ -8,8 +8,8 @@ use std::{
 };
 
 use tokio::sync::watch;
+use wardlock_link::wakeups::batched;
 use wardlock_placement::{Disk, GroupId, PLACEMENT, Replica, ReplicaId, ShardMap};
-use wardlock_router::link::wakeups::batched;
 
 use self::keeper::Keeper;
 use super::{

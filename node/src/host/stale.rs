@@ -12,8 +12,9 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, FutureExt};
+use wardlock_client::Error;
+use wardlock_link::Replier;
 use wardlock_machine::{Answer, Query};
-use wardlock_router::{Error, link::Replier};
 use wardlock_wire::{Refusal, Response};
 
 use super::context::Context;

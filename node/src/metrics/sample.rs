@@ -10,7 +10,7 @@ use std::{
 };
 
 use metrics::{Label, gauge};
-use wardlock_router::tls::Identity;
+use wardlock_link::tls::Identity;
 
 /// For how long a sample serves further scrapes. A shard applies nothing while it is read, and the listener for probes
 /// answers every caller.

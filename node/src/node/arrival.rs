@@ -8,14 +8,11 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
-use wardlock_placement::{MapVersion, PLACEMENT, ShardMap};
-use wardlock_router::{
-    LogThrottle,
-    link::{
-        CallError, Transport,
-        quic::{DialError, Endpoint, LinkConfig},
-    },
+use wardlock_link::{
+    CallError, LogThrottle, Transport,
+    quic::{DialError, Endpoint, LinkConfig},
 };
+use wardlock_placement::{MapVersion, PLACEMENT, ShardMap};
 use wardlock_wire::{Body, Lane};
 
 use crate::{config::Settings, host::HostService};

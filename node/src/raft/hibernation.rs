@@ -4,8 +4,8 @@ use std::sync::MutexGuard;
 
 use openraft::{RaftMetrics, ServerState, async_runtime::watch::WatchReceiver};
 use tokio::time::Instant;
+use wardlock_link::random;
 use wardlock_placement::{NodeId, ReplicaId};
-use wardlock_router::random;
 use wardlock_wire::{
     IdleGroup,
     raft::{RaftReply, Vote},

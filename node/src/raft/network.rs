@@ -22,8 +22,8 @@ use openraft::{
     },
 };
 use tokio::time::Instant;
+use wardlock_link::{CallError, Transport};
 use wardlock_placement::{GroupId, Level, NodeId, ReplicaId};
-use wardlock_router::link::{CallError, Transport};
 use wardlock_wire::{
     Body, Lane, Refusal, Response,
     raft::{self as wire, RaftReply, RaftRequest},
@@ -380,7 +380,7 @@ fn unexpected(what: &dyn std::fmt::Debug) -> RPCError<Types> {
 mod tests {
     use std::sync::Mutex;
 
-    use wardlock_router::link::PendingReply;
+    use wardlock_link::PendingReply;
 
     use super::*;
 

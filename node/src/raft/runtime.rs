@@ -5,8 +5,9 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
-use wardlock_router::random::Source;
+use wardlock_link::random::Source;
 
 /// Tokio with random numbers from [`Source`].
 #[derive(Debug)]
@@ -30,7 +31,8 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        // With the box, tokio's task is compiled once for each type of output, and not for each future.
+        TokioRuntime::spawn(future.boxed())
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -270,7 +270,7 @@ async fn save(
 /// Runs long work beside the runtime, which must go on with the heartbeats. A simulation has only one thread, and there
 /// the work takes no time.
 pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    if wardlock_router::random::is_seeded() {
+    if wardlock_link::random::is_seeded() {
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)

@@ -21,10 +21,10 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 use tokio::time::sleep;
+use wardlock_client::{Client, Error, raw::DirectDialer};
 use wardlock_machine::{Command, Grant, Name, Outcome, SessionId, WallMs};
 use wardlock_node::{access::token, clock::Clock};
 use wardlock_router::{
-    Client, DirectDialer, Error,
     http::{Gateway, GatewayInfo},
     webhook::Targets,
 };
@@ -106,8 +106,8 @@ impl Guarded {
 
     /// Returns a token for `token:NAME` with its id.
     async fn token(&self, identity: &str, seconds: u64) -> (String, u64) {
-        let id = wardlock_router::random::any();
-        let token = token::compose(id, wardlock_router::random::any());
+        let id = wardlock_link::random::any();
+        let token = token::compose(id, wardlock_link::random::any());
         let expires = WallMs(self.cluster.clock.wall().0 + 1_000 * seconds);
         let record = TokenRecord { identity: name(&format!("token:{identity}")), hash: token::hash(&token), expires };
         self.edit(Edit::AddToken(id, record)).await;

@@ -6,6 +6,8 @@ use std::{cell::Cell, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
+use wardlock_client::{Client, WatchError};
+use wardlock_link::random;
 use wardlock_machine::*;
 use wardlock_node::{
     backup::{self, Backup, FileError, Restore, RestoreError, RestoreOptions, SaveError},
@@ -16,7 +18,6 @@ use wardlock_node::{
     },
 };
 use wardlock_placement::{GroupId, NodeId};
-use wardlock_router::{Client, WatchError, random};
 
 use crate::support::{Cluster, TIMEOUT, paused};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::{Cluster, paused};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
-use wardlock_router::{Client, Guard, LockError, Session};
+use wardlock_client::{Client, Guard, LockError, Session};
 
 /// The longest time until a deadlock is resolved.
 const SOON: Duration = Duration::from_secs(2);

@@ -8,13 +8,11 @@ use hickory_proto::{
     rr::{Name as DnsName, RecordType},
 };
 use tokio::time::Instant;
+use wardlock_client::Client;
 use wardlock_machine::{Command, Health, InstanceSpec, Key, Metadata, Name, Outcome, Register, SessionId};
-use wardlock_router::{
-    Client,
-    dns::{
-        Zone,
-        answer::{Over, answer},
-    },
+use wardlock_router::dns::{
+    Zone,
+    answer::{Over, answer},
 };
 
 const TTL_MS: u64 = 3_000;
@@ -28,7 +26,7 @@ async fn register(client: &Client, session: SessionId, id: usize) {
         metadata: Metadata::new(),
     };
     let register = Register {
-        request: wardlock_router::random::any(),
+        request: wardlock_link::random::any(),
         key: Key::service(Name::new("payments").expect("a name")),
         instance: Name::new(&format!("i-{id}")).expect("a name"),
         session,

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use wardlock_client::Client;
+use wardlock_link::memory::LinkConditions;
 use wardlock_placement::NodeId;
-use wardlock_router::{
-    Client,
-    findings::{Finding, Findings},
-    link::memory::LinkConditions,
-};
+use wardlock_router::findings::{Finding, Findings};
 
 use crate::{
     log_support::MemDisk,

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
+use wardlock_client::Client;
 use wardlock_router::{
-    Client,
     http::{Gateway, GatewayInfo},
     webhook::Targets,
 };

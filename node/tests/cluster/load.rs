@@ -14,13 +14,13 @@ use futures_util::{
     future::{join, join_all},
 };
 use tokio::time::{Instant, sleep};
+use wardlock_link::{Replier, ReplySink};
 use wardlock_machine::*;
 use wardlock_node::{
     group::leader::{Leader, Read, Recipient},
     metrics::ShardMetrics,
 };
 use wardlock_placement::GroupId;
-use wardlock_router::link::{Replier, ReplySink};
 use wardlock_wire::{Refusal, Response};
 
 use crate::support::{Cluster, TIMEOUT, acquire, key, open_session, paused};

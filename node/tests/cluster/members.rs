@@ -10,10 +10,11 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep};
+use wardlock_client::{Client, Error, OrderError};
+use wardlock_link::memory::LinkConditions;
 use wardlock_machine::{Outcome, SessionId};
 use wardlock_node::disk::log::{Options, SharedLog};
 use wardlock_placement::{GroupId, NodeId, NodeState, Order, PLACEMENT, ShardMap, hash_name};
-use wardlock_router::{Client, Error, client::OrderError, link::memory::LinkConditions};
 use wardlock_sim::disk::Call;
 
 use crate::{

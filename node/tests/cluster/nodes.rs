@@ -9,16 +9,16 @@ use std::{
     time::Duration,
 };
 
-use crate::members::settle;
-use crate::support::{Cluster, SHARDS, TIMEOUT, acquire, holder_count, open_session, paused};
+use crate::{
+    members::settle,
+    support::{Cluster, SHARDS, TIMEOUT, acquire, holder_count, open_session, paused},
+};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
+use wardlock_client::Client;
+use wardlock_link::{CallHandler, Peer, Replier, memory::LinkConditions};
 use wardlock_machine::{Command, Outcome, SessionId};
 use wardlock_placement::{GroupId, NodeId};
-use wardlock_router::{
-    Client,
-    link::{CallHandler, Peer, Replier, memory::LinkConditions},
-};
 use wardlock_wire::{Body, Response};
 
 /// Of four nodes three have a replica of the placement group. The fourth reads the map from them, and hosts shards too.

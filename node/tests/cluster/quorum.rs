@@ -29,7 +29,7 @@ fn a_minority_answers_nothing_until_the_majority_returns() {
         assert!(
             matches!(
                 write,
-                Err(wardlock_router::Error::Unavailable { .. } | wardlock_router::Error::Unreachable { .. })
+                Err(wardlock_client::Error::Unavailable { .. } | wardlock_client::Error::Unreachable { .. })
             ),
             "{write:?}"
         );

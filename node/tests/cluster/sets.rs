@@ -12,15 +12,15 @@ use std::{
 use crate::support::{Cluster, SHARDS, TIMEOUT, key, open_session, paused};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
+use wardlock_client::{
+    Client, LockError, SetError,
+    raw::{AcquireSetError, AcquiredSet, DirectDialer, LockSetRequest},
+};
+use wardlock_link::{PendingReply, Transport, memory::MemoryNetwork};
 use wardlock_machine::{
     Answer, Command, FailedMember, Kind, LockId, Member, MemberFailure, Metadata, Millis, Mode, Outcome, Query,
 };
 use wardlock_placement::{GroupId, NodeId, hash_name};
-use wardlock_router::{
-    Client, DirectDialer, LockError, SetError,
-    client::{AcquireSetError, AcquiredSet, LockSetRequest},
-    link::{PendingReply, Transport, memory::MemoryNetwork},
-};
 use wardlock_wire::{Body, Lane};
 
 /// Names that all clients of a test want.

@@ -4,12 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use crate::support::{Cluster, TIMEOUT, acquire, key, open_session, paused};
 use tokio::time::Instant;
+use wardlock_client::{Client, Error};
+use wardlock_link::{CallError, CallResult, Transport};
 use wardlock_machine::{Answer, Command, LockId, Outcome, Query, RangeEpoch, SessionId};
 use wardlock_placement::{GroupId, NodeId, hash_name};
-use wardlock_router::{
-    Client, Error,
-    link::{CallError, CallResult, Transport},
-};
 use wardlock_wire::{Body, Lane, Op, Refusal, Response};
 
 const NAME: &str = "orders";

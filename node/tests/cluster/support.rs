@@ -16,6 +16,11 @@ use tokio::{
     sync::watch,
     time::Instant,
 };
+use wardlock_client::{BootTime, Client, raw::DirectDialer};
+use wardlock_link::{
+    PendingReply, Transport,
+    memory::{LinkConditions, MemoryNetwork},
+};
 use wardlock_machine::{
     Acquire, Answer, ClientInfo, Command, Key, Metadata, Millis, Name, Outcome, Query, SessionId, WallMs,
 };
@@ -29,14 +34,6 @@ use wardlock_node::{
     host::{Host, HostService, Parts, Start},
 };
 use wardlock_placement::{Goal, GroupId, NodeId, ShardMap};
-use wardlock_router::{
-    Client, DirectDialer,
-    client::BootTime,
-    link::{
-        PendingReply, Transport,
-        memory::{LinkConditions, MemoryNetwork},
-    },
-};
 use wardlock_wire::{Body, Lane, raft::RaftRequest};
 
 use crate::log_support::{self, MemDisk};
@@ -58,7 +55,7 @@ impl Clock for Paused {
     }
 }
 
-impl wardlock_router::Clock for Paused {
+impl wardlock_client::Clock for Paused {
     fn now(&self) -> BootTime {
         BootTime(self.0.elapsed())
     }
@@ -242,7 +239,7 @@ impl Cluster {
 
 pub fn runtime() -> Runtime {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("SEED is a whole number"));
-    wardlock_router::random::seed(seed);
+    wardlock_link::random::seed(seed);
     let chance = RngSeed::from_bytes(&seed.to_le_bytes());
     let runtime = Builder::new_current_thread().enable_all().start_paused(true).rng_seed(chance).build();
     runtime.expect("a runtime")

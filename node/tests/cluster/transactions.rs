@@ -6,9 +6,10 @@ use std::time::Duration;
 use crate::support::{Cluster, TIMEOUT, acquire, holder_count, key, open_session, paused};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
+use wardlock_client::{Client, Error, TxnError};
+use wardlock_link::random;
 use wardlock_machine::*;
 use wardlock_placement::{GroupId, hash_name};
-use wardlock_router::{Client, Error, TxnError, random};
 
 fn path(name: &str) -> Key {
     Key::config(Name::new(name).expect("a name"))

@@ -4,10 +4,10 @@ use std::{sync::mpsc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::{runtime::Handle, sync::oneshot, time::timeout};
+use wardlock_client::Client;
 use wardlock_machine::{Command, Outcome, Query};
 use wardlock_node::threads::Workers;
 use wardlock_placement::{GroupId, NodeId};
-use wardlock_router::Client;
 use wardlock_wire::Op;
 
 use crate::support::{Cluster, SHARDS, acquire, key, open_session};

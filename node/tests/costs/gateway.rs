@@ -12,11 +12,9 @@ use tokio::{
     runtime::Runtime,
 };
 use tokio_tungstenite::{WebSocketStream, client_async, tungstenite::Message};
+use wardlock_client::Client;
 use wardlock_machine::SessionId;
-use wardlock_router::{
-    Client,
-    http::{Gateway, GatewayInfo, ServerConfig, server::serve_stream},
-};
+use wardlock_router::http::{Gateway, GatewayInfo, ServerConfig, server::serve_stream};
 
 use super::{CLIENTS, Picker};
 

@@ -109,7 +109,7 @@ impl<'a> Call<'a> {
         self.headers.get("idempotency-key").map_or(Ok(self), |key| self.with_key(key.as_bytes()))
     }
 
-    pub(crate) fn with_body(self, body: &'a [u8]) -> Call<'a> {
+    pub(super) fn with_body(self, body: &'a [u8]) -> Call<'a> {
         Call { body, ..self }
     }
 

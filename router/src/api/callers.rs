@@ -14,15 +14,15 @@ use wardlock_wire::{
     policy::AccessMode,
 };
 
-use super::{Api, Backend, Call, Problem, Reply, Route, call::TIMEOUT};
+use super::{Api, Backend, Call, Op, Problem, Reply, Route, call::TIMEOUT, entry::has_body};
 use crate::{Error, random};
 
 /// Maximum number of credentials whose backends are kept.
-const KEPT: usize = 4_096;
+const MAX_CALLERS: usize = 4_096;
 /// How long the answer to an introduction is used.
-const FRESH: Duration = Duration::from_secs(1);
+const INTRODUCTION_MAX_AGE: Duration = Duration::from_secs(1);
 /// The timeout of an introduction that the gateway can do without.
-const BRIEF: Duration = Duration::from_secs(1);
+const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The backend of one caller.
 #[derive(Debug)]
@@ -68,7 +68,8 @@ impl<B: Backend> Caller<B> {
             return self.gateway.refuse(error.into());
         }
         call.is_remote = self.credential.proof != Proof::Local;
-        self.acting.run(route, call).await
+        let op = Op::of(&route, call.began);
+        self.gateway.counted(op, self.acting.run(route, call, has_body).await).unwrap_or_else(Reply::from)
     }
 
     /// Whether the caller's bearer token has expired or was revoked.
@@ -81,20 +82,14 @@ impl<B: Backend> Caller<B> {
 }
 
 impl<B: Backend> Api<B> {
-    /// Like [`Api::caller`], for one call.
-    pub(crate) async fn authenticate(
-        &self,
-        mut credential: Credential,
-        route: &Route,
-    ) -> Result<Cow<'_, Api<B>>, Problem> {
-        // In other calls the address would keep the clients of one identity from sharing a backend.
-        credential.address = credential.address.filter(|_| route.is_audited());
-        self.caller(credential).await
+    /// The caller with this credential as the nodes see it, for a front whose clients log in.
+    pub(crate) async fn identify(&self, credential: Credential) -> Result<Introduction, Problem> {
+        Ok(self.caller(credential).await?.introduction(TIMEOUT).await?)
     }
 
     /// This API for the caller with this credential. A remote caller without a certificate is refused, unless the nodes
     /// accept its bearer token.
-    pub(crate) async fn caller(&self, credential: Credential) -> Result<Cow<'_, Api<B>>, Problem> {
+    pub(super) async fn caller(&self, credential: Credential) -> Result<Cow<'_, Api<B>>, Problem> {
         let needs_token = credential.proof == Proof::Nothing;
         let caller = self.acting_for(credential).map_or(Cow::Borrowed(self), Cow::Owned);
         if needs_token {
@@ -107,7 +102,7 @@ impl<B: Backend> Api<B> {
     async fn check_token(&self) -> Result<(), Error> {
         let is_known = matches!(
             &*self.acting.introduced.lock().unwrap_or_else(PoisonError::into_inner),
-            Some((at, Ok(Introduction { identity: Some(_), .. }))) if at.elapsed() < FRESH
+            Some((at, Ok(Introduction { identity: Some(_), .. }))) if at.elapsed() < INTRODUCTION_MAX_AGE
         );
         if is_known || Box::pin(self.introduction(TIMEOUT)).await?.identity.is_some() {
             return Ok(());
@@ -121,7 +116,7 @@ impl<B: Backend> Api<B> {
         if !self.backend().has_policy() {
             return Ok(());
         }
-        self.introduction(BRIEF).await.err().filter(Error::is_access_error).map_or(Ok(()), Err)
+        self.introduction(INTRODUCTION_TIMEOUT).await.err().filter(Error::is_access_error).map_or(Ok(()), Err)
     }
 
     /// `None` if the credential is the gateway's own.
@@ -134,7 +129,7 @@ impl<B: Backend> Api<B> {
             Some(acting) => Arc::clone(acting),
             None => {
                 // Requests and streams keep their backends. The others cost little to make again.
-                if callers.len() >= KEPT {
+                if callers.len() >= MAX_CALLERS {
                     callers.clear();
                 }
                 let acting = Acting::new(self.backend().acting_for(credential.clone())?);
@@ -149,10 +144,11 @@ impl<B: Backend> Api<B> {
     pub(crate) async fn introduction(&self, timeout: Duration) -> Result<Introduction, Error> {
         let lock = || self.acting.introduced.lock().unwrap_or_else(PoisonError::into_inner);
         let last = match lock().clone() {
-            Some((at, answer)) if at.elapsed() < FRESH => return answer,
+            Some((at, answer)) if at.elapsed() < INTRODUCTION_MAX_AGE => return answer,
             last => last.map(|(_, answer)| answer),
         };
-        let asked = self.backend().introduce(if last.is_some() { timeout.min(BRIEF) } else { timeout }).await;
+        let asked =
+            self.backend().introduce(if last.is_some() { timeout.min(INTRODUCTION_TIMEOUT) } else { timeout }).await;
         let answer = match asked {
             Err(error) if !error.is_access_error() => last.ok_or(error)?,
             answer => answer,
@@ -168,7 +164,8 @@ impl<B: Backend> Api<B> {
 
     /// Whether clients may come without a certificate, to bring a token.
     pub(crate) async fn takes_tokens(&self) -> bool {
-        self.backend().has_policy() && self.introduction(BRIEF).await.is_ok_and(|own| own.mode != AccessMode::Off)
+        self.backend().has_policy()
+            && self.introduction(INTRODUCTION_TIMEOUT).await.is_ok_and(|own| own.mode != AccessMode::Off)
     }
 
     /// Refuses a caller that may not read the state of the cluster.
@@ -176,7 +173,7 @@ impl<B: Backend> Api<B> {
         if !self.backend().has_policy() {
             return Ok(());
         }
-        match self.introduction(BRIEF).await? {
+        match self.introduction(INTRODUCTION_TIMEOUT).await? {
             Introduction { hides_cluster: false, .. } => Ok(()),
             Introduction { identity, .. } => {
                 let identity = identity.map_or("this caller".to_owned(), |identity| identity.to_string());

@@ -18,7 +18,6 @@ mod object;
 use std::marker::PhantomData;
 
 use serde::{Deserialize, de::DeserializeOwned};
-use utoipa::ToSchema;
 
 pub(crate) use self::{
     field::{Input, read_field},
@@ -30,12 +29,14 @@ use super::{Call, Problem, types};
 pub const BODY_BYTES: usize = 64 * 1024;
 
 /// A request without fields.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct EmptyRequest {}
 
 /// A read without further parameters.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ReadRequest {
     pub(crate) consistency: Option<types::Consistency>,

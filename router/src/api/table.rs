@@ -11,28 +11,38 @@ use http::Method;
 use wardlock_placement::{GroupId, NodeId};
 use wardlock_protocol::{Name, SessionId};
 
+#[cfg(test)]
+use super::openapi::Operation;
 use super::{
     Api, Backend, Call, CallResult, Problem,
     handlers::{
-        batch, cluster, config, deadlocks, elections, fence, history, locks, members, probes, services, sessions, sets,
-        socket, trees, txn, watch, webhooks,
+        batch, cluster, config, elections, fence, history, locks, members, services, sessions, sets, trees, txn, watch,
+        webhooks,
     },
     input::{self, EmptyRequest},
-    openapi::Operation,
-    path::{Captures, Unroutable},
+    path::{Captures, PREFIX, Unroutable},
 };
 
 /// A call in the table.
 pub(super) struct Row {
     pub(super) method: Method,
-    /// The path pattern, below [`PREFIX`](super::path::PREFIX).
+    /// The path pattern, below [`PREFIX`].
     pub(super) path: &'static str,
     pub(super) op: &'static str,
     /// The group in OpenAPI.
+    #[cfg(test)]
     pub(super) tag: &'static str,
     /// Reads the names in a path that matches.
     pub(super) route: fn(Captures<'_>) -> Result<Route, Unroutable>,
+    #[cfg(test)]
     pub(super) describe: fn(Operation) -> Operation,
+}
+
+impl Row {
+    /// The keys of the call in the `paths` of OpenAPI: its path and its method.
+    pub(super) fn openapi_keys(&self) -> (String, String) {
+        (format!("{PREFIX}{}", self.path.replace("{*", "{")), self.method.as_str().to_lowercase())
+    }
 }
 
 /// A handler at work. It is boxed, because a future that could be any handler would be as large as the largest.
@@ -67,14 +77,16 @@ macro_rules! calls {
             method: Method::$method,
             path: $path,
             op: $op,
+            #[cfg(test)]
             tag: $tag,
             route: |mut _captures| Ok(Route::$route $(($(_captures.read::<$name_type>()?),+))?),
-            describe: |op| $module::spec::$handler(op.id(stringify!($handler)) $(.$source::<$request>())?),
+            #[cfg(test)]
+            describe: |op| super::handlers::$module::spec::$handler(op.id(stringify!($handler)) $(.$source::<$request>())?),
         },)+)+];
 
         impl<B: Backend> Api<B> {
             /// Reads a call's request, and starts its handler.
-            pub(crate) fn dispatch<'a>(&'a self, route: Route, call: &'a Call<'a>) -> Result<Running<'a>, Problem> {
+            pub(super) fn dispatch<'a>(&'a self, route: Route, call: &'a Call<'a>) -> Result<Running<'a>, Problem> {
                 match route {$($(
                     Route::$route $(($($name),+))? => start(move || {
                         Ok(self.$handler($($($name,)+)? $(input::$source::<$request>(call)?,)? call))

@@ -4,6 +4,8 @@
 //! comment is its description in OpenAPI.
 
 pub(crate) mod rules;
+#[cfg(test)]
+mod schemas;
 
 use std::{fmt, str::FromStr};
 
@@ -12,13 +14,8 @@ use serde::{
     de::{Error, MapAccess, Visitor},
 };
 use serde_json::{Value, value::RawValue};
-use utoipa::{
-    PartialSchema, ToSchema,
-    openapi::{
-        KnownFormat, RefOr, Schema, SchemaFormat, Type,
-        schema::{AnyOfBuilder, ObjectBuilder, SchemaType},
-    },
-};
+#[cfg(test)]
+use utoipa::openapi::{KnownFormat, RefOr, Schema, SchemaFormat};
 use wardlock_protocol::{
     self as machine,
     EndReason::{Broken, Converted, LeaseExpired, Released, SessionClosed, SessionExpired, Unfetched},
@@ -27,11 +24,7 @@ use wardlock_protocol::{
 use wardlock_wire::Heat;
 
 use self::rules::{duration, list, one_of, parsed, text, whole};
-use super::{
-    call,
-    documents::common::{Rfc3339, Seconds, mode_name},
-    handlers::watch,
-};
+use super::{call, documents::common::mode_name, handlers::watch};
 
 /// Unwraps an optional field.
 pub(crate) trait Optional {
@@ -67,13 +60,15 @@ macro_rules! scalars {
     ($($(#[doc = $doc:literal])+ $name:ident($inner:ty) = $rule:expr $(, $keyword:ident: $value:expr)*;)+) => {$(
         newtype!($(#[doc = $doc])+ $name($inner) = $rule);
 
-        impl PartialSchema for $name {
+        #[cfg(test)]
+        impl utoipa::PartialSchema for $name {
             fn schema() -> RefOr<Schema> {
                 $rule.schema().description(Some(concat!($($doc),+).trim()))$(.$keyword($value))*.into()
             }
         }
 
-        impl ToSchema for $name {}
+        #[cfg(test)]
+        impl utoipa::ToSchema for $name {}
     )+};
 }
 
@@ -82,12 +77,14 @@ macro_rules! lists {
     ($($(#[$doc:meta])+ $name:ident($item:ty) = $rule:expr;)+) => {$(
         $crate::api::types::newtype!($(#[$doc])+ $name(Vec<$item>) = $rule);
 
+        #[cfg(test)]
         impl utoipa::PartialSchema for $name {
             fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
                 $crate::api::types::rules::List::<$item>::schema($rule)
             }
         }
 
+        #[cfg(test)]
         impl utoipa::ToSchema for $name {
             fn schemas(all: &mut Vec<(String, utoipa::openapi::RefOr<utoipa::openapi::Schema>)>) {
                 <$item as utoipa::ToSchema>::schemas(all);
@@ -261,7 +258,8 @@ fn watched_name(text: &str) -> Result<String, String> {
 }
 
 /// By default `linearizable`. Any replica can answer a `stale` read.
-#[derive(Clone, Copy, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Consistency {
     Linearizable,
@@ -269,50 +267,11 @@ pub(crate) enum Consistency {
 }
 
 /// The encoding of bytes in JSON.
-#[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Copy, Deserialize, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Encoding {
     Base64,
-}
-
-/// Implements the schema of a type that has no rule.
-macro_rules! schemas {
-    ($($name:ident $(as $public:literal)? = $schema:expr;)+) => {$(
-        impl PartialSchema for $name {
-            fn schema() -> RefOr<Schema> {
-                $schema.into()
-            }
-        }
-
-        impl ToSchema for $name {
-            $(fn name() -> std::borrow::Cow<'static, str> {
-                $public.into()
-            })?
-        }
-    )+};
-}
-
-schemas! {
-    Rfc3339 as "Timestamp" = ObjectBuilder::new()
-        .schema_type(Type::String)
-        .format(Some(SchemaFormat::KnownFormat(KnownFormat::DateTime)));
-    Seconds = ObjectBuilder::new().schema_type(Type::Number).minimum(Some(0)).description(Some("In seconds."));
-    Json as "JsonValue" = ObjectBuilder::new().schema_type(SchemaType::AnyValue).description(Some("Any JSON value."));
-    Metadata = ObjectBuilder::new()
-        .schema_type(Type::Object)
-        .additional_properties(Some(ObjectBuilder::new().schema_type(Type::String)))
-        .max_properties(Some(limits::METADATA_ENTRIES))
-        .description(Some(format!("Strings for people, at most {} bytes in all.", limits::METADATA_BYTES)));
-    Address = Schema::AnyOf(AnyOfBuilder::new()
-        .item(text(1, limits::ADDRESS_BYTES).schema()
-            .pattern(Some(r"^[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63})*\.?$"))
-            .description(Some("A host name or an IPv4 address."))
-            .examples(["10.0.0.7"]))
-        .item(ObjectBuilder::new()
-            .schema_type(Type::String)
-            .format(Some(SchemaFormat::KnownFormat(KnownFormat::Ipv6)))
-            .description(Some("An IPv6 address.")))
-        .build());
 }
 
 newtype! {
@@ -372,6 +331,7 @@ impl<'de> Visitor<'de> for MetadataRule {
 }
 
 /// Values for the examples in OpenAPI.
+#[cfg(test)]
 pub(crate) mod examples {
     pub(crate) const SESSION_ID: &str = "00010000000000000000000000009f3c";
     pub(crate) const LOCK_ID: &str = "00010000000000000000000000009f3c-1042-00000007";

@@ -3,7 +3,7 @@
 //! # Promises
 //! 1. It serves `/livez`, `/readyz` and `/metrics` like the gateway, and nothing else. None of them names a lock, a
 //!    session or a client, and none changes anything.
-//! 2. A connection is closed after `QUIET` without a complete request, or with a response that the client does not
+//! 2. A connection is closed after `IDLE_TIMEOUT` without a complete request, or with a response that the client does not
 //!    read. Their number is [limited](open_files::PROBES).
 //!
 //! It speaks plain HTTP at any address, so it does not listen by default.
@@ -15,10 +15,11 @@ use bytes::Bytes;
 use http::Method;
 use hyper::body::Body;
 use tokio::{net::TcpListener, time::Instant};
+use wardlock_wire::access::Credential;
 
 use crate::{
     api::{
-        Backend, NO_OP, Route,
+        Backend, Op, Route,
         capacity::Capacity,
         path::{self, Unroutable},
     },
@@ -30,13 +31,13 @@ use crate::{
 };
 
 /// The time after which a silent connection is closed.
-const QUIET: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves the gateway's probes and metrics until `shutdown` ends.
 pub async fn serve_probes<B: Backend>(listener: TcpListener, gateway: Gateway<B>, shutdown: impl Future<Output = ()>) {
     let config = ServerConfig {
-        header_timeout: QUIET,
-        idle_timeout: QUIET,
+        header_timeout: IDLE_TIMEOUT,
+        idle_timeout: IDLE_TIMEOUT,
         connections: open_files::PROBES.get(),
         drain: Duration::from_secs(1),
         ..ServerConfig::default()
@@ -54,25 +55,25 @@ impl<B> Clone for Probes<B> {
 
 impl<B: Backend> RequestHandler for Probes<B> {
     const LIMIT: &str = "probe_connections";
-    const UNREAD: Duration = QUIET;
+    const UNREAD: Duration = IDLE_TIMEOUT;
 
     async fn answer(
         &self,
         _: &Visitor,
         request: hyper::Request<impl Body<Data = Bytes, Error: Send> + Send>,
     ) -> Response {
-        let started = Instant::now();
-        let route = probe(request.method(), request.uri().path());
-        let (api, op) = (self.0.api(), route.as_ref().map_or(NO_OP, Route::op));
-        let response = respond(match route {
-            Ok(Route::Livez) => api.liveness(),
-            Ok(Route::Readyz) => api.readiness(),
-            Ok(Route::Metrics) => Ok(api.metrics()),
-            Ok(_) => Err(Unroutable::NotFound.into()),
-            Err(why) => Err(why.into()),
+        let route = match probe(request.method(), request.uri().path()) {
+            Ok(route) => route,
+            Err(why) => return self.0.refuse(why.into()),
+        };
+        let served = self.0.api().serve(Credential::default(), Op::of(&route, Instant::now()), |api| async move {
+            match route {
+                Route::Livez => api.liveness(),
+                Route::Readyz => api.readiness(),
+                _ => Ok(api.metrics()),
+            }
         });
-        api.record(op, response.status(), started);
-        response
+        respond(served.await)
     }
 
     async fn takes_tokens(&self) -> bool {

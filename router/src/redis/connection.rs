@@ -32,7 +32,7 @@ use super::{
     resp::{self, COMMAND_BYTES, Reply},
 };
 use crate::{
-    api::{Backend, Code, Problem, call::TIMEOUT, capacity::Permit},
+    api::{Answer, Backend, Code, Op, Problem, call::TIMEOUT, capacity::Permit},
     random,
 };
 
@@ -41,13 +41,13 @@ const IN_FLIGHT: usize = 256;
 /// No command starts while this many bytes of replies are unsent. Some clients write a whole pipeline before they read.
 const UNSENT_BYTES: usize = 1 << 20;
 /// The time that a client has to read more of its replies.
-const UNREAD: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that a command may take after its client has closed the connection. The client may have given up and gone
 /// on elsewhere, where a late `DEL` would end its next lock.
-const AFTER_CLOSE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that a command may wait for earlier ones on its keys. After an outage, the commands that have piled up must
 /// not take locks for callers that have given up.
-const QUEUED: Duration = Duration::from_secs(15);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Connection<'a, B> {
     server: &'a Server<B>,
@@ -101,7 +101,7 @@ impl<'a, B: Backend> Connection<'a, B> {
     pub(super) async fn run(mut self, stream: impl AsyncRead + AsyncWrite) -> io::Result<()> {
         let (mut reader, writer) = tokio::io::split(stream);
         let mut writer = Box::pin(TimeoutWriter::new(writer));
-        writer.as_mut().set_timeout_pinned(Some(UNREAD));
+        writer.as_mut().set_timeout_pinned(Some(WRITE_TIMEOUT));
         let authenticate_by = Instant::now() + self.server.config.header_timeout;
         let mut stopping = std::pin::pin!(self.server.stopping.cancelled());
         let (mut input, mut has_ended, mut is_unsent) = (BytesMut::new(), false, false);
@@ -124,12 +124,12 @@ impl<'a, B: Backend> Connection<'a, B> {
                     is_unsent = false;
                 }
                 read = reader.read_buf(&mut input), if reads => has_ended = !matches!(read, Ok(1..)),
-                () = sleep(AFTER_CLOSE), if has_ended && is_waiting => return Ok(()),
+                () = sleep(CLOSE_TIMEOUT), if has_ended && is_waiting => return Ok(()),
             }
         }
         writer.shutdown().await?;
         // Closing a socket with unread input resets it, and the client would lose the last reply.
-        let _ = timeout(AFTER_CLOSE, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
+        let _ = timeout(CLOSE_TIMEOUT, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
         Ok(())
     }
 
@@ -195,21 +195,16 @@ impl<'a, B: Backend> Connection<'a, B> {
             for earlier in earlier {
                 earlier.cancelled().await;
             }
-            let result = async {
-                if arrived.elapsed() > QUEUED {
+            let (command, client, sessions) = (&command, client.trim(), &server.sessions);
+            let served = server.api.serve(credential, Op::named(command.action.op(), arrived), |caller| async move {
+                if arrived.elapsed() > QUEUE_TIMEOUT {
                     return Err(
                         Code::Overloaded.because("earlier commands on the key took too long; nothing was changed")
                     );
                 }
-                let (caller, sessions) = (server.api.caller(credential).await?, &server.sessions);
-                let locks =
-                    Locks { caller: &caller, sessions, client: client.trim(), deadline: Instant::now() + TIMEOUT };
-                locks.run(&command).await
-            };
-            let result = result.await;
-            let status = result.as_ref().map_or_else(Problem::status, |_| StatusCode::OK);
-            server.api.record(command.action.op(), status, arrived);
-            result.unwrap_or_else(|problem| refusal(&problem))
+                Locks { caller: &caller, sessions, client, deadline: Instant::now() + TIMEOUT }.run(command).await
+            });
+            served.await.unwrap_or_else(|problem| refusal(&problem))
         };
         self.in_flight.push_back(run.boxed());
     }
@@ -256,8 +251,7 @@ impl<'a, B: Backend> Connection<'a, B> {
         let bearer = Some(Secret::new(String::from_utf8_lossy(token).trim()));
         let credential = Credential { bearer, ..self.credential.clone() };
         let api = &self.server.api;
-        let caller = async { api.caller(credential.clone()).await?.introduction(TIMEOUT).await.map_err(Problem::from) };
-        match caller.await {
+        match api.identify(credential.clone()).await {
             // Clients that tolerate a server without a password look for these words.
             Ok(_) if !api.backend().has_policy() => Err(Reply::error(
                 "AUTH <password> called without any password configured for the default user. This cluster has no \
@@ -292,6 +286,8 @@ impl<'a, B: Backend> Connection<'a, B> {
         self.is_closing = true;
     }
 }
+
+impl Answer for Reply {}
 
 impl ClientInfo {
     fn run(&mut self, subcommand: &str, arguments: &[&[u8]]) -> Result<Reply, Reply> {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use humantime::format_duration;
+use wardlock_client::Lock;
 use wardlock_machine::{Millis, Mode, Name, TreeMode, limits};
 use wardlock_node::config::duration;
-use wardlock_router::Lock;
 
 use crate::common::failure::Failure;
 

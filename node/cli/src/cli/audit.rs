@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 use clap::Args;
 use futures_util::future::join_all;
 use serde_json::Value;
+use wardlock_client::Client;
 use wardlock_placement::NodeId;
-use wardlock_router::Client;
 
 use super::connect::Server;
 use crate::common::{
@@ -84,7 +84,7 @@ async fn read(
                 *position = Position { next: page.next, is_silent: false };
                 lines.extend(page.lines);
             }
-            Err(error @ wardlock_router::Error::NotAllowed(_)) => return Err(Failure::error(error)),
+            Err(error @ wardlock_client::Error::NotAllowed(_)) => return Err(Failure::error(error)),
             Err(error) if error.is_access_error() => return Err(Failure::error(error)),
             Err(error) if !position.is_silent => {
                 position.is_silent = true;

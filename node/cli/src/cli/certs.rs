@@ -3,9 +3,9 @@
 use std::{path::PathBuf, process::ExitCode, str::FromStr};
 
 use clap::Args;
+use wardlock_link::tls::is_client_name;
 use wardlock_node::certs::Holder;
 use wardlock_placement::NodeId;
-use wardlock_router::tls::is_client_name;
 
 pub use crate::common::certs::{Existing, make};
 use crate::common::{

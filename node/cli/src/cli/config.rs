@@ -8,8 +8,9 @@ use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
+use wardlock_client::{Client, ConfigEntry};
 use wardlock_machine::{Answer, ConfigView, Key, Name, Query, Version, limits};
-use wardlock_router::{Client, ConfigEntry, http::documents};
+use wardlock_router::http::documents;
 
 use self::entry::{existing, guess, path, say, unchanged, version, versions};
 use super::{

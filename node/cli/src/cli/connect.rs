@@ -8,8 +8,9 @@ use std::{
 };
 
 use clap::Args;
+use wardlock_client::{Client, ConnectError, DiscoverError};
 use wardlock_machine::{Metadata, limits};
-use wardlock_router::{Client, ConnectError, DiscoverError, link::unix::Console};
+use wardlock_router::link::unix::Console;
 use wardlock_wire::access::BEARER_BYTES;
 
 use super::{status_line::with_status_line, text_file};

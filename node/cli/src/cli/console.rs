@@ -14,18 +14,19 @@ use clap::Args;
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
+use wardlock_link::random;
 use wardlock_node::connections::ConnectionLimit;
 use wardlock_router::{
+    front::Front,
     http::console::{Console, ConsoleMode},
     open_files::Beside,
-    random,
     webhook::Targets,
 };
 
 use super::{connect::Server, doctor};
 use crate::common::{
     failure::Failure,
-    gateway::{self, Listeners},
+    gateway::{self, Router},
     output,
     signals::Signals,
 };
@@ -63,11 +64,13 @@ pub(super) struct ConsoleArgs {
 
 /// Runs the command.
 pub(super) async fn run(args: ConsoleArgs) -> Result<ExitCode, Failure> {
-    let http = gateway::listen(args.listen).await?;
+    let key = format!("{:032x}", random::any::<u128>());
+    let mode = if args.read_only { ConsoleMode::ReadOnly } else { ConsoleMode::On };
+    let console = Console::new(mode, Some(doctor::report)).with_key(key.clone());
+    let http = gateway::bind(Front::Http(console), args.listen, None).await?;
     let client = args.server.connect().await?;
     let mut signals = Signals::to_stop()?;
-    let key = format!("{:032x}", random::any::<u128>());
-    let url = format!("http://{}/ui/#key={key}", http.local_addr().map_err(Failure::error)?);
+    let url = format!("http://{}/ui/#key={key}", http.address());
     output::show_line(args.server.output, || json!({ "url": url }), || format!("The console is at {url}"))?;
     let _redirect = default_browser().filter(|_| !args.no_open).and_then(|browser| {
         let complain =
@@ -75,14 +78,11 @@ pub(super) async fn run(args: ConsoleArgs) -> Result<ExitCode, Failure> {
         open(&browser, &url).inspect_err(complain).ok()
     });
 
-    let mode = if args.read_only { ConsoleMode::ReadOnly } else { ConsoleMode::On };
-    let console = Console::new(mode, Some(doctor::report)).with_key(key);
     let limit = ConnectionLimit::new(CONNECTIONS, Beside::default());
-    let listeners = Listeners { http, limit, tls: None, origins: Vec::new(), probes: None, console, redis: None };
-    let serving =
-        gateway::run(listeners, client, args.server.label(), None, Targets::default(), CancellationToken::new());
+    let (listeners, cluster, targets) = (vec![http], args.server.label(), Targets::default());
+    let router = Router { listeners, limit, origins: Vec::new(), cluster, certs_hint: None, targets };
     tokio::select! {
-        served = serving => served?,
+        served = router.serve(client, CancellationToken::new()) => served?,
         _ = signals.next() => {}
     }
     Ok(ExitCode::SUCCESS)

@@ -11,8 +11,8 @@ use std::{process::ExitCode, time::Duration};
 use clap::Args;
 use futures_util::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
+use wardlock_client::{Client, Error};
 use wardlock_machine::{Key, Object, limits};
-use wardlock_router::{Client, Error};
 use wardlock_wire::{Finding, Heat};
 
 use self::{

@@ -7,8 +7,8 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use wardlock_client::{Leader as Leads, LockError};
 use wardlock_machine::{Command, Key, LockId, Name, Outcome, Revision, SessionId, limits};
-use wardlock_router::{Leader as Leads, LockError};
 
 use self::candidacy::Candidacy;
 use super::{

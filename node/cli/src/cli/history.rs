@@ -2,8 +2,9 @@
 
 use std::{process::ExitCode, time::Duration};
 
+use wardlock_client::Client;
 use wardlock_machine::Key;
-use wardlock_router::{Client, http::documents};
+use wardlock_router::http::documents;
 
 use super::{connect::TIMEOUT, view};
 use crate::common::{

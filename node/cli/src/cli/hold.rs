@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use wardlock_client::{Client, Error, Guard, Session, WatchError};
 use wardlock_machine::*;
-use wardlock_router::{Client, Error, Guard, Session, WatchError};
 use wardlock_wire::KeptAlive;
 
 use super::{

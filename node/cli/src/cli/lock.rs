@@ -11,8 +11,9 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use wardlock_client::Client;
 use wardlock_machine::*;
-use wardlock_router::{Client, http::documents};
+use wardlock_router::http::documents;
 
 use super::{
     args,

@@ -1,7 +1,8 @@
 //! Turns outcomes other than the requested one into messages and exit statuses.
 
+use wardlock_client::{LockError, SetError};
 use wardlock_machine::*;
-use wardlock_router::{LockError, SetError, http::documents};
+use wardlock_router::http::documents;
 
 use super::view;
 use crate::common::{

@@ -3,8 +3,8 @@
 use std::{process::ExitCode, time::Duration};
 
 use serde_json::json;
+use wardlock_client::Client;
 use wardlock_machine::*;
-use wardlock_router::Client;
 
 use super::{
     connect::TIMEOUT,

@@ -4,6 +4,8 @@ use std::{net::SocketAddr, path::PathBuf, process::ExitCode};
 
 use clap::Args;
 use tokio_util::sync::CancellationToken;
+use wardlock_client::{Client, internal::split_host_port};
+use wardlock_link::tls::Identity;
 use wardlock_node::{
     config::duration,
     connections::{self, ConnectionLimit},
@@ -11,22 +13,21 @@ use wardlock_node::{
     notify, threads,
 };
 use wardlock_router::{
-    Client,
     findings::Findings,
+    front::Front,
     http::{
         MutualTls,
         console::{Console, ConsoleMode},
         server::CONNECTIONS,
     },
-    open_files::{self, Beside},
-    split_host_port,
-    tls::Identity,
+    open_files,
+    open_files::Beside,
     webhook::{Origin, Targets},
 };
 
 use crate::common::{
     failure::{Failure, chain},
-    gateway::{self, Listeners},
+    gateway::{self, Router},
     runtime, shutdown,
     signals::Signals,
 };
@@ -157,16 +158,16 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
         settings.map_err(|e| Failure::usage(format!("--{}: {e}", e.field().replace('_', "-"))))
     });
     let dns = dns.transpose()?;
-    let http = gateway::listen(args.http).await?;
-    let address = http.local_addr().unwrap_or(args.http);
-    let probes = match args.listen_probes {
-        Some(address) => Some(gateway::listen(address).await?),
-        None => None,
-    };
-    let redis = match args.redis_listen {
-        Some(address) => Some((gateway::listen(address).await?, tls_at(address)?)),
-        None => None,
-    };
+    let console = Console::new(args.console, Some(super::doctor::report));
+    let http = gateway::bind(Front::Http(console), args.http, tls).await?;
+    let address = http.address();
+    let mut listeners = vec![http];
+    if let Some(address) = args.listen_probes {
+        listeners.push(gateway::bind(Front::Probes, address, None).await?);
+    }
+    if let Some(address) = args.redis_listen {
+        listeners.push(gateway::bind(Front::Redis, address, tls_at(address)?).await?);
+    }
     let connecting = Client::builder().cluster(&args.cluster).identity(identity);
     let seeds = args.seed.join(",");
     let client = tokio::select! {
@@ -178,9 +179,9 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let stopping = CancellationToken::new();
     let targets = Targets::new(args.webhook_target, []);
     let limit = ConnectionLimit::new(args.http_connections, Beside::default());
-    let console = Console::new(args.console, Some(super::doctor::report));
-    let listeners = Listeners { http, limit, tls, origins: args.http_origin, probes, console, redis };
-    let serving = gateway::run(listeners, client, args.cluster, None, targets, stopping.clone());
+    let router =
+        Router { listeners, limit, origins: args.http_origin, cluster: args.cluster, certs_hint: None, targets };
+    let serving = router.serve(client, stopping.clone());
     tokio::pin!(serving);
     tracing::info!(http = %address, "ready");
     notify::ready();

@@ -17,8 +17,10 @@ use crate::common::{
 };
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use wardlock_client::{Endpoint, WatchError};
+use wardlock_link::random;
 use wardlock_machine::{Command, Deregistered, InstanceView, Key, Name, Outcome, limits};
-use wardlock_router::{Endpoint, WatchError, http::documents, random};
+use wardlock_router::http::documents;
 
 /// Register and discover service instances.
 #[derive(Args, Debug)]

@@ -4,8 +4,9 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use wardlock_client::Client;
 use wardlock_machine::{Answer, Command, Outcome, SERIAL, SessionGone, SessionId, limits};
-use wardlock_router::{Client, http::documents};
+use wardlock_router::http::documents;
 use wardlock_wire::{KeptAlive, Pulse, Tight};
 
 use super::{

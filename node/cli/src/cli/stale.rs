@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
+use wardlock_client::Client;
 use wardlock_machine::{Answer, Query};
-use wardlock_router::Client;
 
 use super::{args, connect::TIMEOUT};
 use crate::common::{failure::Failure, output};

@@ -3,8 +3,9 @@
 use std::{io::Read, path::PathBuf, process::ExitCode};
 
 use clap::Args;
+use wardlock_client::{Committed, Error, TxnError};
 use wardlock_machine::{Act, Blob, Compare, Content, Key, Name, Step, Test, Token, Txn, Version, limits};
-use wardlock_router::{Committed, Error, TxnError, http::documents};
+use wardlock_router::http::documents;
 
 use super::{
     args,
@@ -121,7 +122,7 @@ pub(super) async fn run(args: TxnArgs) -> Result<ExitCode, Failure> {
         None => args.parts.txn(),
     };
     let client = args.server.connect().await?;
-    let request = args.request.unwrap_or_else(wardlock_router::random::any);
+    let request = args.request.unwrap_or_else(wardlock_link::random::any);
     let committed = client.raw().transact(txn.clone(), Some(request), TIMEOUT).await.map_err(|error| match error {
         TxnError::Call(Error::OutcomeUnknown) => Failure::error(format!(
             "outcome unknown: the transaction may have been applied; retry with --request {request:032x} to find out"

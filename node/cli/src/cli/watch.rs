@@ -4,8 +4,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
+use wardlock_client::{WatchError, WatchEvent, WatchToken};
 use wardlock_machine::{EndReason, What};
-use wardlock_router::{WatchError, WatchEvent, WatchToken, http::documents};
+use wardlock_router::http::documents;
 
 use super::{
     connect::{Server, TIMEOUT},

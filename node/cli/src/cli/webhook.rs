@@ -4,10 +4,12 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json, value::RawValue};
+use wardlock_client::{Client, WatchToken};
+use wardlock_link::random;
 use wardlock_machine::{
     Answer, Command, Cursor, HookView, Key, Name, Outcome, Query, Secret, SetHook, SettleDead, limits,
 };
-use wardlock_router::{Client, WatchToken, http::documents, random, webhook};
+use wardlock_router::{http::documents, webhook};
 use wardlock_wire::Outstanding;
 
 use super::{

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use wardlock_client::{Client, Error};
 use wardlock_placement::{GroupId, NodeId, PLACEMENT, Replica, ShardMap};
-use wardlock_router::{Client, Error};
 use wardlock_wire::{GroupStatus, ObservedLeader, Status};
 
 /// How long a node may take to report its status before it counts as unreachable.

@@ -2,19 +2,25 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use futures_util::future::OptionFuture;
 use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use wardlock_node::{connections::ConnectionLimit, metrics};
+use wardlock_client::Client;
+use wardlock_node::{
+    connections::ConnectionLimit,
+    gateway::{Fronts, Listener, Options},
+    metrics,
+};
 use wardlock_router::{
-    Client,
     findings::Findings,
-    http::{Gateway, GatewayInfo, MutualTls, ServerConfig, console::Console, probes::serve_probes},
-    redis,
+    front::Front,
+    http::{Gateway, GatewayInfo, MutualTls, console::Console},
     webhook::{Origin, Targets},
 };
 
 use super::failure::{Failure, chain};
+
+/// The time that requests may take after a shutdown has begun.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Parses a listen address that must be loopback.
 pub(crate) fn loopback(text: &str) -> Result<SocketAddr, String> {
@@ -35,7 +41,51 @@ pub async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
         .map_err(|e| Failure::error(format!("TCP port {} on {} cannot be used: {e}", address.port(), address.ip())))
 }
 
-/// The sockets of a gateway.
+/// Listens on a TCP port for a front.
+pub(crate) async fn bind(front: Front, address: SocketAddr, tls: Option<MutualTls>) -> Result<Listener, Failure> {
+    listener(front, listen(address).await?, tls)
+}
+
+fn listener(front: Front, socket: TcpListener, tls: Option<MutualTls>) -> Result<Listener, Failure> {
+    socket.into_std().and_then(|socket| Listener::new(front, socket, tls)).map_err(Failure::error)
+}
+
+/// A gateway without a node.
+pub(crate) struct Router {
+    pub(crate) listeners: Vec<Listener>,
+    pub(crate) limit: ConnectionLimit,
+    pub(crate) origins: Vec<Origin>,
+    pub(crate) cluster: String,
+    pub(crate) certs_hint: Option<PathBuf>,
+    pub(crate) targets: Targets,
+}
+
+impl Router {
+    /// Serves until `stop`, then drains.
+    pub(crate) async fn serve(self, client: Client, stop: CancellationToken) -> Result<(), Failure> {
+        let Router { listeners, limit, origins, cluster, certs_hint, targets } = self;
+        let known = client.clone();
+        let ready = move || match known.raw().shard_map().shards().next() {
+            None => Err("the shard map has not arrived yet".to_owned()),
+            Some(_) => known.raw().connectivity().map_err(|error| error.to_string()),
+        };
+        let exporter = metrics::install();
+        let metrics = Arc::new(|| exporter.render());
+        let info = GatewayInfo { cluster, certs_hint, ready: Arc::new(ready), metrics };
+        let _reports = AbortOnDropHandle::new(tokio::spawn(Findings::process().report(client.clone())));
+        let gateway = Gateway::with_webhooks(client, info, targets);
+        let mut options = Options::new(limit);
+        (options.origins, options.drain) = (origins, DRAIN_TIMEOUT);
+        let mut fronts = Fronts::start(gateway, listeners, options, Findings::process()).map_err(Failure::error)?;
+        if let Some(error) = stop.run_until_cancelled(fronts.failed()).await {
+            return Err(Failure::error(chain(&error)));
+        }
+        fronts.drain().await;
+        Ok(())
+    }
+}
+
+/// The sockets for [`run`]. [`Fronts`] takes a list instead, and so serves any front.
 #[derive(Debug)]
 pub struct Listeners {
     /// For API calls.
@@ -66,30 +116,9 @@ pub async fn run(
     targets: Targets,
     stop: CancellationToken,
 ) -> Result<(), Failure> {
-    let known = client.clone();
-    let ready = move || match known.raw().shard_map().shards().next() {
-        None => Err("the shard map has not arrived yet".to_owned()),
-        Some(_) => known.raw().connectivity().map_err(|error| error.to_string()),
-    };
-    let exporter = metrics::install();
-    let metrics = Arc::new(|| exporter.render());
-    let info = GatewayInfo { cluster, certs_hint, ready: Arc::new(ready), metrics };
-    let _reports = AbortOnDropHandle::new(tokio::spawn(Findings::process().report(client.clone())));
-    let gateway = Gateway::with_webhooks(client, info, targets);
     let Listeners { http, limit, tls, origins, probes, console, redis } = listeners;
-    let watched = gateway.clone();
-    let _findings = Findings::process().add_source(move || watched.is_full().then(|| limit.reached()));
-    if let Some(probes) = probes {
-        // Probes are served until the process ends, so that they show the draining.
-        tokio::spawn(serve_probes(probes, gateway.clone(), std::future::pending()));
-    }
-    let config =
-        ServerConfig { tls, origins, connections: limit.max, drain: Duration::from_secs(5), ..ServerConfig::default() };
-    let redis = redis.map(|(listener, tls)| {
-        let server = redis::Server::new(gateway.api().clone(), ServerConfig { tls, ..config.clone() });
-        server.serve(listener, stop.cancelled())
-    });
-    let redis = async { OptionFuture::from(redis).await.unwrap_or(Ok(())) };
-    let served = tokio::try_join!(console.serve(http, gateway, stop.cancelled(), config), redis);
-    served.map(drop).map_err(|e| Failure::error(chain(&e)))
+    let mut listeners = vec![listener(Front::Http(console), http, tls)?];
+    listeners.extend(redis.map(|(socket, tls)| listener(Front::Redis, socket, tls)).transpose()?);
+    listeners.extend(probes.map(|socket| listener(Front::Probes, socket, None)).transpose()?);
+    Router { listeners, limit, origins, cluster, certs_hint, targets }.serve(client, stop).await
 }

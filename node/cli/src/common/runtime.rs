@@ -18,7 +18,7 @@ pub(crate) fn block_on_threads(
     command: impl Future<Output = Result<ExitCode, Failure>>,
 ) -> Result<ExitCode, Failure> {
     let runtime = gateway_runtime("http", threads).map_err(|e| Failure::error(format!("cannot start: {e}")))?;
-    let done = runtime.block_on(command);
+    let done = threads::block_on(&runtime, command);
     // Tasks that still wait, for example for stdin, must not delay the end of the process.
     runtime.shutdown_background();
     done

@@ -153,7 +153,7 @@ fn grafana(dir: &Path, at: SocketAddr) -> Option<Command> {
     command.env("GF_SERVER_HTTP_ADDR", at.ip().to_string()).env("GF_SERVER_HTTP_PORT", at.port().to_string());
     // Every user of this machine may look. None gets the administrator, whose default password is known.
     command.env("GF_AUTH_ANONYMOUS_ENABLED", "true").env("GF_AUTH_DISABLE_LOGIN_FORM", "true");
-    command.env("GF_SECURITY_ADMIN_PASSWORD", format!("{:x}", wardlock_router::random::any::<u128>()));
+    command.env("GF_SECURITY_ADMIN_PASSWORD", format!("{:x}", wardlock_link::random::any::<u128>()));
     command.env("GF_ANALYTICS_REPORTING_ENABLED", "false").env("GF_ANALYTICS_CHECK_FOR_UPDATES", "false");
     Some(command)
 }

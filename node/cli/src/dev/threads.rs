@@ -4,7 +4,7 @@ use std::{thread, time::Duration};
 
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use wardlock_node::{config::Settings, node::Node};
+use wardlock_node::{config::Settings, node::Node, threads::block_on};
 use wardlock_placement::NodeId;
 
 use super::plan::Plan;
@@ -65,7 +65,7 @@ impl Threads {
 
 fn run(settings: Settings, stop: &CancellationToken) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
-    runtime.block_on(async {
+    block_on(&runtime, async {
         let node = Node::start(settings).await.map_err(|e| chain(&e))?;
         stop.cancelled().await;
         node.shutdown().await;

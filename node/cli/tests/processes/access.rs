@@ -15,7 +15,7 @@ use std::{
 };
 
 use serde_json::Value;
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 use crate::support::{Answer, Dev, Place, Socket, place, wardlock};
 

@@ -10,11 +10,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{Answer, Dev, alone};
+use crate::support::{Answer, Dev, place};
 use rustix::fs::statvfs;
 use serde_json::json;
 use wardlock::certs::{Holder, make_ca};
-use wardlock_router::{Client, tls::Identity};
+use wardlock_client::Client;
+use wardlock_link::tls::Identity;
 
 const SHARDS: u64 = 6;
 
@@ -58,7 +59,7 @@ fn everything_works(dev: &Dev, tag: &str) {
 
 #[test]
 fn one_node_down_is_nothing_two_down_is_a_refusal_and_all_returns() {
-    let _alone = alone();
+    let _place = place();
     let dir = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(dir.path(), &["--processes", "--shards", &SHARDS.to_string()]);
     evenly_led(&dev);
@@ -135,7 +136,7 @@ fn one_node_down_is_nothing_two_down_is_a_refusal_and_all_returns() {
 
 #[test]
 fn garbage_and_strangers_do_no_harm() {
-    let _alone = alone();
+    let _place = place();
     let dir = tempfile::tempdir().unwrap();
     let dev = Dev::start(dir.path(), &["--processes", "--shards", "4"]);
     let pids: Vec<u32> = dev.nodes.values().map(|(pid, _)| *pid).collect();
@@ -237,7 +238,7 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_full_disk_refuses_grants_takes_releases_and_loses_nothing() {
-    let _alone = alone();
+    let _place = place();
     let dir = tempfile::tempdir().unwrap();
     let Some(disk) = SmallDisk::mount(dir.path(), 320) else { return };
     let dev = Dev::start(&dir.path().join("data"), &["--shards", "4"]);

@@ -25,7 +25,7 @@ use std::{
 use crate::support::{Dev, alone, runs};
 use bystanders::Bystanders;
 use serde_json::json;
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 /// The minimum length of a phase.
 const PHASE: Duration = Duration::from_millis(2_500);

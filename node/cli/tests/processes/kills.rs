@@ -17,10 +17,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use wardlock_client::Client;
 use wardlock_machine::{
     Acquire, Answer, ClientInfo, Command, Key, LockId, Metadata, Millis, Name, Outcome, Query, SessionId, Token,
 };
-use wardlock_router::Client;
 
 const WORKERS: usize = 12;
 const NAMES: usize = 8;

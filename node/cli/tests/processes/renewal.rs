@@ -7,8 +7,8 @@ use std::{
 
 use crate::support::{Dev, Signal, place};
 use wardlock::certs::{self, Authority, Holder};
+use wardlock_client::{Client, ConnectError, SessionState};
 use wardlock_placement::NodeId;
-use wardlock_router::{Client, ConnectError, SessionState};
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// The lifetime of the client's first certificate. It is long enough to connect.

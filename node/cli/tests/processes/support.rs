@@ -8,7 +8,11 @@ use std::{
     io::{BufRead, BufReader, Read},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::{Condvar, Mutex, PoisonError, mpsc},
+    sync::{
+        Condvar, LazyLock, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+        mpsc,
+    },
     time::{Duration, Instant},
 };
 
@@ -27,9 +31,9 @@ pub use http::{Answer, exchange};
 pub use socket::Socket;
 
 /// How many clusters run at a time. Most tests mostly wait; more clusters would starve each other.
-const PLACES: usize = 2;
+const MAX_CLUSTERS: usize = 6;
 
-static FREE: (Mutex<usize>, Condvar) = (Mutex::new(PLACES), Condvar::new());
+static FREE: (Mutex<usize>, Condvar) = (Mutex::new(MAX_CLUSTERS), Condvar::new());
 
 /// A permit to run a cluster. Dropping it frees the place.
 pub struct Place(usize);
@@ -40,14 +44,14 @@ fn take(places: usize) -> Place {
     Place(places)
 }
 
-/// Waits until this test may run a cluster, beside one other.
+/// Waits until this test may run a cluster, beside others.
 pub fn place() -> Place {
     take(1)
 }
 
-/// Waits until no other cluster runs, for tests that measure or that take much processor time.
-pub fn alone() -> Place {
-    take(PLACES)
+/// Waits until at most two other clusters run, for tests that measure or that take much CPU time.
+pub fn most_places() -> Place {
+    take(MAX_CLUSTERS - 2)
 }
 
 impl Drop for Place {
@@ -74,10 +78,10 @@ pub struct Dev {
     frozen: Vec<u32>,
 }
 
-/// Returns a port below the ephemeral range. It and the next few ports are probably free.
+/// Returns a port below the ephemeral range. No other test gets it or the next nine, and they are probably free.
 pub fn free_port() -> u16 {
-    let random = RandomState::new().build_hasher().finish();
-    11_000 + u16::try_from(random % 2_000).unwrap() * 10
+    static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| RandomState::new().build_hasher().finish().into());
+    11_000 + u16::try_from(NEXT.fetch_add(1, Ordering::Relaxed) % 2_000).unwrap() * 10
 }
 
 impl Dev {

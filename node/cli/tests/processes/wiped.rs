@@ -11,9 +11,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{Dev, alone, wait_until, wardlock};
+use crate::support::{Dev, place, wait_until, wardlock};
 use serde_json::Value;
-use wardlock_router::Client;
+use wardlock_client::Client;
 
 const SHARDS: usize = 8;
 /// The time for which no term may change, for the leaders to count as stable.
@@ -28,7 +28,7 @@ type Writes = Arc<Mutex<Vec<(Instant, Duration)>>>;
 
 #[test]
 fn a_node_that_lost_its_data_disturbs_no_shard_and_gets_new_replicas() {
-    let _alone = alone();
+    let _place = place();
     let dir = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(dir.path(), &["--processes", "--shards", &SHARDS.to_string()]);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();

@@ -2,26 +2,31 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Once,
         atomic::{AtomicUsize, Ordering},
     },
     task::Poll,
     time::Duration,
 };
 
-use futures_util::stream;
+use futures_util::{FutureExt, stream};
+use wardlock_client::{Error, WatchError, WatchEvent, WatchToken};
 use wardlock_fake::{Fake, FakeWatch, Request, TOKEN};
 use wardlock_machine::*;
 use wardlock_placement::GroupId;
-use wardlock_router::{Error, WatchError, WatchEvent, WatchToken, api::openapi, http::Gateway};
+use wardlock_router::http::Gateway;
 use wardlock_wire::{HotLock, Hottest, KeptAlive, Pulse, Tight};
 
 use crate::machine;
 
 /// A gateway whose cluster starts its cycle of answers at `turn`.
 pub(crate) fn gateway(turn: u8) -> Gateway<Fake> {
-    // Created once in a process, so it must not count for a call.
-    openapi::document();
+    // The first call of a debug build parses the API's description, which must not count for a fuzzed call.
+    static FIRST_CALL: Once = Once::new();
+    FIRST_CALL.call_once(|| {
+        let probe = http::Request::get("/livez").body(Default::default()).expect("the request is valid");
+        wardlock_fake::fronts::handle(&Fake::new().gateway(), probe).now_or_never().expect("a probe does not wait");
+    });
     let script = Script { turn: AtomicUsize::new(turn.into()) };
     let fake = Fake::scripted(move |fake, request| script.prepare(fake, request));
     // Half of the gateways have not learned the shard map yet.

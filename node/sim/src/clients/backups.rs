@@ -5,14 +5,11 @@ use std::{sync::Arc, time::Duration};
 
 use rand::RngExt;
 use tokio::{sync::watch, time::sleep};
+use wardlock_client::{Client, raw::DirectDialer};
+use wardlock_link::{PendingReply, Transport, pending::Pending, random};
 use wardlock_machine::{Saved, SavedValue};
 use wardlock_node::backup;
 use wardlock_placement::NodeId;
-use wardlock_router::{
-    Client, DirectDialer,
-    link::{PendingReply, Transport, pending::Pending},
-    random,
-};
 use wardlock_wire::{Body, Lane};
 
 use super::{

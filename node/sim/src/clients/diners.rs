@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::{RngExt, seq::IndexedRandom};
 use tokio::time::sleep;
-use wardlock_router::{Client, Error, Guard, LockError, Session, SessionState};
+use wardlock_client::{Client, Error, Guard, LockError, Session, SessionState};
 
 use super::{ClientContext, Phase, millis, observers::connect};
 use crate::event::{Dines, Event};

@@ -4,9 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt, seq::IndexedRandom};
 use tokio::time::sleep;
+use wardlock_client::{Client, LockError, Session, raw::DirectDialer};
+use wardlock_link::Transport;
 use wardlock_machine::{Answer, Key, Name, Query, RangeEpoch};
 use wardlock_placement::{NodeId, hash_name};
-use wardlock_router::{Client, DirectDialer, LockError, Session, link::Transport};
 use wardlock_wire::{Body, Lane, Op, Response};
 
 use super::{ClientContext, Phase, holders, millis, name, read};

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use rand::RngExt;
+use wardlock_client::{Client, ConfigEntry, ConfigError, Error};
 use wardlock_machine::Version;
-use wardlock_router::{Client, ConfigEntry, ConfigError, Error};
 
 use super::ClientContext;
 use crate::{

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
+use wardlock_client::{Client, Error, TxnError};
 use wardlock_machine::Version;
-use wardlock_router::{Client, Error, TxnError};
 
 use super::{ClientContext, Phase, millis, observers::connect};
 use crate::{event::Event, run_log::RunLog};
@@ -68,7 +68,7 @@ async fn transfer(ctx: &mut ClientContext, client: &Client) {
     let moving = async {
         let read = client.txn().timeout(TIMEOUT).get(&from).get(&to).commit().await?;
         let [one, other] = &read.steps[..] else { return Ok(false) };
-        let has = |at: &wardlock_router::TxnStepResult| amount(at.content.as_ref().map(|found| &found.value[..]));
+        let has = |at: &wardlock_client::TxnStepResult| amount(at.content.as_ref().map(|found| &found.value[..]));
         let version = |Version(version)| version;
         let put = |amount: i64| amount.to_string().into_bytes();
         let txn = client.txn().timeout(TIMEOUT).version(&from, version(one.version));

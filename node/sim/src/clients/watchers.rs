@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
+use wardlock_client::{Watch, WatchError, WatchEvent, WatchToken};
 use wardlock_machine::{Kind, What};
-use wardlock_router::{Watch, WatchError, WatchEvent, WatchToken};
 
 use super::{ClientContext, millis, observers::connect};
 use crate::event::{Delivered, Event};

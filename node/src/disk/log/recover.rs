@@ -110,7 +110,7 @@ pub(super) fn open(
 ) -> Result<(Database, Journal, Recovered), OpenError> {
     let is_empty = storage.len().map_err(JournalError::Io)? == 0;
     if is_empty {
-        journal::create(&*storage, options.journal_pages, wardlock_router::random::any()).map_err(JournalError::Io)?;
+        journal::create(&*storage, options.journal_pages, wardlock_link::random::any()).map_err(JournalError::Io)?;
     }
     let (journal, database) = Journal::open(storage)?;
     // If the database was cut off, an empty one must not replace it.

@@ -17,8 +17,8 @@ use std::{
 
 use redb::{Database, Durability};
 use tokio::time::Instant;
+use wardlock_link::wakeups::batched;
 use wardlock_placement::GroupId;
-use wardlock_router::link::wakeups::batched;
 
 use super::{
     Counters, Options,

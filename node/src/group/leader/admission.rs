@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use wardlock_link::Replier;
 use wardlock_machine::{
     Acquire, Answer, Attachment, Command, Limit, Machine, Millis, Outcome, Query, Register, Reserve, SessionId, Viewer,
     WallMs,
 };
-use wardlock_router::link::Replier;
 use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Refusal, Response, ShardLoad, Tight};
 
 use super::{

@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
+use wardlock_link::{Replier, random};
 use wardlock_machine::{Blob, Command, Cut, Machine, WallMs};
-use wardlock_router::{link::Replier, random};
 use wardlock_wire::{
     Op, Refusal, Response,
     backup::{BackupAnswer, BackupCall, BackupId, HOLD, HoldId},

@@ -3,8 +3,8 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use wardlock_link::Replier;
 use wardlock_machine::Command;
-use wardlock_router::link::Replier;
 use wardlock_wire::{Op, Refusal};
 
 use super::{Leader, Recipient};

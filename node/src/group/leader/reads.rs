@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use wardlock_link::Replier;
 use wardlock_machine::{Answer, Machine, Query, SessionId, limits};
-use wardlock_router::link::Replier;
 use wardlock_wire::{KeptAlive, Pulse, Refusal, Response};
 
 use super::{super::txn_waiters::BlockedRequest, Leader};

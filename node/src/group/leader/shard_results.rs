@@ -1,8 +1,8 @@
 //! Results of a leader's calls to other shards: sessions get attached and dropped, transactions end.
 
+use wardlock_link::Replier;
 use wardlock_machine::{AckTxn, ClientInfo, Command, DecisionNotice, Outcome, SessionId};
 use wardlock_placement::Level;
-use wardlock_router::link::Replier;
 use wardlock_wire::{Refusal, Response};
 
 use super::{

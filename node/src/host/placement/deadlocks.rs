@@ -2,7 +2,7 @@
 //!
 //! Nodes report the shards in which a session waits that does one thing at a time. This task reads the waits of those
 //! shards a few times a second. Waits that two reads in a row show existed at the same time, between the reads
-//! ([`wardlock_router::deadlock`]). Without such waits no shard is asked, and with very many the reads are less
+//! ([`wardlock_client::deadlock`]). Without such waits no shard is asked, and with very many the reads are less
 //! frequent.
 //!
 //! Safety does not depend on this task. The next leader of the placement group starts from nothing, and if two nodes
@@ -12,9 +12,9 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use metrics::counter;
+use wardlock_client::{deadlock, deadlock::WaitSnapshot};
 use wardlock_machine::{Command, ShardId};
 use wardlock_placement::GroupId;
-use wardlock_router::deadlock::{self, WaitSnapshot};
 
 use super::PlacementLeader;
 use crate::{group::Group, host::context::leads};

@@ -6,8 +6,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use wardlock_link::{CallError, LogThrottle};
 use wardlock_placement::{Change, GroupId, HashKey, NodeId, ShardMap, Step, plan};
-use wardlock_router::{LogThrottle, link::CallError};
 use wardlock_wire::{Body, Lane, Refusal};
 
 use super::PlacementLeader;
@@ -87,8 +87,7 @@ pub(super) async fn run(leader: Arc<PlacementLeader>, group: Group) {
             // A founder that found a map before its own decision would take its empty disk for a lost one.
             let founders = leader.cx.parts.goal.founders();
             if founders.is_subset(&observed.alive) || observed.timeout_over {
-                let (hash_key, placement) =
-                    (HashKey(wardlock_router::random::any()), founders.iter().copied().collect());
+                let (hash_key, placement) = (HashKey(wardlock_link::random::any()), founders.iter().copied().collect());
                 leader.log_change(&group, Change::FoundCluster { hash_key, incarnation: 1, placement }, &refused).await;
             }
             continue;

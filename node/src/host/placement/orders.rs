@@ -4,8 +4,8 @@
 
 use std::sync::{Arc, PoisonError};
 
+use wardlock_link::Replier;
 use wardlock_placement::{GroupId, Observed, Order, PLACEMENT, Progress, ShardMap, obey};
-use wardlock_router::link::Replier;
 use wardlock_wire::{Refusal, Response};
 
 use super::PlacementLeader;

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use ring::hmac;
+use wardlock_link::{Replier, random};
 use wardlock_machine::Name;
 use wardlock_placement::{Change, Level, PLACEMENT};
-use wardlock_router::{link::Replier, random};
 use wardlock_wire::{
     Refusal, Response,
     access::{AccessAnswer, AccessCall, Introduction, PolicyState},

@@ -14,8 +14,8 @@ use std::{
     sync::Arc,
 };
 
+use wardlock_link::random;
 use wardlock_placement::{Birth, Disk, GroupId, PLACEMENT, Replica, ReplicaId, ShardMap, founding_replicas};
-use wardlock_router::random;
 use wardlock_wire::raft::Payload;
 
 use super::Replicas;

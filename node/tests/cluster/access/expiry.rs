@@ -2,8 +2,8 @@
 
 use std::{io, sync::Mutex};
 
+use wardlock_client::{SessionState, internal::finishing};
 use wardlock_machine::{Acquire, Kind, Millis, Secret};
-use wardlock_router::{SessionState, client::finishing};
 use wardlock_wire::access::Credential;
 
 use super::*;

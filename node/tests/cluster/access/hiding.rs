@@ -1,8 +1,9 @@
 //! Lists, counts, histories, errors and events leave out the things that their caller may not read.
 
 use futures_util::FutureExt;
+use wardlock_client::LockError;
+use wardlock_link::random;
 use wardlock_machine::{Key, Kind, Pattern, Query};
-use wardlock_router::{LockError, random};
 
 use super::*;
 use crate::support::paused;

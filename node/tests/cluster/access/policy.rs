@@ -1,8 +1,9 @@
 //! The way of a policy to the nodes, and from an open cluster to a closed one.
 
+use wardlock_client::OrderError;
+use wardlock_link::CallError;
 use wardlock_machine::{Millis, Query, RangeEpoch};
 use wardlock_placement::{GroupId, Level, NodeId, PLACEMENT};
-use wardlock_router::{client::OrderError, link::CallError};
 use wardlock_wire::{Body, Lane, Op, Refusal};
 
 use super::*;

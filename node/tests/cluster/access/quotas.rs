@@ -1,8 +1,8 @@
 //! Quotas hold over all nodes, and never keep a caller from giving something up.
 
 use futures_util::future::join_all;
+use wardlock_client::raw::LockSetRequest;
 use wardlock_machine::{Acquire, Blob, Change, Configure, Content, Key, Kind, Member, Metadata, Millis, Mode, Version};
-use wardlock_router::client::LockSetRequest;
 use wardlock_wire::{Heat, KeptAlive};
 
 use super::*;

@@ -1,7 +1,7 @@
 //! The fate of running work whose right is taken away.
 
+use wardlock_client::{LockError, SetError};
 use wardlock_machine::Key;
-use wardlock_router::{LockError, SetError};
 use wardlock_wire::KeptAlive;
 
 use super::*;
@@ -57,7 +57,7 @@ fn a_watch_from_before_access_control_ends_with_it() {
         guarded.apply(TEAMS).await;
         guarded.set_mode(AccessMode::On).await;
         assert!(next.is_finished());
-        assert!(matches!(next.await.unwrap(), Err(wardlock_router::WatchError::Cluster(Error::Denied(_)))));
+        assert!(matches!(next.await.unwrap(), Err(wardlock_client::WatchError::Cluster(Error::Denied(_)))));
     });
 }
 

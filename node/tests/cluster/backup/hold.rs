@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use wardlock_client::Client;
 use wardlock_machine::*;
 use wardlock_placement::{GroupId, hash_name};
-use wardlock_router::Client;
 use wardlock_wire::{
     KeptAlive, Op, Response,
     backup::{BackupAnswer, BackupCall, BackupId, HOLD, HoldId},

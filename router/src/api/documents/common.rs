@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
-use utoipa::ToSchema;
 use wardlock_protocol::{Millis, Mode, TreeMode, WallMs};
 
 /// The end of the year 9999, the last that RFC 3339 can write.
@@ -43,7 +42,8 @@ impl<T: std::fmt::Display> Serialize for Text<T> {
 }
 
 /// The call has succeeded.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct Success {
     success: bool,
 }
@@ -51,7 +51,8 @@ pub(crate) struct Success {
 pub(crate) const SUCCESS: Success = Success { success: true };
 
 /// The request neither waits nor holds anything.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct Cancelled {
     success: bool,
     cancelled: bool,

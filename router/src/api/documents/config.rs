@@ -8,24 +8,23 @@ use std::borrow::Cow;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde::Serialize;
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 use wardlock_protocol::{ConfigView, Configured, Name, Revision, Version};
 
 use super::common::Rfc3339;
 use crate::api::{media_type, types};
 
 /// The new version of the path.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ConfigUpdate))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = ConfigUpdate)]
 pub(crate) struct ConfiguredDoc<'a> {
     success: bool,
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     path: &'a Name,
-    #[schema(value_type = types::Version)]
+    #[cfg_attr(test, schema(value_type = types::Version))]
     version: Version,
     updated_at: Rfc3339,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,
 }
 
@@ -37,13 +36,13 @@ impl<'a> ConfiguredDoc<'a> {
 }
 
 /// A path and its value.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Config))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Config)]
 pub(crate) struct ConfigDoc<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     path: &'a Name,
-    #[schema(value_type = serde_json::Value)]
+    #[cfg_attr(test, schema(value_type = serde_json::Value))]
     value: JsonValue<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<types::Encoding>,
@@ -58,14 +57,14 @@ impl<'a> ConfigDoc<'a> {
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ConfigVersion))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = ConfigVersion)]
 pub(crate) struct VersionDoc<'a> {
-    #[schema(value_type = types::Version)]
+    #[cfg_attr(test, schema(value_type = types::Version))]
     version: Version,
     updated_at: Rfc3339,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,
     #[serde(skip_serializing_if = "str::is_empty")]
     content_type: &'a str,
@@ -87,10 +86,10 @@ impl<'a> From<&'a ConfigView> for VersionDoc<'a> {
     }
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = ListedConfig)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ListedConfig))]
 pub(crate) struct ListedConfigDoc<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     path: &'a Name,
     #[serde(flatten)]
     version: VersionDoc<'a>,

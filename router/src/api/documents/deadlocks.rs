@@ -1,20 +1,18 @@
 //! Documents of deadlocks.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{Circle, CircleStep, Name, SessionId};
 
+#[cfg(test)]
+use crate::api::types;
 use crate::{
-    api::{
-        documents::common::{Rfc3339, Text},
-        types,
-    },
+    api::documents::common::{Rfc3339, Text},
     deadlock::{Deadlock, WaitSnapshot},
 };
 
 /// The current deadlocks.
-#[derive(Serialize, ToSchema)]
-#[schema(as = DeadlockList)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DeadlockList))]
 pub(crate) struct Deadlocks {
     deadlocks: Vec<DeadlockDoc>,
 }
@@ -37,15 +35,15 @@ impl Deadlocks {
 }
 
 /// A deadlock.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Deadlock))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Deadlock)]
 struct DeadlockDoc {
     /// The session whose wait is aborted: the one with the lowest priority, and among these the youngest.
-    #[schema(value_type = types::SessionId)]
+    #[cfg_attr(test, schema(value_type = types::SessionId))]
     victim: Text<SessionId>,
     /// The lock that the victim waits for.
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     lock_name: Name,
     /// The time since which the victim waits.
     since: Rfc3339,
@@ -56,15 +54,15 @@ struct DeadlockDoc {
 
 /// A session and the lock that it waits for. The next session of the list holds this lock or is before it in the queue;
 /// the first session follows the last.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DeadlockStep))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = DeadlockStep)]
 pub(crate) struct Step {
-    #[schema(value_type = types::Label)]
+    #[cfg_attr(test, schema(value_type = types::Label))]
     holder: String,
-    #[schema(value_type = types::SessionId)]
+    #[cfg_attr(test, schema(value_type = types::SessionId))]
     session_id: Text<SessionId>,
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     waits_for: Name,
 }
 

@@ -1,41 +1,39 @@
 //! Documents of elections, with their leaders and candidates.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{Blocked, Grant, LockId, Object, Revision, SessionId, Token};
 
+#[cfg(test)]
+use crate::api::types;
 use crate::{
-    api::{
-        documents::{
-            common::{Rfc3339, Seconds, Text},
-            locks::WaiterDoc,
-        },
-        types,
+    api::documents::{
+        common::{Rfc3339, Seconds, Text},
+        locks::WaiterDoc,
     },
     client::{Candidate, Leader},
 };
 
 /// The leader of an election. The fields are null if there is none.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Leader))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Leader)]
 pub(crate) struct LeaderDoc<'a> {
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     pub(crate) leader_id: Option<&'a str>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     elected_at: Option<Rfc3339>,
-    #[schema(required, value_type = Option<types::FencingToken>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::FencingToken>))]
     fencing_token: Option<Token>,
-    #[schema(required, value_type = Option<types::SessionId>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::SessionId>))]
     session_id: Option<Text<SessionId>>,
-    #[schema(required, value_type = Option<types::LockId>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::LockId>))]
     lock_id: Option<Text<LockId>>,
     /// Absent if only the leader is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     candidates: Option<Vec<WaiterDoc<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     candidate_count: Option<u32>,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,
 }
 
@@ -94,20 +92,20 @@ impl<'a> From<&'a Candidate> for CandidateDoc<'a> {
 }
 
 /// The response to a campaign.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = CampaignResponse))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = CampaignResponse)]
 pub(crate) struct ElectionDoc<'a> {
     is_leader: bool,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     leader_id: Option<&'a str>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     elected_at: Option<Rfc3339>,
     /// For the leader only.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::LockId>)]
+    #[cfg_attr(test, schema(value_type = Option<types::LockId>))]
     lock_id: Option<Text<LockId>>,
-    #[schema(required, value_type = Option<types::FencingToken>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::FencingToken>))]
     fencing_token: Option<Token>,
     #[serde(skip_serializing_if = "Option::is_none")]
     session_ttl: Option<Seconds>,
@@ -149,16 +147,16 @@ impl<'a> ElectionDoc<'a> {
 }
 
 /// The response to a proclamation.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ProclaimResponse))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = ProclaimResponse)]
 pub(crate) struct ProclaimedDoc<'a> {
     success: bool,
     leader_id: &'a str,
     elected_at: Rfc3339,
-    #[schema(value_type = types::LockId)]
+    #[cfg_attr(test, schema(value_type = types::LockId))]
     lock_id: Text<LockId>,
-    #[schema(value_type = types::FencingToken)]
+    #[cfg_attr(test, schema(value_type = types::FencingToken))]
     fencing_token: Token,
 }
 

@@ -1,7 +1,6 @@
 //! The document of an event, for watches and webhooks.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{EndReason, Event, LockId, Name, Revision, SessionId, Token, Version, What};
 
 use super::{
@@ -11,51 +10,51 @@ use super::{
 use crate::{api::types, client::WatchEvent};
 
 /// An event. Its members depend on `event`.
-#[derive(Default, Serialize, ToSchema)]
+#[derive(Default, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Event))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Event)]
 pub(crate) struct EventDoc<'a> {
-    #[schema(value_type = types::EventType)]
+    #[cfg_attr(test, schema(value_type = types::EventType))]
     pub(crate) event: &'static str,
-    #[schema(value_type = types::Kind)]
+    #[cfg_attr(test, schema(value_type = types::Kind))]
     kind: &'static str,
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     name: &'a str,
     at: Rfc3339,
     shard: u32,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::InstanceId>)]
+    #[cfg_attr(test, schema(value_type = Option<types::InstanceId>))]
     instance_id: Option<&'a Name>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Address>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Address>))]
     address: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Port>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Port>))]
     port: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Tags>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Tags>))]
     tags: Option<&'a [String]>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Weight>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Weight>))]
     weight: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::InstanceHealth>)]
+    #[cfg_attr(test, schema(value_type = Option<types::InstanceHealth>))]
     health: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::LockId>)]
+    #[cfg_attr(test, schema(value_type = Option<types::LockId>))]
     lock_id: Option<Text<LockId>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::SessionId>)]
+    #[cfg_attr(test, schema(value_type = Option<types::SessionId>))]
     session_id: Option<Text<SessionId>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::FencingToken>)]
+    #[cfg_attr(test, schema(value_type = Option<types::FencingToken>))]
     fencing_token: Option<Token>,
     #[serde(skip_serializing_if = "Option::is_none")]
     holder: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Mode>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Mode>))]
     mode: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<u32>,
@@ -66,17 +65,17 @@ pub(crate) struct EventDoc<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     elected_at: Option<Rfc3339>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Priority>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Priority>))]
     priority: Option<i32>,
     /// The reason for the end of a grant or an instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Version>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Version>))]
     version: Option<Version>,
     /// Absent if the value is large or no longer stored: read it then.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Json>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Json>))]
     value: Option<JsonValue<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<types::Encoding>,

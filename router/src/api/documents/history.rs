@@ -1,24 +1,22 @@
 //! Documents of earlier grants and of contended locks.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{LockId, Metadata, Millis, Name, PastGrant, SessionId, Token, Trail};
 use wardlock_wire::{Heat, Hottest};
 
-use crate::api::{
-    documents::{
-        common::{Rfc3339, Seconds, Text, hierarchy, mode_name},
-        locks::HolderDoc,
-    },
-    types,
+use crate::api::documents::{
+    common::{Rfc3339, Seconds, Text, hierarchy, mode_name},
+    locks::HolderDoc,
 };
+#[cfg(test)]
+use crate::api::types;
 
 /// The current and the earlier holders of a lock, or leaders of an election.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = LockHistory))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = LockHistory)]
 pub(crate) struct History<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     name: &'a Name,
     /// The current holders.
     holders: Vec<HolderDoc<'a>>,
@@ -42,18 +40,18 @@ impl<'a> History<'a> {
 }
 
 /// A grant that has ended.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = PastHolder))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = PastHolder)]
 pub(crate) struct PastDoc<'a> {
     holder: &'a str,
-    #[schema(value_type = types::SessionId)]
+    #[cfg_attr(test, schema(value_type = types::SessionId))]
     session_id: Text<SessionId>,
-    #[schema(value_type = types::LockId)]
+    #[cfg_attr(test, schema(value_type = types::LockId))]
     lock_id: Text<LockId>,
-    #[schema(value_type = types::FencingToken)]
+    #[cfg_attr(test, schema(value_type = types::FencingToken))]
     fencing_token: Token,
-    #[schema(value_type = types::Mode)]
+    #[cfg_attr(test, schema(value_type = types::Mode))]
     mode: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<u32>,
@@ -65,16 +63,16 @@ pub(crate) struct PastDoc<'a> {
     /// Measured by the shard's clock. `acquiredAt` and `endedAt` are wall times, and a clock may have been set between
     /// them.
     held_for: Seconds,
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     waited_ms: Millis,
-    #[schema(value_type = types::EndReason)]
+    #[cfg_attr(test, schema(value_type = types::EndReason))]
     reason: &'static str,
     /// The reason that an operator gave for breaking the lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     break_reason: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     candidate_id: Option<&'a str>,
-    #[schema(value_type = types::Metadata)]
+    #[cfg_attr(test, schema(value_type = types::Metadata))]
     metadata: &'a Metadata,
 }
 
@@ -102,11 +100,11 @@ impl<'a> From<&'a PastGrant> for PastDoc<'a> {
 }
 
 /// The most contended locks.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = HotLockList))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = HotLockList)]
 pub(crate) struct HotLocks<'a> {
-    #[schema(value_type = types::HotLockOrder)]
+    #[cfg_attr(test, schema(value_type = types::HotLockOrder))]
     by: &'static str,
     /// `waits` and `waited` cover at most this time.
     seconds: Seconds,
@@ -126,11 +124,11 @@ impl<'a> HotLocks<'a> {
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = HotLock))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = HotLock)]
 struct HotDoc<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     lock_name: &'a Name,
     /// The number of recent requests that found the lock held, whether they waited or were refused.
     waits: u64,

@@ -2,39 +2,37 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use utoipa::ToSchema;
 use wardlock_protocol::{
     Blocked, Grant, LockId, Metadata, Millis, Name, Object, Revision, SessionId, Token, Trail, Waiting, WallMs,
 };
 
+#[cfg(test)]
+use crate::api::types;
 use crate::{
-    api::{
-        documents::{
-            common::{Rfc3339, Seconds, Text, hierarchy, mode_name},
-            trees::IntentsDoc,
-        },
-        types,
+    api::documents::{
+        common::{Rfc3339, Seconds, Text, hierarchy, mode_name},
+        trees::IntentsDoc,
     },
     forecast::{Forecast, forecast},
 };
 
 /// The response to an acquire or a renewal.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Grant))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Grant)]
 pub(crate) struct Granted {
     success: bool,
-    #[schema(value_type = types::LockId)]
+    #[cfg_attr(test, schema(value_type = types::LockId))]
     lock_id: Text<LockId>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     expires_at: Option<Rfc3339>,
-    #[schema(value_type = types::FencingToken)]
+    #[cfg_attr(test, schema(value_type = types::FencingToken))]
     fencing_token: Token,
     queue_position: u32,
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     waited_ms: Millis,
     session_ttl: Seconds,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,
 }
 
@@ -54,18 +52,18 @@ impl From<&Grant> for Granted {
 }
 
 /// A holder of a lock.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Holder))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Holder)]
 pub(crate) struct HolderDoc<'a> {
     holder: &'a str,
-    #[schema(value_type = types::SessionId)]
+    #[cfg_attr(test, schema(value_type = types::SessionId))]
     session_id: Text<SessionId>,
-    #[schema(value_type = types::LockId)]
+    #[cfg_attr(test, schema(value_type = types::LockId))]
     lock_id: Text<LockId>,
-    #[schema(value_type = types::FencingToken)]
+    #[cfg_attr(test, schema(value_type = types::FencingToken))]
     fencing_token: Token,
-    #[schema(value_type = types::Mode)]
+    #[cfg_attr(test, schema(value_type = types::Mode))]
     mode: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<u32>,
@@ -73,12 +71,12 @@ pub(crate) struct HolderDoc<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     hierarchy: Option<bool>,
     acquired_at: Rfc3339,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     expires_at: Option<Rfc3339>,
     session_ttl: Seconds,
     #[serde(skip_serializing_if = "Option::is_none")]
     candidate_id: Option<&'a str>,
-    #[schema(value_type = types::Metadata)]
+    #[cfg_attr(test, schema(value_type = types::Metadata))]
     metadata: &'a Metadata,
 }
 
@@ -103,14 +101,14 @@ impl<'a> From<&'a Grant> for HolderDoc<'a> {
 }
 
 /// A waiter for a lock.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Waiter))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Waiter)]
 pub(crate) struct WaiterDoc<'a> {
     holder: &'a str,
-    #[schema(value_type = types::SessionId)]
+    #[cfg_attr(test, schema(value_type = types::SessionId))]
     session_id: Text<SessionId>,
-    #[schema(value_type = types::Mode)]
+    #[cfg_attr(test, schema(value_type = types::Mode))]
     mode: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<u32>,
@@ -121,11 +119,11 @@ pub(crate) struct WaiterDoc<'a> {
     waiting_since: Rfc3339,
     #[serde(skip_serializing_if = "Option::is_none")]
     candidate_id: Option<&'a str>,
-    #[schema(value_type = types::Metadata)]
+    #[cfg_attr(test, schema(value_type = types::Metadata))]
     metadata: &'a Metadata,
     /// The lock is reserved for this waiter until the other locks of its set are free.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
+    #[cfg_attr(test, schema(required = false))]
     reserved: bool,
     /// The expected time of its turn, from the length of earlier holds. Absent if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -152,33 +150,33 @@ impl<'a> From<&'a Waiting> for WaiterDoc<'a> {
 }
 
 /// A lock. The fields from `lockId` to `mode` are those of its first holder.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Lock))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Lock)]
 pub(crate) struct LockDoc<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     lock_name: &'a Name,
-    #[schema(required, value_type = Option<types::LockId>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::LockId>))]
     lock_id: Option<Text<LockId>>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     holder: Option<&'a str>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     acquired_at: Option<Rfc3339>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     expires_at: Option<Rfc3339>,
-    #[schema(required, value_type = Option<types::SessionId>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::SessionId>))]
     session_id: Option<Text<SessionId>>,
-    #[schema(required, value_type = Option<types::FencingToken>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::FencingToken>))]
     fencing_token: Option<Token>,
-    #[schema(required, value_type = Option<types::Mode>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::Mode>))]
     mode: Option<&'static str>,
     holders: Vec<HolderDoc<'a>>,
     holder_count: u32,
     pub(crate) queue: Vec<WaiterDoc<'a>>,
     queue_length: u32,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     lock_delay_until: Option<Rfc3339>,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,
     /// The locks that are held below it, if it is a node of a hierarchy.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -209,17 +207,17 @@ impl<'a> From<&'a Object> for LockDoc<'a> {
 }
 
 /// A lock with the forecast of its release.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = LockDetails))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = LockDetails)]
 pub(crate) struct LockNow<'a> {
     #[serde(flatten)]
     lock: LockDoc<'a>,
     /// The expected time of the release, from the median of earlier holds. Null if there are too few of them.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     expected_free_at: Option<Rfc3339>,
     /// The lock is free before this time in nine of ten cases.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     expected_free_by: Option<Rfc3339>,
     /// The number of earlier holds behind the forecast.
     based_on: usize,

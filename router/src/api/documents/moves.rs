@@ -1,22 +1,22 @@
 //! The JSON of the membership changes.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 use wardlock_placement::{GroupId, NodeId, Progress};
 
+#[cfg(test)]
 use crate::api::types;
 
 /// The state of all membership changes. The command line prints the same.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Membership))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Membership)]
 pub struct MovesDoc<'a> {
     /// Nothing moves, and nothing is left to do.
     settled: bool,
     /// The cluster version: the highest version of messages and snapshots that all nodes read.
     level: u16,
     /// The number of replicas that each shard should have.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     replicas: Option<u8>,
     nodes: Vec<MemberDoc<'a>>,
     moves: Vec<MoveDoc<'a>>,
@@ -24,34 +24,34 @@ pub struct MovesDoc<'a> {
     blocked: Vec<BlockedDoc<'a>>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Member))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Member)]
 struct MemberDoc<'a> {
-    #[schema(value_type = types::NodeId)]
+    #[cfg_attr(test, schema(value_type = types::NodeId))]
     id: NodeId,
     /// `active`, `draining` or `leaving`.
     state: &'static str,
     /// The seconds for which the placement leader has not heard from the node.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     silent_for: Option<u64>,
     replicas: usize,
     /// The shards whose replica the node has lost with its data.
-    #[schema(value_type = Vec<types::Count>)]
+    #[cfg_attr(test, schema(value_type = Vec<types::Count>))]
     lost: &'a [GroupId],
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Move))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Move)]
 struct MoveDoc<'a> {
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     shard: GroupId,
     /// The nodes that give up a replica.
-    #[schema(value_type = Vec<types::NodeId>)]
+    #[cfg_attr(test, schema(value_type = Vec<types::NodeId>))]
     from: &'a [NodeId],
     /// The nodes that get one.
-    #[schema(value_type = Vec<types::NodeId>)]
+    #[cfg_attr(test, schema(value_type = Vec<types::NodeId>))]
     to: &'a [NodeId],
     /// The seconds since the move began, or since the placement leader was elected.
     age: u64,
@@ -59,10 +59,10 @@ struct MoveDoc<'a> {
     waits_for: &'a str,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = BlockedMoves)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BlockedMoves))]
 struct BlockedDoc<'a> {
-    #[schema(value_type = Vec<types::Count>)]
+    #[cfg_attr(test, schema(value_type = Vec<types::Count>))]
     shards: &'a [GroupId],
     /// The reason and the remedy, in words.
     why: &'a str,

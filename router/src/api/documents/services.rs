@@ -1,20 +1,18 @@
 //! Documents of services and their instances.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{InstanceSpec, InstanceView, Metadata, Millis, Name, Revision, SessionId};
 
-use crate::api::{
-    documents::common::{Rfc3339, Seconds, Text},
-    types,
-};
+use crate::api::documents::common::{Rfc3339, Seconds, Text};
+#[cfg(test)]
+use crate::api::types;
 use crate::client::WatchToken;
 
 /// A service with the number of its instances.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Service)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Service))]
 pub(crate) struct ServiceDoc<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     pub(crate) service: &'a Name,
     pub(crate) total: u32,
     /// The number of instances that are not critical.
@@ -22,38 +20,39 @@ pub(crate) struct ServiceDoc<'a> {
 }
 
 /// An instance.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Instance))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Instance)]
 pub(crate) struct InstanceDoc<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     service: &'a Name,
-    #[schema(value_type = types::InstanceId)]
+    #[cfg_attr(test, schema(value_type = types::InstanceId))]
     instance_id: &'a Name,
-    #[schema(value_type = types::Address)]
+    #[cfg_attr(test, schema(value_type = types::Address))]
     address: &'a str,
-    #[schema(value_type = types::Port)]
+    #[cfg_attr(test, schema(value_type = types::Port))]
     port: u16,
-    #[schema(value_type = types::Tags)]
+    #[cfg_attr(test, schema(value_type = types::Tags))]
     tags: &'a [String],
-    #[schema(value_type = types::Weight)]
+    #[cfg_attr(test, schema(value_type = types::Weight))]
     weight: u16,
-    #[schema(value_type = types::Metadata)]
+    #[cfg_attr(test, schema(value_type = types::Metadata))]
     metadata: &'a Metadata,
-    #[schema(value_type = types::InstanceHealth)]
+    #[cfg_attr(test, schema(value_type = types::InstanceHealth))]
     health: &'static str,
-    #[schema(value_type = types::SessionId)]
+    #[cfg_attr(test, schema(value_type = types::SessionId))]
     session_id: Text<SessionId>,
     bound_to: BoundTo,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<Seconds>,
     registered_at: Rfc3339,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,
 }
 
 /// An instance lives as long as a session of its client, or by its own time to live.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 enum BoundTo {
     Session,
@@ -86,38 +85,39 @@ impl<'a> InstanceDoc<'a> {
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct ServiceList<'a> {
     pub(crate) services: Vec<ServiceDoc<'a>>,
     /// Pass this as `after` to get the next page. Null on the last page.
-    #[schema(required, value_type = Option<types::Name>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::Name>))]
     pub(crate) next: Option<&'a Name>,
     /// Watch from this token to get all later changes. Absent in stale pages.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = types::WatchToken)]
+    #[cfg_attr(test, schema(value_type = types::WatchToken))]
     pub(crate) token: Option<Text<WatchToken>>,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = InstanceList)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = InstanceList))]
 pub(crate) struct Page<'a> {
     #[serde(flatten)]
     pub(crate) service: ServiceDoc<'a>,
     pub(crate) instances: Vec<InstanceDoc<'a>>,
     /// Pass this as `after` to get the next page. Null on the last page.
-    #[schema(required, value_type = Option<types::InstanceId>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::InstanceId>))]
     pub(crate) next: Option<&'a Name>,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     pub(crate) revision: Revision,
     /// Watch from this token to get all later changes. Absent in stale pages.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = types::WatchToken)]
+    #[cfg_attr(test, schema(value_type = types::WatchToken))]
     pub(crate) token: Option<Text<WatchToken>>,
 }
 
 /// The response to a registration.
-#[derive(Serialize, ToSchema)]
-#[schema(as = RegisterResponse)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RegisterResponse))]
 pub(crate) struct RegisteredDoc<'a> {
     pub(crate) success: bool,
     #[serde(flatten)]
@@ -125,34 +125,34 @@ pub(crate) struct RegisteredDoc<'a> {
 }
 
 /// The response to a heartbeat.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = HeartbeatResponse))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = HeartbeatResponse)]
 pub(crate) struct HeartbeatDoc<'a> {
     pub(crate) success: bool,
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     pub(crate) service: &'a Name,
-    #[schema(value_type = types::InstanceId)]
+    #[cfg_attr(test, schema(value_type = types::InstanceId))]
     pub(crate) instance_id: &'a Name,
-    #[schema(value_type = types::SessionId)]
+    #[cfg_attr(test, schema(value_type = types::SessionId))]
     pub(crate) session_id: Text<SessionId>,
     pub(crate) ttl: Seconds,
-    #[schema(value_type = types::InstanceHealth)]
+    #[cfg_attr(test, schema(value_type = types::InstanceHealth))]
     pub(crate) health: &'static str,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     pub(crate) revision: Revision,
 }
 
 /// The response to a removal.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DeregisterResponse))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = DeregisterResponse)]
 pub(crate) struct DeregisteredDoc<'a> {
     pub(crate) success: bool,
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     pub(crate) service: &'a Name,
-    #[schema(value_type = types::InstanceId)]
+    #[cfg_attr(test, schema(value_type = types::InstanceId))]
     pub(crate) instance_id: &'a Name,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     pub(crate) revision: Revision,
 }

@@ -1,39 +1,38 @@
 //! Documents of sessions.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{Metadata, SessionId, SessionView};
 use wardlock_wire::Pulse;
 
-use crate::api::{
-    documents::common::{Rfc3339, Seconds, Text},
-    types,
-};
+use crate::api::documents::common::{Rfc3339, Seconds, Text};
+#[cfg(test)]
+use crate::api::types;
 
 /// A session.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Session))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Session)]
 pub(crate) struct SessionDoc<'a> {
-    #[schema(value_type = types::SessionId)]
+    #[cfg_attr(test, schema(value_type = types::SessionId))]
     session_id: Text<SessionId>,
     client_id: &'a str,
     created_at: Rfc3339,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     last_heartbeat: Option<Rfc3339>,
     /// The longest time without a keep-alive in the last ten to twenty minutes, as far as the leader of its home shard
     /// knows. The session expires if this reaches the TTL.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     longest_silence: Option<Seconds>,
     ttl: Seconds,
     state: SessionState,
-    #[schema(value_type = types::Metadata)]
+    #[cfg_attr(test, schema(value_type = types::Metadata))]
     metadata: &'a Metadata,
     shards: Vec<u32>,
 }
 
 /// A session is `closing` when it has ended, and some shards still have to release its locks.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 enum SessionState {
     Open,

@@ -1,27 +1,25 @@
 //! The document of several locks that were acquired together.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{LockId, Millis, Name, Revision, Token};
 
+#[cfg(test)]
+use crate::api::types;
 use crate::{
-    api::{
-        documents::common::{Rfc3339, Seconds, Text, mode_name},
-        types,
-    },
+    api::documents::common::{Rfc3339, Seconds, Text, mode_name},
     client::{AcquiredLock, AcquiredSet},
 };
 
 /// The locks of a set. The session holds all of them.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AcquireLocksResponse))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = AcquireLocksResponse)]
 pub(crate) struct GrantedSet<'a> {
     success: bool,
     /// Sorted by name.
     locks: Vec<GrantedMember<'a>>,
     /// The time that the set has waited.
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     waited_ms: Millis,
 }
 
@@ -33,24 +31,24 @@ impl<'a> From<&'a AcquiredSet> for GrantedSet<'a> {
 }
 
 /// A lock of a set.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AcquiredLock))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = AcquiredLock)]
 struct GrantedMember<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     lock_name: &'a Name,
-    #[schema(value_type = types::LockId)]
+    #[cfg_attr(test, schema(value_type = types::LockId))]
     lock_id: Text<LockId>,
-    #[schema(value_type = types::FencingToken)]
+    #[cfg_attr(test, schema(value_type = types::FencingToken))]
     fencing_token: Token,
-    #[schema(value_type = types::Mode)]
+    #[cfg_attr(test, schema(value_type = types::Mode))]
     mode: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<u32>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     expires_at: Option<Rfc3339>,
     session_ttl: Seconds,
-    #[schema(value_type = types::Revision)]
+    #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,
 }
 

@@ -1,17 +1,15 @@
 //! Documents of hierarchies.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{Name, Object, TreeView};
 
-use crate::api::{
-    documents::{common::mode_name, locks::LockDoc},
-    types,
-};
+use crate::api::documents::{common::mode_name, locks::LockDoc};
+#[cfg(test)]
+use crate::api::types;
 
 /// A part of a hierarchy.
-#[derive(Serialize, ToSchema)]
-#[schema(as = LockHierarchy)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = LockHierarchy))]
 pub(crate) struct Tree<'a> {
     /// The nodes that are in use, or have a lock in use below them. Each comes after those above it.
     nodes: Vec<LockDoc<'a>>,
@@ -26,8 +24,8 @@ impl<'a> From<&'a TreeView> for Tree<'a> {
 }
 
 /// The grants below a node.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Intents)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Intents))]
 pub(crate) struct IntentsDoc<'a> {
     /// The number of grants below that read.
     shared: u32,
@@ -35,20 +33,20 @@ pub(crate) struct IntentsDoc<'a> {
     exclusive: u32,
     /// The first of these grants. Only in the response for a single lock.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
+    #[cfg_attr(test, schema(required = false))]
     first: Vec<BelowDoc<'a>>,
 }
 
 /// A grant below a node.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DescendantGrant))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = DescendantGrant)]
 struct BelowDoc<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     lock_name: &'a Name,
-    #[schema(value_type = types::Label)]
+    #[cfg_attr(test, schema(value_type = types::Label))]
     holder: &'a str,
-    #[schema(value_type = types::Mode)]
+    #[cfg_attr(test, schema(value_type = types::Mode))]
     mode: &'static str,
 }
 

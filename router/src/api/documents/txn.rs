@@ -1,7 +1,6 @@
 //! The document of a transaction's result.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 use wardlock_protocol::{Act, Name, Step, Txn, Version};
 
 use super::config::{JsonValue, to_json};
@@ -11,8 +10,8 @@ use crate::{
 };
 
 /// The result of a transaction.
-#[derive(Serialize, ToSchema)]
-#[schema(as = TransactionResponse)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = TransactionResponse))]
 pub(crate) struct TxnDoc<'a> {
     branch: Branch,
     /// One for each operation of the branch, in their order.
@@ -31,7 +30,8 @@ impl<'a> TxnDoc<'a> {
 }
 
 /// The operations that ran.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 enum Branch {
     Success,
@@ -39,7 +39,8 @@ enum Branch {
 }
 
 /// The type of an operation.
-#[derive(Clone, Copy, PartialEq, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Copy, PartialEq, Deserialize, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum OperationType {
     Get,
@@ -48,19 +49,19 @@ pub(crate) enum OperationType {
 }
 
 /// The result of an operation.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = OperationResult))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = OperationResult)]
 struct StepDoc<'a> {
     op: OperationType,
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     path: &'a Name,
     /// The version that was read or written; 0 if there was no value to read or to delete.
-    #[schema(value_type = types::Version)]
+    #[cfg_attr(test, schema(value_type = types::Version))]
     version: Version,
     /// The value that was read.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = types::Json)]
+    #[cfg_attr(test, schema(value_type = types::Json))]
     value: Option<JsonValue<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<types::Encoding>,
@@ -70,7 +71,7 @@ struct StepDoc<'a> {
     size: Option<u32>,
     /// The response is to a retry, and the value that was read is no longer stored.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
+    #[cfg_attr(test, schema(required = false))]
     forgotten: bool,
 }
 

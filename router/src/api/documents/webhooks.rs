@@ -2,48 +2,46 @@
 
 use serde::Serialize;
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 use wardlock_placement::GroupId;
 use wardlock_protocol::{DeadLetter, HookView, Name, Pattern, WallMs};
 use wardlock_wire::Outstanding;
 
+#[cfg(test)]
+use crate::api::types;
 use crate::{
-    api::{
-        documents::{
-            self,
-            common::{Rfc3339, Text},
-        },
-        types,
+    api::documents::{
+        self,
+        common::{Rfc3339, Text},
     },
     client::{WatchEvent, WatchToken},
 };
 
 /// A webhook, without its secret.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Webhook))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Webhook)]
 pub(crate) struct WebhookDoc<'a> {
-    #[schema(value_type = types::WebhookId)]
+    #[cfg_attr(test, schema(value_type = types::WebhookId))]
     webhook_id: &'a Name,
-    #[schema(value_type = types::Url)]
+    #[cfg_attr(test, schema(value_type = types::Url))]
     url: &'a str,
     patterns: Vec<PatternDoc<'a>>,
     created_at: Rfc3339,
     status: WebhookStatus,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     last_error: Option<&'a str>,
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     delivered: u64,
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     failed_attempts: u64,
     dead_letters: u32,
     /// Dead letters that are being sent again.
     redriven: u32,
     /// Dead letters that were dropped for lack of space.
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     lost_dead_letters: u64,
     /// The watch token up to which all events are delivered or dead.
-    #[schema(required, value_type = Option<types::WatchToken>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::WatchToken>))]
     token: Option<Text<WatchToken>>,
     /// Absent in lists, and while no node delivers, as after a change of leaders.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +49,8 @@ pub(crate) struct WebhookDoc<'a> {
 }
 
 /// A webhook is `failing` if its last attempt failed, or the last attempt for an outstanding event.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 enum WebhookStatus {
     Delivering,
@@ -97,16 +96,16 @@ impl<'a> From<&'a HookView> for WebhookDoc<'a> {
 }
 
 /// The names of which a webhook gets the events.
-#[derive(Serialize, ToSchema)]
-#[schema(as = WebhookPattern)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = WebhookPattern))]
 pub(crate) struct PatternDoc<'a> {
-    #[schema(value_type = types::Kind)]
+    #[cfg_attr(test, schema(value_type = types::Kind))]
     kind: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Name>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Name>))]
     name: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<types::Prefix>)]
+    #[cfg_attr(test, schema(value_type = Option<types::Prefix>))]
     prefix: Option<&'a str>,
 }
 
@@ -123,37 +122,37 @@ pub(crate) fn pattern_docs(patterns: &[Pattern]) -> Vec<PatternDoc<'_>> {
 }
 
 /// Events that are neither delivered nor dead.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = WebhookBacklog))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = WebhookBacklog)]
 struct OutstandingDoc<'a> {
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     events: u64,
     /// The number of names with outstanding events.
     names: u32,
     /// The time of the oldest event.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     oldest_at: Option<Rfc3339>,
     /// The error of the name that has failed for the longest time.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     last_error: Option<&'a str>,
     /// The time of the next attempt after a failure.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     next_attempt_at: Option<Rfc3339>,
 }
 
 /// A dead letter.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DeadLetter))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = DeadLetter)]
 pub(crate) struct DeadLetterDoc {
     delivery_id: String,
     attempts: u32,
     error: String,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     died_at: Option<Rfc3339>,
     /// The event, as a watch returns it. `{"event": "compacted"}` means that some events are no longer stored.
-    #[schema(value_type = serde_json::Map<String, serde_json::Value>)]
+    #[cfg_attr(test, schema(value_type = serde_json::Map<String, serde_json::Value>))]
     event: Box<RawValue>,
 }
 

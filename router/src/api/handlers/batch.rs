@@ -8,17 +8,18 @@ use futures_util::future::join_all;
 use http::Method;
 use serde::Deserialize;
 use tokio::time::Instant;
-use utoipa::ToSchema;
 
 use crate::api::{
-    Api, Backend, Call, CallResult, Problem, Reply, input, path,
+    Api, Backend, Call, CallResult, Op, Problem, Reply, input, path,
     types::{self, rules::list},
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// The calls to run.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct BatchRequest {
     /// At most 100.
@@ -26,19 +27,21 @@ pub(crate) struct BatchRequest {
 }
 
 /// A call.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct BatchItem {
     method: BatchMethod,
     /// The path with its query. `/api/v1` is optional.
     path: String,
     /// The body that the call alone takes.
-    #[schema(value_type = Option<serde_json::Map<String, serde_json::Value>>)]
+    #[cfg_attr(test, schema(value_type = Option<serde_json::Map<String, serde_json::Value>>))]
     body: Option<types::Json>,
 }
 
 /// The method of a call in a batch.
-#[derive(Clone, Copy, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "UPPERCASE")]
 pub(crate) enum BatchMethod {
     Get,
@@ -93,10 +96,8 @@ impl<B: Backend> Api<B> {
         if let Some(why) = route.not_in_batch() {
             return self.refuse(Problem::field("path", why));
         }
-        let op = route.op();
+        let op = Op::of(&route, started);
         let call = batch.item(index, query, item.body.as_ref().map_or(&[], |body| body.0.get().as_bytes()));
-        let reply = async { self.dispatch(route, &call)?.await }.await.unwrap_or_else(Reply::from);
-        self.record(op, reply.status, started);
-        reply
+        self.counted(op, async { self.dispatch(route, &call)?.await }.await).unwrap_or_else(Reply::from)
     }
 }

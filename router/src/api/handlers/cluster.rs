@@ -7,7 +7,6 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 use wardlock_placement::{Epoch, Group, GroupId, MapVersion, NodeId, PLACEMENT, ReplicaId, ShardMap};
 use wardlock_wire::{GroupStatus, ObservedLeader, Status};
 
@@ -18,12 +17,14 @@ use crate::{
     },
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The new leader.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct TransferLeadershipRequest {
     /// A node with a replica of the shard.
@@ -133,31 +134,31 @@ fn shard<'a>(id: GroupId, group: &'a Group, statuses: &'a Statuses) -> ShardDoc 
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Cluster))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Cluster)]
 pub(crate) struct ClusterDoc<'a> {
     cluster: &'a str,
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     map_version: MapVersion,
     incarnation: u16,
     shards: usize,
     nodes: Vec<Address<'a>>,
     /// The directory in which clients on this machine find certificates.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     certs: Option<&'a Path>,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = NodeAddress)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = NodeAddress))]
 struct Address<'a> {
-    #[schema(value_type = types::NodeId)]
+    #[cfg_attr(test, schema(value_type = types::NodeId))]
     id: NodeId,
     quic: &'a str,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     http: Option<&'a str>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     domain: Option<&'a str>,
 }
 
@@ -167,17 +168,17 @@ impl<'a> Address<'a> {
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = NodeList))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = NodeList)]
 pub(crate) struct Nodes<'a> {
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     map_version: MapVersion,
     nodes: Vec<NodeDoc<'a>>,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = Node)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Node))]
 struct NodeDoc<'a> {
     #[serde(flatten)]
     address: Address<'a>,
@@ -188,52 +189,52 @@ struct NodeDoc<'a> {
     error: Option<String>,
     version: Option<&'a str>,
     /// The number of groups that this node leads, the placement group included.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     leads: Option<usize>,
     replicas: usize,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ShardList))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = ShardList)]
 pub(crate) struct Shards {
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     map_version: MapVersion,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     placement: Option<ShardDoc>,
     shards: Vec<ShardDoc>,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = Shard)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Shard))]
 struct ShardDoc {
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     id: GroupId,
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     epoch: Epoch,
-    #[schema(required, value_type = Option<types::NodeId>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::NodeId>))]
     leader: Option<NodeId>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     term: Option<u64>,
     replicas: Vec<ReplicaDoc>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Replica))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Replica)]
 struct ReplicaDoc {
-    #[schema(value_type = types::NodeId)]
+    #[cfg_attr(test, schema(value_type = types::NodeId))]
     node: NodeId,
-    #[schema(value_type = types::Count)]
+    #[cfg_attr(test, schema(value_type = types::Count))]
     replica: ReplicaId,
     reachable: bool,
     /// The number of log entries that the replica is behind the leader, as the leader knows it.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     lag: Option<u64>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     last_log: Option<u64>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     applied: Option<u64>,
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     snapshot: Option<u64>,
 }

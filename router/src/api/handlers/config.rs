@@ -15,7 +15,6 @@
 
 use http::{HeaderValue, header};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 use wardlock_protocol::{
     Answer, Change, Command, ConfigView, Configure, Configured, Key, Name, Outcome, Query, Version, limits,
 };
@@ -40,13 +39,15 @@ use crate::{
     client::WatchToken,
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 pub(crate) mod value;
 
 /// Maximum size of a body with a value.
 pub(crate) const BODY_BYTES: usize = limits::CONFIG_VALUE_BYTES + (64 << 10);
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct GetConfigRequest {
     /// Returns the value itself, without a document.
@@ -59,7 +60,8 @@ pub(crate) struct GetConfigRequest {
     max_age: Option<types::MaxAge>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ListConfigsRequest {
     /// Only paths with this prefix.
@@ -71,7 +73,8 @@ pub(crate) struct ListConfigsRequest {
 }
 
 /// The query of a `PUT`. It decides whether the body is a [`PutConfigRequest`] or the value itself.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct PutConfigOptions {
     /// The body is the value itself, of any type.
@@ -81,12 +84,13 @@ pub(crate) struct PutConfigOptions {
 }
 
 /// The new value of a path.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct PutConfigRequest {
     /// A string, or any JSON if `contentType` is JSON or absent; at most 1 MiB. JSON is stored as it is written, except
     /// for white space between tokens.
-    #[schema(required, value_type = types::Json)]
+    #[cfg_attr(test, schema(required, value_type = types::Json))]
     value: Option<types::Json>,
     /// The media type, which is stored with the value. By default `text/plain; charset=utf-8`, or `application/json` if
     /// the value is not a string.
@@ -97,7 +101,8 @@ pub(crate) struct PutConfigRequest {
     expected_version: Option<types::Version>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct DeleteConfigRequest {
     /// The version that the path must have.
@@ -105,7 +110,8 @@ pub(crate) struct DeleteConfigRequest {
 }
 
 /// The version to restore.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct RollbackConfigRequest {
     version: types::Version,
@@ -293,24 +299,24 @@ fn value(found: Option<ConfigView>, version: Option<Version>, raw: bool, call: &
     Ok(reply.tagged(found.version))
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = ConfigHistory)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ConfigHistory))]
 pub(crate) struct History<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     path: &'a Name,
     /// Newest first.
     versions: Vec<VersionDoc<'a>>,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = ConfigList)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ConfigList))]
 pub(crate) struct Listing<'a> {
     configs: Vec<ListedConfigDoc<'a>>,
     /// Pass this as `after` to get the next page. Null on the last page.
-    #[schema(required, value_type = Option<types::Name>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::Name>))]
     next: Option<&'a Name>,
     /// Watch from this token to get all later changes. Absent in stale pages.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = types::WatchToken)]
+    #[cfg_attr(test, schema(value_type = types::WatchToken))]
     token: Option<Text<WatchToken>>,
 }

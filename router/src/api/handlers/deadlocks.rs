@@ -2,6 +2,7 @@
 
 use crate::api::{Api, Backend, Call, CallResult, Reply, documents::deadlocks::Deadlocks, input::EmptyRequest};
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 impl<B: Backend> Api<B> {

@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 use wardlock_protocol::{
     Acquire, Answer, Command, Grant, Key, Kind, LockId, Millis, Mode, Name, Object, Outcome, Query, SessionId,
 };
@@ -28,10 +27,12 @@ use crate::{
     client::WatchToken,
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// A candidate.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct CampaignRequest {
     /// The leader's id if this candidate wins.
@@ -47,7 +48,8 @@ pub(crate) struct CampaignRequest {
 }
 
 /// Send either `lockId` or `sessionId`.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ResignRequest {
     lock_id: Option<types::LockId>,
@@ -57,7 +59,8 @@ pub(crate) struct ResignRequest {
 }
 
 /// Send `value` with either `lockId` or `sessionId`.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ProclaimRequest {
     /// The new id of the leader, for the rest of its leadership.
@@ -68,7 +71,8 @@ pub(crate) struct ProclaimRequest {
     low: Option<types::LowestSeq>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct GetLeaderRequest {
     /// Shows the earlier leaders, with times and reasons.
@@ -77,7 +81,8 @@ pub(crate) struct GetLeaderRequest {
     max_age: Option<types::MaxAge>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ListElectionsRequest {
     /// Only names with this prefix.
@@ -216,22 +221,24 @@ fn no_leader() -> Problem {
     Code::NoLeader.because("no candidate leads now")
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct ElectionList<'a> {
     elections: Vec<ListedElection<'a>>,
     /// Pass this as `after` to get the next page. Null on the last page.
-    #[schema(required, value_type = Option<types::Name>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::Name>))]
     next: Option<&'a Name>,
     /// Watch from this token to get all later changes. Absent in stale pages.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = types::WatchToken)]
+    #[cfg_attr(test, schema(value_type = types::WatchToken))]
     token: Option<Text<WatchToken>>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 struct ListedElection<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     election_name: &'a Name,
     #[serde(flatten)]
     leader: LeaderDoc<'a>,

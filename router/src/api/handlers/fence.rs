@@ -7,7 +7,6 @@
 
 use http::{HeaderMap, header};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 use wardlock_protocol::{Name, Token, limits};
 
 use crate::api::{
@@ -17,17 +16,20 @@ use crate::api::{
     types::{self, rules::list},
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// The fencing tokens to check.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct FenceCheckRequest {
     checks: FenceChecks,
 }
 
 /// A lock and a fencing token.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct FenceCheck {
     name: types::Name,
@@ -102,21 +104,21 @@ fn forbidden(detail: impl Into<String>) -> Problem {
     Code::StaleToken.because(detail)
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = FenceCheckResponse)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = FenceCheckResponse))]
 pub(crate) struct Verdicts<'a> {
     /// Whether all tokens are current.
     valid: bool,
     results: Vec<Verdict<'a>>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = FenceCheckResult))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = FenceCheckResult)]
 struct Verdict<'a> {
-    #[schema(value_type = types::Name)]
+    #[cfg_attr(test, schema(value_type = types::Name))]
     name: &'a Name,
-    #[schema(value_type = types::FencingToken)]
+    #[cfg_attr(test, schema(value_type = types::FencingToken))]
     fencing_token: Token,
     valid: bool,
 }

@@ -3,7 +3,6 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{Answer, Key, Query, Trail, WallMs, limits};
 
 use super::page_size;
@@ -14,9 +13,11 @@ use crate::api::{
     types::{self, Optional},
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ListHotLocksRequest {
     /// The order; by default `waits`.

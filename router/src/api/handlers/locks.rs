@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 use wardlock_protocol::{Acquire, Answer, Command, Key, Kind, Mode, Name, Object, Outcome, Query, TreeMode};
 
 use super::{history, page_end, page_size, trees::in_tree};
@@ -22,10 +21,12 @@ use crate::{
     client::WatchToken,
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// A request for a lock.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct AcquireLockRequest {
     /// The session that will hold the lock.
@@ -48,7 +49,8 @@ pub(crate) struct AcquireLockRequest {
 }
 
 /// The grant to release.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ReleaseLockRequest {
     lock_id: types::LockId,
@@ -57,7 +59,8 @@ pub(crate) struct ReleaseLockRequest {
 }
 
 /// The lease to extend.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct RenewLockRequest {
     lock_id: types::LockId,
@@ -68,7 +71,8 @@ pub(crate) struct RenewLockRequest {
 }
 
 /// The reason for breaking a lock.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct BreakLockRequest {
     /// A note for other operators. It is stored in the lock's history.
@@ -77,7 +81,8 @@ pub(crate) struct BreakLockRequest {
     lock_id: Option<types::LockId>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct GetLockRequest {
     /// Shows the earlier holders, with times and reasons.
@@ -86,7 +91,8 @@ pub(crate) struct GetLockRequest {
     max_age: Option<types::MaxAge>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ListLocksRequest {
     /// Only names with this prefix.
@@ -286,22 +292,22 @@ fn not_held(name: &Name) -> Problem {
     Code::LockFree.because(format!("lock {:?} is not held", name.as_str()))
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = BreakLockResponse)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BreakLockResponse))]
 pub(crate) struct Broken<'a> {
     success: bool,
     broken: Vec<HolderDoc<'a>>,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = LockList)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = LockList))]
 pub(crate) struct Locks<'a> {
     locks: Vec<LockDoc<'a>>,
     /// Pass this as `after` to get the next page. Null on the last page.
-    #[schema(required, value_type = Option<types::Name>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::Name>))]
     next: Option<&'a Name>,
     /// Watch from this token to get all later changes. Absent in stale pages.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = types::WatchToken)]
+    #[cfg_attr(test, schema(value_type = types::WatchToken))]
     token: Option<Text<WatchToken>>,
 }

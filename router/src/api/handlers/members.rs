@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use utoipa::ToSchema;
 use wardlock_placement::{GroupId, NodeId, NodeState, Order};
 
 use super::cluster::unknown_shard;
@@ -17,10 +16,12 @@ use crate::{
     client::AdminError,
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// The removal of a node.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct RemoveNodeRequest {
     /// The node that should take its replicas. Without it, they are spread over the others.
@@ -28,7 +29,8 @@ pub(crate) struct RemoveNodeRequest {
 }
 
 /// The two nodes of a move.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct MoveReplicaRequest {
     /// A node with a replica of the shard.
@@ -38,7 +40,8 @@ pub(crate) struct MoveReplicaRequest {
 }
 
 /// The size of the shards.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct SetReplicaCountRequest {
     replicas: types::ReplicaCount,

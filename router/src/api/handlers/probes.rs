@@ -1,10 +1,10 @@
 //! Liveness, readiness, metrics and the OpenAPI document. They ignore their query, to which monitors add parameters.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use crate::api::{Api, Backend, Call, CallResult, Code, FULL, Reply, openapi};
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 impl<B: Backend> Api<B> {
@@ -44,7 +44,8 @@ impl<B: Backend> Api<B> {
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Health {
     status: &'static str,
 }

@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{
     Answer, ClientInfo, Command, Deregistered, InstanceSpec, InstanceView, Key, Metadata, Millis, Name, Outcome, Query,
     Register, Registered, SessionId, limits,
@@ -32,12 +31,14 @@ use crate::api::{
     types::{self, Optional},
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// The timeout for closing an unused session. It expires anyway.
 const CLOSING: Duration = Duration::from_secs(2);
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ListServicesRequest {
     /// Only names with this prefix.
@@ -48,7 +49,8 @@ pub(crate) struct ListServicesRequest {
     max_age: Option<types::MaxAge>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ListInstancesRequest {
     /// Only instances that are not critical.
@@ -62,7 +64,8 @@ pub(crate) struct ListInstancesRequest {
 }
 
 /// An instance. Send either `sessionId` or `ttl`.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct RegisterRequest {
     address: types::Address,
@@ -80,14 +83,16 @@ pub(crate) struct RegisterRequest {
 }
 
 /// The health of an instance.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct HeartbeatRequest {
     /// By default it stays as it is.
     health: Option<types::InstanceHealth>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct DeregisterRequest {
     /// Only if the instance belongs to this session.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use utoipa::ToSchema;
 use wardlock_protocol::{
     Answer, ClientInfo, Command, Millis, Outcome, Query, SERIAL, SessionGone, SessionId, SessionView,
 };
@@ -25,6 +24,7 @@ use crate::api::{
     types::{self, Optional},
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 const TTL: Millis = Millis(10_000);
@@ -34,7 +34,8 @@ const CLOSE_POLL_MIN: Duration = Duration::from_millis(10);
 const CLOSE_POLL_MAX: Duration = Duration::from_millis(50);
 
 /// A new session.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct OpenSessionRequest {
     /// The client's name for itself. Other clients see it as the `holder` of its locks.
@@ -47,7 +48,8 @@ pub(crate) struct OpenSessionRequest {
     serial: Option<bool>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ListSessionsRequest {
     /// Lists the sessions that came closest to expiry in the last minutes, closest first. Can only be combined with
@@ -157,27 +159,27 @@ impl<B: Backend> Api<B> {
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = KeepAliveResponse))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = KeepAliveResponse)]
 pub(crate) struct KeptAliveDoc {
     success: bool,
-    #[schema(value_type = types::SessionId)]
+    #[cfg_attr(test, schema(value_type = types::SessionId))]
     session_id: Text<SessionId>,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = SessionClosing)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SessionClosing))]
 pub(crate) struct Accepted {
     success: bool,
     state: &'static str,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = SessionList)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SessionList))]
 pub(crate) struct Sessions<'a> {
     sessions: Vec<SessionDoc<'a>>,
     /// Pass this as `after` to get the next page. Null on the last page.
-    #[schema(required, value_type = Option<types::SessionId>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::SessionId>))]
     next: Option<Text<SessionId>>,
 }

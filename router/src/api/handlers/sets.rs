@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use utoipa::ToSchema;
 use wardlock_protocol::{Command, Key, Member, Name, Outcome, RequestId, limits};
 
 use super::locks::lock_mode;
@@ -24,10 +23,12 @@ use crate::{
     client::{AcquireSetError, LockSetRequest, SetId},
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// A request for several locks.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct AcquireLocksRequest {
     /// The session that will hold the locks.
@@ -47,7 +48,8 @@ pub(crate) struct AcquireLocksRequest {
 }
 
 /// One of several locks to acquire.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct RequestedLock {
     lock_name: types::Name,
@@ -57,7 +59,8 @@ pub(crate) struct RequestedLock {
 }
 
 /// The grants to release.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ReleaseLocksRequest {
     /// Each name once.
@@ -67,7 +70,8 @@ pub(crate) struct ReleaseLocksRequest {
 }
 
 /// One of several locks to release.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct HeldLock {
     lock_name: types::Name,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{Answer, Command, Convert, Key, Millis, Name, Outcome, Query, check_path};
 
 use crate::{
@@ -21,10 +20,12 @@ use crate::{
     },
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// The new mode of a grant.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ConvertLockRequest {
     lock_id: types::LockId,
@@ -36,7 +37,8 @@ pub(crate) struct ConvertLockRequest {
     cancel: Option<types::Cancel>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct GetLockHierarchyRequest {
     /// The node at the top.

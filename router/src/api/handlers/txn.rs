@@ -5,7 +5,6 @@
 //! in `failure`. Values are in JSON, as in the calls for the configuration.
 
 use serde::Deserialize;
-use utoipa::ToSchema;
 use wardlock_protocol::{Act, Compare, Key, Kind, Outcome, Step, Test, Txn, limits};
 
 use super::config::value;
@@ -19,6 +18,7 @@ use crate::{
     client::TxnError,
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// Maximum size of a body: the transaction, and the JSON around them.
@@ -27,7 +27,8 @@ pub(crate) const BODY_BYTES: usize = limits::TXN_BYTES + (64 << 10);
 pub(crate) const VALUES: u32 = 4;
 
 /// Compares, then reads and writes. At most 128 comparisons and operations, and 4 MiB, in all.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct TransactionRequest {
     /// If all comparisons hold, `success` runs, otherwise `failure`.
@@ -40,7 +41,8 @@ pub(crate) struct TransactionRequest {
 
 /// A comparison. It has one of `path`, `lock` and `election`: a path with `version`, `exists` or `value`, a lock or an
 /// election with `lockId` or `fencingToken`.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Comparison {
     path: Option<types::Name>,
@@ -58,7 +60,8 @@ pub(crate) struct Comparison {
 }
 
 /// An operation on a path.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Operation {
     path: types::Name,

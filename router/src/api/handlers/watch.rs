@@ -16,7 +16,6 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use utoipa::ToSchema;
 use wardlock_protocol::{Pattern, WallMs};
 
 use self::stream::{StreamKeepAlive, StreamSource};
@@ -31,6 +30,7 @@ use crate::{
     client::{WatchError, WatchEvent, WatchToken},
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 pub(crate) mod stream;
 
@@ -41,7 +41,8 @@ const CHUNK_EVENTS: usize = 64;
 /// The longest token that is parsed.
 pub(crate) const TOKEN_BYTES: usize = 1 << 16;
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct WatchRequest {
     /// A lock.
@@ -330,10 +331,10 @@ impl<B: Backend> EventStream<B> {
     }
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = EventPage)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EventPage))]
 pub(crate) struct Page<'a> {
     events: Vec<EventDoc<'a>>,
-    #[schema(value_type = types::WatchToken)]
+    #[cfg_attr(test, schema(value_type = types::WatchToken))]
     next: Text<WatchToken>,
 }

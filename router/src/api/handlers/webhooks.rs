@@ -11,7 +11,6 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 use wardlock_protocol::{Answer, Command, Cursor, Key, Name, Outcome, Query, Secret, SetHook, SettleDead, limits};
 
 use super::{page_end, page_size, watch};
@@ -30,6 +29,7 @@ use crate::{
     webhook::TargetRefused,
 };
 
+#[cfg(test)]
 pub(crate) mod spec;
 
 /// The timeout for reading the outstanding events. The rest of the response is known by then.
@@ -47,7 +47,8 @@ impl From<TargetRefused> for Problem {
 }
 
 /// A new webhook. At least one name or prefix is required.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct CreateWebhookRequest {
     url: types::Url,
@@ -65,7 +66,8 @@ pub(crate) struct CreateWebhookRequest {
     kind: Option<types::KindOrKinds>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ListWebhooksRequest {
     after: Option<types::PageCursor>,
@@ -176,38 +178,38 @@ impl<B: Backend> Api<B> {
 }
 
 /// A new webhook. Only this response has the secret.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = CreateWebhookResponse))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = CreateWebhookResponse)]
 pub(crate) struct NewWebhookDoc<'a> {
-    #[schema(value_type = types::WebhookId)]
+    #[cfg_attr(test, schema(value_type = types::WebhookId))]
     webhook_id: &'a Name,
-    #[schema(value_type = types::Url)]
+    #[cfg_attr(test, schema(value_type = types::Url))]
     url: &'a str,
     patterns: Vec<PatternDoc<'a>>,
-    #[schema(value_type = types::Secret)]
+    #[cfg_attr(test, schema(value_type = types::Secret))]
     secret: &'a str,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = WebhookList)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = WebhookList))]
 pub(crate) struct Listing<'a> {
     webhooks: Vec<WebhookDoc<'a>>,
     /// Pass this as `after` to get the next page. Null on the last page.
-    #[schema(required, value_type = Option<types::WebhookId>)]
+    #[cfg_attr(test, schema(required, value_type = Option<types::WebhookId>))]
     next: Option<&'a Name>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DeadLetterList))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = DeadLetterList)]
 pub(crate) struct DeadLetters {
     dead_letters: Vec<DeadLetterDoc>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DeadLetterCount))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = DeadLetterCount)]
 pub(crate) struct Settled {
     success: bool,
     /// The number of dead letters.

@@ -309,10 +309,6 @@ impl Operation {
         self
     }
 
-    pub(super) fn statuses(&self) -> BTreeSet<u16> {
-        self.answers.keys().copied().chain(self.codes.iter().map(|code| code.status().as_u16())).collect()
-    }
-
     pub(super) fn into_json(mut self) -> Value {
         let mut by_status: BTreeMap<u16, Vec<Code>> = BTreeMap::new();
         for code in self.codes {

@@ -4,12 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::*;
+use super::{generate::TAGS, *};
 use crate::api::{Code, path};
-
-fn parsed() -> Value {
-    serde_json::from_slice(document()).expect("the document is JSON")
-}
 
 #[test]
 fn no_row_hides_another_or_shares_its_names() {

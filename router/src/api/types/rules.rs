@@ -6,6 +6,7 @@ use serde::{
     Deserialize, Deserializer,
     de::{DeserializeSeed, Error, Expected, IntoDeserializer, SeqAccess, Unexpected, Visitor},
 };
+#[cfg(test)]
 use utoipa::{
     ToSchema,
     openapi::{
@@ -51,6 +52,7 @@ impl<T> Text<T> {
         Text { min, max: Some(max), ..self }
     }
 
+    #[cfg(test)]
     pub(crate) fn schema(self) -> ObjectBuilder {
         ObjectBuilder::new().schema_type(Type::String).min_length(self.max.and(Some(self.min))).max_length(self.max)
     }
@@ -90,6 +92,7 @@ pub(crate) fn whole<T>(min: i64, max: i64, convert: fn(i64) -> T) -> Whole<T> {
 }
 
 impl<T> Whole<T> {
+    #[cfg(test)]
     pub(crate) fn schema(self) -> ObjectBuilder {
         ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(self.min)).maximum(Some(self.max))
     }
@@ -133,6 +136,7 @@ pub(crate) fn duration(min: Millis, max: Millis) -> Span {
 
 impl Span {
     /// The schema names only the number, so that generated clients get a plain type.
+    #[cfg(test)]
     pub(crate) fn schema(self) -> ObjectBuilder {
         ObjectBuilder::new().schema_type(Type::Number).minimum(Some(self.min)).maximum(Some(self.max))
     }
@@ -172,6 +176,7 @@ seed!([] Span, deserialize_f64);
 pub(crate) struct Flag;
 
 impl Flag {
+    #[cfg(test)]
     pub(crate) fn schema(self) -> ObjectBuilder {
         ObjectBuilder::new().schema_type(Type::Boolean)
     }
@@ -196,6 +201,7 @@ pub(crate) fn one_of<T, const N: usize>(choices: [T; N], name: fn(T) -> &'static
 }
 
 impl<T: Copy, const N: usize> OneOf<T, N> {
+    #[cfg(test)]
     pub(crate) fn schema(self) -> ObjectBuilder {
         ObjectBuilder::new().schema_type(Type::String).enum_values(Some(self.choices.map(self.name)))
     }
@@ -235,6 +241,7 @@ impl<T> List<T> {
     }
 }
 
+#[cfg(test)]
 impl<T: ToSchema> List<T> {
     pub(crate) fn schema(self) -> RefOr<Schema> {
         let item = Ref::from_schema_name(T::name());

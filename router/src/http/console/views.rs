@@ -11,7 +11,7 @@ use wardlock_wire::{ShardLoad, Vitals, access::Credential, policy::AccessMode};
 use super::{Console, ConsoleMode, PREFIX};
 use crate::{
     Client, Error,
-    api::{Api, CallResult, Code, Reply},
+    api::{Api, CallResult, Code, Op, Reply},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,14 +47,12 @@ impl View {
 
     /// Reads the document for the caller with this credential, and counts that in the metrics.
     pub(super) async fn answer(self, console: &Console, api: &Api<Client>, credential: Credential) -> Reply {
-        let started = Instant::now();
-        let reply = self.read(console, api, credential).await.unwrap_or_else(Reply::from);
-        api.record(OP, reply.status(), started);
-        reply
+        let op = Op::named(OP, Instant::now());
+        let served = api.serve(credential, op, |caller| self.read(console, caller.backend().clone()));
+        served.await.unwrap_or_else(Reply::from)
     }
 
-    async fn read(self, console: &Console, api: &Api<Client>, credential: Credential) -> CallResult {
-        let client = api.caller(credential).await?.backend().clone();
+    async fn read(self, console: &Console, client: Client) -> CallResult {
         let document = match (self, console.doctor) {
             (View::Caller, _) => caller(console.mode, &client).await,
             (View::Load, _) => load(&client).await,

@@ -12,8 +12,15 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 use wardlock_client::Client;
-use wardlock_router::http::{Gateway, GatewayInfo, ServerConfig, serve};
+use wardlock_router::{
+    front::Front,
+    http::{
+        Gateway, GatewayInfo, ServerConfig,
+        console::{Console, ConsoleMode},
+    },
+};
 
 use super::{
     context::ChaosContext,
@@ -105,11 +112,12 @@ pub(super) async fn start(client: &Client) -> anyhow::Result<Running> {
         ready: Arc::new(|| Ok(())),
         metrics: Arc::new(String::new),
     };
+    let front = Front::Http(Console::new(ConsoleMode::Off, None));
     let gateway = Gateway::new(client.clone(), info);
     let mut serving = JoinSet::new();
     serving.spawn(async move {
         // If the gateway fails, the browser cannot reconnect, and the run fails.
-        drop(serve(listener, gateway, std::future::pending(), ServerConfig::default()).await);
+        drop(front.serve(listener, gateway, CancellationToken::new(), ServerConfig::default()).await);
     });
     Ok(Running { at, _serving: serving })
 }

@@ -8,12 +8,12 @@ use std::{
 };
 
 use clap::Args;
+use wardlock_client::{Client, Error};
 use wardlock_machine::{Kind, OWNER, Query, limits};
 use wardlock_node::access::{
     needs::to_hold,
     rulebook::{self, FILE_BYTES, Rulebook},
 };
-use wardlock_router::{Client, Error};
 use wardlock_wire::policy::{AccessMode, Edit, RulesFile};
 
 use super::{

@@ -4,8 +4,8 @@ use std::{process::ExitCode, time::Duration};
 
 use serde_json::json;
 use tokio::time::{Instant, sleep};
+use wardlock_client::Client;
 use wardlock_node::access::{audit::time_text, rulebook::Rulebook};
-use wardlock_router::Client;
 use wardlock_wire::{access::PolicyState, policy::Edit};
 
 use crate::{

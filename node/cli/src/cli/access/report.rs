@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::json;
+use wardlock_client::Client;
 use wardlock_node::access::{audit::time_text, rule::Need, rulebook::Rulebook};
-use wardlock_router::Client;
 use wardlock_wire::{access::Seen, policy::AccessMode};
 
 use super::policy::{book, state};

@@ -4,12 +4,13 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Subcommand;
 use serde_json::json;
+use wardlock_client::Client;
+use wardlock_link::{random, tls::is_client_name};
 use wardlock_machine::{Name, WallMs};
 use wardlock_node::{
     access::{audit::time_text, token},
     clock::{Clock, SystemClock},
 };
-use wardlock_router::{Client, random, tls::is_client_name};
 use wardlock_wire::policy::{Edit, TokenRecord};
 
 use super::policy::{change, check_confirmed, show_changed, state};

@@ -10,9 +10,9 @@ use std::{
 
 use clap::Args;
 use serde_json::json;
+use wardlock_client::Client;
 use wardlock_machine::{Act, Compare, Key, Saved, SavedValue, Step, Test, Txn};
 use wardlock_node::backup::{self, Header};
-use wardlock_router::Client;
 
 use self::difference::{Change, Difference};
 use super::{Input, count};

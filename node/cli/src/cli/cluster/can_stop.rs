@@ -9,8 +9,8 @@ use std::{
 use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
+use wardlock_client::Client;
 use wardlock_placement::{GroupId, NodeId, Replica};
-use wardlock_router::Client;
 
 use super::{members::shards, survey::Survey};
 use crate::{

@@ -7,8 +7,9 @@ use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use tokio::time::{Instant, sleep};
+use wardlock_client::{Client, Error};
 use wardlock_placement::{GroupId, MoveProgress, NodeId, NodeState, Order, Progress, limits};
-use wardlock_router::{Client, Error, http::MovesDoc};
+use wardlock_router::http::MovesDoc;
 
 use crate::{
     cli::{args, connect::TIMEOUT},

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use wardlock_client::Client;
 use wardlock_machine::{ConfigView, Name, Version};
-use wardlock_router::Client;
 
 use super::entry::{read_version, version, versions};
 use crate::{

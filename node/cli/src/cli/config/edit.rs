@@ -7,8 +7,8 @@ use std::{
 };
 
 use clap::Args;
+use wardlock_client::Client;
 use wardlock_machine::{Name, Version, limits};
-use wardlock_router::Client;
 
 use super::entry::{guess, path, say, unchanged};
 use crate::{

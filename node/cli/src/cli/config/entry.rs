@@ -2,8 +2,9 @@
 
 use std::process::ExitCode;
 
+use wardlock_client::{Client, ConfigEntry, ConfigError};
 use wardlock_machine::{ConfigView, Configured, Name, Version};
-use wardlock_router::{Client, ConfigEntry, ConfigError, http::documents};
+use wardlock_router::http::documents;
 
 use crate::{
     cli::connect::TIMEOUT,

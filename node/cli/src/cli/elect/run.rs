@@ -4,8 +4,8 @@ use std::{ffi::OsString, future, process::ExitCode, time::Duration};
 
 use clap::Args;
 use futures_util::FutureExt;
+use wardlock_client::{Client, LockError};
 use wardlock_machine::{Key, Name};
-use wardlock_router::{Client, LockError};
 
 use super::candidacy::Candidacy;
 use crate::{

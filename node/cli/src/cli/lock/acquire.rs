@@ -4,12 +4,12 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use serde_json::Value;
-use wardlock_machine::*;
-use wardlock_router::{
+use wardlock_client::{
     Client, Error,
-    client::{AcquireSetError, AcquiredSet, LockSetRequest},
-    http::documents,
+    raw::{AcquireSetError, AcquiredSet, LockSetRequest},
 };
+use wardlock_machine::*;
+use wardlock_router::http::documents;
 
 use crate::{
     cli::{

@@ -3,9 +3,9 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
+use wardlock_client::Client;
 use wardlock_machine::{Answer, Key, Name, Query, Trail, WallMs, limits};
 use wardlock_router::{
-    Client,
     forecast::{LockForecast, forecast},
     http::documents,
 };

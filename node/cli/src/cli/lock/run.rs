@@ -3,8 +3,8 @@
 use std::{ffi::OsString, future::pending, process::ExitCode, time::Duration};
 
 use clap::Args;
+use wardlock_client::Guard;
 use wardlock_machine::{Key, Name};
-use wardlock_router::Guard;
 
 use crate::{
     cli::{

@@ -3,7 +3,8 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use wardlock_router::{Client, http::documents};
+use wardlock_client::Client;
+use wardlock_router::http::documents;
 use wardlock_wire::{Heat, Hottest};
 
 use crate::{

@@ -3,8 +3,9 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use wardlock_client::Client;
 use wardlock_machine::*;
-use wardlock_router::{Client, http::documents};
+use wardlock_router::http::documents;
 
 use crate::{
     cli::{

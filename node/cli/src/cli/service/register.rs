@@ -7,8 +7,8 @@ use std::{ffi::OsString, process::ExitCode, time::Duration};
 
 use clap::{Args, ValueEnum};
 use serde_json::json;
+use wardlock_client::{Client, RegisterError, Registration};
 use wardlock_machine::{Health, InstanceSpec, Metadata, Name, limits};
-use wardlock_router::{Client, RegisterError, Registration};
 
 use crate::{
     cli::{

@@ -5,8 +5,8 @@ use std::{ffi::OsString, future::Future, time::Duration};
 use futures_util::future::select_all;
 use serde_json::{Map, Value};
 use tokio::time::MissedTickBehavior;
+use wardlock_client::{BootClock, Candidate, Clock, Error, Guard, LockError, Session};
 use wardlock_machine::{Key, WallMs};
-use wardlock_router::{Candidate, Clock, Error, Guard, LockError, Session, client::BootClock};
 
 pub use super::notice::say;
 use super::{

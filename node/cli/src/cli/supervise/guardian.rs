@@ -22,7 +22,7 @@ use rustix::{
     process::{Pid, Signal, WaitOptions, getppid, kill_process_group, set_parent_process_death_signal, wait},
 };
 use tokio::signal::unix::{SignalKind, signal};
-use wardlock_router::{Clock, client::BootClock};
+use wardlock_client::{BootClock, Clock};
 
 use super::{
     process_tree::{adopt_orphans, descendants},

@@ -12,10 +12,8 @@ use hickory_proto::{
 };
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde_json::json;
-use wardlock_router::{
-    http::{Gateway, GatewayInfo, MutualTls, ServerConfig, serve},
-    tls::Identity,
-};
+use wardlock_link::tls::Identity;
+use wardlock_router::http::{Gateway, GatewayInfo, MutualTls, ServerConfig, serve};
 
 use super::*;
 use crate::support::{exchange, free_port, wait_until};

@@ -8,9 +8,9 @@ use std::path::Path;
 use serde_json::json;
 use tokio::runtime::Runtime;
 use wardlock::access::rule::{KINDS, VERBS, is_possible};
+use wardlock_client::{Error, OrderError, WatchError};
 use wardlock_machine::*;
 use wardlock_placement::Order;
-use wardlock_router::{Error, WatchError, client::OrderError};
 
 use super::*;
 
@@ -202,7 +202,7 @@ impl Tester<'_> {
     }
 
     async fn quic(&self, right: Right, Attempt { name, own, foreign }: &Attempt) -> bool {
-        let (client, request) = (&self.client, wardlock_router::random::any());
+        let (client, request) = (&self.client, wardlock_link::random::any());
         let key = || Key { kind: kind(right), name: Name::new(name).unwrap() };
         let (session, hook) = (own.parse().unwrap(), || Key::hook(Name::new(foreign).unwrap()));
         let write = async |command| client.raw().write(command, TIMEOUT).await.map(|outcome| format!("{outcome:?}"));

@@ -6,10 +6,10 @@ use rustls::{
     ClientConnection, StreamOwned,
     pki_types::{CertificateDer, pem::PemObject},
 };
+use wardlock_link::tls::Identity;
 use wardlock_router::{
     http::{Gateway, GatewayInfo, MutualTls, ServerConfig},
     redis::Server,
-    tls::Identity,
 };
 
 use super::*;

@@ -13,7 +13,7 @@ use std::{
 use quinn::{ClientConfig, crypto::rustls::QuicClientConfig};
 use tokio::runtime::Runtime;
 use wardlock::certs::{Holder, make_ca};
-use wardlock_router::tls::{ALPN, Identity, node_name};
+use wardlock_link::tls::{ALPN, Identity, node_name};
 
 use crate::support::http::begin;
 

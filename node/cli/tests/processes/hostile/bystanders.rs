@@ -11,8 +11,8 @@ use std::{
 };
 
 use tokio::runtime::Runtime;
+use wardlock_client::Client;
 use wardlock_machine::{Acquire, ClientInfo, Command, Key, Metadata, Millis, Name, Outcome, RequestId};
-use wardlock_router::Client;
 
 use crate::support::exchange;
 

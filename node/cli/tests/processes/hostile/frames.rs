@@ -12,15 +12,13 @@ use std::{
 use bytes::BytesMut;
 use quinn::{ClientConfig, Connection, SendStream, crypto::rustls::QuicClientConfig};
 use tokio::runtime::Runtime;
+use wardlock_client::Client;
+use wardlock_link::tls::{ALPN, Identity, node_name};
 use wardlock_machine::{
     Acquire, ClientInfo, Command, Incarnation, Key, Kind, Metadata, Millis, Name, Outcome, Pattern, Query, RangeEpoch,
     RequestId, Revision, SessionId, ShardId, Term, Token,
 };
 use wardlock_placement::{GroupId, NodeId, ReplicaId, Routes, hash_name};
-use wardlock_router::{
-    Client,
-    tls::{ALPN, Identity, node_name},
-};
 use wardlock_wire::{
     Body, Hello, Lane, Message, Op, Response, VERSION,
     frame::encode,

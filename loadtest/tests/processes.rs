@@ -10,12 +10,11 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// The `wardlock` program, which cargo builds as an example of this package.
+/// The `wardlock` binary. Cargo builds it for the CLI's tests, which have the same target name as these so that
+/// `--workspace --test processes` never runs a stale one.
 fn wardlock() -> PathBuf {
-    let test = std::env::current_exe().expect("this test is a program");
-    let built = test.parent().and_then(Path::parent).expect("in target/PROFILE/deps");
-    let wardlock = built.join("examples/wardlock-for-tests");
-    assert!(wardlock.is_file(), "build it: cargo test -p wardlock-loadtest, or cargo build --examples");
+    let wardlock = Path::new(env!("CARGO_BIN_EXE_wardlock-loadtest")).with_file_name("wardlock");
+    assert!(wardlock.is_file(), "{} is missing: pass --workspace to cargo test", wardlock.display());
     wardlock
 }
 

@@ -1,0 +1,63 @@
+//! Starts the fronts that a node's settings ask for.
+
+use std::net::{SocketAddr, TcpListener};
+
+use wardlock_client::Client;
+use wardlock_router::{
+    findings::Findings,
+    front::Front,
+    http::{self, Gateway, MutualTls, console::Console, server::CONNECTIONS_MIN},
+    open_files::Beside,
+};
+
+use super::{Settings, StartError};
+use crate::{
+    connections::ConnectionLimit,
+    gateway::{Fronts, Listener, Options},
+};
+
+/// The addresses that a node listens at, with the ports that the system has chosen.
+#[derive(Default)]
+pub(super) struct Addresses {
+    pub(super) http: Option<SocketAddr>,
+    pub(super) probes: Option<SocketAddr>,
+}
+
+pub(super) fn start(
+    settings: &Settings,
+    gateway: Gateway<Client>,
+    findings: &Findings,
+) -> Result<(Fronts, Addresses), StartError> {
+    let (mut listeners, mut addresses) = (Vec::new(), Addresses::default());
+    let mut listen = |front: Front, address: SocketAddr, tls| {
+        let what = format!("cannot listen for {} at {address}", front.protocol());
+        let listener = TcpListener::bind(address).and_then(|socket| Listener::new(front, socket, tls));
+        let listener = listener.map_err(|source| StartError::Io { what, source })?;
+        let address = listener.address();
+        listeners.push(listener);
+        Ok::<_, StartError>(address)
+    };
+    if let Some(address) = settings.listen_http {
+        let tls = settings.http_identity.as_ref().map(MutualTls::new).transpose()?;
+        http::check(address, tls.as_ref())?;
+        addresses.http = Some(listen(Front::Http(Console::new(settings.console, settings.doctor)), address, tls)?);
+    }
+    if let Some(address) = settings.redis_listen {
+        let tls = (!address.ip().is_loopback()).then(|| MutualTls::new(&settings.identity)).transpose()?;
+        listen(Front::Redis, address, tls)?;
+    }
+    addresses.probes = settings.listen_probes.map(|address| listen(Front::Probes, address, None)).transpose()?;
+
+    // A node without clients has no reason to warn about its limit of open files.
+    let has_clients = listeners.len() > usize::from(addresses.probes.is_some());
+    let connections = if has_clients { settings.http_connections } else { CONNECTIONS_MIN };
+    let beside = Beside { nodes: 1, webhooks: !settings.webhooks.targets.is_empty() };
+    let options = Options {
+        origins: settings.http_origins.clone(),
+        threads: Some(settings.http_threads),
+        ..Options::new(ConnectionLimit::new(connections, beside))
+    };
+    let fronts = Fronts::start(gateway, listeners, options, findings)
+        .map_err(|source| StartError::Io { what: "the threads of the gateway".to_owned(), source })?;
+    Ok((fronts, addresses))
+}

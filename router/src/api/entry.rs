@@ -1,0 +1,141 @@
+//! The one way into the API.
+//!
+//! A front passes each request to [`Api::serve`], which authenticates the caller, runs the request on the caller's
+//! behalf, and counts it. These steps are private to the API, so a front cannot leave one out. A request is either a
+//! call of the table ([`Api::run`]), or the front's own sequence of reads and writes, as a Redis command is.
+
+use std::{borrow::Cow, future::ready};
+
+use bytes::Bytes;
+use http::StatusCode;
+use tokio::{sync::SemaphorePermit, time::Instant};
+use wardlock_wire::access::{Credential, Proof};
+
+use super::{Api, Backend, Call, CallResult, Problem, Reply, Route, openapi, overloaded};
+
+/// The `op` label of a request that is refused before its call or its caller is known.
+const NO_OP: &str = "none";
+
+/// A request as the metrics and the audit log see it.
+#[derive(Clone, Copy)]
+pub(crate) struct Op {
+    label: &'static str,
+    arrived: Instant,
+    is_in_table: bool,
+    is_audited: bool,
+}
+
+impl Op {
+    /// A call of the table.
+    pub(crate) fn of(route: &Route, arrived: Instant) -> Op {
+        Op { label: route.op(), arrived, is_in_table: true, is_audited: route.is_audited() }
+    }
+
+    /// A front's own request, with its `op` label.
+    pub(crate) fn named(label: &'static str, arrived: Instant) -> Op {
+        Op { label, arrived, is_in_table: false, is_audited: false }
+    }
+}
+
+/// A front's answer to a request.
+pub(crate) trait Answer {
+    /// The status by which the metrics count it.
+    fn status(&self) -> StatusCode {
+        StatusCode::OK
+    }
+}
+
+impl Answer for Reply {
+    fn status(&self) -> StatusCode {
+        self.status
+    }
+}
+
+impl<B: Backend> Api<B> {
+    /// Makes a call for the caller with this credential, and counts it in the metrics. Any number of calls can be in
+    /// flight. To abandon one, drop its future.
+    ///
+    /// [`path::route`](super::path::route) finds the route for a method and a path.
+    pub async fn call(&self, credential: Credential, route: Route, mut call: Call<'_>) -> Reply {
+        call.is_remote = credential.proof != Proof::Local;
+        let op = Op::of(&route, call.began);
+        let served = self.serve(credential, op, |caller| async move { caller.run(route, call, has_body).await });
+        served.await.unwrap_or_else(Reply::from)
+    }
+
+    /// Authenticates the caller, gives `request` an API that acts for it, and counts the result.
+    pub(crate) async fn serve<'a, T: Answer, F: Future<Output = Result<T, Problem>>>(
+        &'a self,
+        mut credential: Credential,
+        op: Op,
+        request: impl FnOnce(Cow<'a, Api<B>>) -> F,
+    ) -> Result<T, Problem> {
+        // In other calls the address would keep the clients of one identity from sharing a backend.
+        credential.address = credential.address.filter(|_| op.is_audited);
+        let request = match self.caller(credential).await {
+            Ok(caller) => request(caller),
+            Err(problem) if op.is_in_table => return self.counted(Op { label: NO_OP, ..op }, Err(problem)),
+            Err(problem) => return self.counted(op, Err(problem)),
+        };
+        self.counted(op, request.await)
+    }
+
+    /// Runs a call of the table for the caller for whom this value acts. If the call takes a body, `read_body` gets its
+    /// limit as soon as there is memory for it, and returns the body unless `call` has it already.
+    pub(crate) async fn run<F: Future<Output = Result<Option<Bytes>, Problem>>>(
+        &self,
+        route: Route,
+        mut call: Call<'_>,
+        read_body: impl FnOnce(usize) -> F,
+    ) -> CallResult {
+        // A socket has applied its own limits.
+        if let Some(limit) = route.body_limit().filter(|limit| !call.on_socket && call.body.len() > *limit) {
+            return Err(Problem::too_large("body", limit));
+        }
+        let _permit = self.admit(&route, &mut call).await?;
+        let body = match route.body_limit() {
+            Some(limit) => read_body(limit).await?,
+            None => None,
+        };
+        let call = call.with_body(body.as_deref().unwrap_or(call.body));
+        let handler = self.dispatch(route, &call)?;
+        handler.await
+    }
+
+    /// Refuses a request whose call is not known.
+    pub(crate) fn refuse(&self, problem: Problem) -> Reply {
+        self.count_without_call(problem.status());
+        problem.into()
+    }
+
+    /// Counts a request that a front answers by itself, such as a browser's preflight.
+    pub(crate) fn count_without_call(&self, status: StatusCode) {
+        self.shared.durations.record(NO_OP, status, std::time::Duration::ZERO);
+    }
+
+    pub(super) fn counted<T: Answer>(&self, op: Op, result: Result<T, Problem>) -> Result<T, Problem> {
+        let (label, status) = (op.label, result.as_ref().map_or_else(Problem::status, T::status));
+        debug_assert!(openapi::allows(label, status.as_u16()), "{label} answers {status}, which is not in its spec");
+        self.shared.durations.record(label, status, op.arrived.elapsed());
+        result
+    }
+
+    /// Prepares a call before its body is read: finds the scope of its idempotency key, and waits until there is memory
+    /// for its values. The permit must live until the call has its reply.
+    async fn admit(&self, route: &Route, call: &mut Call<'_>) -> Result<Option<SemaphorePermit<'_>>, Problem> {
+        if call.has_key() && !route.method().is_safe() && self.may_have_policy() {
+            call.key_space = Box::pin(self.introduction(call.left())).await?.key_space;
+        }
+        let permits @ 1.. = route.value_permits() else { return Ok(None) };
+        // The box keeps the timer out of the futures of all other calls.
+        match Box::pin(tokio::time::timeout(call.left_to_begin(), self.shared.values.acquire_many(permits))).await {
+            Ok(Ok(permit)) => Ok(Some(permit)),
+            _ => Err(overloaded()),
+        }
+    }
+}
+
+/// The `read_body` of a call that has arrived whole.
+pub(super) fn has_body(_limit: usize) -> impl Future<Output = Result<Option<Bytes>, Problem>> {
+    ready(Ok(None))
+}

@@ -1,0 +1,63 @@
+//! The protocols that a gateway serves. A new one gets a variant of [`Front`], by which nodes and routers start it.
+
+use futures_util::{FutureExt, future::BoxFuture};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    Client,
+    http::{Gateway, ServeError, ServerConfig, console::Console, probes::serve_probes},
+    redis,
+};
+
+/// A protocol in front of the [API](crate::api).
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Front {
+    /// HTTP and the WebSocket, with the web console.
+    Http(Console),
+    /// The commands of Redis lock libraries.
+    Redis,
+    /// Health checks and metrics over plain HTTP.
+    Probes,
+}
+
+impl Front {
+    /// A short name, for threads.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Front::Http(_) => "http",
+            Front::Redis => "redis",
+            Front::Probes => "probes",
+        }
+    }
+
+    /// The name of the protocol, for messages.
+    pub fn protocol(&self) -> &'static str {
+        match self {
+            Front::Http(_) | Front::Probes => "HTTP",
+            Front::Redis => "Redis",
+        }
+    }
+
+    /// Serves until `stop`, then finishes the requests in flight.
+    ///
+    /// This function is neither generic nor `async`, so the servers and all handlers are compiled once, in this crate.
+    ///
+    /// # Errors
+    /// The listener is beyond loopback without the TLS that the front requires, or its socket fails.
+    pub fn serve(
+        self,
+        listener: TcpListener,
+        gateway: Gateway<Client>,
+        stop: CancellationToken,
+        config: ServerConfig,
+    ) -> BoxFuture<'static, Result<(), ServeError>> {
+        let shutdown = stop.cancelled_owned();
+        match self {
+            Front::Http(console) => console.serve(listener, gateway, shutdown, config).boxed(),
+            Front::Redis => redis::Server::new(gateway.api().clone(), config).serve(listener, shutdown).boxed(),
+            Front::Probes => serve_probes(listener, gateway, shutdown).map(Ok).boxed(),
+        }
+    }
+}
