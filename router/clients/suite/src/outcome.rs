@@ -55,12 +55,12 @@ impl Expectation {
         self.codes.contains(&outcome.code) && self.conditions.iter().all(|it| it.holds_for(&outcome.body))
     }
 
-    /// Returns whether an unexpected outcome errs on the safe side: the client gave up a call, or trusts a lock less than
-    /// it could. A guard that should be lost and is not, a wrong token and a wrong version never do.
+    /// Returns whether an unexpected outcome errs on the safe side: the client gave up a call, is late, or trusts a lock
+    /// less than it could. A guard that should be lost and is not, a wrong token and a wrong version never do.
     pub(crate) fn is_missed_safely_by(&self, outcome: &Outcome) -> bool {
         let expects_held = |it: &Condition| it.relation == Relation::Equal && it.path == "state" && it.value == "held";
         match (outcome.code.as_str(), outcome.body["state"].as_str()) {
-            ("unavailable" | "outcome-unknown" | "lock-lost", _) | ("ok", Some("lost")) => true,
+            ("unavailable" | "outcome-unknown" | "lock-lost" | "pending", _) | ("ok", Some("lost")) => true,
             ("ok", Some("jeopardy")) => self.conditions.iter().any(expects_held),
             _ => false,
         }

@@ -37,8 +37,6 @@ const HEAVY_STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
 /// The TTL of a client that names none: no pause of a busy machine makes it expire.
 const LONG_TTL: Duration = Duration::from_secs(120);
-/// The length of `$large`. It needs the longest form of a WebSocket frame, and an event leaves such a value out.
-const LARGE_BYTES: usize = 200_000;
 
 /// The number of scenarios so far, which makes their names unique.
 static STARTED: AtomicU64 = AtomicU64::new(0);
@@ -59,8 +57,7 @@ pub(crate) struct Scenario<'a> {
 impl<'a> Scenario<'a> {
     pub(crate) fn new(client: &'a Client, driver: &'a Driver, cluster: &'a Cluster, slowdown: u32) -> Scenario<'a> {
         let prefix = format!("{}-{}-", client.name, STARTED.fetch_add(1, Ordering::Relaxed));
-        let results = HashMap::from([("large".to_owned(), "x".repeat(LARGE_BYTES).into())]);
-        let values = Values { prefix, slowdown, results };
+        let values = Values { prefix, slowdown, results: values::predefined() };
         let (objects, events_taken, proxies) = Default::default();
         Scenario { client, driver, cluster, values, objects, events_taken, proxies }
     }

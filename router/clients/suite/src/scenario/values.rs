@@ -3,13 +3,25 @@
 use std::{collections::HashMap, time::Duration};
 
 use anyhow::{Context, Result};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::{
     api,
     outcome::{Condition, Expectation, lookup},
     script::Step,
 };
+
+/// The length of `$large`. It needs the longest form of a WebSocket frame, and an event leaves such a value out.
+const LARGE_BYTES: usize = 200_000;
+
+/// Returns `$large`, and `$base64` with valid JSON that is beyond the limits of common parsers.
+pub(super) fn predefined() -> HashMap<String, Value> {
+    // These are `[[[`, `]]]` and `999` in base64.
+    let (open, close, digits) = ("W1tb", "XV1d", "OTk5");
+    let nested = |depth: usize| open.repeat(depth / 3) + &close.repeat(depth / 3);
+    let base64 = json!({"nested": nested(7_500), "deeplyNested": nested(120_000), "longNumber": digits.repeat(4_000)});
+    HashMap::from([("large".to_owned(), "x".repeat(LARGE_BYTES).into()), ("base64".to_owned(), base64)])
+}
 
 /// The meaning of a scenario's `~`, `$NAME` and durations.
 pub(super) struct Values {
@@ -72,8 +84,6 @@ fn with_index(text: &str, copy: Option<usize>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
