@@ -11,21 +11,16 @@ const client = new Wardlock();
 // Closing stops the work and then resigns, so the next candidate need not wait for the TTL.
 process.once("SIGINT", () => void client.close());
 
-for (;;) {
-  try {
-    await using leadership = await client.elections.campaign("scheduler", { candidate });
-    await lead(leadership);
-  } catch (error) {
-    if (hasCode(error, "closed")) break;
-    if (!hasCode(error, "lock-lost", "unavailable")) throw error;
-    console.log(error.message);
-  }
+try {
+  await client.elections.lead("scheduler", { candidate }, schedule);
+} catch (error) {
+  if (!hasCode(error, "closed")) throw error;
 }
 
 /** Stands in for the leader's work, which must stop when the signal aborts. */
-async function lead({ token, signal }: Leadership): Promise<void> {
-  while (!signal.aborted) {
+async function schedule({ token, signal }: Leadership): Promise<void> {
+  for (;;) {
     console.log(`${candidate} leads with fencing token ${token}`);
-    await sleep(5000, undefined, { signal }).catch(() => {});
+    await sleep(5000, undefined, { signal });
   }
 }

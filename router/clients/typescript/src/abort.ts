@@ -1,3 +1,5 @@
+import { afterReading } from "./time.js";
+
 const listeners = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>();
 
 /**
@@ -35,4 +37,28 @@ export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefine
     const unsubscribe = onAbort(signal, reject);
     promise.then(resolve, reject).finally(unsubscribe);
   });
+}
+
+/** Like {@link abortable}, but also rejects with the result of `late` after `timeout`. */
+export function within<T>(
+  promise: Promise<T>,
+  { signal, timeout }: { signal?: AbortSignal; timeout?: number },
+  late: () => unknown,
+): Promise<T> {
+  if (timeout === undefined) return abortable(promise, signal);
+  let stopTimer: () => void;
+  const limited = new Promise<T>((resolve, reject) => {
+    stopTimer = afterReading(timeout, () => reject(late()));
+    promise.then(resolve, reject);
+  });
+  return abortable(limited, signal).finally(() => stopTimer());
+}
+
+/** Waits, and keeps the process alive meanwhile. */
+export function pause(delay: number, signal: AbortSignal | undefined): Promise<void> {
+  let stopTimer: () => void;
+  const elapsed = new Promise<void>((resolve) => {
+    stopTimer = afterReading(delay, resolve);
+  });
+  return abortable(elapsed, signal).finally(() => stopTimer());
 }

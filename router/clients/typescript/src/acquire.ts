@@ -1,12 +1,14 @@
-import { abortable } from "./abort.js";
-import { hasCode, WardlockError } from "./errors.js";
+import { within } from "./abort.js";
+import { findError, hasCode, WardlockError } from "./errors.js";
 import { type Guard, PERSISTENT } from "./guard.js";
-import type { Pool, Slot } from "./pool.js";
+import type { Demand, Pool, Slot } from "./pool.js";
 import { checkDuration, duration, now } from "./time.js";
-import { GIVE_UP, type Reply } from "./transport.js";
+import { type CallOptions, GIVE_UP, type Reply } from "./transport.js";
 
 /** @internal The longest wait of one request. It is below the limits of the API and of `setTimeout`. */
 export const MAX_WAIT = 24 * 24 * 3600 * 1000;
+/** @internal The time after the end of a wait in which the cluster's answer is still awaited. */
+export const ANSWER_GRACE = 900;
 
 /** The limits of a wait for a lock or a leadership. */
 export interface WaitOptions {
@@ -15,14 +17,17 @@ export interface WaitOptions {
   /**
    * The maximum wait in milliseconds, after which the call fails with `wait-timeout`. With 0 it fails with `held`
    * instead of waiting. By default there is no limit.
+   *
+   * If the cluster does not respond, the call fails with `unavailable` or `outcome-unknown` at most a second later, or
+   * with 0 after 5 seconds. It leaves nothing held.
    */
   wait?: number;
 }
 
 /** @internal A request for a lock, a set or a leadership. */
-export interface Claim<Grant, G extends Guard> {
-  /** The names that it uses in its session, each with its kind. */
-  names: readonly string[];
+export interface Claim<Grant, G extends Guard> extends Demand {
+  /** The name in events. */
+  name: string;
   path: string;
   body: object;
   /** Turns the response into a guard, or throws if it is a refusal. */
@@ -45,31 +50,46 @@ export async function acquire<Grant, G extends Guard>(
   claim: Claim<Grant, G>,
 ): Promise<G> {
   checkDuration("wait", wait);
-  const end = now() + wait;
-  // A wait that is used up still asks once, and its refusal is a timeout.
-  const left = () => (wait === 0 ? 0 : Math.max(Math.min(end - now(), MAX_WAIT), 1));
-  for (;;) {
-    const outlastsRequest = end - now() > MAX_WAIT;
-    const slot = await pool.reserve(claim.names, left(), signal);
-    if (!slot && outlastsRequest) continue;
-    if (!slot) throw notGranted(wait, `other tasks of this process hold or wait for ${claim.names.join(", ")}`);
-    await opened(slot, signal);
-    try {
-      return await request(slot, claim, left(), signal);
-    } catch (error) {
-      // The client undoes whatever an aborted request has done, so its outcome is not unknown.
-      signal?.throwIfAborted();
-      if (hasCode(error, "closed")) throw error;
-      const sessionLost = slot.session.signal.aborted && !pool.explicit;
-      if (!sessionLost && !(outlastsRequest && hasCode(error, "wait-timeout"))) throw error;
+  const start = now();
+  const end = start + wait;
+  const grace = wait === 0 ? GIVE_UP : ANSWER_GRACE;
+  const waitLeft = () => Math.min(end - now(), MAX_WAIT);
+  const timeLeft = () => Math.max(waitLeft() + grace, 0);
+  let guard: G | undefined;
+  try {
+    while (!guard) {
+      const outlastsRequest = end - now() > MAX_WAIT;
+      const slot = await pool.reserve(claim, waitLeft(), timeLeft(), signal);
+      if (!slot && outlastsRequest) continue;
+      if (!slot) throw notGranted(wait, `others hold or wait for ${claim.names.join(", ")}`);
+      if (!slot.session.id) await opened(slot, { signal, timeout: timeLeft() });
+      try {
+        // A wait that is used up still asks once, and its refusal is a timeout.
+        const asked = wait === 0 ? 0 : Math.max(waitLeft(), 1);
+        guard = await request(slot, claim, asked, { signal, timeout: timeLeft() });
+      } catch (error) {
+        // The client undoes whatever an aborted request has done, so its outcome is not unknown.
+        signal?.throwIfAborted();
+        if (hasCode(error, "closed")) throw error;
+        const isVoid = (slot.session.signal.aborted && !pool.explicit) || hasCode(error, "request-too-old");
+        if (!isVoid && !(outlastsRequest && hasCode(error, "wait-timeout"))) throw error;
+        if (timeLeft() === 0) throw pool.transport.timeoutError();
+      }
     }
+    return guard;
+  } catch (error) {
+    if (signal?.aborted || !hasCode(error, "unavailable")) throw error;
+    // If the time has run out for a reason on the caller's side, that reason is the error.
+    throw findError(error.cause, "tls", "no-socket", "unauthenticated", "credential-expired", "access-denied") ?? error;
+  } finally {
+    pool.transport.report?.({ kind: "waited", name: claim.name, duration: now() - start, acquired: Boolean(guard) });
   }
 }
 
 /** @internal Waits until the slot's session is open, and frees the slot if that fails. */
-export async function opened({ session, free }: Slot, signal: AbortSignal | undefined): Promise<void> {
+export async function opened({ session, free }: Slot, limits: CallOptions): Promise<void> {
   try {
-    if (!session.id) await abortable(session.opened, signal);
+    await within(session.opened, limits, () => session.transport.timeoutError());
   } catch (error) {
     free();
     throw error;
@@ -81,7 +101,7 @@ async function request<Grant, G extends Guard>(
   slot: Slot,
   claim: Claim<Grant, G>,
   wait: number,
-  signal: AbortSignal | undefined,
+  { signal, timeout }: CallOptions,
 ): Promise<G> {
   const { session } = slot;
   const { path } = claim;
@@ -92,11 +112,12 @@ async function request<Grant, G extends Guard>(
   };
   let guard: G;
   try {
-    const timeout = wait + 2 * GIVE_UP;
     const reply = await session.send<Grant>({ method: "POST", path, body, signal, timeout, waits: wait > 0 });
     guard = claim.guard(slot, reply, wait);
     session.forget(body.seq);
+    slot.answered();
   } catch (error) {
+    if (!signal?.aborted && hasCode(error, "held", "wait-timeout")) slot.refused();
     // Rule 6: the request may be in the queue, granted, or still on its way.
     if (isRefusal(error)) finish();
     else session.send({ method: "POST", path, body: { ...body, cancel: true }, ...PERSISTENT }).then(finish, finish);

@@ -1,10 +1,9 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import type { Wardlock } from "./client.js";
 import type { ConfigEntry } from "./config.js";
 import { hasCode } from "./errors.js";
 import type { LockInfo } from "./locks.js";
 import type { Instance } from "./services.js";
-import { now, randomBetween } from "./time.js";
+import { countDown, now, randomBetween, sleep } from "./time.js";
 import type { CallOptions, Transport } from "./transport.js";
 import { decode } from "./values.js";
 import { PAGE_SIZE, poll, type WatchEvent } from "./watch.js";
@@ -95,7 +94,7 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
     const source = sources(client)[kind];
     if (!source) throw new TypeError(`a cache is of the kind config, lock or service, not ${JSON.stringify(kind)}`);
     const cache = new Cache(transport, source, kind, prefix);
-    await cache.#load(options);
+    await cache.#load(countDown({ signal: options.signal, timeout: options.timeout }));
     void cache.#follow();
     return cache;
   }
@@ -146,7 +145,7 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
         this.#error = error;
         if (hasCode(error, "closed")) return;
         if (hasCode(error, "compacted", "restored")) this.#token = undefined;
-        await sleep(randomBetween(100, 1000), undefined, { ref: false });
+        await sleep(randomBetween(100, 1000));
       }
     }
   }

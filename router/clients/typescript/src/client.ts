@@ -4,6 +4,7 @@ import { Config } from "./config.js";
 import { Elections } from "./elections.js";
 import { WardlockError } from "./errors.js";
 import { Locks } from "./locks.js";
+import { checkOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { Services } from "./services.js";
 import type { LiveSession } from "./session.js";
@@ -58,6 +59,7 @@ export class Wardlock implements AsyncDisposable {
    * ```
    */
   watch(options: WatchOptions): Watch {
+    checkOptions("watch", options, ["lock", "election", "config", "service", "prefix", "kind", "since", "signal"]);
     return new Watch(this.#transport, options);
   }
 
@@ -75,11 +77,14 @@ export class Wardlock implements AsyncDisposable {
     prefix = "",
     options: CallOptions = {},
   ): Promise<Cache<CacheEntries[K]>> {
+    checkOptions("cache", options);
     return Cache.open(this, this.#transport, kind, prefix, options);
   }
 
   /** Opens a session of your own. You need one only for hierarchies, conversions and the detection of deadlocks. */
-  async openSession({ signal, ttl = this.#settings.ttl, serial, metadata }: SessionOptions = {}): Promise<Session> {
+  async openSession(options: SessionOptions = {}): Promise<Session> {
+    checkOptions("openSession", options, ["signal", "ttl", "serial", "metadata"]);
+    const { signal, ttl = this.#settings.ttl, serial, metadata } = options;
     checkDuration("ttl", ttl, 1000);
     const pool = new Pool(this.#transport, { clientId: this.#settings.clientId, ttl, serial, metadata }, "explicit");
     const live = pool.explicit as LiveSession;
@@ -101,6 +106,7 @@ export class Wardlock implements AsyncDisposable {
    * @param path - The path after `/api/v1` with its query, percent-encoded.
    */
   async call<T = unknown>(method: Method, path: string, body?: object, options: CallOptions = {}): Promise<T> {
+    checkOptions("call", options);
     if (method === "GET") return this.#transport.get(path, options);
     if (!/^(\/api\/v1)?\/locks\/.+\/break$/.test(path)) return this.#transport.change(method, path, body, options);
     // The API cannot recognize a repeated break, which might hit the next holder.

@@ -2,6 +2,7 @@ import { Leadership } from "./elections.js";
 import { ignore } from "./errors.js";
 import { type Listing, list } from "./lists.js";
 import type { Lock } from "./locks.js";
+import { CALL_OPTIONS, checkOptions } from "./options.js";
 import { route, withQuery } from "./paths.js";
 import type { CallOptions, Transport } from "./transport.js";
 import { decode, encode, type Value } from "./values.js";
@@ -60,23 +61,27 @@ export class Config {
 
   /** Returns the value with its version, or `undefined` if the path has none. */
   async get(path: string, options?: CallOptions): Promise<ConfigEntry | undefined> {
+    checkOptions("config.get", options);
     return this.#transport.get<ConfigEntry>(route`/config/${path}`, options).then(decode, ignore("no-such-path"));
   }
 
   /** Sets a value, and returns its version. */
   async put(path: string, value: Value, options: WriteOptions & { contentType?: string } = {}): Promise<number> {
+    checkOptions("config.put", options, [...CALL_OPTIONS, "expectedVersion", "contentType"]);
     const body = { ...encode(value, options.contentType), expectedVersion: options.expectedVersion };
     return (await this.#transport.change<{ version: number }>("PUT", route`/config/${path}`, body, options)).version;
   }
 
   /** Deletes a value, and tells whether there was one. */
   async delete(path: string, options: WriteOptions = {}): Promise<boolean> {
+    checkOptions("config.delete", options, [...CALL_OPTIONS, "expectedVersion"]);
     const target = withQuery(route`/config/${path}`, { expectedVersion: options.expectedVersion });
     return Boolean(await this.#transport.change("DELETE", target, undefined, options).catch(ignore("no-such-path")));
   }
 
   /** Lists the paths under a prefix, without their values. */
   list(prefix = "", options?: CallOptions): Promise<Listing<Omit<ConfigEntry, "value">>> {
+    checkOptions("config.list", options);
     return list(this.#transport, "/config", "configs", { prefix }, options);
   }
 
@@ -91,7 +96,10 @@ export class Config {
    * });
    * ```
    */
-  async transaction({ compare, success, failure }: Transaction, options?: CallOptions): Promise<TransactionResult> {
+  async transaction(transaction: Transaction, options?: CallOptions): Promise<TransactionResult> {
+    checkOptions("config.transaction", transaction, ["compare", "success", "failure"]);
+    checkOptions("config.transaction", options);
+    const { compare, success, failure } = transaction;
     type Done = Pick<TransactionResult, "results"> & { branch: string };
     const body = {
       compare: compare?.map(toDocument),

@@ -1,4 +1,5 @@
 import type WebSocket from "ws";
+import { clearInterval, setImmediate, setInterval } from "./time.js";
 
 const MAX_CALLS = 1000;
 /** At three bytes for each UTF-16 code unit, this stays below the gateway's limit of 5 MiB for a message. */
@@ -14,6 +15,13 @@ export interface Answer {
   body: unknown;
   retryAfterMs?: number;
 }
+
+/** Stands in for an answer that makes no sense, so that only its own call is retried. */
+const MALFORMED: Answer = {
+  id: null,
+  status: 504,
+  body: { status: 504, code: "outcome-unknown", title: "Malformed answer", detail: "it has no status or no body" },
+};
 
 /** One open socket. It sends the calls that are ready in one message, and matches each answer to its call. */
 export class Connection<Call> {
@@ -40,8 +48,8 @@ export class Connection<Call> {
       const answers = parseAnswers(data.toString());
       if (!answers) return this.drop();
       for (const answer of answers) {
-        const call = this.#take(answer.id ?? 0);
-        if (call) onAnswer(call, answer);
+        const call = this.#take(answer?.id ?? 0);
+        if (call) onAnswer(call, answer.status > 0 && answer.body ? answer : MALFORMED);
       }
     });
   }
@@ -78,13 +86,14 @@ export class Connection<Call> {
   }
 
   #write(item: string): void {
-    if (this.#outbox.length === MAX_CALLS || this.#outboxLength + item.length > MAX_LENGTH) this.#flush();
+    if (this.#outbox.length === MAX_CALLS || this.#outboxLength + item.length > MAX_LENGTH) this.flush();
     // All calls of this turn of the event loop travel together.
-    if (this.#outbox.push(item) === 1) setImmediate(() => this.#flush());
+    if (this.#outbox.push(item) === 1) setImmediate(() => this.flush());
     this.#outboxLength += item.length;
   }
 
-  #flush(): void {
+  /** Writes the calls that are ready, without waiting for the end of this turn of the event loop. */
+  flush(): void {
     if (this.#outbox.length > 0 && !this.#broken) this.#socket.send(`[${this.#outbox.join()}]`);
     this.#outbox = [];
     this.#outboxLength = 0;
@@ -101,7 +110,7 @@ export class Connection<Call> {
 function parseAnswers(text: string): Answer[] | undefined {
   try {
     const answers = JSON.parse(text);
-    return answers.every((answer: Answer) => answer.status > 0 && answer.body) ? answers : undefined;
+    return Array.isArray(answers) ? answers : undefined;
   } catch {
     return undefined;
   }

@@ -1,9 +1,17 @@
+import { onAbort, pause } from "./abort.js";
 import { acquire, notGranted, type WaitOptions } from "./acquire.js";
 import { hasCode, ignore } from "./errors.js";
-import { Guard, PERSISTENT } from "./guard.js";
+import { Guard, PERSISTENT, runGuarded } from "./guard.js";
+import { checkOptions } from "./options.js";
 import { route } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
+import { randomBetween } from "./time.js";
 import type { CallOptions } from "./transport.js";
+
+const LEAD_OPTIONS = ["signal", "candidate", "priority", "metadata"];
+/** The failures of a campaign that pass without a change of the program or its settings. */
+const TRANSIENT = ["unavailable", "outcome-unknown", "lock-lost", "disk-full", "over-quota", "internal"];
+const MAX_BACKOFF = 2000;
 
 /** The options of a campaign. */
 export interface CampaignOptions extends WaitOptions {
@@ -12,6 +20,12 @@ export interface CampaignOptions extends WaitOptions {
   /** The waiting candidate with the highest priority is the next leader. It does not preempt the current one. */
   priority?: number;
   metadata?: Record<string, string>;
+}
+
+/** The options of {@link Elections.lead}. */
+export interface LeadOptions extends Omit<CampaignOptions, "wait"> {
+  /** Ends the campaign, or stops the callback and resigns. The call then rejects with the signal's reason. */
+  signal?: AbortSignal;
 }
 
 /** The leader of an election. */
@@ -34,14 +48,16 @@ export class Leadership extends Guard {
 
   /** @internal */
   constructor(slot: Slot, name: string, lockId: string, token: number) {
-    super(slot, `the leadership of ${JSON.stringify(name)}`);
+    super(slot, name, `the leadership of ${JSON.stringify(name)}`);
     this.name = name;
     this.token = token;
     this.#lockId = lockId;
   }
 
   /** Replaces the leader's id without a new election. */
-  async proclaim(value: string, { signal, timeout }: CallOptions = {}): Promise<void> {
+  async proclaim(value: string, options: CallOptions = {}): Promise<void> {
+    checkOptions("proclaim", options);
+    const { signal, timeout } = options;
     const body = { lockId: this.#lockId, value };
     await this.whileHeld(() => this.session.post(route`/leader/${this.name}/proclaim`, body, { signal, timeout }));
   }
@@ -82,9 +98,12 @@ export class Elections {
    * ```
    */
   async campaign(name: string, options: CampaignOptions = {}): Promise<Leadership> {
+    checkOptions("elections.campaign", options, [...LEAD_OPTIONS, "wait"]);
     const { candidate = this.#pool.clientId, priority, metadata } = options;
     return acquire<Outcome, Leadership>(this.#pool, options, {
+      name,
       names: [`election ${name}`],
+      priority,
       path: route`/leader/election/${name}`,
       body: { candidateId: candidate, priority, metadata },
       guard(slot, { body }, wait) {
@@ -94,8 +113,41 @@ export class Elections {
     });
   }
 
+  /**
+   * Runs `callback` whenever you lead. At a loss the leadership's signal aborts, and when the callback has settled, the
+   * client campaigns again, also through outages.
+   *
+   * @returns The result or the error of a callback that ends while you still lead. The client resigns first.
+   * @example
+   * ```ts
+   * await client.elections.lead("scheduler", ({ token, signal }) => schedule(token, { signal }));
+   * ```
+   */
+  lead<T>(name: string, callback: (leadership: Leadership) => T): Promise<Awaited<T>>;
+  lead<T>(name: string, options: LeadOptions, callback: (leadership: Leadership) => T): Promise<Awaited<T>>;
+  async lead(name: string, ...rest: unknown[]): Promise<unknown> {
+    const callback = rest.pop() as (leadership: Leadership) => unknown;
+    if (typeof callback !== "function") throw new TypeError("the last argument must be a callback; see also campaign");
+    checkOptions("elections.lead", rest[0], LEAD_OPTIONS);
+    const { signal, candidate, priority, metadata } = (rest[0] ?? {}) as LeadOptions;
+    for (let failures = 0; ; failures++) {
+      const leadership = await this.campaign(name, { signal, candidate, priority, metadata }).catch(
+        ignore(...TRANSIENT),
+      );
+      if (leadership) {
+        const unsubscribe = onAbort(signal, () => leadership.stop("it was aborted"));
+        const term = runGuarded(leadership, () => signal?.aborted || callback(leadership));
+        await term.then(unsubscribe, unsubscribe);
+        if (!leadership.interrupted && !signal?.aborted) return term;
+        failures = 0;
+      }
+      await pause(randomBetween(0.5, 1) * Math.min(50 * 2 ** failures, MAX_BACKOFF), signal);
+    }
+  }
+
   /** Returns the leader, or `undefined` if there is none. */
   async leader(name: string, options?: CallOptions): Promise<Leader | undefined> {
+    checkOptions("elections.leader", options);
     return this.#pool.transport.get<Leader>(route`/leader/${name}`, options).catch(ignore("no-leader"));
   }
 }

@@ -1,3 +1,5 @@
+import { format } from "node:util";
+
 /**
  * The cause of a {@link WardlockError}. These are the client's own codes and the most common ones of the API, which
  * may send any of those in its manual.
@@ -54,12 +56,33 @@ export class WardlockError extends Error {
   }
 }
 
-/** Tells whether `error` is a {@link WardlockError} with one of these codes. */
+/**
+ * Tells whether `error` is a {@link WardlockError} with one of these codes, or wraps one. To read `code` or `problem` of
+ * an error that may be wrapped, use {@link findError}.
+ */
 export function hasCode<Code extends ErrorCode>(
   error: unknown,
   ...codes: Code[]
 ): error is WardlockError & { code: Code } {
-  return error instanceof WardlockError && (codes as ErrorCode[]).includes(error.code);
+  return findError(error, ...codes) !== undefined;
+}
+
+/**
+ * Returns the {@link WardlockError} with one of these codes that `error` is or wraps. It looks into the `SuppressedError`
+ * of `await using`, an `AggregateError`, and any `cause`, such as that of the `AbortError` of Node.js.
+ */
+export function findError(error: unknown, ...codes: ErrorCode[]): WardlockError | undefined {
+  const errors = new Set([error]);
+  for (const each of errors) {
+    // Its own cause does not count: an `outcome-unknown` must not pass for the `unavailable` that led to it.
+    if (each instanceof WardlockError) {
+      if (codes.includes(each.code)) return each;
+      continue;
+    }
+    const wrapper: Record<string, unknown> = Object(each);
+    for (const inner of [wrapper.error, wrapper.suppressed, wrapper.cause, wrapper.errors].flat()) errors.add(inner);
+  }
+  return undefined;
 }
 
 /** @internal */
@@ -76,7 +99,7 @@ export function ignore(...codes: ErrorCode[]): (error: unknown) => undefined {
 
 /** @internal */
 export function messageOf(error: unknown): string {
-  // A failed connection to a host with several IP addresses has no message of its own.
-  if (error instanceof AggregateError) return error.errors.map(messageOf).join(", ");
-  return error instanceof Error ? error.message.trim() : String(error);
+  // Under Jest, the errors of Node.js are no instances of the global `Error`.
+  const { message } = Object(error);
+  return typeof message === "string" ? message.trim() : format("%s", error);
 }

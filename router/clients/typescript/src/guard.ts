@@ -1,8 +1,8 @@
 import { EventEmitter } from "node:events";
-import { hasCode, WardlockError } from "./errors.js";
+import { hasCode, ignore, WardlockError } from "./errors.js";
 import type { Slot } from "./pool.js";
 import type { Fence, LiveSession } from "./session.js";
-import { now, POLL_INTERVAL } from "./time.js";
+import { clearTimeout, now, POLL_INTERVAL, setTimeout } from "./time.js";
 import { GIVE_UP, type Request } from "./transport.js";
 
 /**
@@ -13,6 +13,9 @@ import { GIVE_UP, type Request } from "./transport.js";
  * - `lost`: another client may have it, or you have released it. This state is final.
  */
 export type GuardState = "held" | "jeopardy" | "lost";
+
+/** @internal */
+export const BROKEN = "an operator broke it, or the cluster ended it";
 
 /** @internal The options of a call that must finish (rule 6). */
 export const PERSISTENT = { retry: "persistent", timeout: Number.POSITIVE_INFINITY } satisfies Partial<Request>;
@@ -27,6 +30,7 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   /** @internal */
   protected readonly session: LiveSession;
   readonly #slot: Slot;
+  readonly #name: string;
   readonly #description: string;
   #leaseEnd = Number.POSITIVE_INFINITY;
   #timer: NodeJS.Timeout | undefined;
@@ -35,12 +39,14 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   #controller: AbortController | undefined;
   #ending: Promise<boolean> | undefined;
   #released = false;
+  #interrupted = false;
 
   /** @internal */
-  constructor(slot: Slot, description: string) {
+  constructor(slot: Slot, name: string, description: string) {
     super();
     this.session = slot.session;
     this.#slot = slot;
+    this.#name = name;
     this.#description = description;
     this.session.attach(this);
   }
@@ -80,7 +86,7 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
     if (this.#released) return;
     this.#released = true;
     const wasLost = this.state === "lost";
-    this.lose("it was released");
+    this.stop("it was released");
     const wasHeld = await new Promise<boolean>((resolve) => {
       const timer = setTimeout(resolve, GIVE_UP, true);
       void this.#end().then((confirmed) => {
@@ -89,7 +95,10 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
       });
     });
     if (wasLost) throw this.#error();
-    if (!wasHeld) throw this.#error("the cluster had ended it before it was released");
+    if (wasHeld) return;
+    const reason = "the cluster had ended it before it was released";
+    this.#noteLoss(reason);
+    throw this.#error(reason);
   }
 
   /** Calls {@link Guard.release | release} at the end of an `await using` block. */
@@ -99,6 +108,16 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
 
   /** @internal Sends the call that gives up the grant. */
   protected abstract giveBack(): Promise<unknown>;
+
+  /** @internal Ends the grant in the cluster, as an operator would. */
+  revoke(): Promise<unknown> {
+    return this.giveBack();
+  }
+
+  /** @internal Whether the guard has ended against its owner's will. */
+  get interrupted(): boolean {
+    return this.#interrupted;
+  }
 
   /** @internal Returns the grants that `/fence/check` can verify now. */
   fences(): readonly Fence[] {
@@ -111,16 +130,24 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   /** @internal A listener runs outside the client's own code, so that it cannot disturb it by throwing. */
   announce(event: "jeopardy" | "recovered"): void {
     queueMicrotask(() => this.emit(event));
+    if (event === "jeopardy") this.session.transport.report?.({ kind: event, name: this.#name });
   }
 
   /** @internal */
   lose(because: string): void {
     if (this.#lostBecause) return;
+    this.#noteLoss(because);
+    this.stop(because);
+    // The owner gets a TTL in which to stop and release. After that, the rest of a set is released for it.
+    if (!this.#released) this.#timer = setTimeout(() => this.#end(), this.session.ttl).unref();
+  }
+
+  /** @internal Tells the work to stop. The grant stays until it is released. */
+  stop(because: string): void {
+    if (this.#lostBecause) return;
     this.#lostBecause = because;
     this.session.detach(this);
     clearTimeout(this.#timer);
-    // The owner gets a TTL in which to stop and release. After that, the rest of a set is released for it.
-    if (!this.#released) this.#timer = setTimeout(() => this.#end(), this.session.ttl).unref();
     this.#controller?.abort(this.#error());
   }
 
@@ -144,7 +171,7 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
     try {
       return await call();
     } catch (error) {
-      if (hasCode(error, "expired")) this.lose("an operator broke it, or the cluster ended it");
+      if (hasCode(error, "expired")) this.lose(BROKEN);
       if (!hasCode(error, "closed")) this.check();
       throw error;
     }
@@ -153,13 +180,29 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   /** Gives up the grant once, and tells whether it may have lasted until then. */
   #end(): Promise<boolean> {
     clearTimeout(this.#timer);
-    this.#ending ??= this.giveBack()
+    this.#ending ??= this.#giveBackSurely()
       .then(
         () => true,
         (error) => !hasCode(error, "expired", "no-such-instance", "foreign-instance"),
       )
       .finally(this.#slot.free);
     return this.#ending;
+  }
+
+  /** Thousands of later calls can overtake a release, which is then not applied. Its `lockId` makes a new one safe. */
+  async #giveBackSurely(): Promise<unknown> {
+    try {
+      return await this.giveBack();
+    } catch (error) {
+      if (!hasCode(error, "request-too-old")) throw error;
+      // The first attempt may be what has ended the grant.
+      return this.#giveBackSurely().catch(ignore("expired"));
+    }
+  }
+
+  #noteLoss(reason: string): void {
+    this.#interrupted = true;
+    this.session.transport.report?.({ kind: "lost", name: this.#name, reason });
   }
 
   #error(because = this.#lostBecause): WardlockError {

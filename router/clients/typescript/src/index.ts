@@ -18,8 +18,9 @@ export type {
   TransactionResult,
   WriteOptions,
 } from "./config.js";
-export type { CampaignOptions, Elections, Leader, Leadership } from "./elections.js";
-export { type ErrorCode, hasCode, type Problem, WardlockError } from "./errors.js";
+export type { CampaignOptions, Elections, Leader, Leadership, LeadOptions } from "./elections.js";
+export { type ErrorCode, findError, hasCode, type Problem, WardlockError } from "./errors.js";
+export type { ClientEvent } from "./events.js";
 export type { Guard, GuardState } from "./guard.js";
 export type { Listing } from "./lists.js";
 export type { Lock, LockInfo, LockMode, LockOptions, LockSet, Locks, SetMember } from "./locks.js";

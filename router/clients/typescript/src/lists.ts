@@ -1,4 +1,5 @@
 import { withQuery } from "./paths.js";
+import { countDown } from "./time.js";
 import type { CallOptions, Transport } from "./transport.js";
 
 /** A complete list. */
@@ -14,10 +15,11 @@ export async function list<T>(
   path: string,
   field: string,
   query: Record<string, string | boolean | undefined>,
-  options?: CallOptions,
+  options: CallOptions = {},
 ): Promise<Listing<T>> {
   type Page = { next: string | null; token: string } & Record<string, T[]>;
-  const read = (after?: string) => transport.get<Page>(withQuery(path, { ...query, limit: 1000, after }), options);
+  const limits = countDown(options);
+  const read = (after?: string) => transport.get<Page>(withQuery(path, { ...query, limit: 1000, after }), limits);
   const first = await read();
   const items: T[] = [];
   for (let page = first; ; page = await read(page.next)) {

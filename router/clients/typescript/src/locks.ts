@@ -1,15 +1,28 @@
-import { onAbort } from "./abort.js";
-import { acquire, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
-import { ignore } from "./errors.js";
+import { onAbort, within } from "./abort.js";
+import { ANSWER_GRACE, acquire, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
+import { ignore, WardlockError } from "./errors.js";
 import { Guard, PERSISTENT, runGuarded } from "./guard.js";
 import { type Listing, list } from "./lists.js";
+import { checkOptions } from "./options.js";
 import { route } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
-import type { Fence } from "./session.js";
-import { checkDuration, duration, lessDrift, now } from "./time.js";
-import type { CallOptions } from "./transport.js";
+import type { Fence, LiveSession } from "./session.js";
+import { afterReading, checkDuration, countDown, duration, lessDrift, now } from "./time.js";
+import { type CallOptions, GIVE_UP } from "./transport.js";
 
 const MIN_LEASE = 100;
+const ACQUIRE_OPTIONS = [
+  "signal",
+  "wait",
+  "mode",
+  "permits",
+  "lease",
+  "priority",
+  "lockDelay",
+  "metadata",
+  "hierarchy",
+];
+const REQUEST_OPTIONS = [...ACQUIRE_OPTIONS, "ifAvailable"];
 
 /** The way in which a lock is held. The intent modes exist only in hierarchies. */
 export type LockMode =
@@ -69,7 +82,7 @@ export class Lock extends Guard {
 
   /** @internal */
   constructor(slot: Slot, name: string, grant: Grant, options: LockOptions, convertible: boolean) {
-    super(slot, `the lock ${JSON.stringify(name)}`);
+    super(slot, name, `the lock ${JSON.stringify(name)}`);
     this.name = name;
     this.#convertible = convertible;
     this.#mode = options.mode ?? (options.permits ? "semaphore" : "exclusive");
@@ -91,9 +104,12 @@ export class Lock extends Guard {
   }
 
   /** Starts the lease again, for `lease` milliseconds or for as long as before. The fencing token stays. */
-  async renew(lease?: number, { signal, timeout }: CallOptions = {}): Promise<void> {
+  async renew(lease?: number, options: CallOptions = {}): Promise<void> {
+    checkOptions("renew", options);
     checkDuration("lease", lease, MIN_LEASE);
-    await this.#inTurn(async () => {
+    const limits = countDown(options);
+    await this.#inTurn(limits, async () => {
+      const { signal, timeout } = limits;
       const length = lease ?? this.#lease;
       // A shorter lease counts from now on, because it may be applied without a response.
       if (length) this.expireAt(Math.min(this.leaseEnd, now() + lessDrift(length)));
@@ -107,36 +123,39 @@ export class Lock extends Guard {
   /**
    * Changes the mode without releasing the lock, and gets a new fencing token. This needs an explicit {@link Session}.
    * After an abort it settles as soon as the cluster has said which mode you hold, and resolves if that is the new one.
+   *
+   * If the cluster has not said so a second after the abort or the end of the wait, this fails with `outcome-unknown`.
+   * The lock is then lost, unless the new mode is `exclusive`: any other one may let in holders that you do not expect.
    */
-  async convert(mode: Exclude<LockMode, "semaphore">, { signal, wait = MAX_WAIT }: WaitOptions = {}): Promise<void> {
+  async convert(mode: Exclude<LockMode, "semaphore">, options: WaitOptions = {}): Promise<void> {
     if (!this.#convertible) throw new TypeError("convert needs a lock of an explicit session: see openSession");
+    const { signal, wait = MAX_WAIT } = options;
+    checkOptions("convert", options, ["signal", "wait"]);
     checkDuration("wait", wait);
-    await this.#inTurn(async () => {
-      const { session } = this;
-      const body = { lockId: this.#lockId, mode, wait: duration(Math.min(wait, MAX_WAIT)), ...session.number() };
-      const request = { method: "POST", path: route`/locks/${this.name}/convert`, body, ...PERSISTENT } as const;
-      const waiting = new AbortController();
-      const subscriptions = [signal, this.signal].map((source) => onAbort(source, () => waiting.abort()));
-      this.#converting = true;
-      try {
+    const end = now() + Math.min(wait, MAX_WAIT);
+    const timeLeft = () => end - now() + (wait === 0 ? GIVE_UP : ANSWER_GRACE);
+    const waiting = new AbortController();
+    const cleanups = [signal, this.signal].map((source) => onAbort(source, (reason) => waiting.abort(reason)));
+    await new Promise<void>((resolve, reject) => {
+      const giveUp = () => {
+        waiting.abort();
+        if (mode !== "exclusive") this.lose("its conversion has no response");
+        reject(new WardlockError("outcome-unknown", `the lock ${JSON.stringify(this.name)} may have been converted`));
+      };
+      this.#inTurn({ signal, timeout: timeLeft() }, () => {
         signal?.throwIfAborted();
-        const { body: grant } = await session
-          .send<Grant>({ ...request, signal: waiting.signal })
-          .catch(async (error) => {
-            if (isRefusal(error)) throw error;
-            const reply = await session.send<Grant>({ ...request, body: { ...body, cancel: true } });
-            if (reply.body.lockId) return reply;
-            throw signal?.aborted ? signal.reason : error;
-          });
-        this.#mode = mode;
-        this.#lockId = grant.lockId;
-        this.#fence = { name: this.name, fencingToken: grant.fencingToken };
-      } finally {
-        this.#converting = false;
-        session.forget(body.seq);
-        for (const unsubscribe of subscriptions) unsubscribe();
-      }
+        cleanups.push(afterReading(timeLeft(), giveUp));
+        cleanups.push(onAbort(signal, () => cleanups.push(afterReading(ANSWER_GRACE, giveUp))));
+        return this.#convert(mode, wait === 0 ? 0 : Math.max(end - now(), 1), waiting.signal);
+      }).then(resolve, reject);
+    }).finally(() => {
+      for (const cleanup of cleanups) cleanup();
     });
+  }
+
+  /** @internal */
+  override revoke(): Promise<unknown> {
+    return breakLock(this.session, this.name, this.#lockId);
   }
 
   /** @internal */
@@ -151,9 +170,34 @@ export class Lock extends Guard {
     return this.session.post(route`/locks/${this.name}/release`, { lockId: this.#lockId }, PERSISTENT);
   }
 
-  async #inTurn(call: () => Promise<void>): Promise<void> {
-    const turn = this.#previous.then(() => this.whileHeld(call));
-    this.#previous = turn.catch(() => {});
+  /** Runs until the cluster has said which mode the lock has. */
+  async #convert(mode: LockMode, wait: number, signal: AbortSignal): Promise<void> {
+    const { session } = this;
+    const body = { lockId: this.#lockId, mode, wait: duration(wait), ...session.number() };
+    const request = { method: "POST", path: route`/locks/${this.name}/convert`, body, ...PERSISTENT } as const;
+    this.#converting = true;
+    try {
+      const { body: grant } = await session.send<Grant>({ ...request, signal }).catch(async (error) => {
+        if (isRefusal(error)) throw error;
+        const reply = await session.send<Grant>({ ...request, body: { ...body, cancel: true } });
+        if (reply.body.lockId) return reply;
+        throw signal.aborted ? signal.reason : error;
+      });
+      this.#mode = mode;
+      this.#lockId = grant.lockId;
+      this.#fence = { name: this.name, fencingToken: grant.fencingToken };
+    } finally {
+      this.#converting = false;
+      session.forget(body.seq);
+    }
+  }
+
+  /** `limits` apply to the wait for the turn. */
+  async #inTurn(limits: CallOptions, call: () => Promise<void>): Promise<void> {
+    this.check();
+    const previous = this.#previous;
+    const turn = within(previous, limits, () => this.session.transport.timeoutError()).then(() => this.whileHeld(call));
+    this.#previous = turn.catch(() => previous);
     await turn;
     this.check();
   }
@@ -167,8 +211,8 @@ export class LockSet extends Guard {
   readonly #fences: Fence[];
 
   /** @internal */
-  constructor(slot: Slot, grants: (Grant & { lockName: string })[]) {
-    super(slot, `the set of ${grants.map(({ lockName }) => JSON.stringify(lockName)).join(", ")}`);
+  constructor(slot: Slot, name: string, grants: (Grant & { lockName: string })[]) {
+    super(slot, name, `the set of ${grants.map(({ lockName }) => JSON.stringify(lockName)).join(", ")}`);
     this.tokens = new Map(grants.map(({ lockName, fencingToken }) => [lockName, fencingToken]));
     this.#locks = grants.map(({ lockName, lockId }) => ({ lockName, lockId }));
     this.#fences = grants.map(({ lockName, fencingToken }) => ({ name: lockName, fencingToken }));
@@ -183,6 +227,15 @@ export class LockSet extends Guard {
   protected override giveBack(): Promise<unknown> {
     return this.session.post("/locks:release", { locks: this.#locks }, PERSISTENT);
   }
+
+  /** @internal */
+  override revoke(): Promise<unknown> {
+    return Promise.all(this.#locks.map(({ lockName, lockId }) => breakLock(this.session, lockName, lockId)));
+  }
+}
+
+function breakLock(session: LiveSession, name: string, lockId: string): Promise<unknown> {
+  return session.send({ method: "POST", path: route`/locks/${name}/break`, body: { lockId, reason: "test" } });
 }
 
 /** Distributed locks, in the shape of the Web Locks API. Locks are not reentrant: a task can wait for itself. */
@@ -234,6 +287,7 @@ export class Locks {
     const callback = rest.pop() as (guard: Guard | null) => unknown;
     if (typeof callback !== "function") throw new TypeError("the last argument must be a callback; see also acquire");
     const options = (rest[0] ?? {}) as LockOptions & { ifAvailable?: boolean };
+    checkOptions("locks.request", options, REQUEST_OPTIONS);
     const guard = options.ifAvailable
       ? await this.#acquire(target, { ...options, wait: 0 }).catch(ignore("held"))
       : await this.#acquire(target, options);
@@ -252,16 +306,19 @@ export class Locks {
   /** With up to 64 names, you get all locks or none. */
   acquire(names: readonly SetMember[], options?: LockOptions): Promise<LockSet>;
   acquire(target: string | readonly SetMember[], options: LockOptions = {}): Promise<Guard> {
+    checkOptions("locks.acquire", options, ACQUIRE_OPTIONS);
     return this.#acquire(target, options);
   }
 
   /** Shows a lock, or returns `undefined` if no client holds it or waits for it. */
   async get(name: string, options?: CallOptions): Promise<LockInfo | undefined> {
+    checkOptions("locks.get", options);
     return this.#pool.transport.get<LockInfo>(route`/locks/${name}`, options).catch(ignore("lock-free"));
   }
 
   /** Lists the locks under a prefix that are held or waited for. */
   list(prefix = "", options?: CallOptions): Promise<Listing<LockInfo>> {
+    checkOptions("locks.list", options);
     return list(this.#pool.transport, "/locks", "locks", { prefix }, options);
   }
 
@@ -283,23 +340,33 @@ export class Locks {
     if (!Array.isArray(target)) {
       const name = target as string;
       return acquire<Grant, Guard>(this.#pool, options, {
+        name,
         names: [`lock ${name}`],
+        terms: `${mode} ${permits} ${priority}`,
+        priority,
         path: route`/locks/${name}/acquire`,
         body: { ...terms, mode, permits },
         guard: (slot, { body, firstSentAt }) =>
-          leased(new Lock(slot, name, body, options, explicit), firstSentAt, body.waitedMs),
+          leased(new Lock(slot, name, body, { mode, permits, lease }, explicit), firstSentAt, body.waitedMs),
       });
+    }
+    for (const member of target) {
+      if (typeof member !== "string") checkOptions("a member of a set", member, ["name", "mode", "permits"]);
     }
     const locks = target.map((member: SetMember) =>
       typeof member === "string"
         ? { lockName: member, mode, permits }
         : { lockName: member.name, mode: member.mode, permits: member.permits },
     );
+    const name = locks.map(({ lockName }) => lockName).join();
     return acquire<{ locks: (Grant & { lockName: string })[]; waitedMs: number }, Guard>(this.#pool, options, {
+      name,
       names: locks.map(({ lockName }) => `lock ${lockName}`),
+      terms: JSON.stringify([locks, priority]),
+      priority,
       path: "/locks:acquire",
       body: { ...terms, locks },
-      guard: (slot, { body, firstSentAt }) => leased(new LockSet(slot, body.locks), firstSentAt, body.waitedMs),
+      guard: (slot, { body, firstSentAt }) => leased(new LockSet(slot, name, body.locks), firstSentAt, body.waitedMs),
     });
   }
 }

@@ -1,34 +1,68 @@
 /**
- * The sessions of a client (rule 7).
+ * Decides when an acquire goes to the cluster, and in which session (rule 7).
  *
  * A session can hold or wait for a name only once. So each acquire reserves its names in a session that does not use
  * them, and two tasks of one process meet in the cluster's queue like any two clients. An explicit session is a pool
  * of one that is never replaced.
  *
+ * 1. A name has at most 16 unanswered acquires. If all of them may wait, one try goes beside them.
+ * 2. Only the cluster knows whether a permit is free, so a wait that runs out in the local queue becomes a try.
+ * 3. No code of the user runs inside the pool, except when it closes.
+ *
  * @module
  */
 
 import { onAbort } from "./abort.js";
-import { WardlockError } from "./errors.js";
+import type { WardlockError } from "./errors.js";
+import { Queue } from "./queue.js";
 import { LiveSession, type SessionSpec } from "./session.js";
-import { MAX_DELAY, now } from "./time.js";
+import { Sessions } from "./sessions.js";
+import { afterReading, now } from "./time.js";
 import type { Request, Transport } from "./transport.js";
 
-const MAX_SESSIONS = 16;
+const MAX_UNANSWERED = 16;
 /** The cluster's limit of locks, waits and instances of a session in one shard. */
-const MAX_NAMES = 10_000;
+const MAX_EXPLICIT_NAMES = 10_000;
+
+/** What an acquire asks for. */
+export interface Demand {
+  /** The names that it uses in its session, each with its kind. */
+  readonly names: readonly string[];
+  /** Tries with equal terms get the same answer at the same moment. */
+  readonly terms?: string;
+  readonly priority?: number;
+}
 
 /** Names that are reserved in a session. */
 export interface Slot {
   readonly session: LiveSession;
+  /** Makes way for the next acquire of these names. */
+  answered(): void;
+  /** Passes the refusal of a try on to the equal ones that were already queued when it got its slot. */
+  refused(): void;
   /** Frees the names. Call it once, when the cluster has no grant and no wait for them. */
   free(): void;
 }
 
 interface Waiter {
-  readonly names: readonly string[];
+  readonly demand: Demand;
   readonly resolve: (slot: Slot | undefined) => void;
   readonly reject: (error: unknown) => void;
+  isTry: boolean;
+  /** Tells whether the waiter became a try before or after another one got its slot. */
+  tryNumber: number;
+  leaveQueue?: () => void;
+}
+
+/** The acquires of one name. */
+class Usage {
+  /** The lanes in which a session uses the name. */
+  readonly lanes = new Set<number>();
+  readonly freedLanes: number[] = [];
+  readonly waits = new Queue<Waiter>();
+  readonly tries = new Queue<Waiter>();
+  unanswered = 0;
+  unansweredTries = 0;
 }
 
 export class Pool {
@@ -36,100 +70,149 @@ export class Pool {
   readonly clientId: string;
   /** The only session, if the pool is an explicit one. */
   readonly explicit: LiveSession | undefined;
-  readonly #spec: SessionSpec;
-  /** Each session with the time at which it was last in use. */
-  readonly #sessions = new Map<LiveSession, number>();
-  readonly #waiters = new Set<Waiter>();
+  readonly #sessions: Sessions;
+  readonly #usages = new Map<string, Usage>();
+  /** Has those that wait because the explicit session is full. */
+  readonly #full = new Usage();
+  #tries = 0;
   #closed: unknown;
 
   constructor(transport: Transport, spec: SessionSpec, kind: "shared" | "explicit") {
     this.transport = transport;
     this.clientId = spec.clientId;
-    this.#spec = spec;
-    this.explicit = kind === "explicit" ? this.#open() : undefined;
+    this.#sessions = new Sessions(transport, spec);
+    this.explicit = kind === "explicit" ? new LiveSession(transport, spec) : undefined;
+    onAbort(this.explicit?.signal, (reason) => this.#refuse(reason));
   }
 
-  /** Reserves names in a session, which may still be opening. Returns nothing if all sessions use them for `wait`. */
-  reserve(names: readonly string[], wait: number, signal?: AbortSignal): Slot | Promise<Slot | undefined> | undefined {
-    // After a blocked event loop, a session may be past its deadline before its timer has run.
-    for (const session of this.#sessions.keys()) session.state();
+  /**
+   * Reserves names in a session, which may still be opening. Returns nothing if they are known to be held after `wait`,
+   * and fails after `timeout`.
+   */
+  reserve(demand: Demand, wait: number, timeout: number, signal?: AbortSignal): Slot | Promise<Slot | undefined> {
+    // After a blocked event loop, the session may be past its deadline before its timer has run.
+    this.explicit?.state();
     if (this.#closed) throw this.#closed;
     signal?.throwIfAborted();
-    const slot = this.#take(names);
-    if (slot || wait <= 0) return slot;
+    const isTry = wait <= 0;
+    if (!this.#obstacle(demand, isTry)) return this.#take(demand, isTry);
 
     return new Promise((resolve, reject) => {
-      const timer = setTimeout(() => waiter.resolve(undefined), Math.min(wait, MAX_DELAY));
+      const end = now() + timeout;
+      const timeOut = () => waiter.reject(this.transport.timeoutError());
+      const stopWaiting = () => {
+        waiter.isTry = true;
+        waiter.tryNumber = ++this.#tries;
+        stopTimer = afterReading(end - now(), timeOut);
+        this.#place(waiter);
+      };
+      let stopTimer = isTry ? afterReading(timeout, timeOut) : afterReading(wait, stopWaiting);
       const unsubscribe = onAbort(signal, (reason) => waiter.reject(reason));
       const leave =
         <T>(settle: (outcome: T) => void) =>
         (outcome: T) => {
-          this.#waiters.delete(waiter);
-          clearTimeout(timer);
+          waiter.leaveQueue?.();
+          stopTimer();
           unsubscribe();
           settle(outcome);
         };
-      const waiter: Waiter = { names, resolve: leave(resolve), reject: leave(reject) };
-      this.#waiters.add(waiter);
+      const tryNumber = ++this.#tries;
+      const waiter: Waiter = { demand, tryNumber, isTry, resolve: leave(resolve), reject: leave(reject) };
+      this.#place(waiter);
     });
   }
 
   /** Marks all guards as lost, and returns the requests that end the sessions (rule 9). */
   close(reason: WardlockError): Request[] {
     this.#refuse(reason);
-    return [...this.#sessions.keys()].flatMap((session) => session.close(reason));
+    return (this.explicit ?? this.#sessions).close(reason);
   }
 
   #refuse(reason: unknown): void {
     this.#closed ??= reason;
-    for (const waiter of this.#waiters) waiter.reject(reason);
-  }
-
-  #take(names: readonly string[]): Slot | undefined {
-    const session = this.#find(names) ?? (this.explicit || this.#sessions.size >= MAX_SESSIONS ? null : this.#open());
-    if (!session) return undefined;
-    for (const name of names) session.names.add(name);
-    const free = () => {
-      for (const name of names) session.names.delete(name);
-      if (session.names.size === 0 && this.#sessions.has(session)) this.#sessions.set(session, now());
-      this.#serveWaiters();
-    };
-    return { session, free };
-  }
-
-  #find(names: readonly string[]): LiveSession | undefined {
-    for (const session of this.#sessions.keys()) {
-      const isFree = !names.some((name) => session.names.has(name));
-      if (isFree && session.names.size + names.length <= MAX_NAMES) return session;
-    }
-    return undefined;
-  }
-
-  #serveWaiters(): void {
-    for (const waiter of this.#waiters) {
-      const slot = this.#take(waiter.names);
-      if (slot) waiter.resolve(slot);
+    for (const { waits, tries } of [...this.#usages.values(), this.#full]) {
+      for (const waiter of [...waits, ...tries]) waiter.reject(reason);
     }
   }
 
-  #open(): LiveSession {
-    const session = new LiveSession(this.transport, this.#spec);
-    this.#sessions.set(session, now());
-    session.beforeKeepAlive = () => this.#closeIfIdle(session);
-    onAbort(session.signal, (reason) => {
-      this.#sessions.delete(session);
-      if (this.explicit) this.#refuse(reason);
-      else this.#serveWaiters();
+  /** Returns the place at which an acquire must queue, if any. */
+  #obstacle({ names }: Demand, isTry: boolean): Usage | undefined {
+    for (const name of names) {
+      const usage = this.#usages.get(name);
+      if (!usage) continue;
+      const isBusy = usage.unanswered >= MAX_UNANSWERED && !(isTry && usage.unansweredTries === 0);
+      if (this.explicit ? usage.lanes.size > 0 : isBusy) return usage;
+    }
+    return this.explicit && this.explicit.nameCount + names.length > MAX_EXPLICIT_NAMES ? this.#full : undefined;
+  }
+
+  /** Gives a waiter its slot, or moves it to the queue in which it belongs. */
+  #place(waiter: Waiter): void {
+    const { demand, isTry } = waiter;
+    const obstacle = this.#obstacle(demand, isTry);
+    if (!obstacle) waiter.resolve(this.#take(demand, isTry));
+    else if (isTry && this.explicit) waiter.resolve(undefined);
+    else {
+      waiter.leaveQueue?.();
+      waiter.leaveQueue = isTry ? obstacle.tries.add(waiter) : obstacle.waits.add(waiter, demand.priority);
+    }
+  }
+
+  #serve(usage: Usage): void {
+    for (const queue of [usage.waits, usage.tries]) {
+      while (queue.first && this.#obstacle(queue.first.demand, queue.first.isTry) !== usage) this.#place(queue.first);
+    }
+  }
+
+  #take({ names, terms }: Demand, isTry: boolean): Slot {
+    const usages = names.map((name) => {
+      const usage = this.#usages.get(name) ?? new Usage();
+      this.#usages.set(name, usage);
+      return usage;
     });
-    return session;
-  }
+    const lane = freeLane(usages);
+    const session = this.explicit ?? this.#sessions.take(lane);
+    const lastTry = this.#tries;
+    const count = (change: number) => {
+      for (const usage of usages) {
+        usage.unanswered += change;
+        if (isTry) usage.unansweredTries += change;
+      }
+    };
+    count(1);
+    session.nameCount += names.length;
+    for (const usage of usages) usage.lanes.add(lane);
 
-  #closeIfIdle(session: LiveSession): void {
-    const idle = now() - (this.#sessions.get(session) ?? 0);
-    if (this.explicit || session.names.size > 0 || idle < session.ttl) return;
-    for (const request of session.close(new WardlockError("session-ended", "the session was idle"))) {
-      // If this fails, the session expires.
-      this.transport.send({ ...request, background: true }).catch(() => {});
-    }
+    let isAnswered = false;
+    const answered = () => {
+      if (!isAnswered) count(-1);
+      isAnswered = true;
+      for (const usage of usages) this.#serve(usage);
+    };
+    const refused = () => {
+      for (const { tries } of isTry ? usages : []) {
+        for (const waiter of tries) {
+          if (waiter.tryNumber <= lastTry && waiter.demand.terms === terms) waiter.resolve(undefined);
+        }
+      }
+    };
+    const free = () => {
+      session.nameCount -= names.length;
+      this.#sessions.giveBack(lane, session);
+      for (const usage of usages) usage.lanes.delete(lane);
+      usages[0]?.freedLanes.push(lane);
+      answered();
+      if (this.explicit) this.#serve(this.#full);
+      for (const name of names) if (this.#usages.get(name)?.lanes.size === 0) this.#usages.delete(name);
+    };
+    return { session, answered, refused, free };
   }
+}
+
+/** Returns a lane that has none of these names. The first guess is wrong only where sets are involved. */
+function freeLane(usages: Usage[]): number {
+  const isUsed = (lane: number) => usages.some((usage) => usage.lanes.has(lane));
+  let lane = usages[0]?.freedLanes.pop() ?? usages[0]?.lanes.size ?? 0;
+  for (let next = 0; isUsed(lane); next++) lane = next;
+  return lane;
 }

@@ -1,11 +1,13 @@
 import { randomUUID } from "node:crypto";
 import { opened } from "./acquire.js";
-import { WardlockError } from "./errors.js";
+import { hasCode, WardlockError } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
 import { type Listing, list } from "./lists.js";
+import { CALL_OPTIONS, checkOptions } from "./options.js";
 import { route, withQuery } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
-import type { CallOptions } from "./transport.js";
+import { countDown } from "./time.js";
+import { type CallOptions, GIVE_UP, type Request } from "./transport.js";
 
 /** The health of an instance. All but `critical` count as healthy. */
 export type Health = "passing" | "warning" | "critical";
@@ -32,26 +34,39 @@ export interface Instance extends Required<InstanceSpec> {
 /** An instance that stays registered until you release it or its session is lost. */
 export class Registration extends Guard {
   readonly #path: string;
+  /** The updates that may still be on their way. */
+  readonly #unanswered = new Set<Request>();
   #spec: InstanceSpec;
 
   /** @internal */
   constructor(slot: Slot, service: string, instanceId: string, spec: InstanceSpec) {
-    super(slot, `the instance ${JSON.stringify(instanceId)} of ${JSON.stringify(service)}`);
+    super(slot, `${service}/${instanceId}`, `the instance ${JSON.stringify(instanceId)} of ${JSON.stringify(service)}`);
     this.#path = route`/services/${service}/instances/${instanceId}`;
     this.#spec = spec;
   }
 
   /** Changes some fields of the instance, such as its `health`. */
-  async update(changes: Partial<InstanceSpec>, { signal, timeout }: CallOptions = {}): Promise<void> {
+  async update(changes: Partial<InstanceSpec>, options: CallOptions = {}): Promise<void> {
+    checkOptions("update", options);
+    const { signal, timeout } = options;
     const spec = { ...this.#spec, ...changes };
     const body = { ...spec, sessionId: this.session.id };
-    const request = { method: "PUT", path: this.#path, body, key: randomUUID(), signal, timeout } as const;
-    await this.whileHeld(() => this.session.send(request));
+    const request = { method: "PUT", path: this.#path, body, key: randomUUID() } as const;
+    await this.whileHeld(async () => {
+      this.#unanswered.add(request);
+      await this.session.send({ ...request, signal, timeout }).catch((error) => {
+        if (!hasCode(error, "outcome-unknown")) this.#unanswered.delete(request);
+        throw error;
+      });
+      this.#unanswered.delete(request);
+    });
     this.#spec = spec;
   }
 
   /** @internal */
-  protected override giveBack(): Promise<unknown> {
+  protected override async giveBack(): Promise<unknown> {
+    // An update that arrived after the deletion would register the instance again. A copy of an answered one does not.
+    await Promise.allSettled([...this.#unanswered].map((request) => this.session.send({ ...request, ...PERSISTENT })));
     const path = withQuery(this.#path, { sessionId: this.session.id });
     return this.session.send({ method: "DELETE", path, key: randomUUID(), ...PERSISTENT });
   }
@@ -71,15 +86,18 @@ export class Services {
     service: string,
     instanceId: string,
     spec: InstanceSpec,
-    options?: CallOptions,
+    options: CallOptions = {},
   ): Promise<Registration> {
+    checkOptions("services.register", options);
+    const limits = countDown(options);
     const path = route`/services/${service}/instances/${instanceId}`;
-    const slot = await this.#pool.reserve([path], 0, options?.signal);
+    const slot = await this.#pool.reserve({ names: [path] }, 0, GIVE_UP, limits.signal);
     if (!slot) throw new WardlockError("held", `this process has already registered ${instanceId} of ${service}`);
-    await opened(slot, options?.signal);
+    slot.answered();
+    await opened(slot, limits);
     const registration = new Registration(slot, service, instanceId, spec);
     try {
-      await registration.update({}, options);
+      await registration.update({}, { signal: limits.signal, timeout: limits.timeout });
       return registration;
     } catch (error) {
       // The instance may have been registered without a response.
@@ -93,12 +111,14 @@ export class Services {
     service: string,
     options: CallOptions & { healthy?: boolean; tag?: string } = {},
   ): Promise<Listing<Instance>> {
+    checkOptions("services.instances", options, [...CALL_OPTIONS, "healthy", "tag"]);
     const { healthy, tag } = options;
     return list(this.#pool.transport, route`/services/${service}`, "instances", { healthy, tag }, options);
   }
 
   /** Lists the services under a prefix, each with its number of instances and of healthy ones. */
   list(prefix = "", options?: CallOptions): Promise<Listing<{ service: string; total: number; healthy: number }>> {
+    checkOptions("services.list", options);
     return list(this.#pool.transport, "/services", "services", { prefix }, options);
   }
 }

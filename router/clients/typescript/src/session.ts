@@ -9,8 +9,8 @@
 
 import { randomUUID } from "node:crypto";
 import { hasCode, messageOf, WardlockError } from "./errors.js";
-import type { Guard, GuardState } from "./guard.js";
-import { duration, lessDrift, now, POLL_INTERVAL, randomBetween } from "./time.js";
+import { BROKEN, type Guard, type GuardState } from "./guard.js";
+import { clearTimeout, duration, lessDrift, now, POLL_INTERVAL, randomBetween, setTimeout } from "./time.js";
 import { GIVE_UP, type Request, type Transport } from "./transport.js";
 
 export interface SessionSpec {
@@ -33,17 +33,18 @@ export class LiveSession {
   readonly opened: Promise<void>;
   /** This is empty until the session is open. */
   id = "";
-  /** The names that the session holds, waits for, or has not finished giving up. */
-  readonly names = new Set<string>();
+  /** The number of names that the session holds, waits for, or has not finished giving up. */
+  nameCount = 0;
   /** The pool sets this to end an idle session. It is called whenever a keep-alive is due. */
   beforeKeepAlive: (() => void) | undefined;
 
   readonly #lost = new AbortController();
   /** The guards that are not lost, each with the number of keep-alives that were sent before it was granted. */
   readonly #guards = new Map<Guard, number>();
-  /** The `seq` of each call that is still needed. They are added in rising order, so the first is the lowest. */
+  /** The `seq` of each call that is still needed. */
   readonly #needed = new Set<number>();
   #lastSeq = 0;
+  #low = 1;
   #state: GuardState = "held";
   #deadline = Number.POSITIVE_INFINITY;
   #keepAliveAt = Number.POSITIVE_INFINITY;
@@ -65,6 +66,16 @@ export class LiveSession {
   /** Aborts when the session is lost. */
   get signal(): AbortSignal {
     return this.#lost.signal;
+  }
+
+  /** Whether the session is lost or past its deadline. Unlike {@link state}, this calls no listener. */
+  get isOver(): boolean {
+    return this.#state === "lost" || now() >= this.#deadline;
+  }
+
+  /** The number of calls since the oldest one that is still needed. */
+  get seqSpan(): number {
+    return this.#lastSeq - this.#low;
   }
 
   /** Reads the clock, and tells the guards if the state has changed. */
@@ -99,9 +110,10 @@ export class LiveSession {
 
   /** Loses the session, and returns the request that ends it in the cluster, if one is needed (rule 9). */
   close(reason: WardlockError): Request[] {
+    const path = `/sessions/${this.id}`;
     const isOpen = this.id !== "" && this.#state !== "lost";
     this.lose(reason);
-    return isOpen ? [{ method: "DELETE", path: `/sessions/${this.id}`, retry: "harmless", timeout: GIVE_UP }] : [];
+    return isOpen ? [{ method: "DELETE", path, retry: "harmless", urgent: true, timeout: GIVE_UP }] : [];
   }
 
   /** A guard keeps the process alive, as a listening server does. */
@@ -117,12 +129,13 @@ export class LiveSession {
   /** Numbers a new call. The cluster remembers its result until {@link forget} is called. */
   number(): { seq: number; low: number } {
     const seq = ++this.#lastSeq;
-    const [low = seq] = this.#needed.add(seq);
-    return { seq, low };
+    this.#needed.add(seq);
+    return { seq, low: this.#low };
   }
 
   forget(seq: number): void {
     this.#needed.delete(seq);
+    while (this.#low <= this.#lastSeq && !this.#needed.has(this.#low)) this.#low++;
   }
 
   /** Makes a call that ends when the session is lost, and whose response can tell that it is. */
@@ -130,7 +143,8 @@ export class LiveSession {
     try {
       return await this.transport.send<T>(request, this.signal);
     } catch (error) {
-      if (hasCode(error, "session-ended", "unknown-session")) {
+      // The reason of the caller's signal may be about another session.
+      if (error !== request.signal?.reason && hasCode(error, "session-ended", "unknown-session")) {
         this.lose(new WardlockError("session-ended", "the cluster has ended the session", { cause: error }));
       }
       throw error;
@@ -155,6 +169,7 @@ export class LiveSession {
       key: randomUUID(),
       // A session that nobody knows of holds nothing, and expires.
       retry: "harmless",
+      urgent: true,
     });
     this.id = body.sessionId;
     this.#tickedAt = now();
@@ -173,8 +188,10 @@ export class LiveSession {
 
   #tick(): void {
     clearTimeout(this.#timer);
-    this.#notePause();
-    if (this.state() !== "lost" && now() >= this.#keepAliveAt) {
+    // A program that has blocked the event loop is likely to do so again, past the time of the next keep-alive.
+    const pause = this.#notePause();
+    const advance = pause > 1.5 * POLL_INTERVAL ? pause : 0;
+    if (this.state() !== "lost" && now() + advance >= this.#keepAliveAt) {
       this.beforeKeepAlive?.();
       void this.#keepAlive();
     }
@@ -185,12 +202,14 @@ export class LiveSession {
     if (this.#guards.size === 0) this.#timer.unref();
   }
 
-  #notePause(): void {
+  /** Returns the time since the last tick. */
+  #notePause(): number {
     const pause = Math.round(now() - this.#tickedAt);
     this.#tickedAt = now();
     if (pause > POLL_INTERVAL + this.ttl / 6) {
       this.#trouble = `the event loop was blocked, or the process was suspended, for ${pause} ms`;
     }
+    return pause;
   }
 
   async #keepAlive(): Promise<void> {
@@ -227,17 +246,18 @@ export class LiveSession {
     for (let start = 0; start < fences.length; start += size) {
       const batch = fences.slice(start, start + size);
       // After a failure the guards stay as they are, and the next keep-alive checks again.
-      const reply = await this.send<{ results: { valid: boolean }[] }>({
+      const reply = await this.send<{ results?: { valid: boolean }[] }>({
         method: "POST",
         path: "/fence/check",
         body: { checks: batch.map(({ fence }) => fence) },
         retry: "harmless",
+        urgent: true,
         background: true,
       }).catch(() => undefined);
       for (const [index, { guard, fence }] of batch.entries()) {
         // A conversion replaces the grant, so the guard must still have the one that was checked.
-        const ended = reply?.body.results[index]?.valid === false && guard.fences().includes(fence);
-        if (ended) guard.lose("an operator broke it, or the cluster ended it");
+        const ended = reply?.body.results?.[index]?.valid === false && guard.fences().includes(fence);
+        if (ended) guard.lose(BROKEN);
       }
     }
   }

@@ -1,8 +1,10 @@
-import { readFile } from "node:fs/promises";
+import { existsSync, readFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { join } from "node:path";
 import type { SecureContextOptions } from "node:tls";
 import { messageOf, WardlockError } from "./errors.js";
+import { type ClientEvent, queueEvents } from "./events.js";
+import { checkOptions } from "./options.js";
 import { checkDuration } from "./time.js";
 
 /** The options of a {@link Wardlock} client. */
@@ -25,13 +27,23 @@ export interface ClientOptions {
   tokenFile?: string;
   /** A bearer token or JWT, or a function that is asked for one at each new connection. It replaces `tokenFile`. */
   token?: string | (() => string | Promise<string>);
+  /**
+   * Gets the client's events, for logs and metrics. It runs in a later turn of the event loop, and an error in it is
+   * only a warning. If it falls behind by 10,000 events, further ones are dropped.
+   */
+  onEvent?: (event: ClientEvent) => unknown;
 }
 
-/** The options, checked and completed by the environment and the defaults. */
+/**
+ * The options, checked and completed by the environment and the defaults.
+ *
+ * Files are read synchronously. They are small, and a new connection must not wait for a busy thread pool.
+ */
 export class Settings {
   readonly gateways: readonly URL[];
   readonly clientId: string;
   readonly ttl: number;
+  readonly report: ((event: ClientEvent) => void) | undefined;
   readonly #options: ClientOptions;
 
   constructor(addresses: string | readonly string[] | undefined, options: ClientOptions) {
@@ -41,10 +53,12 @@ export class Settings {
     if (!Array.isArray(list) || list.length === 0) {
       throw new TypeError("the first argument must be the URL of a gateway, or an array of them");
     }
+    checkOptions("Wardlock", options, ["clientId", "ttl", "certs", "tls", "tokenFile", "token", "onEvent"]);
     checkDuration("ttl", options.ttl, 1000);
     this.gateways = list.map(parseAddress);
     this.clientId = options.clientId ?? `${hostname()}:${process.pid}`;
     this.ttl = options.ttl ?? 10_000;
+    this.report = options.onEvent ? queueEvents(options.onEvent) : undefined;
     this.#options = {
       ...options,
       certs: options.certs ?? WARDLOCK_CERTS,
@@ -52,15 +66,13 @@ export class Settings {
     };
   }
 
-  async readCertificates(): Promise<SecureContextOptions> {
+  readCertificates(): SecureContextOptions {
     const { tls, certs } = this.#options;
     if (tls || !certs) return tls ?? {};
     try {
-      const ca = await readFile(join(certs, "ca.pem"));
-      const cert = await readFile(join(certs, "client.pem")).catch((error: NodeJS.ErrnoException) => {
-        if (error.code !== "ENOENT") throw error;
-      });
-      return cert ? { ca, cert, key: await readFile(join(certs, "client.key")) } : { ca };
+      const read = (file: string) => readFileSync(join(certs, file));
+      const ca = read("ca.pem");
+      return existsSync(join(certs, "client.pem")) ? { ca, cert: read("client.pem"), key: read("client.key") } : { ca };
     } catch (cause) {
       throw new WardlockError("tls", `cannot read the certificates: ${messageOf(cause)}`, { cause });
     }
@@ -70,7 +82,7 @@ export class Settings {
     const { token, tokenFile } = this.#options;
     if (token === undefined && !tokenFile) return undefined;
     try {
-      const text = typeof token === "function" ? await token() : (token ?? (await readFile(tokenFile ?? "", "utf8")));
+      const text = typeof token === "function" ? await token() : (token ?? readFileSync(tokenFile ?? "", "utf8"));
       // This also removes a byte order mark.
       const trimmed = text.trim();
       if (!/^[!-~]+$/.test(trimmed)) throw new Error("it is empty, or is not one word of ASCII");

@@ -6,6 +6,9 @@
 
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
+import { ignore } from "./errors.js";
+import { BROKEN, type Guard } from "./guard.js";
+import { checkOptions } from "./options.js";
 
 /** A cluster of one node on this machine. It also stops if the test process dies. */
 export interface TestCluster extends AsyncDisposable {
@@ -35,6 +38,7 @@ export interface TestClusterOptions {
  * ```
  */
 export async function startCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
+  checkOptions("startCluster", options, ["binary", "args"]);
   const { binary = process.env.WARDLOCK_BINARY || "wardlock", args = [] } = options;
   const child = spawn(binary, ["dev", "--nodes", "1", "--http", "127.0.0.1:0", "--exit-with-stdin", ...args]);
   const exited = new Promise((resolve) => child.once("close", resolve));
@@ -57,4 +61,20 @@ export async function startCluster(options: TestClusterOptions = {}): Promise<Te
     });
   });
   return { url, close, [Symbol.asyncDispose]: close };
+}
+
+/**
+ * Ends a lock, a set, a leadership or a registration in the cluster, as an operator would. When this resolves, the guard
+ * has reported the loss, and another client can take its place. Other holders of a shared lock keep it.
+ *
+ * @example
+ * ```ts
+ * await lose(lock);
+ * assert(lock.signal.aborted);
+ * ```
+ */
+export async function lose(guard: Guard): Promise<void> {
+  if (guard.state === "lost") return;
+  await guard.revoke().catch(ignore("expired", "lock-free", "no-such-instance"));
+  guard.lose(BROKEN);
 }

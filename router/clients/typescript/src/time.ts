@@ -1,11 +1,18 @@
+import { performance } from "node:perf_hooks";
+import timers from "node:timers";
+
+// A test's fake timers replace the globals, but the cluster's time goes on. So the client keeps the real ones.
+export const { setTimeout, clearTimeout, setInterval, clearInterval, setImmediate, clearImmediate } = timers;
+const WallClock = Date;
+
 /** The longest time between two readings of the clock by a timer that guards a deadline (rule 2). */
 export const POLL_INTERVAL = 500;
 /** The longest delay that `setTimeout` takes. */
-export const MAX_DELAY = 2 ** 31 - 1;
+const MAX_DELAY = 2 ** 31 - 1;
 /** A smaller difference between the two clocks is rounding. */
 const TOLERANCE = 10;
 
-let wallOffset = Date.now() - performance.now();
+let wallOffset = WallClock.now() - performance.now();
 let suspended = 0;
 
 /**
@@ -16,7 +23,7 @@ let suspended = 0;
  */
 export function now(): number {
   const monotonic = performance.now();
-  const jump = Date.now() - monotonic - wallOffset;
+  const jump = WallClock.now() - monotonic - wallOffset;
   if (Math.abs(jump) > TOLERANCE) {
     // A pause of the thread between the two readings looks like a jump.
     if (performance.now() - monotonic > TOLERANCE / 2) return now();
@@ -24,6 +31,43 @@ export function now(): number {
     suspended += Math.max(jump, 0);
   }
   return monotonic + suspended;
+}
+
+/**
+ * Calls `callback` after `delay`, and returns a function that prevents that.
+ *
+ * After a block, the event loop runs timers before it reads sockets. This timer waits for one more reading, so that an
+ * answer that has arrived does not count as missing. The deadlines of locks do not use it.
+ */
+export function afterReading(delay: number, callback: () => void, { background = false } = {}): () => void {
+  let immediate: NodeJS.Immediate | undefined;
+  const expire = () => {
+    immediate = setImmediate(callback);
+  };
+  const timer = setTimeout(expire, Math.max(Math.min(delay, MAX_DELAY), 1));
+  if (background) timer.unref();
+  return () => {
+    clearTimeout(timer);
+    if (immediate) clearImmediate(immediate);
+  };
+}
+
+/** Waits without keeping the process alive. */
+export function sleep(delay: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, delay).unref());
+}
+
+/** Returns options whose `timeout` runs down, so that it limits all calls that get them together. */
+export function countDown<Options extends { timeout?: number }>(options: Options): Options {
+  checkDuration("timeout", options.timeout);
+  if (options.timeout === undefined) return options;
+  const end = now() + options.timeout;
+  return {
+    ...options,
+    get timeout() {
+      return Math.max(end - now(), 0);
+    },
+  };
 }
 
 /** Returns how long a span of a server's clock lasts at least, given that clocks differ in speed by up to 1 %. */

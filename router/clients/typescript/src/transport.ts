@@ -4,22 +4,30 @@
  * A call is serialized once, so each retry is the same request. Its timer is all that keeps the process alive: sockets
  * and pauses never do, so an idle client lets the process exit.
  *
+ * The gateway limits the calls in flight on a socket. Beyond the client's share of that, short calls queue, and those
+ * that may wait go over a further socket, because they could hold up a queue for ever.
+ *
  * @module
  */
 
 import { randomUUID } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
 import { onAbort } from "./abort.js";
 import { type Answer, Connection } from "./connection.js";
-import { dial } from "./dial.js";
+import { Dialer } from "./dial.js";
 import { fromProblem, hasCode, messageOf, type Problem, WardlockError } from "./errors.js";
+import { Queue } from "./queue.js";
 import type { Settings } from "./settings.js";
-import { checkDuration, MAX_DELAY, now, randomBetween } from "./time.js";
+import { afterReading, checkDuration, clearInterval, now, randomBetween, setInterval, sleep } from "./time.js";
 
 /** A call that has changed nothing is given up after this long without service. */
 export const GIVE_UP = 5000;
 const DEFAULT_TIMEOUT = 30_000;
 const MAX_CALL_BYTES = 5 * 2 ** 20 - 64;
+/** The gateway counts this for each call beside its size, and allows 64 MiB on a socket. */
+const CALL_OVERHEAD_BYTES = 4096;
+const MAX_BYTES_IN_FLIGHT = { short: 8 * 2 ** 20, waiting: 32 * 2 ** 20 };
+/** The time limit of a connection attempt is counted in steps, so that a blocked event loop uses up only one. */
+const DIAL_TIMEOUT_STEPS = 8;
 
 export type Method = "GET" | "POST" | "PUT" | "DELETE";
 
@@ -49,6 +57,8 @@ export interface Request extends CallOptions {
   waits?: boolean;
   /** The connection is replaced if an attempt has no answer for this long. */
   maxSilence?: number;
+  /** The call never queues behind others. This is implied by `persistent`. */
+  urgent?: boolean;
   /** The call does not keep the process alive. */
   background?: boolean;
 }
@@ -65,6 +75,8 @@ interface Call {
   readonly request: Request;
   readonly retry: NonNullable<Request["retry"]>;
   readonly json: string;
+  readonly kind: "urgent" | "short" | "waiting";
+  readonly bytes: number;
   readonly resolve: (reply: Reply<unknown>) => void;
   readonly reject: (error: unknown) => void;
   /** The id of the attempt that is in flight on the current connection. */
@@ -72,7 +84,9 @@ interface Call {
   firstSentAt?: number;
   sentAt: number;
   /** Limits the silence of an attempt, or ends the pause before the next one. */
-  timer?: NodeJS.Timeout;
+  stopTimer?: () => void;
+  /** This is set while the call queues for room on the socket. */
+  leaveQueue?: () => void;
   /** An attempt that is over may have been applied. */
   uncertain?: boolean;
   unservedSince?: number;
@@ -80,8 +94,14 @@ interface Call {
 }
 
 export class Transport {
+  readonly report: Settings["report"];
   readonly #settings: Settings;
+  readonly #dialers: Dialer[];
   readonly #calls = new Set<Call>();
+  readonly #queue = new Queue<Call>();
+  readonly #bytesInFlight = { urgent: 0, short: 0, waiting: 0 };
+  #overflow: Transport | undefined;
+  #dialFailure: WardlockError | undefined;
   #connection: Connection<Call> | undefined;
   #dialing: AbortController | undefined;
   #connecting = false;
@@ -90,7 +110,9 @@ export class Transport {
   #closed: WardlockError | undefined;
 
   constructor(settings: Settings) {
+    this.report = settings.report;
     this.#settings = settings;
+    this.#dialers = settings.gateways.map((url) => new Dialer(url, settings));
   }
 
   /** Reads a document. */
@@ -106,26 +128,35 @@ export class Transport {
 
   /** Makes a call. `owner` is the signal of the session to which the call belongs. */
   send<T>(request: Request, owner?: AbortSignal): Promise<Reply<T>> {
+    const kind = request.urgent || request.retry === "persistent" ? "urgent" : request.waits ? "waiting" : "short";
+    if (kind === "waiting" && this.#bytesInFlight.waiting >= MAX_BYTES_IN_FLIGHT.waiting) {
+      this.#overflow ??= new Transport(this.#settings);
+      return this.#overflow.send(request, owner);
+    }
     return new Promise((resolve, reject) => {
       const { method, path, body, key, signal, timeout = DEFAULT_TIMEOUT } = request;
       this.throwIfClosed();
       checkDuration("timeout", timeout);
       signal?.throwIfAborted();
       owner?.throwIfAborted();
+      if (timeout === 0) throw this.timeoutError();
       const json = JSON.stringify({ method, path, body, key });
       // The gateway would close the socket, and do so again at each retry.
       if (json.length > MAX_CALL_BYTES / 3 && Buffer.byteLength(json) > MAX_CALL_BYTES) {
         throw new WardlockError("too-large", `${method} ${path} has more than 5 MiB`);
       }
 
-      const timer = setTimeout(() => this.#timeOut(call, timeout), Math.min(timeout, MAX_DELAY));
-      if (request.background) timer.unref();
+      const stopTimeout = afterReading(timeout, () => this.#giveUp(call, this.timeoutError(call.failure)), request);
       const leaveSignal = onAbort(signal, (reason) => this.#giveUp(call, reason));
       const leaveOwner = onAbort(owner, (reason) => call.reject(reason));
       const finish = () => {
-        this.#calls.delete(call);
-        clearTimeout(timer);
-        clearTimeout(call.timer);
+        if (!this.#calls.delete(call)) return;
+        if (call.leaveQueue) call.leaveQueue();
+        else this.#bytesInFlight[kind] -= call.bytes;
+        // This comes later, because whatever ends this call may be about to end the queued ones too.
+        if (this.#queue.first) void Promise.resolve().then(() => this.#serveQueue());
+        stopTimeout();
+        call.stopTimer?.();
         leaveSignal();
         leaveOwner();
         // A page of a watch would occupy the gateway. A wait for a lock is ended by its cancel.
@@ -135,6 +166,8 @@ export class Transport {
         request,
         retry: request.retry ?? (method === "GET" ? "harmless" : "change"),
         json,
+        kind,
+        bytes: json.length + CALL_OVERHEAD_BYTES,
         sentAt: now(),
         resolve: (reply) => {
           finish();
@@ -146,8 +179,15 @@ export class Transport {
         },
       };
       this.#calls.add(call);
-      this.#attempt(call);
+      const isFull = this.#queue.first || this.#bytesInFlight.short >= MAX_BYTES_IN_FLIGHT.short;
+      if (kind === "short" && isFull) call.leaveQueue = this.#queue.add(call);
+      else this.#start(call);
     });
+  }
+
+  /** Returns the error for a caller whose time has run out, with the last failure as its cause. */
+  timeoutError(cause = this.#dialFailure): WardlockError {
+    return new WardlockError("unavailable", `no response in time${cause ? `; ${cause.message}` : ""}`, { cause });
   }
 
   throwIfClosed(): void {
@@ -156,16 +196,31 @@ export class Transport {
 
   /** Fails all open and later calls, sends the last requests, and disconnects when those are over. */
   async close(error: WardlockError, last: Request[]): Promise<void> {
+    // A session whose own closing is in flight must end too.
+    const endings = [...this.#calls]
+      .map(({ request }) => request)
+      .filter(({ urgent, method }) => urgent && method === "DELETE");
     for (const call of this.#calls) call.reject(error);
-    const replies = last.map((request) => this.send(request));
+    const replies = [...endings, ...last].map((request) => this.send({ ...request, background: false }));
     this.#closed = error;
-    await Promise.allSettled(replies);
+    await Promise.allSettled([...replies, this.#overflow?.close(error, [])]);
     this.#dialing?.abort();
     this.#connection?.drop();
   }
 
+  #serveQueue(): void {
+    while (this.#queue.first && this.#bytesInFlight.short < MAX_BYTES_IN_FLIGHT.short) this.#start(this.#queue.first);
+  }
+
+  #start(call: Call): void {
+    call.leaveQueue?.();
+    call.leaveQueue = undefined;
+    this.#bytesInFlight[call.kind] += call.bytes;
+    this.#attempt(call);
+  }
+
   #attempt(call: Call): void {
-    clearTimeout(call.timer);
+    call.stopTimer?.();
     const connection = this.#connection;
     if (!connection) {
       call.unservedSince ??= now();
@@ -176,7 +231,10 @@ export class Transport {
     call.firstSentAt ??= call.sentAt;
     call.id = connection.send(call, call.json);
     const { maxSilence } = call.request;
-    if (maxSilence) call.timer = setTimeout(() => connection.drop(), maxSilence).unref();
+    if (!maxSilence) return;
+    // The program may block the rest of this turn of the event loop, and the answer can arrive meanwhile.
+    connection.flush();
+    call.stopTimer = afterReading(maxSilence, () => connection.drop(), { background: true });
   }
 
   #onAnswer(call: Call, { status, body, retryAfterMs }: Answer): void {
@@ -195,9 +253,10 @@ export class Transport {
     call.uncertain ||= status === 504;
     const refusedAgain = status === 401 && call.failure?.problem?.status === 401;
     const pause = refusedAgain ? 500 : (retryAfterMs ?? randomBetween(10, 100));
-    clearTimeout(call.timer);
-    call.timer = setTimeout(() => this.#attempt(call), pause).unref();
+    call.stopTimer?.();
+    call.stopTimer = afterReading(pause, () => this.#attempt(call), { background: true });
     this.#onFailure(call, error, refusedAgain || error.code === "disk-full");
+    if (this.#calls.has(call)) this.report?.({ kind: "retry", code: error.code });
 
     // Only a new connection carries a new token. Another gateway may reach the cluster, or have room.
     const hasAlternative = this.#settings.gateways.length > 1 && error.code !== "disk-full";
@@ -205,18 +264,20 @@ export class Transport {
     if (status === 401 || (hasAlternative && failingFor >= (call.request.maxSilence ?? GIVE_UP / 2))) {
       // The other answers of this message are read first.
       const connection = this.#connection;
-      queueMicrotask(() => connection?.drop());
+      void Promise.resolve().then(() => connection?.drop());
     }
   }
 
   #onBreak(inFlight: Call[]): void {
     this.#connection = undefined;
+    const error = new WardlockError("unavailable", "the connection broke");
+    if (inFlight.length > 0) this.report?.({ kind: "retry", code: error.code });
     for (const call of inFlight) {
       call.id = undefined;
       call.uncertain = true;
       if (wasServed(call)) call.unservedSince = now();
       this.#attempt(call);
-      this.#onFailure(call, new WardlockError("unavailable", "the connection broke"), false);
+      this.#onFailure(call, error, false);
     }
   }
 
@@ -227,12 +288,6 @@ export class Transport {
     else if (call.retry === "persistent" || (call.retry === "change" && call.uncertain)) return;
     else if (final) call.reject(error);
     else if (now() - (call.unservedSince ?? now()) >= GIVE_UP) call.reject(withoutService(error));
-  }
-
-  #timeOut(call: Call, timeout: number): void {
-    const { failure } = call;
-    const message = `no response within ${Math.round(timeout)} ms${failure ? `; ${failure.message}` : ""}`;
-    this.#giveUp(call, new WardlockError("unavailable", message, { cause: failure }));
   }
 
   #giveUp(call: Call, cause: unknown): void {
@@ -246,9 +301,10 @@ export class Transport {
   async #connect(): Promise<void> {
     this.#connecting = true;
     // The pause spreads out the clients of a gateway that has died, and slows a loop if each connection breaks at once.
-    if (this.#connectedAt) await sleep(randomBetween(10, 50), undefined, { ref: false });
+    if (this.#connectedAt) await sleep(randomBetween(10, 50));
     for (let round = 0; this.#calls.size > 0; round++) {
       const failure = await this.#dialEach(round);
+      this.#dialFailure = failure;
       if (!failure) break;
       // A client that has worked before gets time for its token or certificate to be renewed.
       const final = failure.code !== "unavailable" && !this.#connectedAt;
@@ -258,13 +314,17 @@ export class Transport {
         if (final || round > 0) this.#onFailure(call, failure, final);
         else call.failure = failure;
       }
-      await sleep(randomBetween(0.5, 1) * Math.min(50 * 2 ** round, 500), undefined, { ref: false });
+      if (this.#calls.size > 0) this.report?.({ kind: "retry", code: failure.code });
+      await sleep(randomBetween(0.5, 1) * Math.min(50 * 2 ** round, 500));
     }
     this.#connecting = false;
+    if (this.#closed && this.#calls.size === 0) this.#connection?.drop();
     if (!this.#connection) return;
-    for (const call of this.#calls) {
-      if (!call.failure) call.unservedSince = undefined;
-      if (!call.id) this.#attempt(call);
+    // Keep-alives go first: the other calls may be what has delayed them on the last connection.
+    const keepAlives = [...this.#calls].filter(({ request }) => request.maxSilence);
+    for (const call of [...keepAlives, ...this.#calls]) {
+      if (!call.failure || call.leaveQueue) call.unservedSince = undefined;
+      if (!call.id && !call.leaveQueue) this.#attempt(call);
     }
   }
 
@@ -276,20 +336,23 @@ export class Transport {
     const errors: WardlockError[] = [];
     const messages: string[] = [];
     while (errors.length < gateways.length && this.#calls.size > 0) {
-      const gateway = gateways[this.#nextGateway++ % gateways.length] as URL;
+      const dialer = this.#dialers[this.#nextGateway++ % gateways.length] as Dialer;
       const dialing = new AbortController();
-      const timer = setTimeout(() => dialing.abort(), timeout).unref();
+      let steps = 0;
+      const step = () => ++steps === DIAL_TIMEOUT_STEPS && dialing.abort();
+      const timer = setInterval(step, timeout / DIAL_TIMEOUT_STEPS).unref();
       this.#dialing = dialing;
       try {
-        const socket = await dial(gateway, this.#settings, dialing.signal);
+        const socket = await dialer.dial(dialing.signal);
         this.#connection = new Connection<Call>(socket, this.#onAnswer.bind(this), this.#onBreak.bind(this));
         this.#connectedAt = now();
+        this.report?.({ kind: "connected", address: dialer.url.origin });
         return undefined;
       } catch (error) {
         errors.push(error as WardlockError);
-        messages.push(`${gateway.origin}: ${messageOf(error)}`);
+        messages.push(`${dialer.url.origin}: ${messageOf(error)}`);
       } finally {
-        clearTimeout(timer);
+        clearInterval(timer);
       }
     }
     // While one gateway is merely down, a retry may succeed.

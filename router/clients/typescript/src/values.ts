@@ -1,3 +1,5 @@
+import { types } from "node:util";
+
 /** A value that JSON can represent. */
 export type Json = string | number | boolean | null | readonly Json[] | { readonly [key: string]: Json };
 
@@ -18,7 +20,8 @@ export interface Encoded {
 export function encode(value: Value, contentType?: string): Encoded {
   // To the API, a field that is null is absent.
   if (value === null) return encode(Buffer.from("null"), contentType ?? "application/json");
-  if (!(value instanceof Uint8Array)) return { value, contentType };
+  // Under Jest, `instanceof` can miss the bytes that Node.js has made.
+  if (!types.isUint8Array(value)) return { value, contentType };
   return { value: Buffer.from(value).toString("base64"), encoding: "base64", contentType };
 }
 

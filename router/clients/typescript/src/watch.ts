@@ -1,4 +1,4 @@
-import { ignore } from "./errors.js";
+import { hasCode } from "./errors.js";
 import type { LockMode } from "./locks.js";
 import { withQuery } from "./paths.js";
 import type { Health } from "./services.js";
@@ -63,10 +63,11 @@ export function poll(
   transport: Transport,
   options: WatchOptions & { background?: boolean },
   wait: number,
+  owner?: AbortSignal,
 ): Promise<Reply<Page>> {
   const { signal, background, lock, election, config, service, prefix, kind, since } = options;
   const path = withQuery("/watch", { lock, election, config, service, prefix, kind, since, wait, limit: PAGE_SIZE });
-  return transport.send({ method: "GET", path, signal, background, waits: wait > 0 });
+  return transport.send({ method: "GET", path, signal, background, waits: wait > 0 }, owner);
 }
 
 /**
@@ -79,7 +80,8 @@ export function poll(
 export class Watch implements AsyncIterable<WatchEvent> {
   /** Resolves when the watch has begun. Read the current state after that, and you miss no change of it. */
   readonly ready: Promise<void>;
-  readonly #events: AsyncGenerator<WatchEvent, never>;
+  readonly #events: AsyncGenerator<WatchEvent, void>;
+  readonly #ending = new AbortController();
   #token: string | undefined;
 
   /** @internal */
@@ -89,6 +91,12 @@ export class Watch implements AsyncIterable<WatchEvent> {
     // The loop throws the same error, so `ready` need not be awaited.
     this.ready.catch(() => {});
     this.#events = this.#read(transport, options);
+    // A generator's own `return`, with which streams and observables unsubscribe, would wait for the next event.
+    const finish = this.#events.return.bind(this.#events);
+    this.#events.return = (value) => {
+      this.#ending.abort();
+      return finish(value);
+    };
   }
 
   /**
@@ -108,12 +116,14 @@ export class Watch implements AsyncIterable<WatchEvent> {
     this.#token = (await poll(transport, options, 0)).body.next;
   }
 
-  async *#read(transport: Transport, options: WatchOptions): AsyncGenerator<WatchEvent, never> {
+  async *#read(transport: Transport, options: WatchOptions): AsyncGenerator<WatchEvent, void> {
     await this.ready;
-    for (;;) {
-      const reply = await poll(transport, { ...options, since: this.#token }, POLL_SECONDS).catch(
-        ignore("unavailable"),
-      );
+    const ended = this.#ending.signal;
+    while (!ended.aborted) {
+      options.signal?.throwIfAborted();
+      const reply = await poll(transport, { ...options, since: this.#token }, POLL_SECONDS, ended).catch((error) => {
+        if (!ended.aborted && !hasCode(error, "unavailable")) throw error;
+      });
       if (!reply) continue;
       const { events, next } = reply.body;
       if (events.length === 0) this.#token = next;

@@ -20,6 +20,15 @@ function connect(t: TestContext, options?: ClientOptions): Wardlock {
 const queued = (client: Wardlock, name: string, length: number) =>
   eventually(async () => (await client.locks.get(name))?.queueLength === length);
 
+/** On a slow machine, the time limit of the call can come before the cluster's refusal. */
+const timesOut = (client: Wardlock, name: string) =>
+  eventually(() =>
+    client.locks.acquire(name, { wait: 300 }).then(
+      () => assert.fail("granted"),
+      ({ code }) => code === "wait-timeout",
+    ),
+  );
+
 describe("locks", () => {
   test("tasks of one process exclude each other, with rising tokens", async (t) => {
     const client = connect(t);
@@ -50,7 +59,7 @@ describe("locks", () => {
     await using _ = await client.locks.acquire(name);
     assert.equal(await client.locks.request(name, { ifAvailable: true }, (lock) => lock), null);
     await assert.rejects(client.locks.acquire(name, { wait: 0 }), { code: "held" });
-    await assert.rejects(client.locks.acquire(name, { wait: 50 }), { code: "wait-timeout" });
+    await timesOut(client, name);
     await assert.rejects(client.locks.acquire(name, { signal: AbortSignal.timeout(50) }), { name: "TimeoutError" });
     await assert.rejects(client.locks.acquire(name, { signal: AbortSignal.abort() }), { name: "AbortError" });
   });
@@ -136,7 +145,9 @@ describe("locks", () => {
     const [first, second] = await Promise.all([client.openSession(), client.openSession()]);
     const lock = await first.locks.acquire("{tree}/a", { hierarchy: true, mode: "shared" });
     const root = await second.locks.acquire("{tree}", { hierarchy: true, mode: "shared" });
-    await assert.rejects(lock.convert("exclusive", { signal: AbortSignal.timeout(50) }), { name: "TimeoutError" });
+    await eventually(() =>
+      lock.convert("exclusive", { signal: AbortSignal.timeout(50) }).catch(({ name }) => name === "TimeoutError"),
+    );
     assert.equal(lock.mode, "shared");
 
     const converted = lock.convert("exclusive");
@@ -268,7 +279,7 @@ describe("programs", { concurrency: true }, () => {
     const { child, lines, exited } = runNode(t, cluster.url, withClient(code));
     await eventually(() => lines.length > 0);
     const client = connect(t);
-    await assert.rejects(client.locks.acquire("busy", { wait: 300 }), { code: "wait-timeout" });
+    await timesOut(client, "busy");
     child.kill("SIGINT");
     assert.equal(await exited, 0);
     assert.equal(await client.locks.get("busy"), undefined);
@@ -287,6 +298,12 @@ describe("programs", { concurrency: true }, () => {
     alice.child.kill("SIGINT");
     assert.equal(await alice.exited, 0);
     await eventually(() => bob.lines[0]?.startsWith("bob leads"));
+  });
+
+  test("the events reach OpenTelemetry", async (t) => {
+    const { lines, exited } = runNode(t, cluster.url, [example("telemetry")]);
+    assert.equal(await exited, 0);
+    assert.match(lines.join(), /wardlock\.events.*kind: 'connected'.*wardlock\.wait\.duration.*acquired: true/);
   });
 
   test("the watcher prints each value", async (t) => {

@@ -1,11 +1,19 @@
 import assert from "node:assert/strict";
-import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
+import { type ChildProcessWithoutNullStreams, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import type { AddressInfo } from "node:net";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import { type WebSocket, WebSocketServer } from "ws";
+
+/** The client's folder. */
+export const root = fileURLToPath(new URL("../..", import.meta.url));
 
 /** Waits until `condition` holds. */
 export async function eventually(condition: () => unknown): Promise<void> {
@@ -34,10 +42,53 @@ export function runNode(t: TestContext, url: string, args: string[]): Program {
   return { child, lines, exited: once(child, "close").then(([status]) => status) };
 }
 
-/** Returns the arguments with which Node.js runs `code`, which finds a client in `client`. */
-export function withClient(code: string): string[] {
-  const load = `import { Wardlock } from "${import.meta.resolve("wardlock")}";`;
-  return ["--input-type=module", "--eval", `${load} const client = new Wardlock(undefined, { ttl: 600000 }); ${code}`];
+/** Returns the arguments with which Node.js runs `code`, which finds a `client`, and `block` to block the event loop. */
+export function withClient(code: string, options = "{ ttl: 600000 }"): string[] {
+  const prelude = `import { Wardlock } from "${import.meta.resolve("wardlock")}";
+    const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+    const client = new Wardlock(undefined, ${options});`;
+  return ["--input-type=module", "--eval", `${prelude} ${code}`];
+}
+
+/** Installs the packed client and `packages` in an empty project outside the checkout. */
+export async function newProject(t: TestContext, url: string, ...packages: string[]) {
+  const cwd = await mkdtemp(join(tmpdir(), "wardlock-"));
+  t.after(() => rm(cwd, { recursive: true }));
+  const options = { cwd, env: { ...process.env, WARDLOCK_SERVER: url }, timeout: 300_000 };
+  const run = (program: string, ...args: string[]) =>
+    promisify(execFile)(program, args, options).then(
+      ({ stdout }) => stdout,
+      (error) => assert.fail(`${error.message}${error.stdout}`),
+    );
+  const write = (file: string, text: string) => writeFile(join(cwd, file), text);
+  const install = (...specs: string[]) =>
+    run("npm", "install", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund", ...specs);
+  await write("package.json", "{}");
+  await install(join(root, "build/wardlock.tgz"), ...packages);
+  return { run, write, install };
+}
+
+/** Passes connections on to a gateway. While it is `silent`, it drops all bytes. */
+export async function startRelay(t: TestContext, target: string, host = "127.0.0.1", port = 0) {
+  const sockets: Socket[] = [];
+  const server = createServer({ noDelay: true }, (near) => {
+    const far = connect({ host: "127.0.0.1", port: Number(new URL(target).port), noDelay: true });
+    const pass = (from: Socket, to: Socket) =>
+      from
+        .on("data", (data) => relay.silent || to.write(data))
+        .on("error", () => {})
+        .on("close", () => to.destroy());
+    sockets.push(pass(near, far), pass(far, near));
+    relay.connections++;
+  });
+  await once(server.listen(port, host), "listening");
+  const disconnect = () => {
+    for (const socket of sockets.splice(0)) socket.destroy();
+  };
+  t.after(() => server.close() && disconnect());
+  const bound = (server.address() as AddressInfo).port;
+  const relay = { url: `http://${host}:${bound}`, port: bound, silent: false, connections: 0, disconnect };
+  return relay;
 }
 
 export interface MockCall {

@@ -1,0 +1,38 @@
+interface Link<T> {
+  readonly item: T;
+  readonly priority: number;
+  previous: Link<T> | undefined;
+  next: Link<T> | undefined;
+}
+
+/** A queue that an item can leave in constant time. A `Set` gets slow when many of its first items are deleted. */
+export class Queue<T> {
+  #head: Link<T> | undefined;
+  #tail: Link<T> | undefined;
+
+  get first(): T | undefined {
+    return this.#head?.item;
+  }
+
+  /** Adds an item behind all of the same or a higher priority. Call the result once, to remove it. */
+  add(item: T, priority = 0): () => void {
+    let previous = this.#tail;
+    while (previous && previous.priority < priority) previous = previous.previous;
+    const link = { item, priority, previous, next: previous ? previous.next : this.#head };
+    this.#join(link, link.next);
+    this.#join(previous, link);
+    return () => this.#join(link.previous, link.next);
+  }
+
+  /** The current item may be removed during the iteration. */
+  *[Symbol.iterator](): Iterator<T> {
+    for (let link = this.#head; link; link = link.next) yield link.item;
+  }
+
+  #join(previous: Link<T> | undefined, next: Link<T> | undefined): void {
+    if (previous) previous.next = next;
+    else this.#head = next;
+    if (next) next.previous = previous;
+    else this.#tail = previous;
+  }
+}
