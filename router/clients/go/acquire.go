@@ -2,6 +2,7 @@ package wardlock
 
 import (
 	"context"
+	"reflect"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -9,6 +10,9 @@ import (
 
 // maxWait is the longest wait that the cluster takes in one request.
 const maxWait = 30 * 24 * time.Hour
+
+// errTooOld says that the cluster has forgotten a request, because its session has made so many later ones.
+const errTooOld Code = "request-too-old"
 
 // An acquisition is a request for a lock, a set or a leadership.
 type acquisition struct {
@@ -30,11 +34,23 @@ type granted struct {
 	IsLeader *bool   `json:"isLeader"`
 }
 
-// acquire makes g the guard of the acquisition's names.
-func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options []Option) error {
+// A refusal is the cluster's answer to a try. It also holds for the equal tries that were already queued in
+// the process when that one was sent, so a burst of tries for a held lock needs only a few calls.
+type refusal struct {
+	body *callBody
+	sent time.Time
+	err  Error
+}
+
+func (a *acquisition) apply(options []Option) {
 	for _, option := range options {
 		option(a)
 	}
+}
+
+// acquire makes g the guard of the acquisition's names.
+func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options []Option) (err error) {
+	a.apply(options)
 	p := c.pool
 	if a.session != nil {
 		p = a.session.pool
@@ -46,10 +62,24 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 			return newError("invalid-name", nil, "the name of %s is empty or not UTF-8", describe([]key{k}))
 		}
 	}
+	began := time.Now()
+	defer func() {
+		c.observer.emit(ClientEvent{Type: EventWaited, Name: a.keys[0].name, Duration: time.Since(began), Acquired: err == nil})
+	}()
+	if _, hasDeadline := ctx.Deadline(); !a.waits && !hasDeadline {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, giveUpAfter)
+		defer cancel()
+	}
 	for {
 		claim, err := p.claim(ctx, a.keys, a.waits)
 		if err != nil {
 			return err
+		}
+		if r := claim.names[0].refusal.Load(); r != nil && !a.waits && r.sent.After(began) && reflect.DeepEqual(r.body, &a.body) {
+			claim.free()
+			refused := r.err
+			return &refused
 		}
 		s, err := claim.session(ctx)
 		if err != nil {
@@ -61,11 +91,12 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 		}
 		response, sent, err := a.send(ctx, s, claim)
 		if err == nil {
-			return a.hold(g, s, claim, response, sent)
+			return a.hold(ctx, g, s, claim, response, sent)
 		}
 		// The caller holds nothing yet, so a wait can go on in another session, or in another request.
 		isLost := codeOf(err) == ErrLost && a.session == nil
-		if isLongWait := codeOf(err) == ErrWaitTimeout && waitOf(ctx) == maxWait; !isLost && !isLongWait {
+		isLongWait := codeOf(err) == ErrWaitTimeout && waitOf(ctx) == maxWait
+		if !isLost && !isLongWait && codeOf(err) != errTooOld {
 			return err
 		}
 	}
@@ -75,11 +106,11 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (granted, time.Time, error) {
 	body := a.body
 	body.SessionID, body.sequence = s.id, s.begin()
+	r := post(a.path, &body)
 	if a.waits {
-		body.Wait = seconds(waitOf(ctx))
+		body.Wait, r.class = seconds(waitOf(ctx)), classWait
 	}
 	var response granted
-	r := post(a.path, &body)
 	err := s.do(ctx, s.ctx, r, &response)
 	if err == nil && response.IsLeader != nil && !*response.IsLeader {
 		if err = newError(ErrHeld, nil, "%s has another leader", describe(a.keys)); a.waits {
@@ -90,7 +121,10 @@ func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (grant
 		s.finish(body.sequence)
 		return response, r.firstSent, nil
 	}
-	if code := codeOf(err); r.inDoubt && code != ErrHeld && code != ErrWaitTimeout {
+	if e, ok := err.(*Error); ok && e.Code == ErrHeld {
+		claim.names[0].refusal.Store(&refusal{&a.body, r.firstSent, *e})
+	}
+	if code := codeOf(err); code == errTooOld || r.inDoubt && code != ErrHeld && code != ErrWaitTimeout {
 		go func() {
 			s.withdraw(a.path, body, nil)
 			claim.free()
@@ -107,11 +141,11 @@ func (s *Session) withdraw(path string, body callBody, result any) {
 	defer s.finish(body.sequence)
 	body.Cancel = true
 	if err := s.settle(context.Background(), post(path, &body), result); err != nil && s.ctx.Err() == nil {
-		s.client.settings.Logger.Warn("wardlock: cannot cancel a request", "path", path, "error", err)
+		s.client.observer.warn("cannot cancel a request", "path", path, "error", err)
 	}
 }
 
-func (a *acquisition) hold(g *guard, s *Session, claim *claim, response granted, sent time.Time) error {
+func (a *acquisition) hold(ctx context.Context, g *guard, s *Session, claim *claim, response granted, sent time.Time) error {
 	g.lockDelay = a.lockDelay
 	for _, k := range a.keys {
 		held := response.grant
@@ -129,7 +163,7 @@ func (a *acquisition) hold(g *guard, s *Session, claim *claim, response granted,
 	if a.body.Lease != nil {
 		leaseEnd = safeEnd(sent, time.Duration(response.WaitedMs)*time.Millisecond+a.lease)
 	}
-	return g.adopt(s, claim, leaseEnd)
+	return g.adopt(ctx, s, claim, leaseEnd)
 }
 
 func (g *guard) releaseGrants(ctx context.Context, path string, isSet bool) error {
@@ -154,7 +188,7 @@ func (g *guard) releaseGrants(ctx context.Context, path string, isSet bool) erro
 		err := g.session.settle(ctx, post(path, &body), nil)
 		g.session.finish(body.sequence)
 		// A release that the cluster no longer recognizes may not have been applied, and a second one does no harm.
-		if codeOf(err) != "request-too-old" {
+		if codeOf(err) != errTooOld {
 			return err
 		}
 	}

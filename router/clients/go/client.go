@@ -38,11 +38,18 @@ type Dialer struct {
 
 	// Logger receives broken connections and lost sessions. By default nothing is logged.
 	Logger *slog.Logger
+	// OnEvent receives what happens in the client, in order, for metrics and traces. It may use the client.
+	//
+	// OnEvent and Logger run in the background, possibly after Close has returned, and cannot hold up the client: a
+	// panic is ignored, and while 4,096 events are queued, new ones are dropped. So stop work by a guard's context,
+	// not by an event.
+	OnEvent func(ClientEvent)
 }
 
 // A Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
 	settings Dialer
+	observer *observer
 	link     *link
 	pool     *pool
 	ctx      context.Context // ends when Close is called
@@ -67,17 +74,17 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	d.TTL = cmp.Or(d.TTL, 10*time.Second)
 	d.Certs = cmp.Or(d.Certs, os.Getenv("WARDLOCK_CERTS"))
 	d.TokenFile = cmp.Or(d.TokenFile, os.Getenv("WARDLOCK_TOKEN_FILE"))
-	d.Logger = cmp.Or(d.Logger, slog.New(slog.DiscardHandler))
 	if err := checkTTL(d.TTL); err != nil {
 		return nil, err
 	}
-	link, err := newLink(d, addresses)
+	observer := &observer{hook: d.OnEvent, logger: d.Logger}
+	link, err := newLink(d, observer, addresses)
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{settings: d, link: link, sessions: map[*Session]struct{}{}}
+	c := &Client{settings: d, observer: observer, link: link, sessions: map[*Session]struct{}{}}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	c.pool = newPool(c, poolSize)
+	c.pool = newPool(c)
 	c.close = sync.OnceValue(c.shutDown)
 	if err := c.get(ctx, "/livez", nil); err != nil {
 		c.Close()

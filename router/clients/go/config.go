@@ -1,6 +1,7 @@
 package wardlock
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -46,6 +47,47 @@ func (d valueDocument) decode() Value {
 		v.Data = []byte(text)
 	}
 	return v
+}
+
+// maxValueDepth leaves room for the documents around a value within the 10,000 levels that encoding/json reads.
+const maxValueDepth = 9900
+
+// encodeDeepValues returns a message of the gateway in which the JSON values that are nested too deeply are in base64.
+func encodeDeepValues(message []byte) (result []byte) {
+	const field = `"value":`
+	for {
+		before, rest, found := bytes.Cut(message, []byte(field))
+		if result = append(result, before...); !found {
+			return result
+		}
+		length, depth := measureNesting(rest)
+		if result, message = append(result, field...), rest[length:]; depth > maxValueDepth {
+			result = fmt.Appendf(result, `"%s","encoding":"base64"`, base64.StdEncoding.EncodeToString(rest[:length]))
+		} else {
+			result = append(result, rest[:length]...)
+		}
+	}
+}
+
+// measureNesting returns the length and the depth of the array or object with which text begins, or else zeros.
+func measureNesting(text []byte) (length, maxDepth int) {
+	for i, depth, inString := 0, 0, false; i < len(text) && (i == 0 || depth > 0); i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case inString:
+		case c == '[', c == '{':
+			depth++
+			maxDepth = max(maxDepth, depth)
+		case c == ']', c == '}':
+			if depth--; depth == 0 {
+				return i + 1, maxDepth
+			}
+		}
+	}
+	return 0, 0
 }
 
 // fields are the members of a JSON object in a request.

@@ -11,6 +11,8 @@
 // context of its own, which is cancelled when the guard is lost, so do the guarded work under that one. No
 // notification can stop a write that is already on its way, so also send the fencing token with each write.
 //
+// [Client.Do] runs a function under a lock, and [Client.Lead] runs one whenever the process leads an election.
+//
 // A guard belongs to no goroutine, and locks are not reentrant: two goroutines of one process exclude each other as
 // two processes do.
 //

@@ -53,14 +53,17 @@ type grant struct {
 }
 
 // adopt makes the guard one of the session's. It is lost at once if the session or the lease has ended.
-func (g *guard) adopt(s *Session, c *claim, leaseEnd time.Time) error {
+func (g *guard) adopt(ctx context.Context, s *Session, c *claim, leaseEnd time.Time) error {
 	g.session, g.claim, g.changing = s, c, make(chan struct{}, 1)
-	g.ctx, g.cancel = context.WithCancelCause(context.Background())
+	g.ctx, g.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	c.granted()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.guards[g] = struct{}{}
-	if s.checkLocked(); s.ctx.Err() != nil {
+	s.checkLocked()
+	if s.guards[g] = struct{}{}; s.ctx.Err() != nil {
 		g.loseLocked("its session ended before the grant arrived", nil)
+	} else if s.inJeopardy {
+		s.client.observer.emit(ClientEvent{Type: EventJeopardy, Name: c.keys[0].name})
 	}
 	if g.setLeaseLocked(leaseEnd); g.ctx.Err() != nil && s.client.ctx.Err() != nil {
 		return closedError()
@@ -69,7 +72,7 @@ func (g *guard) adopt(s *Session, c *claim, leaseEnd time.Time) error {
 }
 
 // Context returns a context that is cancelled when the guard is lost or released. [context.Cause] then returns the
-// same as Err.
+// same as Err. It has the values of the context with which the guard was acquired, but does not end with that one.
 func (g *guard) Context() context.Context { return checkedContext{g.ctx, g.check} }
 
 // Err returns nil while the guard is held, and afterwards an error with [ErrLost] or [ErrReleased].
@@ -150,6 +153,7 @@ func (g *guard) loseLocked(reason string, cause error) {
 		return
 	}
 	g.endLocked(g.lostError(reason, cause))
+	g.session.client.observer.emit(ClientEvent{Type: EventLost, Name: g.claim.keys[0].name, Reason: reason})
 	// The cluster may still count the guard as held. It is released after the lock delay, which a release would cut
 	// short.
 	go func() {
@@ -191,7 +195,7 @@ func (g *guard) finish(ctx context.Context) error {
 // releaseWait is the time for which a caller waits for the answer to a release, unless the session is lost before.
 const releaseWait = 30 * time.Second
 
-func (g *guard) release() error {
+func (g *guard) release(ctx context.Context) error {
 	g.session.mu.Lock()
 	g.checkLocked()
 	ended := context.Cause(g.ctx)
@@ -204,7 +208,7 @@ func (g *guard) release() error {
 	} else if ended != nil {
 		return ended
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), releaseWait)
+	ctx, cancel := context.WithTimeout(ctx, releaseWait)
 	defer cancel()
 	err := g.finish(ctx)
 	if codeOf(err) == "expired" {
@@ -280,7 +284,7 @@ func (s *Session) verifyGuards() {
 	// A call takes 128 checks and 64 KiB. JSON needs up to six bytes for a character.
 	for checks := range slices.Chunk(locks, min(128, 65_000/(6*longestName+50))) {
 		var verdicts struct{ Results []struct{ Valid bool } }
-		r := &request{Method: http.MethodPost, Path: "/fence/check", Body: map[string]any{"checks": checks}}
+		r := &request{Method: http.MethodPost, Path: "/fence/check", Body: map[string]any{"checks": checks}, class: classUrgent}
 		if s.do(ctx, s.ctx, r, &verdicts) == nil && len(verdicts.Results) == len(checks) {
 			for i, verdict := range verdicts.Results {
 				if !verdict.Valid {

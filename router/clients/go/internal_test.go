@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -41,12 +40,12 @@ func TestEveryQuestionReadsTheClock(t *testing.T) {
 		"Context.Err":   func(_ *guard, ctx context.Context) bool { return ctx.Err() != nil },
 		"context.Cause": func(_ *guard, ctx context.Context) bool { return errors.Is(context.Cause(ctx), ErrLost) },
 	} {
-		c := &Client{settings: Dialer{Logger: slog.New(slog.DiscardHandler)}}
+		c := &Client{observer: new(observer)}
 		s := &Session{client: c, ttl: time.Hour, deadline: time.Now().Add(time.Hour), guards: map[*guard]struct{}{}}
 		s.ctx, s.cancel = context.WithCancelCause(t.Context())
-		claim, _ := newPool(c, 1).claim(t.Context(), []key{{KindLock, "a"}}, false)
+		claim, _ := newPool(c).claim(t.Context(), []key{{KindLock, "a"}}, false)
 		g := &guard{giveBack: func(context.Context) error { return nil }}
-		g.adopt(s, claim, time.Time{})
+		g.adopt(t.Context(), s, claim, time.Time{})
 		ctx, changed := g.Context(), g.Changed()
 
 		s.deadline = time.Now().Add(29 * time.Minute)
@@ -69,7 +68,8 @@ func TestEveryQuestionReadsTheClock(t *testing.T) {
 
 func TestAReleaseThatTakesTooLongKeepsItsNameUntilItIsAnswered(t *testing.T) {
 	for _, behindAChange := range []bool{false, true} {
-		pool, keys, answered := newPool(&Client{ctx: t.Context()}, 1), []key{{KindLock, "a"}}, make(chan struct{})
+		pool, keys, answered := newPool(&Client{ctx: t.Context()}), []key{{KindLock, "a"}}, make(chan struct{})
+		pool.explicit = new(Session)
 		g := &guard{changing: make(chan struct{}, 1), giveBack: func(ctx context.Context) error {
 			select {
 			case answered <- struct{}{}:

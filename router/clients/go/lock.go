@@ -60,15 +60,16 @@ func Hierarchy() Option { return func(a *acquisition) { a.body.Hierarchy = true 
 type Lock struct{ guard }
 
 // Lock acquires a lock, and waits in its queue until ctx ends. The error then wraps that of ctx, and the client
-// withdraws the request in the background. The context has no effect on the lock once it is held.
+// withdraws the request in the background. The end of ctx has no effect on the lock once it is held.
 //
-// One client has up to 16 holders and waiters of a name in the cluster. Further calls wait in the process, in their
-// order of arrival.
+// One client has up to 16 waiters of a name in the cluster, and any number of holders. Further calls wait in the
+// process, in their order of arrival.
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	return c.lock(ctx, name, true, options)
 }
 
-// TryLock is like [Client.Lock], but fails with [ErrHeld] instead of waiting.
+// TryLock is like [Client.Lock], but fails with [ErrHeld] instead of waiting. Unless ctx has a deadline, it takes at
+// most five seconds.
 func (c *Client) TryLock(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	return c.lock(ctx, name, false, options)
 }
@@ -94,7 +95,7 @@ func (l *Lock) Token() uint64 { return l.grant(0).Token }
 // Unlock cancels the lock's context and releases the lock. It returns [ErrLost] if the lock was lost before, so the
 // work may not have been protected. In an outage it waits until the session is lost, but at most 30 seconds; it
 // then returns [ErrOutcomeUnknown], and the release goes on in the background. Calling it again does no harm.
-func (l *Lock) Unlock() error { return l.release() }
+func (l *Lock) Unlock() error { return l.release(context.Background()) }
 
 // Renew lets the lock's lease end d from now. The fencing token stays.
 func (l *Lock) Renew(ctx context.Context, d time.Duration) error {
@@ -145,6 +146,7 @@ func (l *Lock) Convert(ctx context.Context, mode Mode) error {
 		var response grant
 		body := callBody{LockID: l.grant(0).ID, Mode: mode, Wait: seconds(waitOf(ctx)), sequence: s.begin()}
 		r := post(lockPath(l.Name())+"/convert", &body)
+		r.class = classWait
 		err := s.do(ctx, l.ctx, r, &response)
 		if err != nil && r.inDoubt {
 			s.withdraw(r.Path, body, &response)
@@ -177,7 +179,7 @@ func (c *Client) LockAll(ctx context.Context, members []Member, options ...Optio
 	return c.lockAll(ctx, members, true, options)
 }
 
-// TryLockAll is like [Client.LockAll], but fails with [ErrHeld] instead of waiting.
+// TryLockAll is like [Client.LockAll], but only tries, as [Client.TryLock] does.
 func (c *Client) TryLockAll(ctx context.Context, members []Member, options ...Option) (*LockSet, error) {
 	return c.lockAll(ctx, members, false, options)
 }
@@ -207,7 +209,7 @@ func (s *LockSet) Tokens() []uint64 {
 }
 
 // Unlock releases all the locks, as [Lock.Unlock] releases one.
-func (s *LockSet) Unlock() error { return s.release() }
+func (s *LockSet) Unlock() error { return s.release(context.Background()) }
 
 // A Holder is a client that holds a lock.
 type Holder struct {

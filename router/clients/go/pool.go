@@ -4,22 +4,31 @@ import (
 	"context"
 	"math/bits"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
-const poolSize = 16
+const (
+	// maxUnanswered limits the acquires of one name that are at the cluster.
+	maxUnanswered = 16
+	// A shard remembers 4,096 results of a session, and a waiting set fails if its own are pushed out. These limits
+	// leave room for the release of all that the session has, and for the acquire and release of each later name.
+	maxSessionNames   = 1900
+	maxNamesBehindSet = 900
+)
 
 // A pool finds each acquire a session that does not use its names yet (rule 7), because in the cluster a session's
-// second request for a name replaces the first. An explicit session has a pool of size one.
+// second request for a name replaces the first. An explicit session has a pool of its own, with no other session.
 type pool struct {
 	client   *Client
 	explicit *Session
 
-	mu      sync.Mutex
-	slots   []slot
-	used    map[key]uint32 // has a bit for each slot that uses the name
-	waiting []*claim       // in order of arrival
+	mu    sync.Mutex
+	names map[key]*usage
+	slots []*slot
+	full  bitset // the slots that take no more claims
 }
 
 // A key is a name in the namespace of its kind.
@@ -28,95 +37,176 @@ type key struct {
 	name string
 }
 
+// A usage is the state of a name that has claims.
+type usage struct {
+	claims int
+	slots  bitset
+	// Tries have their own queue, because only the cluster knows whether the waits are blocked or merely in flight.
+	waits, tries semaphore
+	refusal      atomic.Pointer[refusal] // the latest one of a try
+}
+
+// A slot is the place of a session, and of those that replace it.
 type slot struct {
-	session  *future[*Session]
-	claims   int
-	lastUsed time.Time
+	index          int
+	session        *future[*Session]
+	names          int
+	waitingSets    int
+	namesBehindSet int // claimed since the slot last had no waiting set
+	lastUsed       time.Time
 }
 
 // A claim reserves names in one slot, from before an acquire is sent until its release or cancellation is answered.
 type claim struct {
-	pool  *pool
-	keys  []key
-	slot  int
-	ready chan struct{} // closed when a claim that had to wait has its slot
+	pool         *pool
+	keys         []key
+	names        []claimedName
+	slot         *slot
+	isWaitingSet bool
 }
 
-func newPool(c *Client, size int) *pool {
-	return &pool{client: c, slots: make([]slot, size), used: map[key]uint32{}}
+type claimedName struct {
+	key
+	*usage
+	queue   semaphore
+	hasTurn bool
 }
 
-func (p *pool) claim(ctx context.Context, keys []key, wait bool) (*claim, error) {
+func newPool(c *Client) *pool { return &pool{client: c, names: map[key]*usage{}} }
+
+// claim waits for the turn of each name, and then chooses a slot.
+func (p *pool) claim(ctx context.Context, keys []key, waits bool) (*claim, error) {
+	c := p.newClaim(keys, waits)
+	for i := range c.names {
+		name := &c.names[i]
+		if !waits && p.explicit != nil {
+			name.hasTurn = name.queue.tryAcquire()
+		} else {
+			name.hasTurn = name.queue.acquire(ctx, p.client.ctx, nil)
+		}
+		if name.hasTurn {
+			continue
+		}
+		switch c.free(); {
+		case p.client.ctx.Err() != nil:
+			return nil, closedError()
+		case waits:
+			return nil, waitEnded(ctx, keys)
+		case p.explicit != nil:
+			return nil, newError(ErrHeld, nil, "the session is already using %s", describe(keys))
+		}
+		return nil, interrupted(ctx, nil)
+	}
+	if p.explicit == nil {
+		p.place(c, waits)
+	}
+	return c, nil
+}
+
+func (p *pool) newClaim(keys []key, waits bool) *claim {
 	c := &claim{pool: p, keys: keys}
-	p.mu.Lock()
-	if p.place(c) {
-		p.mu.Unlock()
-		return c, nil
-	}
-	if !wait {
-		p.mu.Unlock()
-		return nil, newError(ErrHeld, nil, "this client is using %s in every available session", describe(keys))
-	}
-	c.ready = make(chan struct{})
-	p.waiting = append(p.waiting, c)
-	p.mu.Unlock()
-
-	var err error
-	select {
-	case <-c.ready:
-		return c, nil
-	case <-ctx.Done():
-		err = waitEnded(ctx, keys)
-	case <-p.client.ctx.Done():
-		err = closedError()
+	if len(keys) > 1 {
+		// With one order for all, no two sets wait for each other's turns.
+		byName := func(a, b key) int { return strings.Compare(a.name, b.name) }
+		keys = slices.Compact(slices.SortedFunc(slices.Values(keys), byName))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := slices.Index(p.waiting, c); i >= 0 {
-		p.waiting = slices.Delete(p.waiting, i, i+1)
-	} else {
-		p.vacate(c)
+	for _, k := range keys {
+		u := p.names[k]
+		if u == nil {
+			u = new(usage)
+			p.names[k] = u
+		}
+		u.claims++
+		queue, size := &u.waits, maxUnanswered
+		if p.explicit != nil {
+			size = 1
+		} else if !waits {
+			queue = &u.tries
+		}
+		if *queue == nil {
+			*queue = make(semaphore, size)
+		}
+		c.names = append(c.names, claimedName{key: k, usage: u, queue: *queue})
 	}
-	return nil, err
+	return c
 }
 
 // place takes the lowest slot that fits, so that the higher ones become idle.
-func (p *pool) place(c *claim) bool {
-	var taken uint32
-	for _, k := range c.keys {
-		taken |= p.used[k]
+func (p *pool) place(c *claim, waits bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var index int
+	for word := 0; index == 64*word; word++ {
+		taken := p.full.word(word)
+		for _, name := range c.names {
+			taken |= name.slots.word(word)
+		}
+		index += bits.TrailingZeros64(^taken)
 	}
-	if c.slot = bits.TrailingZeros32(^taken); c.slot >= len(p.slots) {
-		return false
+	if index == len(p.slots) {
+		p.slots = append(p.slots, &slot{index: index})
 	}
-	for _, k := range c.keys {
-		p.used[k] |= 1 << c.slot
+	for _, name := range c.names {
+		name.slots.set(index, true)
 	}
-	p.slots[c.slot].claims++
-	return true
+	c.slot = p.slots[index]
+	c.slot.names += len(c.names)
+	c.slot.namesBehindSet += len(c.names)
+	if c.isWaitingSet = waits && len(c.names) > 1; c.isWaitingSet {
+		c.slot.waitingSets++
+	}
+	p.updateLocked(c.slot)
 }
 
-func (p *pool) vacate(c *claim) {
-	for _, k := range c.keys {
-		if p.used[k] &^= 1 << c.slot; p.used[k] == 0 {
-			delete(p.used, k)
+func (p *pool) updateLocked(s *slot) {
+	if s.waitingSets == 0 {
+		s.namesBehindSet = 0
+	}
+	p.full.set(s.index, s.names >= maxSessionNames || s.namesBehindSet >= maxNamesBehindSet)
+}
+
+// granted lets the next acquires of the names go to the cluster, unless they need this very session.
+func (c *claim) granted() {
+	if c.pool.explicit == nil {
+		c.pool.mu.Lock()
+		defer c.pool.mu.Unlock()
+		c.endTurnsLocked()
+		c.pool.updateLocked(c.slot)
+	}
+}
+
+func (c *claim) endTurnsLocked() {
+	for i := range c.names {
+		if name := &c.names[i]; name.hasTurn {
+			name.hasTurn = false
+			name.queue.release()
 		}
 	}
-	p.slots[c.slot].claims--
-	p.slots[c.slot].lastUsed = time.Now()
-	p.waiting = slices.DeleteFunc(p.waiting, func(waiter *claim) bool {
-		placed := p.place(waiter)
-		if placed {
-			close(waiter.ready)
-		}
-		return placed
-	})
+	if c.isWaitingSet {
+		c.isWaitingSet = false
+		c.slot.waitingSets--
+	}
 }
 
 func (c *claim) free() {
-	c.pool.mu.Lock()
-	defer c.pool.mu.Unlock()
-	c.pool.vacate(c)
+	p := c.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.endTurnsLocked()
+	for _, name := range c.names {
+		if name.claims--; name.claims == 0 {
+			delete(p.names, name.key)
+		} else if c.slot != nil {
+			name.slots.set(c.slot.index, false)
+		}
+	}
+	if c.slot != nil {
+		c.slot.names -= len(c.names)
+		c.slot.lastUsed = time.Now()
+		p.updateLocked(c.slot)
+	}
 }
 
 // session returns the session of the claim's slot. It opens one if the slot has none, or a lost one.
@@ -126,10 +216,12 @@ func (c *claim) session(ctx context.Context) (*Session, error) {
 		return p.explicit, nil
 	}
 	p.mu.Lock()
-	f := p.slots[c.slot].session
+	f := c.slot.session
 	if f == nil || f.isDone() && (f.err != nil || f.value.Context().Err() != nil) {
-		f = start(func() (*Session, error) { return p.client.openSession(context.Background(), p, SessionOptions{}) })
-		p.slots[c.slot].session = f
+		f = start(func() (*Session, error) {
+			return p.client.openSession(context.Background(), p, c.slot, SessionOptions{})
+		})
+		c.slot.session = f
 	}
 	p.mu.Unlock()
 	select {
@@ -144,12 +236,30 @@ func (c *claim) session(ctx context.Context) (*Session, error) {
 func (p *pool) retire(s *Session) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for i, slot := range p.slots {
-		f := slot.session
-		if f != nil && f.isDone() && f.value == s && slot.claims == 0 && time.Since(slot.lastUsed) > s.ttl {
-			p.slots[i].session = nil
-			return true
-		}
+	if s.slot == nil || s.slot.names > 0 || time.Since(s.slot.lastUsed) <= s.ttl {
+		return false
 	}
-	return false
+	if f := s.slot.session; f == nil || !f.isDone() || f.value != s {
+		return false
+	}
+	s.slot.session = nil
+	return true
+}
+
+type bitset []uint64
+
+func (b bitset) word(i int) uint64 {
+	if i < len(b) {
+		return b[i]
+	}
+	return 0
+}
+
+func (b *bitset) set(i int, value bool) {
+	for len(*b) <= i/64 {
+		*b = append(*b, 0)
+	}
+	if (*b)[i/64] &^= 1 << (i % 64); value {
+		(*b)[i/64] |= 1 << (i % 64)
+	}
 }

@@ -1,6 +1,7 @@
 package wardlock
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // giveUpAfter is the time for which a call goes on without service, unless it may have been applied.
@@ -21,6 +23,7 @@ type request struct {
 	Body   any    `json:"body,omitempty"`
 	Key    string `json:"key,omitempty"`
 
+	class    class
 	changes  bool          // it matters whether an attempt without an answer was applied
 	persists bool          // an outage is no reason to give up
 	patience time.Duration // if positive, the socket counts as broken after this time without an answer
@@ -40,11 +43,22 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 	if len(object) > maxCallBytes {
 		return newError("too-large", nil, "the request has %d bytes, and the limit is %d", len(object), maxCallBytes)
 	}
+	// The gateway would close the socket, at each retry again.
+	if !utf8.Valid(object) {
+		return newError(ErrInvalid, nil, "the request is not UTF-8")
+	}
+	line := &l.lines[0]
+	if r.class == classWait {
+		if line = l.reserveWait(ctx, owner); line == nil {
+			return cmp.Or(context.Cause(owner), error(interrupted(ctx, nil)))
+		}
+		defer line.waits.release()
+	}
 	giveUp := time.Now().Add(giveUpAfter)
 	var failure error // the reason for the latest retry
 	var wasSent, reauthenticated bool
 	for ctx.Err() == nil && owner.Err() == nil {
-		s, a, err := l.attempt(ctx, owner, r, object)
+		s, a, err := l.attempt(ctx, owner, line, r, object)
 		if s != nil && !wasSent {
 			// The first attempt may have waited in a queue, and that was no outage.
 			wasSent, giveUp = true, time.Now().Add(giveUpAfter)
@@ -80,8 +94,12 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 				r.inDoubt = r.inDoubt || r.changes
 			case a.Status == http.StatusServiceUnavailable:
 				// The gateway may be full, or cut off from the cluster. The age keeps the client from hopping.
-				if len(l.addresses) > 1 && problem.Code != "overloaded" && time.Since(s.opened) > giveUpAfter {
+				if l.hasChoice.Load() && problem.Code != "overloaded" && time.Since(s.opened) > giveUpAfter {
 					s.drop(problem)
+				}
+			case a.Status >= http.StatusInternalServerError:
+				if r.inDoubt = r.inDoubt || r.changes; r.class != classCleanup {
+					return problem
 				}
 			default:
 				return problem
@@ -102,6 +120,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 			return err
 		}
 		failure = err
+		l.observer.emit(ClientEvent{Type: EventRetry, Code: codeOf(err)})
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
@@ -120,9 +139,12 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 var errInterrupted = errors.New("interrupted")
 
 // attempt sends a request once. It returns no socket if there was none to send it on.
-func (l *link) attempt(ctx, owner context.Context, r *request, object []byte) (*socket, answer, error) {
-	connecting := l.socket()
+func (l *link) attempt(ctx, owner context.Context, line *line, r *request, object []byte) (*socket, answer, error) {
+	connecting := l.socket(line)
 	if !connecting.isDone() {
+		if ctx.Value(connectingKey{}) == line {
+			return nil, answer{}, newError(ErrInvalid, nil, "Dialer.Token cannot use the connection that waits for it")
+		}
 		select {
 		case <-connecting.done:
 		case <-ctx.Done():
@@ -135,18 +157,22 @@ func (l *link) attempt(ctx, owner context.Context, r *request, object []byte) (*
 	if err != nil {
 		return nil, answer{}, err
 	}
+	if !s.room[r.class].acquire(ctx, owner, s.ctx.Done()) {
+		return s, answer{}, cmp.Or(context.Cause(s.ctx), errInterrupted)
+	}
+	defer s.room[r.class].release()
 	if r.lastSent = time.Now(); r.firstSent.IsZero() {
 		r.firstSent = r.lastSent
 	}
 	if r.patience > 0 {
-		timer := time.AfterFunc(r.patience, func() { s.drop(errSilent) })
+		arrived := s.expectWithin(r.patience)
 		defer func() {
-			if !timer.Stop() {
+			if arrived(); time.Since(r.lastSent) >= r.patience {
 				r.patience *= 2 // the cluster may be this slow on every connection
 			}
 		}()
 	}
-	id, answered := s.send(object)
+	id, answered := s.send(object, r.class)
 	select {
 	case a := <-answered:
 		return s, a, nil

@@ -64,11 +64,11 @@ func (c *Client) Register(ctx context.Context, instance Instance) (*Registration
 	}
 	remove := &request{Method: http.MethodDelete, Path: r.path + "?sessionId=" + s.id, Key: rand.Text()}
 	r.giveBack = func(ctx context.Context) error { return s.settle(ctx, remove, nil) }
-	if err = r.adopt(s, claim, time.Time{}); err == nil {
+	if err = r.adopt(ctx, s, claim, time.Time{}); err == nil {
 		err = r.SetHealth(ctx, cmp.Or(instance.Health, Passing))
 	}
 	if err != nil {
-		go r.release()
+		go r.release(context.Background())
 		return nil, err
 	}
 	return r, nil
@@ -88,7 +88,7 @@ func (r *Registration) SetHealth(ctx context.Context, health Health) error {
 
 // Deregister removes the instance, as [Lock.Unlock] releases a lock.
 func (r *Registration) Deregister() error {
-	err := r.release()
+	err := r.release(context.Background())
 	if code := codeOf(err); code == "no-such-instance" || code == "foreign-instance" {
 		return r.lostError("another client has removed or replaced it", err)
 	}

@@ -32,6 +32,7 @@ type SessionOptions struct {
 type Session struct {
 	client *Client
 	pool   *pool
+	slot   *slot // nil for an explicit session
 	id     string
 	ttl    time.Duration
 	ctx    context.Context
@@ -49,8 +50,8 @@ type Session struct {
 
 // NewSession opens a session, and keeps it alive until it is closed or lost.
 func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Session, error) {
-	p := newPool(c, 1)
-	s, err := c.openSession(ctx, p, options)
+	p := newPool(c)
+	s, err := c.openSession(ctx, p, nil, options)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +59,7 @@ func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Sessi
 	return s, nil
 }
 
-func (c *Client) openSession(ctx context.Context, p *pool, options SessionOptions) (*Session, error) {
+func (c *Client) openSession(ctx context.Context, p *pool, slot *slot, options SessionOptions) (*Session, error) {
 	ttl := cmp.Or(options.TTL, c.settings.TTL).Truncate(time.Millisecond)
 	if err := checkTTL(ttl); err != nil {
 		return nil, err
@@ -74,12 +75,14 @@ func (c *Client) openSession(ctx context.Context, p *pool, options SessionOption
 			return nil, newError(ErrUnavailable, nil, "opening a session takes more than half of its TTL of %v", ttl)
 		}
 		r = post("/sessions", body)
-		r.Key, r.patience = rand.Text(), ttl/2
+		if r.Key, r.patience = rand.Text(), ttl/2; slot != nil {
+			r.class = classUrgent // many acquires may wait for it
+		}
 		if err := c.link.do(ctx, c.ctx, r, &opened); err != nil {
 			return nil, err
 		}
 	}
-	s := &Session{client: c, pool: p, id: opened.SessionID, ttl: ttl, deadline: safeEnd(r.firstSent, ttl)}
+	s := &Session{client: c, pool: p, slot: slot, id: opened.SessionID, ttl: ttl, deadline: safeEnd(r.firstSent, ttl)}
 	s.guards, s.open = map[*guard]struct{}{}, map[uint64]bool{}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.delete = sync.OnceValue(s.deleteNow)
@@ -119,7 +122,7 @@ func (s *Session) deleteNow() error {
 	c := s.client
 	ctx, cancel := context.WithTimeout(context.Background(), giveUpAfter)
 	defer cancel()
-	r := &request{Method: http.MethodDelete, Path: "/sessions/" + s.id, changes: true, patience: s.ttl / 2}
+	r := &request{Method: http.MethodDelete, Path: "/sessions/" + s.id, class: classCleanup, changes: true, patience: s.ttl / 2}
 	err := c.link.do(ctx, c.link.ctx, r, nil)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,7 +146,7 @@ func (s *Session) keepAlive(sent time.Time) {
 			break
 		}
 		go s.verifyGuards()
-		r := &request{Method: http.MethodPost, Path: "/sessions/" + s.id + "/keepalive", patience: s.ttl / 6}
+		r := &request{Method: http.MethodPost, Path: "/sessions/" + s.id + "/keepalive", class: classUrgent, patience: s.ttl / 6}
 		for s.do(s.ctx, s.ctx, r, nil) != nil {
 			// Even a refused token may be replaced before the deadline.
 			if !sleep(s.ctx, min(s.ttl/20, time.Second)) {
@@ -197,13 +200,15 @@ func (s *Session) check() {
 func (s *Session) checkLocked() {
 	remaining := left(s.deadline)
 	if remaining <= 0 && s.ctx.Err() == nil {
-		s.client.settings.Logger.Warn("wardlock: the session has expired", "session", s.id)
 		s.loseLocked("no keep-alive was answered within the session's TTL", nil)
+		s.client.observer.warn("the session has expired", "session", s.id)
 	}
 	if inJeopardy := remaining < s.ttl/2; inJeopardy != s.inJeopardy {
 		s.inJeopardy = inJeopardy
 		for g := range s.guards {
-			g.notifyLocked()
+			if g.notifyLocked(); inJeopardy {
+				s.client.observer.emit(ClientEvent{Type: EventJeopardy, Name: g.claim.keys[0].name})
+			}
 		}
 	}
 }
@@ -231,8 +236,8 @@ func (s *Session) do(ctx, owner context.Context, r *request, result any) error {
 	case s.client.ctx.Err() != nil:
 		return closedError()
 	case isSessionGone(err):
-		s.client.settings.Logger.Warn("wardlock: the cluster has ended the session", "session", s.id)
 		s.lose("the cluster has ended the session", err)
+		s.client.observer.warn("the cluster has ended the session", "session", s.id)
 		return context.Cause(owner)
 	}
 	return err
@@ -287,7 +292,7 @@ func post(path string, body any) *request {
 
 // settle makes a call until it is answered, the session is lost (rule 6), or ctx ends.
 func (s *Session) settle(ctx context.Context, r *request, result any) error {
-	r.inDoubt = true
+	r.class, r.inDoubt = classCleanup, true
 	return s.do(ctx, s.ctx, r, result)
 }
 

@@ -6,8 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -21,6 +21,24 @@ const (
 	maxMessageBytes = 5 << 20
 	maxCallBytes    = maxMessageBytes - 64 // leaves room for the id and the brackets
 	maxAnswerBytes  = 64 << 20
+)
+
+// A class is a group of calls with its own share of a socket, so that the other calls cannot crowd it out.
+type class int
+
+const (
+	classPlain   class = iota
+	classWait          // may stay unanswered for long: a wait in a lock's queue, or a page of a watch
+	classCleanup       // releases and cancels, which must finish (rule 6)
+	classUrgent        // keeps sessions alive and guards checked; has no limit, and is sent first
+	classCount
+)
+
+// A gateway takes about 15,000 calls in flight on a socket.
+const (
+	maxWaitsInFlight    = 9000
+	maxPlainInFlight    = 4000
+	maxCleanupsInFlight = 1000
 )
 
 // keptBufferBytes is the largest read buffer that a socket keeps for the next message.
@@ -38,10 +56,12 @@ type socket struct {
 	ctx    context.Context // ends when the socket breaks
 	drop   context.CancelCauseFunc
 	wake   chan struct{}
+	room   [classCount]semaphore // waits have theirs in the line, because they keep it across sockets
 
 	mu         sync.Mutex
 	lastID     uint64
 	queue      []item
+	urgent     []item
 	inFlight   map[uint64]chan answer
 	heard      bool // something has arrived since the last look of keepWatch
 	unanswered bool // something was sent after the last arrival
@@ -60,14 +80,15 @@ type answer struct {
 	RetryAfterMs int64           `json:"retryAfterMs"`
 }
 
-func newSocket(ctx context.Context, conn *websocket.Conn, log *slog.Logger) *socket {
+func newSocket(ctx context.Context, conn *websocket.Conn, onBreak func(error)) *socket {
 	s := &socket{conn: conn, opened: time.Now(), wake: make(chan struct{}, 1), inFlight: map[uint64]chan answer{}}
 	s.ctx, s.drop = context.WithCancelCause(ctx)
+	s.room[classPlain], s.room[classCleanup] = make(semaphore, maxPlainInFlight), make(semaphore, maxCleanupsInFlight)
 	conn.SetReadLimit(maxAnswerBytes)
 	context.AfterFunc(s.ctx, func() {
 		conn.CloseNow()
 		if ctx.Err() == nil {
-			log.Warn("wardlock: the connection is broken", "error", context.Cause(s.ctx))
+			onBreak(context.Cause(s.ctx))
 		}
 	})
 	go func() { s.drop(s.read()) }()
@@ -77,13 +98,13 @@ func newSocket(ctx context.Context, conn *websocket.Conn, log *slog.Logger) *soc
 }
 
 // send queues a call, and returns its id and the channel for its answer.
-func (s *socket) send(object []byte) (uint64, <-chan answer) {
+func (s *socket) send(object []byte, class class) (uint64, <-chan answer) {
 	answered := make(chan answer, 1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastID++
 	s.inFlight[s.lastID] = answered
-	s.enqueue(item{s.lastID, object})
+	s.enqueue(item{s.lastID, object}, class)
 	return s.lastID, answered
 }
 
@@ -93,12 +114,16 @@ func (s *socket) forget(id uint64, abandon bool) {
 	defer s.mu.Unlock()
 	delete(s.inFlight, id)
 	if abandon {
-		s.enqueue(item{id, []byte(`{"abandon":true}`)})
+		s.enqueue(item{id, []byte(`{"abandon":true}`)}, classPlain)
 	}
 }
 
-func (s *socket) enqueue(it item) {
-	s.queue, s.unanswered = append(s.queue, it), true
+func (s *socket) enqueue(it item, class class) {
+	if s.unanswered = true; class == classUrgent {
+		s.urgent = append(s.urgent, it)
+	} else {
+		s.queue = append(s.queue, it)
+	}
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -114,12 +139,16 @@ func (s *socket) write() error {
 			return nil
 		}
 		// One message of answers wakes many callers. Yielding lets them add their next calls to this message,
-		// without the delay of a timer.
-		runtime.Gosched()
+		// without the delay of a timer. In a busy process it takes too long for a keep-alive.
 		s.mu.Lock()
+		if len(s.urgent) == 0 {
+			s.mu.Unlock()
+			runtime.Gosched()
+			s.mu.Lock()
+		}
 		items, s.queue = s.queue, items[:0]
 		s.mu.Unlock()
-		for rest := items; len(rest) > 0; {
+		for rest := s.urgentBefore(items); len(rest) > 0; rest = s.urgentBefore(rest) {
 			var message []byte
 			message, rest = pack(rest)
 			if err := s.conn.Write(context.Background(), websocket.MessageText, message); err != nil {
@@ -128,6 +157,16 @@ func (s *socket) write() error {
 		}
 		clear(items)
 	}
+}
+
+// urgentBefore takes the urgent items from their queue, and returns them followed by the others.
+func (s *socket) urgentBefore(others []item) []item {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.urgent) > 0 {
+		others, s.urgent = slices.Concat(s.urgent, others), nil
+	}
+	return others
 }
 
 // pack makes a message of as many items as fit into one, and returns the others.
@@ -160,8 +199,10 @@ func (s *socket) read() error {
 		if _, err := message.ReadFrom(reader); err != nil {
 			return err
 		}
-		if err := json.Unmarshal(message.Bytes(), &answers); err != nil {
-			return fmt.Errorf("malformed message from the gateway: %w", err)
+		if json.Unmarshal(message.Bytes(), &answers) != nil {
+			if err := json.Unmarshal(encodeDeepValues(message.Bytes()), &answers); err != nil {
+				return fmt.Errorf("malformed message from the gateway: %w", err)
+			}
 		}
 		s.mu.Lock()
 		s.heard, s.unanswered = true, false
@@ -196,15 +237,33 @@ func (s *socket) keepWatch() error {
 		s.unanswered = s.unanswered && !suspect
 		s.mu.Unlock()
 		if suspect {
-			ctx, cancel := context.WithTimeout(s.ctx, pingTimeout)
-			err := s.conn.Ping(ctx)
-			cancel()
+			arrived := s.expectWithin(pingTimeout)
+			err := s.conn.Ping(s.ctx)
+			arrived()
 			if err != nil {
 				return errSilent
 			}
 		}
 	}
 	return nil
+}
+
+// expectWithin drops the socket unless the returned function is called in time.
+func (s *socket) expectWithin(limit time.Duration) (arrived func()) {
+	ctx, cancel := context.WithCancel(s.ctx)
+	due := time.Now().Add(limit)
+	go func() {
+		if !sleep(ctx, time.Until(due)) {
+			return
+		}
+		// If the process was stopped or is busy, the answer may be here and unread. Yielding puts this goroutine behind
+		// the reader, and the later it then runs, the more time the reader gets.
+		runtime.Gosched()
+		if sleep(ctx, min(time.Since(due), limit/2)) {
+			s.drop(errSilent)
+		}
+	}()
+	return cancel
 }
 
 var errSilent = errors.New("the gateway does not respond")

@@ -154,7 +154,7 @@ func (w *Watcher) page(ctx context.Context, since string, wait time.Duration, pe
 		Events []json.RawMessage
 		Next   string
 	}
-	r := &request{Method: http.MethodGet, Path: "/watch?" + w.query.Encode(), persists: persists}
+	r := &request{Method: http.MethodGet, Path: "/watch?" + w.query.Encode(), class: classWait, persists: persists}
 	if err := w.client.link.do(ctx, w.client.ctx, r, &page); err != nil {
 		return nil, "", err
 	}

@@ -38,6 +38,7 @@ func Example() {
 }
 
 func TestLeadershipPassesOnAfterReleaseAndAfterFailure(t *testing.T) {
+	t.Parallel()
 	server, events := wardlocktest.New(t), make(chan string, 10)
 	campaign := func(identity string, lease time.Duration) (*wardlock.Client, context.CancelFunc) {
 		client := server.Client(t)

@@ -25,9 +25,10 @@ import (
 	"time"
 
 	wardlock "example.invalid/wardlock/router/clients/go"
+	"example.invalid/wardlock/router/clients/go/internal/testhook"
 )
 
-// timeout limits the start and the stop. It is generous, because tests often run on busy machines.
+// timeout limits the start, the stop and Lose. It is generous, because tests often run on busy machines.
 const timeout = time.Minute
 
 // A Server is a running cluster.
@@ -101,6 +102,20 @@ func (s *Server) Client(t testing.TB) *wardlock.Client {
 	}
 	t.Cleanup(func() { client.Close() })
 	return client
+}
+
+// A Guard is a lock, a set, a leadership or a registration.
+type Guard interface{ State() wardlock.State }
+
+// Lose takes a guard away in the cluster, as an operator would, and returns when the guard reports the loss. Other
+// holders of the lock keep it. Lose can be called from any goroutine.
+func Lose(t testing.TB, guard Guard) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	if err := testhook.Break(ctx, guard); err != nil {
+		t.Errorf("wardlocktest: cannot make the guard lost: %v", err)
+	}
 }
 
 // Close stops the cluster and deletes its data.

@@ -27,20 +27,15 @@ func run() error {
 	}
 	defer client.Close()
 
-	lock, err := client.Lock(ctx, "reports/nightly")
-	if err != nil {
-		return err
-	}
-	defer lock.Unlock()
-	for step := 1; step <= 3; step++ {
-		select {
-		case <-time.After(300 * time.Millisecond):
-			fmt.Printf("step %d is done, with fencing token %d\n", step, lock.Token())
-		case <-lock.Context().Done():
-			return lock.Err()
-		case <-ctx.Done():
-			return ctx.Err()
+	return client.Do(ctx, "reports/nightly", func(ctx context.Context, lock *wardlock.Lock) error {
+		for step := 1; step <= 3; step++ {
+			select {
+			case <-time.After(300 * time.Millisecond):
+				fmt.Printf("step %d is done, with fencing token %d\n", step, lock.Token())
+			case <-ctx.Done():
+				return ctx.Err()
+			}
 		}
-	}
-	return lock.Unlock()
+		return nil
+	})
 }

@@ -29,23 +29,14 @@ func run() error {
 	}
 	defer client.Close()
 
-	for {
-		leadership, err := client.Campaign(ctx, "scheduler", fmt.Sprint("worker-", os.Getpid()))
-		if err == nil {
-			err = lead(ctx, leadership)
-		}
-		if ctx.Err() != nil {
-			return nil
-		}
-		if !errors.Is(err, wardlock.ErrLost) && !errors.Is(err, wardlock.ErrUnavailable) {
-			return err
-		}
-		log.Print(err)
+	err = client.Lead(ctx, "scheduler", fmt.Sprint("worker-", os.Getpid()), lead)
+	if errors.Is(err, context.Canceled) {
+		return nil
 	}
+	return err
 }
 
 func lead(ctx context.Context, leadership *wardlock.Leadership) error {
-	defer leadership.Resign()
 	for {
 		// In jeopardy the leadership may soon be lost, so start nothing new.
 		if leadership.State() == wardlock.Held {
@@ -53,8 +44,6 @@ func lead(ctx context.Context, leadership *wardlock.Leadership) error {
 		}
 		select {
 		case <-time.After(time.Second):
-		case <-leadership.Context().Done():
-			return leadership.Err()
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -1,0 +1,213 @@
+package wardlock
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/coder/websocket"
+)
+
+// ipStagger is the head start of each IP address of a host over the next one, as in RFC 8305.
+const ipStagger = 250 * time.Millisecond
+
+// Tests replace these.
+var (
+	lookupHost       = (*net.Resolver).LookupHost
+	environmentProxy = http.ProxyFromEnvironment
+)
+
+// race dials count targets once each, beginning with first, and returns the first connection with its index, or else
+// the failures. A target that stays silent holds up the next one only for stagger, but it stays in the race, because it
+// may only be slow.
+func race(ctx context.Context, count, first int, stagger time.Duration,
+	dial func(index int) (*websocket.Conn, *Error)) (*websocket.Conn, int, []*Error) {
+	type result struct {
+		index int
+		conn  *websocket.Conn
+		err   *Error
+	}
+	results, returned := make(chan result), make(chan struct{})
+	defer close(returned)
+	var failures []*Error
+	for started := 0; len(failures) < count; {
+		if started < count {
+			index := (first + started) % count
+			started++
+			go func() {
+				conn, err := dial(index)
+				select {
+				case results <- result{index, conn, err}:
+				case <-returned:
+					if conn != nil {
+						conn.CloseNow()
+					}
+				}
+			}()
+		}
+		select {
+		case <-time.After(stagger):
+			// A dial names its own failure when ctx ends, unless it is stuck in the user's code.
+			if ctx.Err() != nil {
+				return nil, 0, append(failures, newError(ErrUnavailable, ctx.Err(), "cannot connect in time"))
+			}
+		case r := <-results:
+			if r.err == nil {
+				return r.conn, r.index, nil
+			}
+			failures = append(failures, r.err)
+		}
+	}
+	return nil, 0, failures
+}
+
+// dial opens a WebSocket with freshly read credentials, to any IP address of the gateway. An error with
+// [ErrUnavailable] is worth a retry.
+func (l *link) dial(ctx context.Context, g *gateway) (*websocket.Conn, *Error) {
+	header := http.Header{}
+	if token, err := l.settings.token(ctx); err != nil {
+		return nil, newError(ErrUnauthenticated, err, "cannot read the token")
+	} else if token != "" {
+		header.Set("Authorization", "Bearer "+token)
+	}
+	var config *tls.Config
+	if g.url.Scheme == "https" {
+		var err error
+		if config, err = l.settings.tlsConfig(); err != nil {
+			return nil, newError(ErrTLS, err, "cannot load the certificates in %s", l.settings.Certs)
+		}
+	}
+	if usesProxy(g.url) {
+		return handshake(ctx, g.address, header, &http.Transport{TLSClientConfig: config, Proxy: environmentProxy})
+	}
+	ips, err := lookupHost(net.DefaultResolver, ctx, cmp.Or(g.url.Hostname(), "localhost"))
+	if len(ips) == 0 {
+		return nil, newError(ErrUnavailable, err, "cannot connect to %s", g.address)
+	} else if len(ips) > 1 {
+		l.hasChoice.Store(true)
+	}
+	stagger := min(ipStagger, l.stagger(len(ips)))
+	conn, index, failures := race(ctx, len(ips), int(g.nextIP.Load()), stagger, func(i int) (*websocket.Conn, *Error) {
+		dialIP := func(_ context.Context, network, address string) (net.Conn, error) {
+			_, port, _ := net.SplitHostPort(address)
+			return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(ips[i], port))
+		}
+		return handshake(ctx, g.address, header, &http.Transport{TLSClientConfig: config, DialContext: dialIP})
+	})
+	if conn == nil {
+		// A host often listens on only some of its addresses, so a refusal says more than a failure to connect.
+		return nil, failures[max(0, slices.IndexFunc(failures, func(e *Error) bool { return e.Code != ErrUnavailable }))]
+	}
+	g.nextIP.Store(int32(index + 1))
+	return conn, nil
+}
+
+// usesProxy exempts more spellings of this machine than net/http does.
+func usesProxy(u *url.URL) bool {
+	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
+	if ip := net.ParseIP(host); ip.IsLoopback() || ip.IsUnspecified() || strings.HasSuffix("."+host, ".localhost") {
+		return false
+	}
+	proxy, err := environmentProxy(&http.Request{URL: u})
+	return proxy != nil || err != nil
+}
+
+func handshake(ctx context.Context, address string, header http.Header, transport *http.Transport) (*websocket.Conn, *Error) {
+	defer transport.CloseIdleConnections()
+	client := &http.Client{
+		Transport:     transport,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	options := &websocket.DialOptions{HTTPClient: client, HTTPHeader: header}
+	conn, response, err := websocket.Dial(ctx, address+"/api/v1/socket", options)
+	if err == nil {
+		return conn, nil
+	}
+	if response == nil {
+		if request := new(url.Error); errors.As(err, &request) {
+			err = request.Err
+		}
+		if isTLS(err) {
+			return nil, newError(ErrTLS, err, "the TLS handshake with %s failed", address)
+		}
+		return nil, newError(ErrUnavailable, err, "cannot connect to %s", address)
+	}
+	body, _ := io.ReadAll(response.Body)
+	switch status := response.StatusCode; {
+	case status == http.StatusUnauthorized, status == http.StatusForbidden:
+		return nil, parseProblem(status, body)
+	case status == http.StatusTooManyRequests, status >= 500:
+		return nil, newError(ErrUnavailable, parseProblem(status, body), "%s takes no connections", address)
+	}
+	return nil, newError(ErrNoSocket, nil, "%s answers a WebSocket handshake with %s: either it is not a gateway "+
+		"of Wardlock 0.2.0 or later, or a proxy does not pass WebSockets", address, response.Status)
+}
+
+func isTLS(err error) bool {
+	var (
+		untrusted *tls.CertificateVerificationError
+		notTLS    tls.RecordHeaderError
+		alert     *net.OpError
+	)
+	return errors.As(err, &untrusted) || errors.As(err, &notTLS) || errors.Is(err, http.ErrSchemeMismatch) ||
+		errors.As(err, &alert) && alert.Op == "remote error"
+}
+
+func (d Dialer) token(ctx context.Context) (string, error) {
+	if d.Token != nil {
+		return d.Token(ctx)
+	}
+	if d.TokenFile == "" {
+		return "", nil
+	}
+	text, err := os.ReadFile(d.TokenFile)
+	if err != nil {
+		return "", err
+	}
+	words := strings.Fields(strings.TrimPrefix(string(text), "\uFEFF"))
+	if len(words) != 1 {
+		return "", errors.New(d.TokenFile + " must contain one token and nothing else")
+	}
+	return words[0], nil
+}
+
+func (d Dialer) tlsConfig() (*tls.Config, error) {
+	if d.TLS != nil {
+		config := d.TLS.Clone()
+		config.NextProtos = nil // a WebSocket needs HTTP/1.1
+		return config, nil
+	}
+	config := new(tls.Config)
+	if d.Certs == "" {
+		return config, nil
+	}
+	ca, err := os.ReadFile(filepath.Join(d.Certs, "ca.pem"))
+	if err != nil {
+		return nil, err
+	}
+	config.RootCAs = x509.NewCertPool()
+	if !config.RootCAs.AppendCertsFromPEM(ca) {
+		return nil, errors.New("ca.pem contains no certificate")
+	}
+	certFile := filepath.Join(d.Certs, "client.pem")
+	if _, err := os.Stat(certFile); errors.Is(err, fs.ErrNotExist) {
+		return config, nil
+	}
+	cert, err := tls.LoadX509KeyPair(certFile, filepath.Join(d.Certs, "client.key"))
+	// With Certificates, crypto/tls would hold back a certificate from another CA, and the gateway would report
+	// that there is none.
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cert, nil }
+	return config, err
+}

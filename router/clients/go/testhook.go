@@ -1,0 +1,39 @@
+package wardlock
+
+import (
+	"context"
+	"net/http"
+
+	"example.invalid/wardlock/router/clients/go/internal/testhook"
+)
+
+func init() {
+	testhook.Break = func(ctx context.Context, held any) error {
+		if g, ok := held.(interface{ breakNow(context.Context) error }); ok {
+			return g.breakNow(ctx)
+		}
+		return newError(ErrInvalid, nil, "a %T is not a guard", held)
+	}
+}
+
+// breakNow ends the guard as an operator would, and does not wait for the next keep-alive to find that out.
+func (g *guard) breakNow(ctx context.Context) error {
+	err := g.change(ctx, func() (err error) {
+		if first := g.claim.keys[0]; first.kind == KindLock {
+			body := fields{"reason": "wardlocktest.Lose", "lockId": g.grant(0).ID}
+			err = g.session.client.Call(ctx, http.MethodPost, lockPath(first.name)+"/break", body, nil)
+		} else {
+			err = g.giveBack(ctx)
+		}
+		if err == nil {
+			g.session.mu.Lock()
+			defer g.session.mu.Unlock()
+			g.loseLocked("a test has broken it", nil)
+		}
+		return err
+	})
+	if codeOf(err) == ErrLost {
+		return nil
+	}
+	return err
+}
