@@ -12,7 +12,7 @@ import wardlock
 
 
 async def lead(name: str, token: int) -> None:
-    """Stand in for the leader's work, which is cancelled if the leadership is lost."""
+    """Stand in for the leader's work, which is cancelled if the leadership is lost, and called again later."""
     while True:
         print(f"{name} leads with fencing token {token}", flush=True)
         await asyncio.sleep(5)
@@ -20,12 +20,7 @@ async def lead(name: str, token: int) -> None:
 
 async def main(name: str) -> None:
     async with wardlock.Client() as client:
-        while True:
-            try:
-                async with client.campaign("scheduler", name) as leadership:
-                    await lead(name, leadership.token)
-            except (wardlock.LockLost, wardlock.Unavailable) as error:
-                print(f"campaigning again: {error}", flush=True)
+        await client.lead.aio("scheduler", lambda leadership: lead(name, leadership.token), candidate=name)
 
 
 if len(sys.argv) != 2:

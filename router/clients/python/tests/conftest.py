@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 
 import pytest
+from support import PATIENCE, Relay
 
 import wardlock
 
@@ -24,9 +25,15 @@ def rival(wardlock_client: wardlock.Client) -> wardlock.Client:
 
 
 @pytest.fixture
+def relay(wardlock_url: str) -> Iterator[Relay]:
+    with Relay(wardlock_url) as relay:
+        yield relay
+
+
+@pytest.fixture
 def name(request: pytest.FixtureRequest) -> str:
     """Give a name that no other test uses."""
-    return f"tests/{request.node.name}"
+    return f"tests/{request.node.name.replace('[', '/').rstrip(']')}"
 
 
 @pytest.fixture
@@ -53,3 +60,10 @@ def python(wardlock_url: str) -> Iterator[Callable[..., subprocess.Popen[str]]]:
     for process in processes:
         with process:
             process.kill()
+
+
+@pytest.fixture
+def slow_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let tries and short waits get their answers however long the machine takes."""
+    monkeypatch.setattr("wardlock._link.WAIT_GRACE", PATIENCE, raising=False)
+    monkeypatch.setattr("wardlock._link.TRY_TIMEOUT", PATIENCE, raising=False)

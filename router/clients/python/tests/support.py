@@ -1,11 +1,21 @@
 """Helpers of the tests."""
 
+import contextlib
+import json
 import subprocess
+import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from websockets.exceptions import ConnectionClosed
+from websockets.sync.client import connect
+from websockets.sync.server import ServerConnection, serve
 
 import wardlock
 
+EXAMPLES = Path(__file__).parent.parent / "examples"
 PATIENCE = 60
 Python = Callable[..., subprocess.Popen[str]]
 
@@ -23,3 +33,36 @@ def waiters(client: wardlock.Client, name: str) -> int:
 
 def break_lock(client: wardlock.Client, name: str) -> None:
     client.call("POST", f"/locks/{name}/break", {"reason": "a test"})
+
+
+def output(process: subprocess.Popen[str]) -> list[str]:
+    return process.communicate(timeout=3 * PATIENCE)[0].splitlines()
+
+
+class Relay(contextlib.ExitStack):
+    """Stands in front of a gateway. `edit(call, answer)` returns the answer that the client gets, or `None`."""
+
+    def __init__(self, gateway: str) -> None:
+        super().__init__()
+        self.edit: Callable[[Any, Any], Any] = lambda _, answer: answer
+        self.connections: list[ServerConnection] = []
+        self._gateway = f"ws{gateway[4:]}/api/v1/socket"
+        server = self.enter_context(serve(self._serve, "127.0.0.1", 0, ping_interval=None))
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.url = f"http://127.0.0.1:{server.socket.getsockname()[1]}"
+
+    def _serve(self, client: ServerConnection) -> None:
+        self.connections.append(client)
+        calls = {}
+
+        def answer() -> None:
+            with contextlib.suppress(ConnectionClosed):
+                for message in gateway:
+                    answers = [self.edit(calls[each["id"]], each) for each in json.loads(message)]
+                    client.send(json.dumps([each for each in answers if each]))
+
+        with connect(self._gateway, proxy=None, max_size=None) as gateway, contextlib.suppress(ConnectionClosed):
+            threading.Thread(target=answer, daemon=True).start()
+            for message in client:
+                calls.update({call["id"]: call for call in json.loads(message) if "path" in call})
+                gateway.send(message)

@@ -135,7 +135,7 @@ def test_close_ends_guards_waits_and_later_calls(client: Client, rival: Client, 
     with ThreadPoolExecutor(32) as pool:
         calls = [pool.submit(client.lock(name).acquire) for _ in range(20)] + [pool.submit(next, events)]
         loss = pool.submit(lock.wait_lost)
-        eventually(lambda: waiters(rival, name) == 15)
+        eventually(lambda: waiters(rival, name) == 16)
         client.close()
         assert [type(call.exception(PATIENCE)) for call in calls] == [wardlock.Closed] * 21
         assert loss.result(PATIENCE)

@@ -10,6 +10,7 @@ import wardlock
 from wardlock import Client
 
 
+@pytest.mark.usefixtures("slow_machine")
 def test_a_block_holds_the_lock(client: Client, rival: Client, name: str) -> None:
     with client.lock(name, metadata={"job": "7"}) as lock:
         assert lock.state == "held"

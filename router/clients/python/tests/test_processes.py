@@ -1,13 +1,10 @@
 """Forks, signals, the end of a process, and the examples."""
 
 import signal
-from pathlib import Path
 
-from support import PATIENCE, Python, eventually, waiters
+from support import EXAMPLES, PATIENCE, Python, eventually, waiters
 
 from wardlock import Client
-
-EXAMPLES = Path(__file__).parent.parent / "examples"
 
 
 def test_a_forked_child_starts_afresh_and_leaves_the_parents_locks(python: Python) -> None:

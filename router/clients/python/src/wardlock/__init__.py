@@ -13,8 +13,8 @@ async with client.lock("orders/42") as lock:  # a loss cancels the block
 ```
 
 One `Client` serves threads and asyncio. Every method that waits for the cluster blocks, and has an awaitable form
-under `.aio`: `client.get(path)` and `await client.get.aio(path)`. Durations are in seconds. The client logs to the
-logger `wardlock`.
+under `.aio`: `client.get(path)` and `await client.get.aio(path)`. A duration is a number of seconds, or a `timedelta`.
+The client logs to the logger `wardlock`.
 
 Keep-alives are sent by a background thread, so a blocked event loop loses no lock. That thread needs the GIL, though:
 if an extension holds it for a long time, choose a `ttl` that is at least twice as long.
@@ -39,6 +39,7 @@ from ._errors import (
 )
 from ._grants import Leadership, Lock, LockSet, Registration
 from ._guard import Guard
+from ._report import ClientEvent
 from ._runner import Operation
 from ._types import Entry, Event, Health, Holder, Instance, Kind, Leader, Mode
 from ._watch import Watch
@@ -49,6 +50,7 @@ __all__ = [
     "AuthError",
     "Cache",
     "Client",
+    "ClientEvent",
     "Closed",
     "Entry",
     "Error",

@@ -1,34 +1,51 @@
 """Requests for locks, leaderships and registrations, and their cancellation (rule 6)."""
 
 import asyncio
+import functools
+import inspect
 import math
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Generic, Literal, TypeVar
+from typing import Any, Generic, Literal, TypeVar, cast
 
-from ._clock import now, seconds
-from ._errors import Error, Json, LockLost, NotAcquired, Unavailable
+from ._clock import Duration, now, seconds
+from ._errors import Error, Json, LockLost, NotAcquired, OutcomeUnknown, Unavailable, malformed
+from ._functions import Run
 from ._grants import MAX_WAIT, Leadership, Lock, LockSet, Registration, lease_end, needs_cancel
 from ._guard import Guard, Names
 from ._link import Call, segment
+from ._pool import Claim, Pool
+from ._report import ClientEvent
 from ._runner import Runner, operation
-from ._session import LiveSession, Pool
+from ._scope import Scope, entering, scoped
+from ._session import LiveSession
 from ._types import Health, Mode
 
+F = TypeVar("F", bound=Callable[..., Any])
 G = TypeVar("G", bound=Guard)
 
-Attempt = Callable[[LiveSession, Names, float], Awaitable[G]]
-"""Asks for names that are reserved in a session, waiting at most the given time. If it fails, it frees them."""
+Attempt = Callable[[LiveSession, Claim], Awaitable[G]]
+"""Asks for names that are reserved in a session. If it fails, it frees them."""
 
 
 class Request(Generic[G]):
     """A request for a guard. Nothing is sent until you enter it with `with` or `async with`, or call `acquire`.
 
     A request can be used again, and by several threads or tasks at once. Each use gets a guard of its own.
+    As a decorator, it holds the guard during each call of a function or a coroutine function.
     """
 
-    def __init__(self, locker: "Locker", names: Iterable[str], wait: float | None, attempt: Attempt[G]) -> None:
-        self._locker, self._names, self._attempt = locker, frozenset(names), attempt
+    def __init__(
+        self,
+        locker: "Locker",
+        names: Iterable[str],
+        wait: Duration | None,
+        attempt: Attempt[G],
+        label: str = "",
+        terms: object = None,
+    ) -> None:
+        self._label, self._terms = label, terms
+        self._locker, self._names, self._attempt = locker, frozenset(names or ["an empty set"]), attempt
         self._wait = seconds("wait", wait)
         self._entered: list[tuple[object, G]] = []
 
@@ -56,71 +73,132 @@ class Request(Generic[G]):
         except NotAcquired:
             return None
 
-    def __enter__(self) -> G:
-        self._entered.append((threading.get_ident(), guard := self.acquire()))
-        return guard
+    @property
+    def run(self) -> Run[G]:
+        """`run(function, *args)` calls `function(guard, *args)` as in a `with` block, and returns its result.
 
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        self._leave(threading.get_ident()).__exit__(kind, error, traceback)
+        For a coroutine function, write `await request.run.aio(function, *args)`.
+        """
+        return Run(self)
+
+    def __call__(self, function: F) -> F:
+        """Decorate a function, which keeps its signature. One that needs the guard is passed to `run` instead."""
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError("a generator would run after the release: use `with` inside it")
+
+        def blocking(*args: Any, **kwargs: Any) -> Any:
+            return self.run(lambda _: function(*args, **kwargs))
+
+        async def awaitable(*args: Any, **kwargs: Any) -> Any:
+            return await self.run.aio(lambda _: function(*args, **kwargs))
+
+        return cast(F, functools.wraps(function)(awaitable if inspect.iscoroutinefunction(function) else blocking))
+
+    def __enter__(self) -> G:
+        alive = scope.alive if (scope := entering(self)) else None
+        return self._enter(scope, threading.get_ident(), self._runner.call(lambda: self._acquire(self._wait, alive)))
+
+    @scoped
+    def __exit__(
+        self, kind: object, error: BaseException | None, traceback: object, *, _scope: Scope | None = None
+    ) -> None:
+        Guard.__exit__(self._leave(_scope, threading.get_ident()), kind, error, traceback)
 
     async def __aenter__(self) -> G:
-        self._entered.append((asyncio.current_task(), guard := await self.acquire.aio()))
-        return await guard.__aenter__()
+        alive = scope.alive if (scope := entering(self)) else None
+        guard = await self._runner.call_async(lambda: self._acquire(self._wait, alive))
+        return await self._enter(scope, asyncio.current_task(), guard).__aenter__()
 
-    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        await self._leave(asyncio.current_task()).__aexit__(kind, error, traceback)
+    @scoped
+    async def __aexit__(
+        self, kind: object, error: BaseException | None, traceback: object, *, _scope: Scope | None = None
+    ) -> None:
+        await Guard.__aexit__(self._leave(_scope, asyncio.current_task()), kind, error, traceback)
 
-    def _leave(self, caller: object) -> G:
+    def _enter(self, scope: Scope | None, caller: object, guard: G) -> G:
+        if scope:
+            scope.guard = guard
+        else:
+            self._entered.append((caller, guard))
+        return guard
+
+    def _leave(self, scope: Scope | None, caller: object) -> G:
+        if scope and scope.guard:
+            return cast(G, scope.guard)
         # Frameworks may leave a block in another thread or task than the one that entered it.
         entered = self._entered.copy()
         entry = next((entry for entry in reversed(entered) if entry[0] == caller), entered[0])
         self._entered.remove(entry)
         return entry[1]
 
-    async def _acquire(self, wait: float) -> G:
-        pool, end = self._locker._pool, now() + wait
+    async def _acquire(self, wait: float, in_scope: Callable[[], object] | None = None) -> G:
+        pool, start, guard = self._locker._pool, now(), None
+        runner = pool.link.runner
+        runner.check()
+        try:
+            guard = await self._obtain(pool, wait, start)
+            guard._locker, guard._label, guard._in_scope = self._locker, self._label, in_scope
+            return guard
+        finally:
+            if runner.hook:
+                runner.emit(ClientEvent("waited", self._label, duration=now() - start, acquired=guard is not None))
 
-        def left() -> float:
-            return max(end - now(), 0.001) if wait else 0
-
+    async def _obtain(self, pool: Pool, wait: float, start: float) -> G:
         while True:
-            session = await pool.reserve(self._names, left())
+            claim = Claim(self._names, self._terms, not wait, start + wait, start + pool.link.time_limit(wait))
             try:
-                guard = await self._attempt(session, self._names, round(min(left(), MAX_WAIT), 3))
+                session = await pool.reserve(claim)
+                guard = await self._attempt(session, claim)
                 if guard.lost:
                     guard._discard()
                     raise guard._lost_error()
+                pool.settle(session, self._names)
                 return guard
-            except NotAcquired as error:
-                if error.code != "wait-timeout" or wait <= MAX_WAIT or now() >= end:
+            except (NotAcquired, Unavailable, OutcomeUnknown) as error:
+                if isinstance(error, NotAcquired) and claim.is_try and claim.session:
+                    pool.share_refusal(claim, error)
+                if wait and claim.is_try and (isinstance(error, NotAcquired) or pool.link.connected):
+                    message = f"other tasks of this process hold or wait for {', '.join(sorted(self._names))}"
+                    problem = error.problem and {**error.problem, "code": "wait-timeout"}
+                    raise NotAcquired(f"{message} (wait-timeout)", "wait-timeout", problem) from error
+                # The cluster limits a wait, and forgets one behind thousands of other calls of its session.
+                cut_short = error.code == "request-too-old" or (error.code == "wait-timeout" and wait > MAX_WAIT)
+                if not cut_short or now() >= claim.end:
                     raise
             except LockLost as error:
                 # The caller has held nothing yet, so the wait can go on in a new session.
                 pool.link.runner.check()
-                if pool.explicit or not session.loss():
+                if pool.explicit or not (reason := claim.session and claim.session.loss()):
                     raise
-                if now() >= end + pool.link.timeout:
-                    raise Unavailable(f"no session has lasted long enough: {session.loss()}") from error
+                if now() >= claim.deadline:
+                    raise Unavailable(f"no session has lasted long enough: {reason}") from error
 
 
-async def _ask(session: LiveSession, names: Names, path: str, body: Json, wait: float) -> tuple[Call, Json]:
+async def _ask(session: LiveSession, claim: Claim, path: str, body: Json, make_guard: Callable[[Json], G]) -> G:
     """Send an acquire or a campaign. If it fails, it leaves neither a grant nor a place in the queue behind."""
     given = {name: value for name, value in body.items() if value is not None}
-    call = session.numbered(path, {**given, "sessionId": session.id, "wait": wait}, wait)
+    wait, limit = round(min(claim.wait(), MAX_WAIT), 3), min(claim.deadline - now(), 2 * MAX_WAIT)
+    call = session.numbered(path, {**given, "sessionId": session.id, "wait": wait}, limit, wait)
     try:
         answer = await session.send(call)
         if answer.get("isLeader") is False:
             code = "wait-timeout" if wait else "held"
             raise NotAcquired(f"{call}: the leader is {answer['leaderId']!r} ({code})", code, {**answer, "status": 409})
+        guard = make_guard(answer)
+        if "timeout" in given:
+            guard._set_lease_end(lease_end(call, answer, given["timeout"]))
     except BaseException as error:
         if needs_cancel(call, error):
-            session.link.runner.spawn(_withdraw(session, names, call))
+            session.link.runner.spawn(_withdraw(session, claim.names, call))
         else:
             session.forget(call)
-            session.free(names)
+            session.free(claim.names)
+        if isinstance(error, LookupError):
+            raise malformed(call, error) from error
         raise
     session.forget(call)
-    return call, answer
+    session.guards.add(guard)
+    return guard
 
 
 async def _withdraw(session: LiveSession, names: Names, call: Call) -> None:
@@ -139,9 +217,9 @@ def _mode(mode: str, permits: int | None) -> Json:
     return {"mode": "semaphore", "permits": permits}
 
 
-def _terms(lease: float | None, priority: int, lock_delay: float, metadata: Mapping[str, str] | None) -> Json:
+def _terms(lease: Duration | None, priority: int, lock_delay: Duration, metadata: Mapping[str, str] | None) -> Json:
     return {
-        "timeout": None if seconds("lease", lease) == math.inf else lease,
+        "timeout": None if (lease := seconds("lease", lease)) == math.inf else lease,
         "priority": priority or None,
         "lockDelay": seconds("lock_delay", lock_delay) or None,
         "metadata": dict(metadata) if metadata else None,
@@ -149,9 +227,11 @@ def _terms(lease: float | None, priority: int, lock_delay: float, metadata: Mapp
 
 
 class Locker:
-    """The methods that `Client` and `Session` share. All durations are in seconds."""
+    """The methods that `Client` and `Session` share. A duration is a number of seconds, or a `timedelta`."""
 
-    _pool: Pool
+    @property
+    def _pool(self) -> Pool:
+        raise NotImplementedError
 
     @property
     def _runner(self) -> Runner:
@@ -161,22 +241,23 @@ class Locker:
         self,
         name: str,
         *,
-        wait: float | None = None,
+        wait: Duration | None = None,
         mode: Mode = "exclusive",
         permits: int | None = None,
-        lease: float | None = None,
+        lease: Duration | None = None,
         priority: int = 0,
-        lock_delay: float = 0,
+        lock_delay: Duration = 0,
         metadata: Mapping[str, str] | None = None,
         hierarchy: bool = False,
     ) -> Request[Lock]:
-        """Request a lock, for `with`, `async with` or `Request.acquire`.
+        """Request a lock, for `with`, `async with`, `Request.acquire`, `Request.run`, or as a decorator.
 
         Locks are not reentrant: two threads or tasks exclude each other, and a nested block waits for the outer one.
 
         Args:
             name: Any string of up to 1 KiB.
             wait: The maximum time in the queue, after which `NotAcquired` is raised. By default there is no limit.
+                Even without a gateway, the call ends at most 1 second later, or with 0 after 5 seconds.
             mode: `shared` makes it a read lock.
             permits: Makes it a semaphore with this many holders. All its clients must pass the same number.
             lease: The lock expires after this time unless you call `Lock.renew`. By default it lasts until you
@@ -191,23 +272,21 @@ class Locker:
         path = f"/locks/{segment(name)}/acquire"
         body = {**_mode(mode, permits), **_terms(lease, priority, lock_delay, metadata), "hierarchy": hierarchy or None}
 
-        async def attempt(session: LiveSession, names: Names, wait: float) -> Lock:
-            call, grant = await _ask(session, names, path, body, wait)
-            lock = Lock(session, names, name, grant, body["timeout"])
-            if lease is not None:
-                lock._set_lease_end(lease_end(call, grant, lease))
-            return lock
+        def attempt(session: LiveSession, claim: Claim) -> Awaitable[Lock]:
+            return _ask(
+                session, claim, path, body, lambda grant: Lock(session, claim.names, name, grant, body["timeout"])
+            )
 
-        return Request(self, [f"the lock {name!r}"], wait, attempt)
+        return Request(self, [f"the lock {name!r}"], wait, attempt, name, (mode, permits, priority))
 
     def lock_all(
         self,
         names: Iterable[str] | Mapping[str, Literal["exclusive", "shared"] | int],
         *,
-        wait: float | None = None,
-        lease: float | None = None,
+        wait: Duration | None = None,
+        lease: Duration | None = None,
         priority: int = 0,
-        lock_delay: float = 0,
+        lock_delay: Duration = 0,
         metadata: Mapping[str, str] | None = None,
     ) -> Request[LockSet]:
         """Request up to 64 locks, and get all of them or none. Two such requests cannot deadlock each other.
@@ -224,21 +303,20 @@ class Locker:
         ]
         body = {"locks": locks, **_terms(lease, priority, lock_delay, metadata)}
 
-        async def attempt(session: LiveSession, names: Names, wait: float) -> LockSet:
-            call, grant = await _ask(session, names, "/locks:acquire", body, wait)
-            locks = LockSet(session, names, grant["locks"])
-            if lease is not None:
-                locks._set_lease_end(lease_end(call, grant, lease))
-            return locks
+        def attempt(session: LiveSession, claim: Claim) -> Awaitable[LockSet]:
+            return _ask(
+                session, claim, "/locks:acquire", body, lambda grant: LockSet(session, claim.names, grant["locks"])
+            )
 
-        return Request(self, [f"the lock {name!r}" for name in modes], wait, attempt)
+        label = ",".join(map(str, modes))
+        return Request(self, [f"the lock {name!r}" for name in modes], wait, attempt, label, (locks, priority))
 
     def campaign(
         self,
         name: str,
         candidate: str | None = None,
         *,
-        wait: float | None = None,
+        wait: Duration | None = None,
         priority: int = 0,
         metadata: Mapping[str, str] | None = None,
     ) -> Request[Leadership]:
@@ -248,14 +326,13 @@ class Locker:
         `priority` is next in line, but does not preempt the leader.
         """
         path = f"/leader/election/{segment(name)}"
-        candidate = self._pool.request["clientId"] if candidate is None else candidate
-        body = {"candidateId": candidate, **_terms(None, priority, 0, metadata)}
+        terms = _terms(None, priority, 0, metadata)
 
-        async def attempt(session: LiveSession, names: Names, wait: float) -> Leadership:
-            _, grant = await _ask(session, names, path, body, wait)
-            return Leadership(session, names, name, grant)
+        def attempt(session: LiveSession, claim: Claim) -> Awaitable[Leadership]:
+            body = {"candidateId": self._pool.request["clientId"] if candidate is None else candidate, **terms}
+            return _ask(session, claim, path, body, lambda grant: Leadership(session, claim.names, name, grant))
 
-        return Request(self, [f"the leadership of {name!r}"], wait, attempt)
+        return Request(self, [f"the leadership of {name!r}"], wait, attempt, name)
 
     def register(
         self,
@@ -278,8 +355,8 @@ class Locker:
         body = {"address": address, "port": port, "tags": tags, "weight": weight, "health": health}
         body["metadata"] = dict(metadata or {})
 
-        async def attempt(session: LiveSession, names: Names, wait: float) -> Registration:
-            registration = Registration(session, names, path, body)
+        async def attempt(session: LiveSession, claim: Claim) -> Registration:
+            session.guards.add(registration := Registration(session, claim.names, path, body))
             try:
                 await registration._put({})
             except BaseException:
@@ -287,4 +364,4 @@ class Locker:
                 raise
             return registration
 
-        return Request(self, [f"the instance {instance!r} of {service!r}"], None, attempt)
+        return Request(self, [f"the instance {instance!r} of {service!r}"], None, attempt, f"{service}/{instance}")

@@ -5,15 +5,16 @@ as it would if the events that a list already includes were applied to it.
 """
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from . import _reads
 from ._clock import now
-from ._errors import Closed, Error, Gap
+from ._errors import Closed, Gap
 from ._link import Link
-from ._runner import Closing, Resource, log, operation
+from ._runner import Closing, Resource, operation
 from ._types import Kind
 from ._watch import PAGE, page_call
 
@@ -51,7 +52,8 @@ class Cache(Mapping[str, T], Closing, Resource):
     may read it, and iteration sees a snapshot. Reading a closed cache raises `Closed`.
     """
 
-    def __init__(self, link: Link, source: Source[T], prefix: str) -> None:
+    def __init__(self, link: Link, source: Source[T], prefix: str, client: object = None) -> None:
+        self._client = client  # A client that is collected closes itself.
         self._link, self._runner, self._source, self._prefix = link, link.runner, source, prefix
         self._entries: dict[str, T] = {}
         self._current_at = now()
@@ -119,9 +121,9 @@ class Cache(Mapping[str, T], Closing, Resource):
                 failing = False
             except Gap:
                 token = None
-            except Error as error:
+            except Exception as error:
                 if not failing and not self._runner.closed:
-                    log.warning("the cache of %r is not being updated: %s", self._prefix, error)
+                    self._runner.log(logging.WARNING, "the cache of %r is not being updated: %s", self._prefix, error)
                 failing = True
                 await asyncio.sleep(1)
 

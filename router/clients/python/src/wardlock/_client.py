@@ -1,10 +1,11 @@
 """The client and its explicit sessions."""
 
 import asyncio
-import atexit
+import inspect
 import os
 import socket
 import ssl
+import sys
 import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Literal
@@ -12,20 +13,20 @@ from typing import Any, Literal
 from . import _cache, _reads, txn
 from ._acquire import Locker
 from ._cache import Cache
-from ._clock import seconds
+from ._clock import Duration, seconds
 from ._connect import Settings, StrPath
-from ._errors import Closed, Error, Json
+from ._core import Core
+from ._errors import Error, Json
+from ._functions import Lead
 from ._link import Call, Link, query, segment
+from ._pool import Pool
+from ._report import Hook
 from ._runner import Closing, Runner, operation
-from ._session import Pool
+from ._threads import process
 from ._types import Entry, Holder, Instance, Kind, Leader, encode_value, parse_entry
 from ._watch import Watch, page_call
 
 DEFAULT_ADDRESS = "http://127.0.0.1:7400"
-
-_open_clients: set["Client"] = set()
-_inherited: list[Pool] = []
-"""The state of a parent process. It stays referenced, because its finalizers would touch the parent's sockets."""
 
 
 class Client(Locker, Closing):
@@ -33,6 +34,7 @@ class Client(Locker, Closing):
 
     It connects at the first call, and works in a background thread until it is closed or the interpreter exits. In a
     forked child it starts afresh: the parent keeps its locks, and the child sees the inherited guards as lost.
+    If you drop it or exit without `close`, it closes itself with a `ResourceWarning`. A held guard keeps it open.
 
     Methods that make a call block. Each also has a form for asyncio: `await client.get.aio(path)`.
 
@@ -45,7 +47,9 @@ class Client(Locker, Closing):
         token_file: A file with the token, read for each new connection. The default is `WARDLOCK_TOKEN_FILE`.
         client_id: The name that others see as the holder of your locks; by default the host name and the process id.
         ttl: The seconds after which the locks of a dead process are free. A shorter TTL survives only shorter outages.
-        timeout: The maximum seconds for a call with its retries, beyond its `wait`.
+        timeout: The maximum seconds for a call with its retries. An acquire has its `wait` instead.
+        on_event: A function that gets each `ClientEvent`, in order, in a thread of its own. It may use the client,
+            block or raise. Events are dropped while it is 4,096 behind.
     """
 
     def __init__(
@@ -56,9 +60,12 @@ class Client(Locker, Closing):
         token: str | Callable[[], str] | None = None,
         token_file: StrPath | None = None,
         client_id: str | None = None,
-        ttl: float = 10,
-        timeout: float = 30,
+        ttl: Duration = 10,
+        timeout: Duration = 30,
+        on_event: Hook | None = None,
     ) -> None:
+        if on_event is not None and (not callable(on_event) or inspect.iscoroutinefunction(on_event)):
+            raise TypeError(f"on_event must be a plain function, not {on_event!r}")
         if addresses is None:
             addresses = os.environ.get("WARDLOCK_SERVER") or DEFAULT_ADDRESS
         if isinstance(addresses, str):
@@ -72,20 +79,39 @@ class Client(Locker, Closing):
             token_file=token_file or os.environ.get("WARDLOCK_TOKEN_FILE") or None,
         )
         self._client_id, self._ttl, self._timeout = client_id, _valid_ttl(ttl), seconds("timeout", timeout)
-        self._reset()
-        _open_clients.add(self)
+        self._on_event = on_event
+        self._cores: dict[object, Core] = {}
 
-    def _reset(self) -> None:
+    @property
+    def _core(self) -> Core:
+        """The state in this process."""
+        if core := self._cores.get(process()):
+            return core
+        for inherited in list(self._cores.values()):
+            if inherited.runner.close_reason:
+                return inherited
         client_id = self._client_id or f"{socket.gethostname()}:{os.getpid()}"
-        self._link = Link(Runner(), self._settings, self._timeout, connect_timeout=min(max(self._ttl / 6, 0.5), 2))
-        self._pool = Pool(self._link, {"clientId": client_id, "ttl": self._ttl})
-        self._explicit: set[Pool] = set()
+        link = Link(Runner(self._on_event), self._settings, self._timeout, min(max(self._ttl / 6, 0.5), 2))
+        return self._cores.setdefault(process(), Core(Pool(link, {"clientId": client_id, "ttl": self._ttl})))
+
+    @property
+    def _pool(self) -> Pool:
+        return self._core.pool
+
+    @property
+    def _link(self) -> Link:
+        return self._core.link
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # Another finalizer of the same garbage may still use the client, and then gets a new core.
+        if not is_finalizing() and (core := getattr(self, "_cores", {}).pop(process(), None)):
+            core.abandon()
 
     def __repr__(self) -> str:
         return f"<wardlock.Client of {', '.join(self._settings.addresses)}>"
 
     def session(
-        self, *, ttl: float | None = None, serial: bool = False, metadata: Mapping[str, str] | None = None
+        self, *, ttl: Duration | None = None, serial: bool = False, metadata: Mapping[str, str] | None = None
     ) -> "Session":
         """Return an explicit session, which opens at its first request. Most programs need none.
 
@@ -101,7 +127,20 @@ class Client(Locker, Closing):
             "serial": serial,
             "metadata": {**(metadata or {})},
         }
-        return Session(Pool(self._link, self._pool.request | request, explicit=True), self._explicit)
+        return Session(Pool(self._link, self._pool.request | request, explicit=True), self._core.explicit, self)
+
+    @property
+    def lead(self) -> Lead:
+        """`lead(name, function)` campaigns, calls `function(leadership)`, and does both again after each loss.
+
+        The function must end when the leadership is lost: let it call `check` or `wait_lost`. With
+        `await client.lead.aio(name, function)` it is a coroutine function, and a loss cancels it. If it ends while it
+        leads, `lead` resigns, and returns its result or raises its exception.
+
+        `lead` waits through outages, and raises `Closed` when the client is closed. It takes the `candidate`,
+        `priority` and `metadata` of `campaign`.
+        """
+        return Lead(self)
 
     @operation
     async def holders(self, name: str) -> tuple[Holder, ...]:
@@ -191,22 +230,24 @@ class Client(Locker, Closing):
         if all(names is None for names in selection.values()):
             raise ValueError("name something to watch: prefix, lock, election, config or service")
         selection["kind"] = kind
-        return Watch(self._link, selection, since or (await self._link.send(page_call(selection, None, 0)))["next"])
+        first = page_call(selection, None, 0)
+        first.limit = min(self._timeout, first.limit or self._timeout)
+        return Watch(self._link, selection, since or (await self._link.send(first))["next"], self)
 
     @operation
     async def cache_values(self, prefix: str) -> Cache[Entry]:
         """Load a cache that maps each configuration path under `prefix` to its entry."""
-        return await Cache(self._link, _cache.VALUES, prefix)._open()
+        return await Cache(self._link, _cache.VALUES, prefix, self)._open()
 
     @operation
     async def cache_locks(self, prefix: str) -> Cache[tuple[Holder, ...]]:
         """Load a cache that maps each held lock under `prefix` to its holders. It is for display and routing."""
-        return await Cache(self._link, _cache.LOCKS, prefix)._open()
+        return await Cache(self._link, _cache.LOCKS, prefix, self)._open()
 
     @operation
     async def cache_services(self, prefix: str) -> Cache[tuple[Instance, ...]]:
         """Load a cache that maps each service under `prefix` to its instances, healthy or not."""
-        return await Cache(self._link, _cache.SERVICES, prefix)._open()
+        return await Cache(self._link, _cache.SERVICES, prefix, self)._open()
 
     @operation
     async def call(
@@ -227,22 +268,10 @@ class Client(Locker, Closing):
         This waits for the cluster for at most 5 seconds. Open and later calls raise `Closed`. Closing twice does no
         harm.
         """
-        if not self._runner.closed:
-            reason = self._runner.closed = "the client is closed"
-            _open_clients.discard(self)
-            self._link.fail(Closed(reason))
-            endings = [task for pool in [self._pool, *self._explicit] for task in pool.close(reason)]
-            await asyncio.shield(self._runner.spawn(self._shut_down(endings)))
+        await self._core.close()
 
     async def _change(self, method: str, path: str, body: Json | None = None) -> Json:
         return await self._link.send(Call(method, path, body, key=uuid.uuid4().hex))
-
-    async def _shut_down(self, endings: Iterable[asyncio.Task[None]]) -> None:
-        try:
-            await asyncio.gather(*endings)
-            await self._link.close()
-        finally:
-            asyncio.get_running_loop().stop()
 
 
 class Session(Locker, Closing):
@@ -251,9 +280,14 @@ class Session(Locker, Closing):
     Hierarchies, `Lock.convert` and deadlock detection need one. Closing it releases everything that it holds.
     """
 
-    def __init__(self, pool: Pool, siblings: set[Pool]) -> None:
-        self._pool, self._siblings = pool, siblings
+    def __init__(self, pool: Pool, siblings: set[Pool], client: object = None) -> None:
+        self._own_pool, self._siblings = pool, siblings
+        self._client = client  # A client that is collected closes itself.
         siblings.add(pool)
+
+    @property
+    def _pool(self) -> Pool:
+        return self._own_pool
 
     @operation
     async def close(self) -> None:
@@ -264,26 +298,7 @@ class Session(Locker, Closing):
                 await asyncio.wait([task])
 
 
-def _valid_ttl(ttl: float) -> float:
-    if not 1 <= seconds("ttl", ttl) <= 24 * 3600:
+def _valid_ttl(ttl: Duration) -> float:
+    if not 1 <= (ttl := seconds("ttl", ttl)) <= 24 * 3600:
         raise ValueError(f"ttl must be between 1 second and 24 hours, not {ttl!r}")
     return ttl
-
-
-def _after_fork() -> None:
-    for client in _open_clients:
-        client._runner.closed = "it was inherited from the parent process"
-        _inherited.append(client._pool)
-        client._reset()
-
-
-@atexit.register
-def _close_all() -> None:
-    """Release what the process still holds, so that others need not wait for the TTL."""
-    for client in _open_clients.copy():
-        if client._runner.mailbox:
-            client.close()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)

@@ -1,24 +1,34 @@
 """The settings of a connection, and opening one WebSocket with them."""
 
 import asyncio
+import contextlib
+import ipaddress
 import json
+import logging
 import os
+import socket
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any, cast
 from urllib.parse import urlsplit
+from urllib.request import getproxies, proxy_bypass
 
 from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import InvalidMessage, InvalidStatus
 from websockets.http11 import Response
 
 from ._errors import AuthError, Error, NoSocket, TLSError, Unavailable, from_problem
+from ._threads import original
 
 StrPath = str | os.PathLike[str]
 
-PING_INTERVAL = 4
-"""Pings reveal a silent connection to a client that only watches, and so sends no keep-alives."""
+ATTEMPT_DELAY = 0.25
+"""The head start of one address of a host over the next, as in RFC 8305."""
+
+_no_log = logging.Logger("websockets")
+_no_log.disabled = True  # The library would log in the I/O thread, and with the token.
 
 
 @dataclass(frozen=True, repr=False)
@@ -69,7 +79,16 @@ class Settings:
         return {"Authorization": f"Bearer {token}"}
 
 
-class _Connection(ClientConnection):
+class Connection(ClientConnection):
+    """A WebSocket that counts the bytes that it has received."""
+
+    received = 0
+    host: str | None = None
+
+    def data_received(self, data: bytes) -> None:
+        self.received += len(data)
+        super().data_received(data)
+
     def connection_lost(self, exc: Exception | None) -> None:
         """Keep the alert with which TLS 1.3 rejects a client certificate. It arrives in place of the response."""
         super().connection_lost(exc)
@@ -83,30 +102,97 @@ class _Connect(connect):
         return exc
 
 
-async def open_socket(settings: Settings, address: str, timeout: float) -> ClientConnection:
-    """Connect with freshly read credentials. Only `Unavailable` means that a retry may help."""
-    tls = await asyncio.to_thread(settings.tls) if urlsplit(address).scheme == "https" else None
-    headers = await asyncio.to_thread(settings.headers)
+async def open_socket(settings: Settings, address: str, timeout: float, previous: str | None) -> Connection:
+    """Connect with freshly read credentials, to the IP address after `previous` first.
+
+    Only `Unavailable` means that a retry may help.
+    """
+    secure = urlsplit(address).scheme == "https"
+    tls, headers = await asyncio.to_thread(lambda: (settings.tls() if secure else None, settings.headers()))
+
+    async def attempt(host: str | None) -> Connection:
+        route: dict[str, Any] = {"host": host, "proxy": None} if host else {}
+        try:
+            opened = await _Connect(
+                f"ws{address[4:].rstrip('/').removesuffix('/api/v1')}/api/v1/socket",
+                create_connection=Connection,
+                ssl=tls,
+                additional_headers=headers,
+                compression=None,
+                open_timeout=timeout,
+                ping_interval=None,
+                close_timeout=0.2,
+                max_size=64 << 20,
+                logger=_no_log,
+                **route,
+            )
+        except InvalidStatus as error:
+            raise _refusal(address, error.response) from None
+        except Exception as error:
+            target = address if host else f"{address} through the environment's proxy (see no_proxy)"
+            if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
+                raise TLSError(f"TLS with {target} failed: {error}") from error
+            hint = "; if the gateway uses TLS, use https://" if isinstance(error, InvalidMessage) and not tls else ""
+            raise Unavailable(f"cannot connect to {target}: {str(error) or 'timed out'}{hint}") from error
+        connection = cast(Connection, opened)
+        connection.host = host
+        return connection
+
+    if not (hosts := await _resolve(address, timeout)):
+        return await attempt(None)
+    first = hosts.index(previous) + 1 if previous in hosts else 0
+    return await _race(attempt, hosts[first:] + hosts[:first])
+
+
+async def _resolve(address: str, timeout: float) -> list[str]:
+    """Return the IP addresses of a gateway, or none if it is to be reached through a proxy."""
+    url = urlsplit(address)
+    name = url.hostname or ""
+    port, schemes = (
+        (443, {"wss", "socks", "https"}) if url.scheme == "https" else (80, {"ws", "socks", "https", "http"})
+    )
+    port = url.port or port
+    proxied = not _is_loopback(name) and schemes & getproxies().keys() and not proxy_bypass(f"{name}:{port}")
+    lookup = asyncio.to_thread(original("socket", "getaddrinfo"), name, port, 0, socket.SOCK_STREAM)
     try:
-        return await _Connect(
-            f"ws{address[4:].rstrip('/').removesuffix('/api/v1')}/api/v1/socket",
-            create_connection=_Connection,
-            ssl=tls,
-            additional_headers=headers,
-            compression=None,
-            open_timeout=timeout,
-            ping_interval=PING_INTERVAL,
-            ping_timeout=PING_INTERVAL,
-            close_timeout=0.2,
-            max_size=64 << 20,
-        )
-    except InvalidStatus as error:
-        raise _refusal(address, error.response) from None
+        # Behind a proxy, only the proxy may be able to resolve the name.
+        found = await asyncio.wait_for(lookup, ATTEMPT_DELAY if proxied else timeout)
     except Exception as error:
-        if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
-            raise TLSError(f"TLS with {address} failed: {error}") from error
-        hint = "; if the gateway uses TLS, use https://" if isinstance(error, InvalidMessage) and not tls else ""
-        raise Unavailable(f"cannot connect to {address}: {str(error) or 'timed out'}{hint}") from error
+        if proxied:
+            return []
+        raise Unavailable(f"cannot connect to {address}: {str(error) or 'the name lookup timed out'}") from error
+    hosts = [f"{host}%{rest[-1]}" if rest and rest[-1] else host for *_, (host, _, *rest) in found]
+    return [host for host in dict.fromkeys(hosts) if not proxied or _is_loopback(host)]
+
+
+def _is_loopback(host: str) -> bool:
+    with contextlib.suppress(ValueError):
+        ip = ipaddress.ip_address(host.removeprefix("::ffff:"))
+        return ip.is_loopback or ip.is_unspecified
+    return host.rstrip(".").rpartition(".")[2] == "localhost"
+
+
+async def _race(attempt: Callable[[str], Coroutine[Any, Any, Connection]], hosts: list[str]) -> Connection:
+    """Return the first connection whose handshake is complete. A stalled gateway still accepts TCP connections."""
+    running: set[asyncio.Task[Connection]] = set()
+    errors: list[BaseException] = []
+    delay = min(ATTEMPT_DELAY, 2 * ATTEMPT_DELAY / len(hosts))
+    try:
+        while hosts or running:
+            if hosts:
+                running.add(asyncio.create_task(attempt(hosts.pop(0))))
+            done, _ = await asyncio.wait(running, timeout=delay if hosts else None, return_when=asyncio.FIRST_COMPLETED)
+            for task in done:
+                running.remove(task)
+                if (error := task.exception()) is None:
+                    return task.result()
+                errors.append(error)
+    finally:
+        for task in running:
+            if not task.cancel() and not task.exception():
+                task.result().transport.abort()
+    # A gateway's refusal says more than a closed port, such as that of `localhost` on IPv6.
+    raise min(errors, key=lambda error: isinstance(error, Unavailable))
 
 
 def _refusal(address: str, response: Response) -> Error:

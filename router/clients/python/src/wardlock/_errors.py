@@ -101,3 +101,8 @@ def from_problem(status: int, problem: Json, context: str) -> Error:
     title = problem.get("title") if status < 500 else None  # The detail of a server's error repeats its title.
     text = ": ".join(filter(None, [context, title, problem.get("detail")]))
     return kind(f"{text} ({code})", code, problem)
+
+
+def malformed(context: object, error: Exception) -> Error:
+    """Convert an exception from the handling of an answer, unless it is one of this package."""
+    return error if isinstance(error, Error) else Error(f"{context}: cannot read the answer: {error!r}")

@@ -9,7 +9,7 @@ from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from ._clock import DRIFT, now, seconds
+from ._clock import DRIFT, Duration, now, seconds
 from ._errors import Error, Json, OutcomeUnknown, Unavailable
 from ._guard import Guard, Names
 from ._link import Call, segment
@@ -38,12 +38,12 @@ class Lock(Guard):
         self._conversion: Call | None = None
 
     @operation
-    async def renew(self, lease: float | None = None) -> None:
+    async def renew(self, lease: Duration | None = None) -> None:
         """Let the lease end `lease` seconds from now, by default as many as before. The token stays the same."""
         self.check()
         if (lease := self._lease if lease is None else lease) is None:
             raise ValueError("the lock has no lease: pass one, or let the lock live as long as its session")
-        if seconds("lease", lease) < 0.1:
+        if (lease := seconds("lease", lease)) < 0.1:
             raise ValueError(f"lease must be at least 0.1 seconds, not {lease!r}")
         async with self._turn:
             end = now() + DRIFT * lease
@@ -56,7 +56,7 @@ class Lock(Guard):
         self.check()
 
     @operation
-    async def convert(self, mode: Mode, *, wait: float | None = None) -> None:
+    async def convert(self, mode: Mode, *, wait: Duration | None = None) -> None:
         """Change the mode without releasing the lock, which gets a new `token`. This needs an explicit `Session`.
 
         An upgrade waits for the other holders. If it fails with `NotAcquired`, you keep the lock as it is. If the call
@@ -69,7 +69,8 @@ class Lock(Guard):
         async with self._turn:
             self.check()
             body = {"lockId": self._id, "mode": mode, "wait": wait}
-            call = self._conversion = self._session.numbered(f"/locks/{segment(self.name)}/convert", body, wait)
+            path, limit = f"/locks/{segment(self.name)}/convert", self._session.link.time_limit(wait)
+            call = self._conversion = self._session.numbered(path, body, limit, wait)
             try:
                 grant = await self._session.send(call)
             except BaseException as error:
@@ -103,6 +104,9 @@ class Lock(Guard):
                 self._adopt(await self._session.cancel(self._conversion))
         await self._session.change(f"/locks/{segment(self.name)}/release", {"lockId": self._id}, math.inf)
 
+    async def _break(self) -> None:
+        await _break_lock(self._session, self.name, self._id)
+
 
 class LockSet(Guard):
     """Several locks that were acquired together. The set is lost if one of them is.
@@ -121,6 +125,10 @@ class LockSet(Guard):
 
     async def _give_back(self) -> None:
         await self._session.change("/locks:release", {"locks": self._locks}, math.inf)
+
+    async def _break(self) -> None:
+        for lock in self._locks:
+            await _break_lock(self._session, lock["lockName"], lock["lockId"])
 
 
 class Leadership(Guard):
@@ -187,6 +195,10 @@ class Registration(Guard):
                 await self._session.send(Call("PUT", call.path, call.body, key=call.key, limit=math.inf))
         path = f"{self._path}?sessionId={self._session.id}"
         await self._session.send(Call("DELETE", path, key=uuid.uuid4().hex, limit=math.inf))
+
+
+async def _break_lock(session: "LiveSession", name: str, id: str) -> None:
+    await session.send(Call("POST", f"/locks/{segment(name)}/break", {"lockId": id, "reason": "wardlock.testing.lose"}))
 
 
 def lease_end(call: Call, grant: Json, lease: float) -> float:

@@ -7,15 +7,19 @@
 
 import asyncio
 import contextlib
+import logging
 import math
 import sys
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
-from ._clock import DRIFT, POLL, now, seconds
+from ._clock import Duration, now, seconds
 from ._errors import Error, Json, LockLost, OutcomeUnknown
 from ._link import GIVE_UP
-from ._runner import Mailbox, Resource, log, operation, resolve
+from ._report import ClientEvent
+from ._runner import LoopMailbox, Resource, operation, resolve
+from ._scope import Scope, entering, scoped
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -27,6 +31,7 @@ Names = frozenset[str]
 
 GONE = ("expired", "no-leader", "not-leader", "no-such-instance", "foreign-instance", "instance-ended")
 """The codes with which the cluster says that a grant does not exist."""
+RELEASED = "it was released"
 
 
 class Guard(Resource):
@@ -42,10 +47,13 @@ class Guard(Resource):
         self._lease_end = math.inf
         self._lease_timer: asyncio.TimerHandle | None = None
         self._loss: str | None = None
-        self._released = False
+        self._released = self._loss_reported = False
         self._listeners: list[Callable[[], object]] = []
         self._block: _Block | None = None
-        session.guards.add(self)
+        self._label = ""
+        self._locker: object = None
+        """Keeps the client from being collected, which would end the session under a holder at work."""
+        self._in_scope: Callable[[], object] | None = None
 
     def __repr__(self) -> str:
         return f"<{self._describe()}: {self._loss or self.state}>"
@@ -59,7 +67,7 @@ class Guard(Resource):
         """
         if self.lost:
             return "lost"
-        return "jeopardy" if now() >= self._jeopardy() else "held"
+        return "jeopardy" if now() >= self._session.jeopardy() else "held"
 
     @property
     def lost(self) -> bool:
@@ -77,14 +85,14 @@ class Guard(Resource):
             raise self._lost_error()
 
     @operation
-    async def wait_lost(self, timeout: float | None = None) -> bool:
+    async def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Wait until the guard is lost or released, for at most `timeout` seconds. Return whether it is."""
         return await self._wait_until(lambda: math.inf, timeout)
 
     @operation
-    async def wait_jeopardy(self, timeout: float | None = None) -> bool:
+    async def wait_jeopardy(self, timeout: Duration | None = None) -> bool:
         """Wait until the state is `jeopardy` or `lost`, for at most `timeout` seconds. Return whether it is."""
-        return await self._wait_until(self._jeopardy, timeout)
+        return await self._wait_until(self._session.jeopardy, timeout)
 
     @operation
     async def release(self) -> None:
@@ -100,16 +108,22 @@ class Guard(Resource):
             return
         lost = self.lost
         if task := self._discard():
-            await asyncio.wait([task], timeout=0 if lost and self._session.loss() else GIVE_UP)
+            await asyncio.wait([task], timeout=0 if self._session.loss() else min(GIVE_UP, self._session.link.timeout))
             if task.done() and not task.cancelled() and task.result() and not lost:
                 self._loss, lost = "the cluster has ended it", True
+                self._lose(self._loss)
         if lost:
             raise self._lost_error()
 
     def __enter__(self) -> "Self":
+        if scope := entering(self):
+            self._in_scope = scope.alive
         return self
 
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+    @scoped
+    def __exit__(
+        self, kind: object, error: BaseException | None, traceback: object, *, _scope: Scope | None = None
+    ) -> None:
         try:
             self.release()
         except LockLost:
@@ -117,10 +131,14 @@ class Guard(Resource):
                 raise
 
     async def __aenter__(self) -> "Self":
+        self.__enter__()
         self._block = _Block(self)
         return self
 
-    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+    @scoped
+    async def __aexit__(
+        self, kind: object, error: BaseException | None, traceback: object, *, _scope: Scope | None = None
+    ) -> None:
         interrupted = self._block is not None and self._block.leave() and isinstance(error, asyncio.CancelledError)
         try:
             await self.release.aio()
@@ -136,51 +154,51 @@ class Guard(Resource):
     def _lost_error(self) -> LockLost:
         return LockLost(f"{self._describe()} is lost: {self._loss}")
 
-    def _jeopardy(self) -> float:
-        return self._session.deadline - DRIFT * self._session.ttl / 2
+    def _was_lost(self) -> bool:
+        """Return whether it has ended by anything but its release."""
+        return self.lost and self._loss != RELEASED
 
     def _lose(self, reason: str) -> None:
         self._loss = self._loss or reason
         if self._lease_timer:
             self._lease_timer.cancel()
+        self._notify()
+        if self._label and self._loss != RELEASED and not self._loss_reported:
+            self._loss_reported = True
+            self._runner.emit(ClientEvent("lost", self._label, reason=self._loss))
+
+    def _notify(self) -> None:
         for listener in self._listeners.copy():
             listener()
 
     def _set_lease_end(self, end: float) -> None:
-        if not self.lost:
-            self._lease_end = end
-        self._watch_lease()
-
-    def _watch_lease(self) -> None:
-        if self._lease_timer:
-            self._lease_timer.cancel()
         if self.lost:
             self._lose("its lease has expired")
-        else:
-            delay = min(POLL, self._lease_end - now())
-            self._lease_timer = asyncio.get_running_loop().call_later(delay, self._watch_lease)
+            return
+        if self._lease_timer:
+            self._lease_timer.cancel()
+        self._lease_end = end
+        self._lease_timer = self._runner.loop.call_later(end - now(), self._lose, "its lease has expired")
 
-    async def _wait_until(self, moment: Callable[[], float], timeout: float | None) -> bool:
+    async def _wait_until(self, moment: Callable[[], float], timeout: Duration | None) -> bool:
         end = now() + seconds("timeout", timeout)
-        if self.lost:
-            return True
-        woken = asyncio.get_running_loop().create_future()
-        self._listeners.append(listener := lambda: resolve(woken))
-        try:
-            while not self.lost and (left := moment() - now()) > 0:
-                if now() >= end:
-                    return False
-                await asyncio.wait([woken], timeout=min(left, end - now(), POLL))
-            return True
-        finally:
-            self._listeners.remove(listener)
+        while not self.lost and now() < moment():
+            if now() >= end:
+                return False
+            woken = self._runner.loop.create_future()
+            self._listeners.append(listener := partial(resolve, woken))
+            try:
+                await asyncio.wait([woken], timeout=None if end == math.inf else end - now())
+            finally:
+                self._listeners.remove(listener)
+        return True
 
     def _discard(self) -> asyncio.Task[bool] | None:
         """Start the release, which goes on until it is answered or the session is lost (rule 6)."""
-        self._released = True
+        self._released, self._locker = True, None
         if self._runner.closed:
             return None
-        self._lose("it was released")
+        self._lose(RELEASED)
         if self not in self._session.guards:
             return None
         self._session.guards.remove(self)
@@ -205,6 +223,10 @@ class Guard(Resource):
     async def _give_back(self) -> None:
         raise NotImplementedError
 
+    async def _break(self) -> None:
+        """End the grant in the cluster, as an operator would."""
+        await self._give_back()
+
     async def _change(self, path: str, body: Json) -> Json:
         try:
             return await self._session.change(path, body)
@@ -222,7 +244,7 @@ class Guard(Resource):
     def _ended(self, *, entirely: bool = True) -> None:
         """Record that the cluster has ended the grant, so that nothing or only a part is left to release."""
         if not self.lost:
-            log.warning("%s is lost: the cluster has ended it", self._describe())
+            self._runner.log(logging.WARNING, "%s is lost: the cluster has ended it", self._describe())
         self._lose("the cluster has ended it")
         if entirely and self in self._session.guards:
             self._session.guards.remove(self)
@@ -233,7 +255,7 @@ class _Block:
     """Cancels the task in an `async with` block when the guard is lost, in the way of `asyncio.timeout`."""
 
     def __init__(self, guard: Guard) -> None:
-        task, mailbox = asyncio.current_task(), Mailbox.current()
+        task, mailbox = asyncio.current_task(), LoopMailbox.current()
         assert task is not None
         self._guard, self._task = guard, task
         self._inside, self._interrupted = True, False
@@ -243,7 +265,7 @@ class _Block:
             mailbox.post(self._interrupt)
 
     def _interrupt(self) -> None:
-        if self._inside and not self._interrupted and not self._guard._released:
+        if self._inside and not self._interrupted and self._guard.lost and not self._guard._released:
             self._interrupted = self._task.cancel()
 
     def leave(self) -> bool:

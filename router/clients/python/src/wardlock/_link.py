@@ -2,33 +2,49 @@
 
 A call is encoded once, so each attempt is the same request. It is either ready to be sent, in flight, or pausing
 before a retry. A broken connection makes the calls in flight ready again.
+
+A gateway limits the calls in flight on a socket. Plain reads and writes end soon, so they take turns. Waits can last
+for ever, so those that do not fit use a further connection. Keep-alives, releases and cancels are never held back.
 """
 
 import asyncio
+import contextlib
 import copy
 import itertools
 import json
+import logging
 import math
 import random
-from collections import deque
+from collections import OrderedDict, deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote, unquote, urlencode
 
-from websockets.asyncio.client import ClientConnection
 from websockets.exceptions import ConnectionClosed
 
 from ._clock import now
-from ._connect import Settings, open_socket
-from ._errors import Error, Json, OutcomeUnknown, Unavailable, from_problem
-from ._runner import Runner, log
+from ._connect import Connection, Settings, open_socket
+from ._errors import Error, Json, OutcomeUnknown, Unavailable, from_problem, malformed
+from ._json import parse_message
+from ._report import ClientEvent
+from ._runner import Runner
 
 GIVE_UP = 5.0
 """The time without service after which a call fails. The gateway, too, takes at most this long beyond a `wait`."""
 MAX_CALLS = 1000
 MAX_BYTES = (5 << 20) - 32 * MAX_CALLS
 """The limit of a message, less room for the ids."""
-TICK = 0.1
+CALL_OVERHEAD = 4096
+"""The bytes that a gateway counts for a call beside its text. It allows 64 MiB on a socket."""
+MAX_PACED_BYTES = 4 << 20
+MAX_OPEN_BYTES = 32 << 20
+BACKLOG_BYTES = 32 << 10
+"""If two polls read this much, more is probably waiting."""
+WAIT_GRACE, TRY_TIMEOUT = 0.85, 4.85
+"""An acquire returns within 1 s after its wait, and a try within 5 s. The rest is for the way back to the caller."""
+PING_INTERVAL = 4
+"""Pings reveal a silent connection to a client that only watches, and so sends no keep-alives."""
 
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 
@@ -62,7 +78,10 @@ class Call:
     """The time after which an unanswered attempt means that the connection is dead."""
     harmless: bool = False
     """Whether nobody needs to know if an unanswered attempt was applied. That holds for every `GET`."""
-    owner: object = None
+    paced: bool = True
+    """Whether it takes turns with other calls. Those of a session and those that wait do not."""
+    urgent: bool = False
+    """Whether it is sent before the calls that are ready."""
 
     first_sent: float = math.inf
     last_sent: float = math.inf
@@ -74,6 +93,7 @@ class Call:
     deadline: float = math.inf
     give_up: float = math.inf
     answer: asyncio.Future[Json] = field(init=False)
+    timer: asyncio.TimerHandle | None = None
 
     def __str__(self) -> str:
         return f"{self.method} {unquote(self.path.partition('?')[0])}"
@@ -106,64 +126,142 @@ class Link:
         self._in_flight: dict[int, Call] = {}
         self._abandoned: list[int] = []
         self._work = asyncio.Event()
-        self._socket: ClientConnection | None = None
+        self._socket: Connection | None = None
         self._task: asyncio.Task[None] | None = None
-        self._timer: asyncio.TimerHandle | None = None
+        self._open_bytes = self._paced_bytes = 0
+        self._held_back: OrderedDict[Call, None] = OrderedDict()
+        self._overflow: Link | None = None
+        self._last_served = -math.inf
+        self._last_hosts: dict[str, str | None] = {}
+        self._connect_error: str | None = None
+
+    @property
+    def connected(self) -> bool:
+        return self._socket is not None
+
+    def trouble(self) -> str:
+        """Say why a call without an error of its own has no answer."""
+        return self._connect_error or "no gateway has answered"
+
+    def time_limit(self, wait: float) -> float:
+        """Return the time for all of an acquire or a conversion."""
+        return wait + min(self.timeout, WAIT_GRACE if wait else TRY_TIMEOUT)
 
     async def send(self, call: Call, *, closing: bool = False) -> Json:
         """Return the body of the call's successful answer. Only `closing` calls are accepted after close."""
         if not closing:
             self.runner.check()
+        if self._open_bytes > MAX_OPEN_BYTES and not (call.paced or call.limit == math.inf):
+            self._overflow = self._overflow or Link(self.runner, self.settings, self.timeout, self._connect_timeout)
+            return await self._overflow.send(call, closing=closing)
         item = {"method": call.method, "path": call.path, "body": call.body, "key": call.key}
         call.encoded = _encode({name: value for name, value in item.items() if value is not None}).encode()[1:]
         if len(call.encoded) > MAX_BYTES:
             raise Error(f"{call}: the request has {len(call.encoded)} bytes, which is too large", "too-large")
-        loop, start = asyncio.get_running_loop(), now()
-        call.answer = loop.create_future()
+        start, size = now(), CALL_OVERHEAD + len(call.encoded)
+        call.answer = self.runner.loop.create_future()
         call.deadline = start + (self.timeout if call.limit is None else call.limit)
         call.give_up = start + GIVE_UP
         self._task = self._task or self.runner.spawn(self._stay_connected())
-        self._timer = self._timer or loop.call_later(TICK, self._tick)
         self._open.add(call)
-        self._enqueue(call)
+        self._set_timer(call, start)
+        if call.paced:
+            self._held_back[call] = None
+            self._pace()
+        else:
+            self._open_bytes += size
+            self._enqueue(call)
         try:
             return await call.answer
         finally:
             self._open.discard(call)
+            if call.timer:
+                call.timer.cancel()
             if self._in_flight.pop(call.id, None):
                 self._abandoned.append(call.id)
                 self._work.set()
+            if not call.paced:
+                self._open_bytes -= size
+            elif call in self._held_back:
+                del self._held_back[call]
+            else:
+                self._paced_bytes -= size
+                self._pace()
 
-    def fail(self, error: Error, owner: object = None) -> None:
-        """Fail the open calls of `owner`, or all of them."""
+    def fail(self, error: Error) -> None:
+        """Fail all open calls."""
         for call in self._open:
-            if owner is None or call.owner is owner:
-                call.fail(copy.copy(error))
+            call.fail(copy.copy(error))
+        if self._overflow:
+            self._overflow.fail(error)
 
     async def close(self) -> None:
         if self._socket:
-            await self._socket.close()
+            # The library's own timeout does not cover a gateway that has stopped reading.
+            await asyncio.wait([self.runner.spawn(self._socket.close())], timeout=0.2)
+        if self._overflow:
+            await self._overflow.close()
+
+    def _pace(self) -> None:
+        while self._held_back and self._paced_bytes < MAX_PACED_BYTES:
+            call, _ = self._held_back.popitem(last=False)
+            self._paced_bytes += CALL_OVERHEAD + len(call.encoded)
+            call.give_up = max(call.give_up, self._last_served + GIVE_UP)
+            self._enqueue(call)
 
     def _enqueue(self, call: Call) -> None:
-        self._ready.append(call)
+        if call.urgent:
+            self._ready.appendleft(call)
+        else:
+            self._ready.append(call)
         self._work.set()
 
-    def _tick(self) -> None:
-        """Enforce the time limits of all calls. One timer costs less than a timer for each call."""
-        time = now()
-        for call in self._open:
-            in_flight = call.id in self._in_flight
-            if time >= call.deadline or (time >= call.give_up and not in_flight and not call.persistent):
-                if in_flight:
-                    call.unanswered()
-                cause = str(call.error or "no gateway has answered").removeprefix(f"{call}: ")
-                if call.maybe_applied:
-                    call.fail(OutcomeUnknown(f"{call} may or may not have been applied: {cause}"))
+    def _set_timer(self, call: Call, time: float) -> None:
+        """Look at the call again when the first of its time limits can have passed."""
+        if call.id not in self._in_flight:
+            due = min(time + call.patience, math.inf if call.persistent else call.give_up)
+        elif (due := call.last_sent + call.patience) <= time:
+            due = time + GIVE_UP  # The connection is being judged.
+        if call.timer:
+            call.timer.cancel()
+        call.timer = self.runner.loop.call_later(min(due, call.deadline) - time, self._enforce_limits, call)
+
+    def _enforce_limits(self, call: Call, has_read: bool = False) -> None:
+        if call.answer.done():
+            return
+        time, id = now(), call.id
+        in_flight = id in self._in_flight
+        if in_flight and time >= call.last_sent + call.patience:
+            self._disconnect_if(lambda: id in self._in_flight)
+        if call in self._held_back:
+            call.give_up = max(call.give_up, self._last_served + GIVE_UP)
+        if time < call.deadline and (time < call.give_up or in_flight or call.persistent):
+            self._set_timer(call, time)
+        elif not has_read:
+            self.runner.loop.after_reading(lambda: self._enforce_limits(call, has_read=True))
+        else:
+            if in_flight:
+                call.unanswered()
+            cause = str(self._connect_error or call.error or self.trouble()).removeprefix(f"{call}: ")
+            if call.maybe_applied:
+                call.fail(OutcomeUnknown(f"{call} may or may not have been applied: {cause}"))
+            else:
+                call.fail(Unavailable(f"{call}: {cause}"))
+
+    def _disconnect_if(self, unanswered: Callable[[], bool]) -> None:
+        """Read all that has arrived, and give the connection up if the answer is not among it."""
+        if (socket := self._socket) is None:
+            return
+        received = socket.received
+
+        def judge() -> None:
+            if socket is self._socket and unanswered():
+                if socket.received - received < BACKLOG_BYTES:
+                    self._disconnect()
                 else:
-                    call.fail(Unavailable(f"{call}: {cause}"))
-            if in_flight and time >= call.last_sent + call.patience:
-                self._disconnect()
-        self._timer = asyncio.get_running_loop().call_later(TICK, self._tick) if self._open else None
+                    self._disconnect_if(unanswered)
+
+        self.runner.loop.after_reading(judge)
 
     def _disconnect(self) -> None:
         if self._socket:
@@ -189,12 +287,12 @@ class Link:
         errors: list[Error] = []
         for address in itertools.islice(self._addresses, len(self.settings.addresses)):
             try:
-                socket = await open_socket(self.settings, address, timeout)
+                socket = await open_socket(self.settings, address, timeout, self._last_hosts.get(address))
             except Error as error:
-                (log.debug if quiet else log.info)("%s", error)
+                self.runner.log(logging.DEBUG if quiet else logging.INFO, "%s", error)
+                self.runner.emit(ClientEvent("retry", code=error.code))
                 errors.append(error)
-                for call in self._open:
-                    call.error = Unavailable("; ".join(map(str, errors)))
+                self._connect_error = "; ".join(map(str, errors))
             else:
                 await self._serve(socket, address)
                 return True
@@ -204,34 +302,54 @@ class Link:
                     call.fail(copy.copy(errors[0]))
         return False
 
-    async def _serve(self, socket: ClientConnection, address: str) -> None:
-        self._socket = socket
-        writer = self.runner.spawn(self._write(socket))
+    async def _serve(self, socket: Connection, address: str) -> None:
+        self._socket, self._connect_error, self._last_hosts[address] = socket, None, socket.host
+        self.runner.emit(ClientEvent("connected", address=address))
+        writer, pinger = self.runner.spawn(self._write(socket)), self.runner.spawn(self._ping(socket))
         try:
             while True:
-                for answer in json.loads(await socket.recv()):
-                    if call := self._in_flight.get(answer["id"]):
-                        self._answered(call, answer)
-                        del self._in_flight[call.id]
+                for answer in parse_message(await socket.recv(decode=False)):
+                    if call := self._in_flight.pop(answer["id"], None):
+                        try:
+                            self._answered(call, answer)
+                        except Exception as error:
+                            call.fail(malformed(call, error))
         except ConnectionClosed as closed:
             if not self.runner.closed:
-                log.info("the connection to %s has ended: %s", address, closed)
-        except (ValueError, TypeError, LookupError, AttributeError):
-            log.exception("%s has sent a malformed message", address)
+                self.runner.log(logging.INFO, "the connection to %s has ended: %s", address, closed)
+        except Exception as error:
+            self.runner.log(logging.ERROR, "%s has sent a malformed message", address, error=error)
         finally:
             writer.cancel()
+            pinger.cancel()
             self._disconnect()
             self._socket = None
-            for call in self._in_flight.values():
+            unanswered, self._in_flight = self._in_flight.values(), {}
+            for call in unanswered:
                 call.unanswered()
                 if call.error is None:
                     call.give_up = now() + GIVE_UP
                 call.error = call.error or Unavailable(f"the connection to {address} has ended")
-            self._ready.extendleft(reversed(self._in_flight.values()))
-            self._in_flight.clear()
+                self._set_timer(call, now())
+            if unanswered and not self.runner.closed:
+                self.runner.emit(ClientEvent("retry", code=Unavailable.code))
+            self._ready = deque(sorted([*unanswered, *self._ready], key=lambda call: not call.urgent))
             self._abandoned.clear()
 
-    async def _write(self, socket: ClientConnection) -> None:
+    async def _ping(self, socket: Connection) -> None:
+        with contextlib.suppress(ConnectionClosed):
+            await asyncio.sleep(PING_INTERVAL)
+            while True:
+                await self._expect_pong(socket)
+
+    async def _expect_pong(self, socket: Connection) -> None:
+        received = socket.received
+        await socket.ping()
+        await asyncio.sleep(PING_INTERVAL)
+        if socket.received == received:
+            self._disconnect_if(lambda: socket.received == received)
+
+    async def _write(self, socket: Connection) -> None:
         while True:
             if message := self._next_message():
                 try:
@@ -260,10 +378,13 @@ class Link:
         status, body = answer["status"], answer.get("body") or {}
         if call.answer.done():
             return
+        if status < 500:
+            self._last_served = now()
         if status < 400:
             call.answer.set_result(body)
             return
         error = from_problem(status, body, str(call))
+        code = error.code
         if status == 504:
             call.unanswered()
             error = Unavailable(f"{call}: the cluster has not answered in time")
@@ -278,6 +399,8 @@ class Link:
         if retry:
             call.error = error
             pause = (answer.get("retryAfterMs") or 0) / 1000 or random.uniform(0.01, 0.1)
-            asyncio.get_running_loop().call_later(pause, self._enqueue, call)
+            self.runner.loop.call_later(pause, self._enqueue, call)
+            self._set_timer(call, now())
+            self.runner.emit(ClientEvent("retry", code=code))
         else:
             call.fail(error)

@@ -8,24 +8,27 @@ written as a coroutine for the I/O thread, and `operation` gives it a blocking a
 1. An operation always runs up to its first `await`, even if its caller is interrupted. A release relies on that.
 2. If the caller is interrupted, the operation is cancelled, or its result is discarded.
 3. Once the runner is closed, no operation suspends: it returns or raises `Closed`.
+4. The way in takes no lock, and no thread waits for an operation that needs this thread.
 """
 
 import asyncio
 import contextlib
 import functools
 import logging
-import threading
-from collections import deque
+import sys
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future, ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from ._errors import Closed
+from ._errors import Closed, Error
+from ._loop import Loop
+from ._report import ClientEvent, Hook, Reporter, log
+from ._threads import Callback, Mailbox, local, new_lock, new_signal, process, start_thread
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-log = logging.getLogger("wardlock")
+FLUSH_TIMEOUT = 0.25
+INHERITED = "it was inherited from the parent process"
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -38,103 +41,190 @@ class Resource:
         raise NotImplementedError
 
 
-class Mailbox:
-    """Passes callbacks to an event loop from any thread. A burst wakes the loop once, so calls travel together."""
-
-    _local = threading.local()
+class LoopMailbox(Mailbox):
+    """The mailbox of an asyncio loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        def schedule(drain: Callback) -> None:
+            try:
+                loop.call_soon_threadsafe(drain)
+            except RuntimeError:
+                if not loop.is_closed():
+                    raise
+
+        super().__init__(schedule)
         self.loop = loop
-        self._callbacks: deque[Callable[[], object]] = deque()
-        self._woken = False
 
     @classmethod
-    def current(cls) -> "Mailbox":
+    def current(cls) -> "LoopMailbox":
         """Return the mailbox of the running event loop."""
         loop = asyncio.get_running_loop()
-        mailbox: Mailbox | None = getattr(cls._local, "mailbox", None)
+        mailbox: LoopMailbox | None = getattr(local, "mailbox", None)
         if mailbox is None or mailbox.loop is not loop:
-            mailbox = cls._local.mailbox = cls(loop)
+            mailbox = local.mailbox = cls(loop)
         return mailbox
-
-    def post(self, callback: Callable[[], object], *, wake: bool = False) -> None:
-        self._callbacks.append(callback)
-        if wake or not self._woken:
-            self._woken = True
-            with contextlib.suppress(RuntimeError):  # The loop is closed.
-                self.loop.call_soon_threadsafe(self.drain)
-
-    def drain(self) -> None:
-        self._woken = False
-        while self._callbacks:
-            self._callbacks.popleft()()
 
 
 class Runner:
     """The I/O thread of one client. It starts at the first call."""
 
-    def __init__(self) -> None:
-        self.closed: str | None = None
-        """The reason why no more calls are accepted."""
-        self.mailbox: Mailbox | None = None
-        self._starting = threading.Lock()
+    def __init__(self, hook: Hook | None) -> None:
+        self.hook = hook
+        self.close_reason: str | None = None
+        self.started = self._stopped = self._threadless = False
+        self._process = process()
+        self._parts: list[tuple[Loop, Mailbox, Reporter, Reporter]] = []
+        self._running = new_lock()
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    def check(self) -> None:
-        if self.closed:
-            raise Closed(self.closed)
+    @property
+    def closed(self) -> str | None:
+        """The reason why no more calls are accepted."""
+        return self.close_reason if self._process == process() else self.close_reason or INHERITED
 
-    def call(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run `work` in the I/O thread, and block until it is done."""
-        done = threading.Lock()
-        done.acquire()
-        job = _Job(self, work, done.release)
+    def check(self) -> None:
+        if reason := self.closed:
+            raise Closed(reason)
+
+    def call(self, work: Callable[[], Coroutine[Any, Any, T]], *, cleanup: bool = False) -> T:
+        """Run `work` in the I/O thread, and block until it is done. A `cleanup` has no result, and need not block."""
+        if cleanup and self._inside() and not self.closed:
+            self.detach(work)
+            return cast(T, None)
+        wait, notify = new_signal()
+        job = _Job(self, work, notify)
         try:
-            if job.submit():
+            if self._submit(job):
+                while self._threadless and not job.done:
+                    self._run(0.01)
                 # Without a timeout, Ctrl-C would go unnoticed on Windows, or if another thread receives the signal.
-                while not done.acquire(timeout=1):
-                    pass
+                while not wait(timeout=1) and not job.done:
+                    if self._process != process():
+                        raise Closed(INHERITED)
+            return job.outcome()
         except BaseException:
             job.abandon()
             raise
-        return job.outcome()
 
     async def call_async(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run `work` in the I/O thread, and wait for it without blocking the caller's event loop."""
-        mailbox = Mailbox.current()
+        mailbox = LoopMailbox.current()
         done = mailbox.loop.create_future()
         job = _Job(self, work, lambda: mailbox.post(lambda: resolve(done)))
         try:
-            if job.submit():
+            if self._submit(job):
+                if self._threadless:
+                    raise Closed("the interpreter is exiting and starts no thread: use the blocking form")
                 await done
+            return job.outcome()
         except BaseException:
             job.abandon()
             raise
-        return job.outcome()
+
+    def detach(self, work: Callable[[], Coroutine[Any, Any, object]]) -> None:
+        """Run `work` in the I/O thread, without waiting for it."""
+        self.post(_Job(self, work, lambda: None).start)
+
+    def post(self, callback: Callback) -> None:
+        if not self.started:
+            self._start()
+        self._mailbox.post(callback)
 
     def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a background task in the I/O thread. It is cancelled when the runner stops."""
-        task = asyncio.create_task(coroutine)
+        task = self.loop.create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def start(self) -> Mailbox:
-        with self._starting:
-            if self.mailbox is None:
-                mailbox = Mailbox(asyncio.SelectorEventLoop())
-                mailbox.loop.set_default_executor(_DaemonExecutor())
-                threading.Thread(target=self._run, args=[mailbox], name="wardlock", daemon=True).start()
-                self.mailbox = mailbox
-            return self.mailbox
+    def log(self, level: int, message: str, *args: object, error: BaseException | None = None) -> None:
+        self._logs.post(lambda: log.log(level, message, *args, exc_info=error))
 
-    def _run(self, mailbox: Mailbox) -> None:
-        with contextlib.closing(mailbox.loop) as loop:
-            loop.run_forever()
-            loop.run_until_complete(self._finish(mailbox))
+    def emit(self, event: ClientEvent) -> None:
+        if hook := self.hook:
+            self._events.post(lambda: self._deliver(hook, event))
 
-    async def _finish(self, mailbox: Mailbox) -> None:
-        mailbox.drain()
+    def outside(self, callback: Callback) -> None:
+        """Run a callback that may block: at once, unless this is an I/O thread."""
+        if self._inside():
+            self._logs.post(callback)
+        else:
+            callback()
+
+    async def flush(self) -> None:
+        """Give the last logs and events a moment, because the process may exit next."""
+        end = self.loop.time() + FLUSH_TIMEOUT
+        while (self._logs.pending or self._events.pending) and self.loop.time() < end:  # noqa: ASYNC110
+            await asyncio.sleep(0.002)
+
+    def stop(self) -> None:
+        self._stopped = True
+        self.loop.stop()
+
+    def _deliver(self, hook: Hook, event: ClientEvent) -> None:
+        try:
+            hook(event)
+        except Exception as error:
+            self.log(logging.ERROR, "on_event has failed for %s", event, error=error)
+
+    def _inside(self) -> bool:
+        """Return whether this thread is the I/O thread of any client, or one that ours may be waiting for."""
+        state = local.__dict__
+        return bool(state.get("is_io") or (self.started and state.get("serves") is self.loop))
+
+    def _submit(self, job: "_Job[Any]") -> bool:
+        """Hand a job to the I/O thread. Return false if that has stopped and cannot be relied on to run it."""
+        if sys.is_finalizing():  # No other thread runs any more.
+            self.close_reason = self.close_reason or "the interpreter is exiting"
+        if not self.closed:
+            if self._inside():
+                raise Error(
+                    "a finalizer or token function in the client's thread can only release and close", "reentry"
+                )
+            self.post(job.start)
+            job.submitted = not self.close_reason or job.task is not None
+        return job.submitted
+
+    def _start(self) -> None:
+        """Start the thread. If several callers do so at once, the first parts and the first thread win."""
+        loop = Loop()
+        loop.set_exception_handler(lambda _, c: self.log(logging.ERROR, "%s", c["message"], error=c.get("exception")))
+        self._parts.append((loop, LoopMailbox(loop), Reporter("wardlock-log"), Reporter("wardlock-events")))
+        self.loop, self._mailbox, self._logs, self._events = self._parts[0]
+        if loop is not self.loop:
+            loop.close()
+        try:
+            start_thread("wardlock", self._run)
+        except RuntimeError as error:
+            if "shutdown" not in str(error):
+                raise
+            self._threadless = True  # Python 3.12 starts no thread in an exit hook, so the callers run the loop.
+        self.started = True
+
+    def _run(self, duration: float | None = None) -> None:
+        if not self._running.acquire(timeout=duration or 0):
+            return
+        local.is_io = True
+        try:
+            if not self._stopped:
+                timer = duration and self.loop.call_later(duration, self.loop.stop)
+                self.loop.run_forever()
+                if timer:
+                    timer.cancel()
+                if self._stopped:
+                    with (
+                        contextlib.closing(self._logs),
+                        contextlib.closing(self._events),
+                        contextlib.closing(self.loop),
+                    ):
+                        self.loop.run_until_complete(self._finish())
+        finally:
+            local.is_io = False
+            self._running.release()
+
+    async def _finish(self) -> None:
+        while self._mailbox.callbacks:
+            self._mailbox.drain()
         for task in self._tasks:
             task.cancel()
         if tasks := asyncio.all_tasks() - {asyncio.current_task()}:
@@ -144,29 +234,25 @@ class Runner:
 class _Job(Generic[T]):
     """One call of an operation."""
 
-    __slots__ = ("_error", "_notify", "_result", "_runner", "_submitted", "_task", "_work")
+    __slots__ = ("_error", "_notify", "_result", "_runner", "_work", "done", "submitted", "task")
     _result: T
 
-    def __init__(self, runner: Runner, work: Callable[[], Coroutine[Any, Any, T]], notify: Callable[[], None]) -> None:
+    def __init__(self, runner: Runner, work: Callable[[], Coroutine[Any, Any, T]], notify: Callback) -> None:
         self._runner, self._work, self._notify = runner, work, notify
-        self._submitted = False
-        self._task: asyncio.Task[None] | None = None
+        self.submitted = self.done = False
+        self.task: asyncio.Task[None] | None = None
         self._error: BaseException | None = None
 
-    def submit(self) -> bool:
-        """Hand the job to the I/O thread. Return false if that has stopped and cannot be relied on to run it."""
-        if not self._runner.closed:
-            (self._runner.mailbox or self._runner.start()).post(self._start)
-        self._submitted = not self._runner.closed or self._task is not None
-        return self._submitted
+    def start(self) -> None:
+        self.task = self._runner.loop.create_task(self._run())
 
     def abandon(self) -> None:
-        if (mailbox := self._runner.mailbox) and not self._runner.closed:
-            # The interrupt may have come between the two steps of waking the loop. `call_soon` keeps invariant 1.
-            mailbox.post(lambda: mailbox.loop.call_soon(self._cancel), wake=True)
+        runner = self._runner
+        if runner.started and not self._error and not runner.closed:
+            runner.post(lambda: runner.loop.call_soon(self._cancel))  # `call_soon` keeps invariant 1.
 
     def outcome(self) -> T:
-        if not self._submitted:
+        if not self.submitted:
             return self._run_closed()
         if self._error:
             raise self._error
@@ -182,9 +268,6 @@ class _Job(Generic[T]):
                 return self._result
         raise AssertionError("invariant 3: an operation has suspended after close")
 
-    def _start(self) -> None:
-        self._task = asyncio.create_task(self._run())
-
     async def _run(self) -> None:
         try:
             self._result = await self._work()
@@ -192,28 +275,14 @@ class _Job(Generic[T]):
             self._error = Closed(self._runner.closed or "the call was cancelled")
         except Exception as error:
             self._error = error
+        if not self._runner.close_reason:
+            del self._work  # It refers to the client, which the caller may drop next.
+        self.done = True
         self._notify()
 
     def _cancel(self) -> None:
-        if self._task and not self._task.cancel() and not self._error and isinstance(self._result, Resource):
+        if self.task and not self.task.cancel() and not self._error and isinstance(self._result, Resource):
             self._result._discard()
-
-
-class _DaemonExecutor(ThreadPoolExecutor):
-    """Runs name lookups and token functions. The standard executor refuses work once the main thread has ended."""
-
-    def submit(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
-        future: Future[T] = Future()
-        future.set_running_or_notify_cancel()
-
-        def run() -> None:
-            try:
-                future.set_result(function(*args, **kwargs))
-            except Exception as error:
-                future.set_exception(error)
-
-        threading.Thread(target=run, name="wardlock-connect", daemon=True).start()
-        return future
 
 
 def resolve(future: asyncio.Future[None]) -> None:
@@ -237,7 +306,8 @@ class Operation(Generic[P, T]):
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
         """Block until the call is done. `KeyboardInterrupt` cancels it."""
-        return self._runner.call(lambda: self.__wrapped__(*args, **kwargs))
+        cleanup = self.__wrapped__.__name__ in ("release", "close")
+        return self._runner.call(lambda: self.__wrapped__(*args, **kwargs), cleanup=cleanup)
 
     async def aio(self, *args: P.args, **kwargs: P.kwargs) -> T:
         """Wait for the call in the running event loop. Cancelling the task cancels it."""

@@ -20,6 +20,7 @@ class Entry:
     """A configuration value at one version.
 
     `value` is parsed JSON if `content_type` is that of JSON, a `str` if it is `text/…`, and otherwise `bytes`.
+    JSON that is nested too deeply for Python, or has an integer with too many digits, stays `bytes`, too.
     """
 
     path: str

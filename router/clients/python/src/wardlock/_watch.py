@@ -5,8 +5,8 @@ import math
 from collections import deque
 from typing import TYPE_CHECKING
 
-from ._clock import now, seconds
-from ._errors import Closed, Error, Gap, Json, Unavailable
+from ._clock import Duration, now, seconds
+from ._errors import Closed, Error, Gap, Json, Unavailable, malformed
 from ._link import GIVE_UP, Call, Link, query
 from ._runner import Closing, operation
 from ._types import Event, parse_event
@@ -22,7 +22,7 @@ PAGE = 256
 def page_call(selection: Json, since: str | None, wait: float) -> Call:
     """Make the call for the next page. With a `wait` of 0 and no `since`, it only returns the present watch token."""
     path = query("/watch", **selection, since=since, wait=wait, limit=PAGE)
-    return Call("GET", path, limit=2 * (wait + GIVE_UP), patience=wait + GIVE_UP + 1)
+    return Call("GET", path, limit=2 * (wait + GIVE_UP), patience=wait + GIVE_UP + 1, paced=False)
 
 
 class Watch(Closing):
@@ -33,7 +33,8 @@ class Watch(Closing):
     where you stopped. A watch has one consumer, but any thread may close it.
     """
 
-    def __init__(self, link: Link, selection: Json, since: str) -> None:
+    def __init__(self, link: Link, selection: Json, since: str, client: object = None) -> None:
+        self._client = client  # A client that is collected closes itself.
         self._link, self._runner, self._selection = link, link.runner, selection
         self._page: deque[Event | Error] = deque()
         self._since = self._next = since
@@ -47,7 +48,7 @@ class Watch(Closing):
         return self._since if self._page else upcoming
 
     @operation
-    async def wait(self, timeout: float | None = None) -> bool:
+    async def wait(self, timeout: Duration | None = None) -> bool:
         """Wait until the next step of the iteration would not block, for at most `timeout` seconds.
 
         Returns:
@@ -102,8 +103,8 @@ class Watch(Closing):
             items, resume = await self._next_page()
         except (Unavailable, Closed):
             return
-        except Error as error:
-            items, resume = [error], self._next
+        except Exception as error:
+            items, resume = [malformed("GET /watch", error)], self._next
         self._since = self._next
         self._page.extend(items)
         self._next = resume

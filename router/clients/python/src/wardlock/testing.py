@@ -1,4 +1,4 @@
-"""A real cluster with one node for your tests. It starts in less than a second."""
+"""A real cluster with one node for your tests, which starts in less than a second, and a way to lose a lock."""
 
 import contextlib
 import os
@@ -8,7 +8,9 @@ import tempfile
 import threading
 from collections.abc import Iterator
 
-__all__ = ["dev_cluster"]
+from ._guard import Guard
+
+__all__ = ["dev_cluster", "lose"]
 
 _READY = "Wardlock is ready at "
 
@@ -46,3 +48,17 @@ def dev_cluster(*, timeout: float = 60) -> Iterator[str]:
                 process.communicate(timeout=timeout)
             except subprocess.TimeoutExpired:
                 process.kill()
+
+
+def lose(guard: Guard) -> None:
+    """Break a lock or a set in the cluster, or end a leadership or a registration. Return when the guard is lost.
+
+    Other guards are not affected. An `async with` block is cancelled at its next `await`.
+    """
+
+    async def end() -> None:
+        if not guard.lost:
+            await guard._break()
+            guard._ended()
+
+    guard._runner.call(end)

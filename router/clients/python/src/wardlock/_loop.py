@@ -1,0 +1,84 @@
+"""The event loop of the I/O thread."""
+
+import asyncio
+import contextlib
+import select
+import selectors
+from collections.abc import Callable
+from typing import Any
+
+from ._threads import Callback, local, original, start_thread
+
+MAX_SKIPPED_POLLS = 8
+
+try:
+    _poll = original("select", "poll")
+except AttributeError:  # Windows has only `select`.
+    _poll = None
+
+
+class _Selector(selectors.SelectSelector):
+    """Polls without gevent or eventlet, and rarely while callbacks are ready.
+
+    Each poll gives the GIL away, and in a busy process it comes back only after the application's next long call.
+    """
+
+    polls = 0
+    _skipped = 0
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        if timeout == 0 and self._skipped < MAX_SKIPPED_POLLS:
+            self._skipped += 1
+            return []
+        self._skipped = 0
+        self.polls += 1
+        if _poll is None:
+            return super().select(timeout)
+        poll, keys = _poll(), self.get_map()
+        for key in keys.values():
+            reads, writes = key.events & selectors.EVENT_READ, key.events & selectors.EVENT_WRITE
+            poll.register(key.fd, (reads and select.POLLIN) | (writes and select.POLLOUT))
+        only = {select.POLLIN: selectors.EVENT_READ, select.POLLOUT: selectors.EVENT_WRITE}
+        return [(key := keys[fd], only.get(flags, key.events)) for fd, flags in poll.poll(timeout and timeout * 1000)]
+
+
+class Loop(asyncio.SelectorEventLoop):
+    """A loop that shares no executor or lock with the application."""
+
+    def __init__(self) -> None:
+        self._polling = _Selector()
+        super().__init__(self._polling)
+        self.set_debug(False)  # It would log in this thread.
+
+    def after_reading(self, callback: Callback) -> None:
+        """Call back when what has arrived by now is handled. After a pause, timers are due before anything is read."""
+        polls = self._polling.polls + 2
+
+        def check() -> None:
+            if self._polling.polls < polls:
+                self.call_later(0.001, check)
+            else:
+                callback()
+
+        check()
+
+    def run_in_executor(self, executor: object, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
+        """Run a name lookup or a token function. The standard executor refuses work once the main thread has ended."""
+        future = self.create_future()
+
+        def run() -> None:
+            local.serves = self
+            settle: Callable[[Any], object]
+            try:
+                settle, outcome = future.set_result, func(*args)
+            except Exception as error:
+                settle, outcome = future.set_exception, error
+            local.serves = None
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                self.call_soon_threadsafe(lambda: None if future.done() else settle(outcome))
+
+        try:
+            start_thread("wardlock-connect", run)
+        except RuntimeError:  # The process can start no more threads.
+            run()
+        return future

@@ -1,0 +1,249 @@
+"""The pool that hands out sessions (rule 7), and the local queues in front of it.
+
+At most `MAX_UNANSWERED` acquires of a name are at the cluster, and the others queue here. Only the cluster knows
+whether those wait or are merely in flight, so nothing is refused on a guess: one try may always pass them, and a wait
+that ends in the local queue becomes a try. The refusal of a try also answers the equal tries queued behind it.
+"""
+
+import asyncio
+import bisect
+import copy
+import itertools
+import math
+from collections import OrderedDict
+from dataclasses import dataclass, field
+from operator import attrgetter
+
+from ._clock import now
+from ._errors import Closed, Error, Json, LockLost, NotAcquired, Unavailable
+from ._guard import Names
+from ._link import Link
+from ._runner import resolve
+from ._session import LiveSession
+
+MAX_UNANSWERED = 16
+
+_number = attrgetter("number")
+
+
+@dataclass(eq=False, slots=True)
+class Claim:
+    """An acquire on its way through the pool."""
+
+    names: Names
+    terms: object
+    """What decides, beside the names, whether it can be granted."""
+    is_try: bool
+    end: float
+    """The end of its wait."""
+    deadline: float
+    """The time at which it returns, even without an answer."""
+    number: int = 0
+    """Its place in the order of arrivals, and later in that of admissions."""
+    session: LiveSession | None = None
+    error: Error | None = None
+    queue: "OrderedDict[Claim, None] | None" = None
+    woken: asyncio.Future[None] | None = None
+
+    def wait(self) -> float:
+        return 0 if self.is_try else max(self.end - now(), 0.001)
+
+    def leave_queue(self) -> None:
+        if self.queue is not None:
+            del self.queue[self]
+            self.queue = None
+
+    def wake(self, error: Error | None = None) -> None:
+        self.error = error
+        self.leave_queue()
+        if self.woken:
+            resolve(self.woken)
+
+
+@dataclass(slots=True)
+class _Usage:
+    """The state of a name that is in use."""
+
+    sessions: int = 0
+    unanswered: int = 0
+    unanswered_tries: int = 0
+    waits: OrderedDict[Claim, None] = field(default_factory=OrderedDict)
+    tries: OrderedDict[Claim, None] = field(default_factory=OrderedDict)
+    searched: int = -1
+    """Sessions up to this number are not searched again. They are in `spare` once they have freed the name."""
+    spare: dict[LiveSession, None] = field(default_factory=dict)
+
+
+class Pool:
+    """The sessions of a client. An explicit session is a pool of one that is neither replaced nor closed when idle."""
+
+    def __init__(self, link: Link, request: Json, *, explicit: bool = False) -> None:
+        self.link, self.request, self.explicit = link, request, explicit
+        self.ttl: float = request["ttl"]
+        self.sessions: set[LiveSession] = set()
+        self.ended: Error | None = None
+        self._numbers = itertools.count()
+        self._usage: dict[str, _Usage] = {}
+        self._available: list[LiveSession] = []
+        """The sessions that are not in `_full`, oldest first, so that the youngest become idle."""
+        self._full: set[LiveSession] = set()
+
+    async def reserve(self, claim: Claim) -> LiveSession:
+        """Reserve the names in an open session. The caller must pass them to `free`, and after a grant to `settle`."""
+        self.link.runner.check()
+        if self.ended:
+            raise copy.copy(self.ended)
+        claim.number = next(self._numbers)
+        self._admit(claim)
+        try:
+            while not (claim.error or (claim.session and claim.session.id)):
+                await self._wait(claim)
+            if claim.error:
+                raise copy.copy(claim.error)
+        except BaseException:
+            claim.leave_queue()
+            if claim.session:
+                self.free(claim.session, claim.names)
+            raise
+        assert claim.session
+        return claim.session
+
+    def settle(self, session: LiveSession, names: Names) -> None:
+        """Record that an acquire is granted, which makes room for the next."""
+        self._count_answer(session, names)
+        self._serve(names)
+
+    def share_refusal(self, refused: Claim, error: NotAcquired) -> None:
+        """Refuse the equal tries that were already queued when `refused` was sent."""
+        for name in refused.names:
+            if usage := self._usage.get(name):
+                for claim in list(usage.tries):
+                    if claim.number < refused.number and (claim.names, claim.terms) == (refused.names, refused.terms):
+                        claim.wake(error)
+
+    def free(self, session: LiveSession, names: Names) -> None:
+        if session not in self.sessions:
+            return
+        self._count_answer(session, names)
+        session.names -= names
+        session.last_used = now()
+        if session in self._full and session.has_room():
+            self._full.remove(session)
+            bisect.insort(self._available, session, key=_number)
+        for name in names:
+            usage = self._usage[name]
+            usage.sessions -= 1
+            usage.spare[session] = None
+        self._serve(names)
+
+    def remove(self, session: LiveSession, error: Error) -> None:
+        """Forget a lost session. `error` is for the acquires that wait for it to open."""
+        if session not in self.sessions:
+            return
+        if self.explicit and session.id and not self.ended:
+            self.ended = LockLost("the session is lost: open a new one")
+        # If no session can be opened, the queues must not find that out in groups of 16.
+        hopeless = self.ended or not (session.id or any(other.id for other in self.sessions))
+        for name in session.names if hopeless else ():
+            for claim in [*self._usage[name].waits, *self._usage[name].tries]:
+                claim.wake(self.ended or error)
+        for claim in list(session.claims.values()):
+            claim.wake(error)
+            self._count_answer(session, claim.names)
+        self.free(session, frozenset(session.names))
+        self.sessions.remove(session)
+        if session in self._full:
+            self._full.remove(session)
+        else:
+            del self._available[bisect.bisect_left(self._available, session.number, key=_number)]
+
+    def close(self, reason: str) -> list[asyncio.Task[None]]:
+        """Mark all guards lost at once, and return the tasks that then end the sessions (rule 9)."""
+        self.ended = Closed(reason)
+        sessions = list(self.sessions)
+        for session in sessions:
+            session.lose(reason)
+        return [self.link.runner.spawn(session.close(reason)) for session in sessions]
+
+    async def _wait(self, claim: Claim) -> None:
+        """Wait until the claim is woken, or until its next time limit."""
+        waiting = claim.queue is not None and not claim.is_try
+        left = (claim.end if waiting else claim.deadline) - now()
+        if left > 0:
+            claim.woken = asyncio.get_running_loop().create_future()
+            await asyncio.wait([claim.woken], timeout=None if left == math.inf else left)
+        elif waiting:
+            claim.leave_queue()
+            claim.is_try, claim.number = True, next(self._numbers)
+            self._admit(claim)
+        else:
+            raise Unavailable(f"cannot ask for {', '.join(sorted(claim.names))}: {self.link.trouble()}")
+
+    def _blocks(self, usage: _Usage, claim: Claim) -> bool:
+        if self.explicit:
+            return usage.sessions > 0
+        return usage.unanswered >= MAX_UNANSWERED and (not claim.is_try or usage.unanswered_tries > 0)
+
+    def _admit(self, claim: Claim) -> None:
+        """Give the claim a session, or queue it at the first name that is in its way."""
+        for name in claim.names:
+            if (usage := self._usage.get(name)) and self._blocks(usage, claim):
+                if self.explicit and claim.is_try:
+                    claim.wake(NotAcquired(f"other tasks of this process hold or wait for {name} (held)"))
+                else:
+                    claim.queue = usage.tries if claim.is_try else usage.waits
+                    claim.queue[claim] = None
+                return
+        session = claim.session = self._find(claim.names)
+        session.names |= claim.names
+        session.claims[claim.names] = claim
+        claim.number = next(self._numbers)
+        for name in claim.names:
+            usage = self._usage.get(name) or self._usage.setdefault(name, _Usage())
+            usage.sessions += 1
+            usage.unanswered += 1
+            usage.unanswered_tries += claim.is_try
+        claim.wake()
+
+    def _find(self, names: Names) -> LiveSession:
+        if self.explicit and self._available:
+            return self._available[0]
+        usage = self._usage.get(next(iter(names))) if len(names) == 1 else None
+        while usage and usage.spare:
+            session, _ = usage.spare.popitem()
+            if session.has_room() and names.isdisjoint(session.names):
+                return session
+        index = bisect.bisect(self._available, usage.searched, key=_number) if usage else 0
+        while index < len(self._available):
+            if not (session := self._available[index]).has_room():
+                self._full.add(self._available.pop(index))
+            elif names.isdisjoint(session.names):
+                break
+            else:
+                index += 1
+        else:
+            self.sessions.add(session := LiveSession(self, next(self._numbers)))
+            self._available.append(session)
+        if usage:
+            usage.searched = session.number
+        return session
+
+    def _count_answer(self, session: LiveSession, names: Names) -> None:
+        if claim := session.claims.pop(names, None):
+            for name in names:
+                usage = self._usage[name]
+                usage.unanswered -= 1
+                usage.unanswered_tries -= claim.is_try
+
+    def _serve(self, names: Names) -> None:
+        for name in names:
+            usage = self._usage[name]
+            while usage.waits or usage.tries:
+                heads = [next(iter(queue)) for queue in (usage.waits, usage.tries) if queue]
+                if not (ready := [claim for claim in heads if not self._blocks(usage, claim)]):
+                    break
+                claim = min(ready, key=_number)
+                claim.leave_queue()
+                self._admit(claim)
+            if not usage.sessions:
+                del self._usage[name]

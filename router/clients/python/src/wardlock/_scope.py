@@ -1,0 +1,56 @@
+"""Tells when a `with` statement has ended, even if its `__exit__` never ran.
+
+A signal handler can raise at the end of `__enter__` or at the start of `__exit__`, where no `try` reaches. But the
+statement looks `__exit__` up before it enters, and drops it however it ends. So each statement gets an `__exit__` of
+its own, and a guard is released when that is gone. Other callers, such as `ExitStack`, get the plain method.
+"""
+
+import inspect
+import sys
+import weakref
+from collections.abc import Callable
+from functools import partial
+from opcode import opmap
+from typing import Any, TypeVar, cast
+
+from ._threads import local
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_WITH = {opmap.get(name) for name in ("SETUP_WITH", "BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")}
+
+
+class Scope:
+    """One run of a `with` statement."""
+
+    manager: object
+    alive: Callable[[], object]
+    guard: Any = None
+
+
+def entering(manager: object) -> Scope | None:
+    """Return the statement that is entering `manager`, if a statement is."""
+    reference, local.scope = getattr(local, "scope", None), None
+    scope: Scope | None = reference and reference()
+    return scope if scope and scope.manager is manager and scope.alive() else None
+
+
+def scoped(method: F) -> F:
+    """Decorate an `__exit__` or `__aexit__`, which gets its statement as `_scope`."""
+    return cast(F, _Exit(method))
+
+
+class _Exit:
+    def __init__(self, method: Callable[..., Any]) -> None:
+        self._method, self._is_async = method, inspect.iscoroutinefunction(method)
+
+    def __get__(self, manager: object, owner: type | None = None) -> object:
+        frame = sys._getframe().f_back
+        if manager is None or frame is None or frame.f_code.co_code[frame.f_lasti] not in _WITH:
+            return self._method.__get__(manager, owner)
+        scope = Scope()
+        bound = partial(self._method, manager, _scope=scope)
+        # `async with` drops the method before it runs the coroutine, which has the scope as an argument.
+        scope.manager, scope.alive = manager, weakref.ref(scope if self._is_async else bound)
+        local.scope = weakref.ref(scope)
+        return bound
