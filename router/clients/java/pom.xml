@@ -20,6 +20,7 @@
     <modules>
         <module>client</module>
         <module>shedlock</module>
+        <module>spring-boot</module>
     </modules>
 
     <properties>
@@ -27,6 +28,9 @@
         <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
         <!-- A fixed time makes the jars reproducible. -->
         <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
+        <!-- `check` also runs the tests with older versions. -->
+        <gson.version>2.15.0</gson.version>
+        <shedlock.version>7.10.1</shedlock.version>
     </properties>
 
     <dependencies>

@@ -15,12 +15,12 @@
         <dependency>
             <groupId>com.google.code.gson</groupId>
             <artifactId>gson</artifactId>
-            <version>2.15.0</version>
+            <version>${gson.version}</version>
         </dependency>
         <dependency>
             <groupId>org.springframework.integration</groupId>
             <artifactId>spring-integration-core</artifactId>
-            <version>7.0.8</version>
+            <version>7.2.0</version>
             <scope>test</scope>
             <!-- One test needs one interface. -->
             <exclusions>
@@ -34,6 +34,16 @@
 
     <build>
         <plugins>
+            <plugin>
+                <artifactId>maven-surefire-plugin</artifactId>
+                <configuration>
+                    <!-- With a smaller common pool, futures do not use it. -->
+                    <argLine>
+                        -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djdk.net.hosts.file=src/test/resources/hosts
+                        -Djava.util.concurrent.ForkJoinPool.common.parallelism=2
+                    </argLine>
+                </configuration>
+            </plugin>
             <!-- With Gson beside the jar, `java -cp 'client/target/*'` works without a build tool. -->
             <plugin>
                 <artifactId>maven-dependency-plugin</artifactId>

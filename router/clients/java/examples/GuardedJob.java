@@ -9,16 +9,15 @@ import java.time.Duration;
  */
 final class GuardedJob {
     public static void main(String[] args) throws InterruptedException {
-        try (var client = Wardlock.connect();
-             var lock = client.lock("reports/daily", Duration.ofSeconds(60))) {
-            // This ends a step that blocks, and check() prevents the next one.
-            lock.lost().thenRun(Thread.currentThread()::interrupt);
-            for (int page = 1; page <= 3; page++) {
-                lock.check();
-                // Send the fencing token with every write, so that the storage can refuse a former holder.
-                System.out.println("writing page " + page + " with fencing token " + lock.token());
-                Thread.sleep(300);
-            }
+        try (var client = Wardlock.connect()) {
+            // A loss interrupts the job, and runWithLock then throws LockLostException.
+            client.runWithLock("reports/daily", Duration.ofSeconds(60), lock -> {
+                for (int page = 1; page <= 3; page++) {
+                    // The lock can be lost at any moment. Only storage that checks the token stops a late write.
+                    System.out.println("writing page " + page + " with fencing token " + lock.token());
+                    Thread.sleep(300);
+                }
+            });
         }
     }
 }

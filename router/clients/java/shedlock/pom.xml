@@ -20,7 +20,7 @@
         <dependency>
             <groupId>net.javacrumbs.shedlock</groupId>
             <artifactId>shedlock-core</artifactId>
-            <version>7.10.1</version>
+            <version>${shedlock.version}</version>
         </dependency>
         <!-- ShedLock's module needs these annotations at compile time. -->
         <dependency>

@@ -16,16 +16,27 @@ import java.util.concurrent.Executor;
 final class Acquisition<G extends Guard> {
     /** The longest wait that the API takes. A longer one continues with a new request. */
     static final Duration MAX_WAIT = Duration.ofDays(30);
+    /** The time for a response after the end of a wait. With the way to the caller, it is less than a second. */
+    static final Duration RESPONSE_TIMEOUT = Duration.ofMillis(900);
+    /** The same for a request without a wait, which has 5 seconds in all. */
+    private static final Duration TRY_TIMEOUT = Duration.ofMillis(4900);
 
     /** Completing this from outside, with any value or error, cancels the acquisition. */
     final CompletableFuture<G> result = new CompletableFuture<>();
     final List<Claim.Key> keys;
+    final Claim<G> claim;
+    final Moment began = Moment.now();
 
     private final Pool pool;
-    private final Claim<G> claim;
     private final Executor delivery;
     private final Moment waitEnd;
+    private final Moment deadline;
+    private final Loop.Alarm alarm;
+    private final Runnable resume = this::resume;
+    /** Its turn, while it waits for the session to open or for room on the socket. */
+    private Pool.Turn unused;
     private Call call;
+    private boolean ended;
 
     /** Creates an acquisition whose result is completed on {@code delivery}. */
     Acquisition(Pool pool, Claim<G> claim, Executor delivery) {
@@ -33,78 +44,167 @@ final class Acquisition<G extends Guard> {
         this.claim = claim;
         this.delivery = delivery;
         this.keys = claim.keys();
-        this.waitEnd = Moment.in(claim.options().maxWait());
+        this.waitEnd = began.plus(claim.options().maxWait());
+        var limit = claim.options().maxWait().isZero() ? TRY_TIMEOUT : RESPONSE_TIMEOUT;
+        this.deadline = waitEnd.plus(claim.kind() == Kind.SERVICE ? pool.timeout : Moment.min(limit, pool.timeout));
+        this.alarm = pool.loop.alarm(this::review);
     }
 
     CompletableFuture<G> begin() {
+        pool.transport.dialer.checkCaller();
         pool.loop.execute(() -> {
-            pool.submit(this);
-            pool.loop.whenDone(result, (guard, error) -> abort());
+            pool.loop.whenDone(result, (guard, error) -> end(false));
+            submit();
         });
         return result;
     }
 
-    /** Returns whether it may go on waiting for a session, and fails it if not. */
-    boolean keepsWaiting() {
-        if (!pool.loop.isDue(waitEnd)) {
-            return true;
-        }
-        fail(WardlockException.of(heldCode(), claim + " is in use by other tasks of this client", null));
-        return false;
+    boolean isOverdue() {
+        return waitEnd.hasPassed();
     }
 
-    void start(LiveSession session) {
-        pool.loop.whenDone(session.opened, (opened, error) -> {
+    void start(Pool.Turn turn) {
+        unused = turn;
+        pool.loop.whenDone(turn.session().opened, (opened, error) -> {
             if (error != null) {
                 fail(pool.refusal() == null ? error : pool.refusal());
-            } else if (result.isDone()) {
-                pool.free(session, keys);
-            } else if (session.isLost()) {
-                startOver();
             } else {
-                send(session);
+                resume();
             }
         });
     }
 
-    void fail(WardlockException error) {
-        pool.withdraw(this);
-        delivery.execute(() -> result.completeExceptionally(error));
+    /** Fails it because others have the lock. The code depends on the caller's wait, not on that of the request. */
+    void refuse(WardlockException error) {
+        fail(error.withCode(claim.options().maxWait().isZero() ? "held" : "wait-timeout"));
     }
 
-    private void abort() {
-        pool.withdraw(this);
-        if (call != null) {
-            call.result.cancel(false);
+    void fail(WardlockException error) {
+        if (!ended) {
+            end(false);
+            delivery.execute(() -> result.completeExceptionally(error));
         }
     }
 
-    private void send(LiveSession session) {
-        // Rounding up keeps the wait from ending early.
-        var wait = Moment.min(Duration.ofMillis(Math.max(0, waitEnd.nanosLeft() + 999_999) / 1_000_000), MAX_WAIT);
-        var body = Json.with(claim.fields(), "sessionId", session.id(), "wait", wait.isZero() ? null : wait);
+    @Override
+    public String toString() {
+        return claim.toString();
+    }
+
+    /** Gets in line for a request. That is safe after an earlier one, which is refused or undone. */
+    private void submit() {
+        if (!ended) {
+            pool.submit(this);
+            setAlarm();
+        }
+    }
+
+    /** An open call has its own alarm, and knows better why it fails. */
+    private void setAlarm() {
+        if (!ended && call == null) {
+            alarm.ringBy(waitEnd);
+        }
+    }
+
+    private void review() {
+        if (call != null) {
+            return;
+        }
+        if (alarm.isDue(deadline)) {
+            fail(pool.transport.unsent());
+        } else if (alarm.isDue(waitEnd)) {
+            pool.hurry(this);
+            resume();
+        }
+    }
+
+    private void end(boolean acquired) {
+        if (ended) {
+            return;
+        }
+        ended = true;
+        alarm.cancel();
+        pool.withdraw(this);
+        if (unused != null) {
+            giveBack(takeTurn());
+        }
+        // A registration has no cancel, and its removal could overtake it. So that follows its response.
+        if (call != null && (claim.kind() != Kind.SERVICE || call.firstSent == null)) {
+            call.result.cancel(false);
+        }
+        if (claim.kind() != Kind.SERVICE) {
+            pool.loop.reporter.emit(() -> new ClientEvent.Waited(
+                    claim.name(), Duration.ofNanos(System.nanoTime() - began.nanos()), acquired));
+        }
+    }
+
+    private void resume() {
+        if (unused == null || unused.session().id() == null) {
+            return;
+        }
+        var turn = takeTurn();
+        if (turn.session().isLost()) {
+            turn.session().tick();
+            giveBack(turn);
+            submit();
+        } else {
+            send(turn);
+        }
+    }
+
+    private Pool.Turn takeTurn() {
+        var turn = unused;
+        unused = null;
+        pool.transport.outbox.withdraw(resume);
+        return turn;
+    }
+
+    private void giveBack(Pool.Turn turn) {
+        pool.free(turn.session(), keys);
+        pool.answered(turn);
+    }
+
+    private void send(Pool.Turn turn) {
+        var session = turn.session();
+        var body = Json.with(claim.fields(), "sessionId", session.id());
         var sent = claim.kind() == Kind.SERVICE
-                ? new Call("PUT", claim.path(), body, pool.timeout).keyed()
-                : new Call("POST", claim.path(), session.number(body), wait.plus(pool.timeout)).waiting(wait);
+                ? new Call("PUT", claim.path(), body, deadline).keyed()
+                : new Call("POST", claim.path(), session.number(body), deadline);
+        if (isOverdue()) {
+            sent.patience = Call.FAILOVER_TIMEOUT;
+        } else if (pool.transport.outbox.hasRoomToWait()) {
+            sent.waitingUntil(waitEnd);
+        }
         call = sent;
         pool.loop.whenDone(session.send(sent), (response, error) -> {
             call = null;
             if (error == null && !"false".equals(Json.string(response, "isLeader"))) {
-                session.settle(sent);
-                deliver(claim.guard().apply(new Claim.Won(claim, session, response, sent.firstSent)));
+                onGranted(turn, sent, response);
+            } else if (error == null || error instanceof LockHeldException) {
+                onHeld(turn, sent, error == null ? lostElection(response) : error);
             } else {
-                onRefused(session, sent, error == null ? lostElection(response) : error);
+                onFailed(turn, sent, error);
             }
         });
     }
 
-    private void deliver(G guard) {
+    private void onGranted(Pool.Turn turn, Call sent, JsonObject response) {
+        G guard;
+        try {
+            guard = claim.guard().apply(new Claim.Won(claim, turn.session(), response, sent.firstSent));
+        } catch (RuntimeException e) {
+            onFailed(turn, sent, WardlockException.from(e));
+            return;
+        }
+        turn.session().settle(sent);
+        pool.answered(turn);
         guard.start();
         var loss = guard.loss();
         if (loss != null) {
             guard.releaseAsync();
             fail(loss);
         } else {
+            end(!result.isDone());
             delivery.execute(() -> {
                 if (!result.complete(guard)) {
                     guard.releaseAsync();
@@ -113,31 +213,31 @@ final class Acquisition<G extends Guard> {
         }
     }
 
-    private void onRefused(LiveSession session, Call sent, WardlockException error) {
-        boolean held = error instanceof LockHeldException;
-        if (held || sent.firstSent == null || pool.isClosed()) {
-            session.settle(sent);
-            pool.free(session, keys);
+    private void onHeld(Pool.Turn turn, Call sent, WardlockException error) {
+        turn.session().settle(sent);
+        pool.shareRefusal(this, sent.firstSent, error);
+        if (!ended && !isOverdue() && (sent.lane != Outbox.Lane.WAIT || sent.wait.equals(MAX_WAIT))) {
+            // The request has not waited for as long as the caller does.
+            unused = turn;
+            pool.transport.outbox.defer(resume);
+            setAlarm();
         } else {
-            pool.loop.whenDone(undo(session, sent), (response, ignored) -> pool.free(session, keys));
-        }
-
-        if (result.isDone()) {
-            return;
-        }
-        if (error.endsSession() || held && sent.wait.equals(MAX_WAIT) && !waitEnd.hasPassed()) {
-            startOver();
-        } else {
-            fail(held ? error.withCode(heldCode()) : error);
+            giveBack(turn);
+            refuse(error);
         }
     }
 
-    /** Goes on with a new request, and in a new session if its own is lost. That is safe, because nothing was held. */
-    private void startOver() {
-        if (waitEnd.plus(Call.PATIENCE).hasPassed() && pool.refusal() == null) {
-            fail(WardlockException.of("unavailable", "the session was lost before it got " + claim, null));
+    private void onFailed(Pool.Turn turn, Call sent, WardlockException error) {
+        if (sent.firstSent == null || pool.isClosed()) {
+            turn.session().settle(sent);
+            giveBack(turn);
         } else {
-            pool.submit(this);
+            pool.loop.whenDone(undo(turn.session(), sent), (response, ignored) -> giveBack(turn));
+        }
+        if (error.endsSession() || error.is("request-too-old")) {
+            submit();
+        } else {
+            fail(error);
         }
     }
 
@@ -145,11 +245,6 @@ final class Acquisition<G extends Guard> {
         return claim.kind() == Kind.SERVICE
                 ? Registration.deregister(session, claim.path())
                 : session.finish("POST", sent.path, sent.cancellation());
-    }
-
-    /** The code depends on the caller's wait, which may have been used up before the request was sent. */
-    private String heldCode() {
-        return claim.options().maxWait().isZero() ? "held" : "wait-timeout";
     }
 
     private WardlockException lostElection(JsonObject response) {

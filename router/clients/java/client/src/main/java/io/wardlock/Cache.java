@@ -72,7 +72,10 @@ public final class Cache<T> implements AutoCloseable {
 
     /** Returns a copy of all entries, sorted by name. */
     public NavigableMap<String, T> snapshot() {
-        return Collections.unmodifiableNavigableMap(new TreeMap<>(entries));
+        // The copy constructor relies on the size, which can change meanwhile.
+        var copy = new TreeMap<String, T>();
+        entries.forEach(copy::put);
+        return Collections.unmodifiableNavigableMap(copy);
     }
 
     /**
@@ -118,12 +121,14 @@ public final class Cache<T> implements AutoCloseable {
                     load();
                     inSync = true;
                 }
-            } catch (WardlockException e) {
+            } catch (RuntimeException failure) {
+                var e = WardlockException.from(failure);
                 if (e.is("closed") || e.is("cancelled")) {
                     return;
                 }
                 if (!(e instanceof WatchGapException)) {
-                    Loop.LOG.log(inSync ? Level.WARNING : Level.DEBUG, "the cache of \"{0}\" is stale: {1}", prefix, e);
+                    client.loop().reporter.log(inSync ? Level.WARNING : Level.DEBUG,
+                            "the cache of \"" + prefix + "\" is stale: " + e, null);
                     LockSupport.parkNanos(Duration.ofSeconds(1).toNanos());
                 }
                 inSync = false;

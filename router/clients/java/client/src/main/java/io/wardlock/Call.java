@@ -16,6 +16,8 @@ final class Call {
     static final Duration GIVE_UP = Duration.ofSeconds(5);
     /** A gateway that takes longer than this, beyond the call's wait, is considered dead. */
     static final Duration PATIENCE = GIVE_UP.plusSeconds(1);
+    /** The same for a call that must find another gateway within {@link #GIVE_UP}. */
+    static final Duration FAILOVER_TIMEOUT = GIVE_UP.dividedBy(2);
 
     final CompletableFuture<JsonObject> result = new CompletableFuture<>();
     final String method;
@@ -33,12 +35,23 @@ final class Call {
     boolean repeatable = true;
     /** Whether it does not matter if an attempt was applied unnoticed. */
     boolean harmless;
-    private String key;
+    /** Whether closing the client gives it time to finish. */
+    boolean outlivesClose;
+    /** The idempotency key, or null. */
+    String key;
+    Outbox.Lane lane = Outbox.Lane.SHORT;
+    /** What must end before its first attempt, or null. */
+    CompletableFuture<?> after;
+    private Moment waitEnd;
 
     /** The id of the attempt in flight, or 0. */
     long id;
     Moment firstSent;
     Moment lastSent;
+    /** The time at which silence ends the connection, and whether it was already put off for this attempt. */
+    Moment answerBy;
+    boolean reprieved;
+    Loop.Alarm alarm;
     /** The time of the next attempt, while it pauses after an error. */
     Moment retryAt;
     /** The end of {@link #GIVE_UP}, once an attempt has failed. */
@@ -48,11 +61,15 @@ final class Call {
     WardlockException lastError;
 
     Call(String method, String path, JsonObject body, Duration timeout) {
+        this(method, path, body, Moment.in(timeout));
+    }
+
+    Call(String method, String path, JsonObject body, Moment deadline) {
         this.method = method;
         this.path = path;
         this.body = body;
         this.harmless = method.equals("GET");
-        this.deadline = Moment.in(timeout);
+        this.deadline = deadline;
     }
 
     /** Adds an idempotency key. */
@@ -63,6 +80,17 @@ final class Call {
 
     Call waiting(Duration duration) {
         wait = duration;
+        return this;
+    }
+
+    /** Lets it wait in a lock's queue. The first attempt sets the field, so connecting does not prolong the wait. */
+    Call waitingUntil(Moment end) {
+        waitEnd = end;
+        return in(Outbox.Lane.WAIT);
+    }
+
+    Call in(Outbox.Lane newLane) {
+        lane = newLane;
         return this;
     }
 
@@ -103,7 +131,15 @@ final class Call {
         lastSent = now;
         if (firstSent == null) {
             firstSent = now;
+            if (waitEnd != null) {
+                // Rounding up keeps the wait from ending early.
+                long millis = Math.max(0, waitEnd.nanosLeft() + 999_999) / 1_000_000;
+                wait = Moment.min(Duration.ofMillis(millis), Acquisition.MAX_WAIT);
+                body.add("wait", Json.element(wait));
+            }
         }
-        return Json.object("id", id, "method", method, "path", path, "body", body, "key", key).toString();
+        answerBy = now.plus(wait).plus(patience);
+        reprieved = false;
+        return Json.text(Json.object("id", id, "method", method, "path", path, "body", body, "key", key));
     }
 }

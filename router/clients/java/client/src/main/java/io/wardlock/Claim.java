@@ -3,7 +3,9 @@ package io.wardlock;
 import com.google.gson.JsonObject;
 import java.time.Duration;
 import java.util.List;
+import java.util.Objects;
 import java.util.function.Function;
+import java.util.stream.Stream;
 
 /**
  * A request for something that a session holds: locks, a leadership or a service instance.
@@ -31,6 +33,17 @@ record Claim<G extends Guard>(
 
     List<Key> keys() {
         return names.stream().map(name -> new Key(kind, name)).toList();
+    }
+
+    /** Returns its name in events. */
+    String name() {
+        return String.join(",", names);
+    }
+
+    /** Returns whether the cluster would refuse both claims in the same states. */
+    boolean isRefusedLike(Claim<?> other) {
+        return names.equals(other.names) && Stream.of("mode", "permits", "priority", "locks")
+                .allMatch(field -> Objects.equals(fields.get(field), other.fields.get(field)));
     }
 
     @Override

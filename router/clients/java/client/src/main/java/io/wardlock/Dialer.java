@@ -1,32 +1,42 @@
 package io.wardlock;
 
-import com.google.gson.JsonObject;
+import java.io.IOException;
 import java.net.ConnectException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.Proxy;
+import java.net.ProxySelector;
+import java.net.SocketTimeoutException;
 import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpResponse;
-import java.net.http.HttpTimeoutException;
-import java.net.http.WebSocket;
-import java.net.http.WebSocketHandshakeException;
-import java.nio.channels.UnresolvedAddressException;
+import java.net.URISyntaxException;
+import java.net.URL;
+import java.net.UnknownHostException;
+import java.security.GeneralSecurityException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLException;
 
 /** Opens connections to one address after another, each with fresh credentials, and explains why that fails. */
 final class Dialer {
+    /** The head start that each IP address of a host has over the next one. */
+    private static final Duration ROUTE_DELAY = Duration.ofMillis(200);
+
     private final Loop loop;
     private final List<URI> addresses;
     private final Supplier<SSLContext> tls;
     private final Supplier<String> token;
+    private final ThreadLocal<Boolean> readingToken = new ThreadLocal<>();
+    /** For each address, the IP address of its last connection. It comes last, because that connection has ended. */
+    private final Map<URI, InetSocketAddress> lastTargets = new ConcurrentHashMap<>();
     private int next;
-    private boolean warm;
-    private HttpClient http;
+    private CompletableFuture<Connection> dialing;
 
     /** Creates a dialer. A supplier returns null for the JDK's default context, or for no token. */
     Dialer(Loop loop, List<URI> addresses, Supplier<SSLContext> tls, Supplier<String> token) {
@@ -40,66 +50,161 @@ final class Dialer {
         return addresses.size();
     }
 
+    /** Throws if the current thread is in the token source, where a call would wait for itself. */
+    void checkCaller() {
+        if (isReadingToken()) {
+            throw new IllegalStateException("the token source of a client cannot use that client");
+        }
+    }
+
+    boolean isReadingToken() {
+        return readingToken.get() != null;
+    }
+
     /** Connects to the next address. The time limit is short, and grows with each round of failures. */
-    CompletableFuture<Connection> dial(Connection.Listener listener, int failures) {
-        var address = addresses.get(next);
+    CompletableFuture<Connection> dial(int failures) {
+        var dial = new Dial(addresses.get(next), Duration.ofMillis(1500L << Math.min(failures / size(), 2)));
         next = (next + 1) % size();
-        // The very first attempt also loads the JDK's network and TLS classes.
-        var timeout = warm ? Duration.ofMillis(1500L << Math.min(failures / size(), 2)) : Call.GIVE_UP;
-        warm = true;
-        var connection = new Connection(address, loop, listener);
+        dialing = dial.result;
+        loop.unlessDone(dial.result, Moment.in(dial.timeout.plus(Call.GIVE_UP)),
+                () -> dial.result.completeExceptionally(explain(dial.address, new SocketTimeoutException())));
         // Reading files, the application's token source and the name lookup can all block.
-        var opening = CompletableFuture.supplyAsync(() -> open(address, connection, timeout), loop.workers())
-                .thenCompose(handshake -> handshake);
-        return opening.thenApply(connection::attach)
-                .orTimeout(timeout.plus(Call.GIVE_UP).toMillis(), TimeUnit.MILLISECONDS)
-                .exceptionally(error -> {
-                    opening.thenAccept(WebSocket::abort);
-                    throw explain(address, WardlockException.unwrap(error));
-                });
+        loop.workers().execute(dial::run);
+        return dial.result;
     }
 
-    /** Lets go of the HTTP client. In Java 17 it cannot be closed, and its thread ends when it is collected. */
     void close() {
-        loop.workers().execute(() -> {
-            synchronized (this) {
-                http = null;
+        if (dialing != null) {
+            dialing.completeExceptionally(WardlockException.closed());
+        }
+    }
+
+    /** Parses the address of a gateway, or throws an {@link IllegalArgumentException}. */
+    static URI parse(String url) {
+        var message = "the address of a gateway must be a URL such as https://wl1:7400, not \"" + url + "\"";
+        try {
+            var text = url.strip().replaceFirst("(/api/v1)?/*$", "");
+            // The names of containers can have underscores, for which URI finds no host.
+            var plain = new URI(text.replace('_', 'x'));
+            if (plain.getHost() == null || plain.getPort() > 65_535 || !text.matches("https?://[^?#@]*")) {
+                throw new IllegalArgumentException(message);
             }
-        });
+            return new URI(text);
+        } catch (URISyntaxException e) {
+            throw new IllegalArgumentException(message, e);
+        }
     }
 
-    private CompletableFuture<WebSocket> open(URI address, Connection connection, Duration timeout) {
-        boolean secure = address.getScheme().equals("https");
-        var builder = http(secure ? tls.get() : null).newWebSocketBuilder().connectTimeout(timeout);
-        var bearer = readToken();
-        if (bearer != null) {
-            builder.header("Authorization", "Bearer " + bearer);
+    /** A race of the routes to one address. Its result completes on the loop. */
+    private final class Dial {
+        final CompletableFuture<Connection> result = new CompletableFuture<>();
+        final URI address;
+        final Duration timeout;
+        private SSLContext context;
+        private String bearer;
+        private Proxy proxy;
+        private final List<InetSocketAddress> targets = new ArrayList<>();
+        private int failed;
+        private Handshake winner;
+        private WardlockException error;
+
+        Dial(URI address, Duration timeout) {
+            this.address = address;
+            this.timeout = timeout;
         }
-        return builder.buildAsync(URI.create(address.toString().replaceFirst("http", "ws") + "/api/v1/socket"),
-                connection);
+
+        void run() {
+            try {
+                if (address.getScheme().equals("https")) {
+                    context = tls.get();
+                    context = context == null ? SSLContext.getDefault() : context;
+                }
+                bearer = readToken();
+                findRoutes(address.toURL());
+                loop.executeFirst(() -> attempt(0));
+            } catch (IOException | GeneralSecurityException | RuntimeException | Error e) {
+                loop.executeFirst(() -> result.completeExceptionally(explain(address, e)));
+            }
+        }
+
+        private void findRoutes(URL url) throws UnknownHostException {
+            int port = url.getPort() < 0 ? url.getDefaultPort() : url.getPort();
+            var selector = ProxySelector.getDefault();
+            proxy = selector == null || isLoopback(url.getHost()) ? Proxy.NO_PROXY : selector.select(address).stream()
+                    .findFirst().filter(first -> first.type() == Proxy.Type.HTTP).orElse(Proxy.NO_PROXY);
+            if (proxy != Proxy.NO_PROXY) {
+                targets.add(InetSocketAddress.createUnresolved(url.getHost(), port));
+                return;
+            }
+            for (var ip : InetAddress.getAllByName(url.getHost())) {
+                targets.add(new InetSocketAddress(ip, port));
+            }
+            Collections.rotate(targets, -1 - targets.indexOf(lastTargets.get(address)));
+        }
+
+        private void attempt(int index) {
+            if (result.isDone() || index == targets.size()) {
+                return;
+            }
+            var handshake = new Handshake(address, proxy, targets.get(index));
+            var headStart = new CompletableFuture<Void>();
+            loop.unlessDone(headStart, Moment.in(ROUTE_DELAY), () -> headStart.complete(null));
+            loop.whenDone(headStart, (over, ignored) -> attempt(index + 1));
+            loop.whenDone(result, (connection, ignored) -> {
+                if (winner != handshake) {
+                    handshake.abort();
+                }
+            });
+            loop.workers().execute(() -> {
+                try {
+                    var connection = handshake.run(context, bearer, timeout);
+                    loop.executeFirst(() -> {
+                        if (!result.isDone()) {
+                            winner = handshake;
+                            lastTargets.put(address, targets.get(index));
+                            result.complete(connection);
+                        }
+                    });
+                } catch (IOException | GeneralSecurityException | RuntimeException | Error e) {
+                    loop.executeFirst(() -> {
+                        onFailed(explain(address, e));
+                        headStart.complete(null);
+                    });
+                }
+            });
+        }
+
+        private void onFailed(WardlockException failure) {
+            if (error == null || error instanceof UnavailableException) {
+                error = failure;
+            }
+            if (++failed == targets.size()) {
+                result.completeExceptionally(error);
+            }
+        }
     }
 
-    /** Returns an HTTP client with this context. Each one has a thread, so it is kept while the context stays. */
-    private synchronized HttpClient http(SSLContext context) {
-        if (http == null || context != null && context != http.sslContext()) {
-            var builder = HttpClient.newBuilder().executor(loop.workers());
-            http = (context == null ? builder : builder.sslContext(context)).build();
-        }
-        return http;
+    /** Looks up no name, because behind a proxy only the proxy may be able to. */
+    private static boolean isLoopback(String host) throws UnknownHostException {
+        return host.matches("(?i)(.*\\.)?localhost\\.?")
+                || host.matches("[0-9.]+|\\[.*") && InetAddress.getByName(host).isLoopbackAddress();
     }
 
     private String readToken() {
         String bearer;
         try {
+            readingToken.set(true);
             bearer = token.get();
         } catch (RuntimeException e) {
             throw WardlockException.of("unauthenticated", "cannot get the token: " + e.getMessage(), e);
+        } finally {
+            readingToken.remove();
         }
         if (bearer == null) {
             return null;
         }
         bearer = bearer.replace("\uFEFF", "").strip();
-        // The JDK's own error for an invalid header would put the token into the message.
+        // A line break would end the header.
         if (!bearer.matches("[!-~]+")) {
             throw WardlockException.of("unauthenticated", "the token must be one word of ASCII characters", null);
         }
@@ -110,41 +215,19 @@ final class Dialer {
         if (error instanceof WardlockException known) {
             return known;
         }
-        if (error instanceof WebSocketHandshakeException refusal) {
-            return explain(address, refusal.getResponse());
-        }
         String reason = error instanceof ConnectException ? "connection refused" : error.toString();
         for (var cause = error; cause != null; cause = cause.getCause()) {
             // A gateway that dies during the handshake has no problem with certificates.
-            if (cause instanceof SSLException && !String.valueOf(cause.getMessage()).contains("terminated")) {
+            if (cause instanceof SSLException && !String.valueOf(cause.getMessage()).contains("terminated")
+                    && !(cause.getCause() instanceof IOException)) {
                 return WardlockException.of("tls", "TLS with " + address + " failed, so check the certificates and"
                         + " that the gateway serves HTTPS: " + cause.getMessage(), error);
-            } else if (cause instanceof UnresolvedAddressException) {
+            } else if (cause instanceof UnknownHostException) {
                 reason = "unknown host";
-            } else if (cause instanceof HttpTimeoutException || cause instanceof TimeoutException) {
+            } else if (cause instanceof SocketTimeoutException) {
                 reason = "timed out";
             }
         }
         return WardlockException.of("unavailable", "cannot connect to " + address + ": " + reason, error);
-    }
-
-    private static WardlockException explain(URI address, HttpResponse<?> response) {
-        int status = response.statusCode();
-        if (status == 401 || status == 403) {
-            try {
-                if (Json.parse(String.valueOf(response.body())) instanceof JsonObject problem && problem.has("code")) {
-                    return WardlockException.of(problem);
-                }
-            } catch (IllegalArgumentException e) {
-                // The response is from a proxy, so there is only its status.
-            }
-            var code = status == 401 ? "unauthenticated" : "access-denied";
-            return WardlockException.of(code, address + " refuses the connection with status " + status, null);
-        }
-        if (status == 429 || status >= 500) {
-            return WardlockException.of("unavailable", address + " responds with status " + status, null);
-        }
-        return WardlockException.of("no-socket", address + " responds to a WebSocket upgrade with status " + status
-                + ": the gateway is older than 0.2.0, or a proxy does not pass WebSockets", null);
     }
 }

@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.BiConsumer;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 
 /**
  * Something that a session holds until you close the guard, or until it is lost: a lock, several locks, a leadership
@@ -33,8 +34,9 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     final Claim<?> claim;
     final Lifetime life;
 
-    private final CompletableFuture<LockLostException> lost = new CompletableFuture<>();
     private final Object monitor = new Object();
+    private final List<LossListener> listeners = new ArrayList<>();
+    private LockLostException reportedLoss;
     private CompletableFuture<Void> jeopardy;
     /** The release, once it has begun, and the reason for a loss before it. */
     private CompletableFuture<Void> release;
@@ -42,6 +44,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
 
     // These belong to the loop.
     private final List<Call> changes = new ArrayList<>();
+    private final Loop.Alarm alarm;
     private Duration lease;
     private boolean sawKeepAlive;
     /** The time at which a lost guard releases itself; null until its loss is reported. */
@@ -49,6 +52,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
 
     Guard(Claim.Won won) {
         session = won.session();
+        alarm = session.loop.alarm(this::tick);
         claim = won.claim();
         lease = claim.options().lease().orElse(Duration.ZERO);
         life = new Lifetime(won.leaseEnd(), "its lease has expired");
@@ -71,7 +75,8 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     }
 
     /**
-     * Makes sure that it is held at this moment. It makes no call, so use it before each step of the work.
+     * Makes sure that it is held at this moment. It makes no call. The guard can be lost right afterwards, so only the
+     * fencing token protects the write that follows.
      *
      * @throws LockLostException if it is lost or released
      */
@@ -81,9 +86,27 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         }
     }
 
+    /**
+     * Like {@link #check}, but also asks the cluster whether an operator has broken the lock or ended the leadership.
+     * Otherwise the client finds that out with a keep-alive.
+     *
+     * @throws LockLostException if it is lost or released
+     */
+    public final void verify() {
+        check();
+        try {
+            Futures.await(CompletableFuture.completedFuture(List.of(this))
+                    .thenComposeAsync(guards -> session.check(guards, session.pool.timeout), session.loop));
+        } finally {
+            check();
+        }
+    }
+
     /** Returns a future that completes with the cause when the guard is lost. After a release it never completes. */
     public final CompletableFuture<LockLostException> lost() {
-        return lost.copy();
+        var lost = new CompletableFuture<LockLostException>();
+        listen(LossListener.completing(lost));
+        return lost;
     }
 
     /**
@@ -99,7 +122,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
             if (jeopardy == null) {
                 jeopardy = new CompletableFuture<>();
             }
-            return jeopardy.copy();
+            return jeopardy.thenRunAsync(() -> { }, session.loop.workers());
         }
     }
 
@@ -151,23 +174,49 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         return reason == null ? null : lostBecause(reason);
     }
 
-    final void start() {
-        session.guards.add(this);
-        session.loop.tickBy(life.deadline());
+    /** Adds a listener, or runs it in place if the loss is already reported. */
+    final void listen(LossListener listener) {
+        LockLostException loss;
+        synchronized (monitor) {
+            loss = reportedLoss;
+            if (loss == null) {
+                listeners.add(listener);
+                return;
+            }
+        }
+        listener.onLoss(loss);
     }
 
-    final void tick(boolean inJeopardy) {
+    final Stream<LossListener> listeners() {
+        synchronized (monitor) {
+            return release != null ? Stream.empty() : List.copyOf(listeners).stream();
+        }
+    }
+
+    final void start() {
+        session.add(this);
+        if (!lease.isZero()) {
+            alarm.ringBy(life.deadline());
+        }
+    }
+
+    final void onJeopardy() {
+        if (isHeld()) {
+            reportJeopardy();
+            session.loop.reporter.emit(() -> new ClientEvent.Jeopardy(claim.name()));
+        }
+    }
+
+    private void tick() {
         if (cleanUpAt != null) {
-            if (session.loop.isDue(cleanUpAt)) {
+            // The locks of a lost session expire with it.
+            if (!session.isLost() && alarm.isDue(cleanUpAt)) {
                 cleanUp();
             }
         } else if (lossReason() != null) {
             reportLoss();
         } else {
-            session.loop.tickBy(life.deadline());
-            if (inJeopardy) {
-                reportJeopardy();
-            }
+            alarm.ringBy(life.deadline());
         }
     }
 
@@ -190,18 +239,25 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         reportLoss();
     }
 
-    /** Runs the callbacks of a loss, and returns a future of their end. */
-    final CompletableFuture<Void> reportLoss() {
+    /** Starts the callbacks of a loss, each by itself, so that one that blocks delays no other. */
+    final void reportLoss() {
         var loss = loss();
         if (loss == null || cleanUpAt != null) {
-            return CompletableFuture.completedFuture(null);
+            return;
         }
         // The name must become usable again, even if nobody closes the guard. The pause lets the holder stop, and
         // lets a lease expire in the cluster, so that its lock delay applies.
         cleanUpAt = Moment.in(lease.dividedBy(50).plusSeconds(1));
-        session.loop.tickBy(cleanUpAt);
+        alarm.cancel();
+        if (!session.isLost()) {
+            alarm.ringBy(cleanUpAt);
+        }
+        synchronized (monitor) {
+            reportedLoss = loss;
+            listeners.forEach(listener -> session.loop.workers().execute(() -> listener.onLoss(loss)));
+        }
         reportJeopardy();
-        return CompletableFuture.runAsync(() -> lost.complete(loss), session.loop.workers());
+        session.loop.reporter.emit(() -> new ClientEvent.Lost(claim.name(), lossReason()));
     }
 
     /** Notes that the cluster may count {@code newLease} from now on, which can be shorter than the old one. */
@@ -210,12 +266,16 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         var end = Moment.now().plusCertain(newLease);
         if (end.isBefore(life.deadline())) {
             life.moveTo(end);
-            session.loop.tickBy(end);
         }
+        alarm.ringBy(life.deadline());
     }
 
     /** Creates a call on the loop, and waits until it has ended and {@code handler} has run there. */
     final void change(Supplier<Call> request, BiConsumer<Call, WardlockException> handler) {
+        Futures.await(beginChange(request, handler));
+    }
+
+    final CompletableFuture<Void> beginChange(Supplier<Call> request, BiConsumer<Call, WardlockException> handler) {
         check();
         var done = new CompletableFuture<Void>();
         session.loop.execute(() -> {
@@ -240,12 +300,15 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
             });
             session.loop.whenDone(done, (ignored, error) -> call.result.cancel(false));
         });
-        Futures.await(done);
+        return done;
     }
 
-    /** Sends the release of one grant. */
+    /** Sends the release of one grant, and a new one if too many calls of the session have overtaken it. */
     final CompletableFuture<JsonObject> release(String path, Grant grant) {
-        return session.finish("POST", path, session.number(Json.object("lockId", grant.lockId())));
+        return session.finish("POST", path, session.number(Json.object("lockId", grant.lockId())))
+                .exceptionallyCompose(error -> WardlockException.from(error).is("request-too-old")
+                        ? release(path, grant)
+                        : CompletableFuture.failedFuture(error));
     }
 
     private String lossReason() {
@@ -270,7 +333,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     private void reportJeopardy() {
         synchronized (monitor) {
             if (jeopardy != null) {
-                jeopardy.completeAsync(() -> null, session.loop.workers());
+                jeopardy.complete(null);
                 jeopardy = null;
             }
         }
@@ -298,7 +361,9 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         }
         session.loop.whenDone(sent, (response, error) -> {
             if (error != null && error.is("expired")) {
-                released.completeExceptionally(lostBecause("it had ended before its release"));
+                var reason = "it had ended before its release";
+                released.completeExceptionally(lostBecause(reason));
+                session.loop.reporter.emit(() -> new ClientEvent.Lost(claim.name(), reason));
             } else {
                 released.complete(null);
             }
@@ -306,6 +371,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     }
 
     private CompletableFuture<?> cleanUp() {
+        alarm.cancel();
         // A closing session releases everything, but only after the callbacks have run.
         if (!session.guards.remove(this) || session.pool.isClosed()) {
             return CompletableFuture.completedFuture(null);

@@ -48,7 +48,7 @@ public final class HeldLock extends Guard {
         inTurn(() -> change(() -> {
             expectLease(lease);
             var body = session.number(Json.object("lockId", grant.lockId(), "timeout", lease));
-            return new Call("POST", path + "/renew", body, session.pool.timeout);
+            return new Call("POST", path + "/renew", body, session.pool.timeout).in(Outbox.Lane.UPKEEP);
         }, (call, error) -> {
             session.settle(call);
             if (error == null) {
@@ -70,11 +70,30 @@ public final class HeldLock extends Guard {
             throw new IllegalStateException("only a lock of an explicit session can be converted: use openSession");
         }
         var limit = Moment.min(LockOptions.checkWait(wait), Acquisition.MAX_WAIT);
-        inTurn(() -> change(() -> {
-            converted = new CompletableFuture<>();
-            var body = session.number(Json.object("lockId", grant.lockId(), "mode", mode.toString(), "wait", limit));
-            return new Call("POST", path + "/convert", body, limit.plus(session.pool.timeout)).waiting(limit);
-        }, this::onConverted));
+        inTurn(() -> change(() -> conversion(mode, limit), this::onConverted));
+    }
+
+    /**
+     * Turns an exclusive lock into a shared one, with a new {@linkplain #token() fencing token}. No writer gets in
+     * between. Unlike {@link #convert}, it needs no explicit session, and an interrupt does not end it.
+     *
+     * @throws LockLostException if the lock is lost
+     */
+    public void downgrade() {
+        turn.acquireUninterruptibly();
+        try {
+            Futures.join(beginChange(() -> conversion(Mode.SHARED, Duration.ZERO), this::onConverted));
+        } finally {
+            turn.release();
+        }
+    }
+
+    private Call conversion(Mode mode, Duration wait) {
+        converted = new CompletableFuture<>();
+        var body = session.number(Json.object("lockId", grant.lockId(), "mode", mode.toString()));
+        var timeout = Moment.min(session.pool.timeout, wait.isZero() ? Moment.FOREVER : Acquisition.RESPONSE_TIMEOUT);
+        var call = new Call("POST", path + "/convert", body, wait.plus(timeout));
+        return wait.isZero() ? call : call.waitingUntil(Moment.in(wait));
     }
 
     private void onConverted(Call call, WardlockException error) {

@@ -56,7 +56,7 @@ public record Instance(String id, String address, int port, Health health, int w
                 instance.get("port").getAsInt(),
                 Json.constant(instance, "health", Health.class),
                 instance.get("weight").getAsInt(),
-                instance.getAsJsonArray("tags").asList().stream().map(JsonElement::getAsString).toList(),
+                Json.items(instance, "tags").map(JsonElement::getAsString).toList(),
                 Json.metadata(instance)));
     }
 

@@ -1,5 +1,6 @@
 package io.wardlock;
 
+import com.google.gson.Gson;
 import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
@@ -8,22 +9,37 @@ import com.google.gson.JsonParser;
 import com.google.gson.JsonPrimitive;
 import com.google.gson.Strictness;
 import com.google.gson.stream.JsonReader;
+import com.google.gson.stream.JsonWriter;
 import java.io.IOException;
 import java.io.StringReader;
+import java.io.StringWriter;
+import java.io.UncheckedIOException;
 import java.math.BigDecimal;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.ArrayDeque;
 import java.util.Collection;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
+import java.util.UUID;
 import java.util.function.Function;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import java.util.stream.StreamSupport;
 
-/** Writes and reads the documents of the API. No Gson type is public, and nothing uses reflection. */
+/**
+ * Writes and reads the documents of the API. No Gson type is public, and nothing uses reflection. A framework may
+ * choose the version of Gson, so this needs only what 2.8.9 has.
+ */
 final class Json {
+    private static final String VALUE_FIELD = "\"value\":";
+    /** The only field of an object that stands for a value that is not parsed. No other document has this name. */
+    private static final String UNPARSED = UUID.randomUUID().toString();
+
     private Json() {
     }
 
@@ -35,7 +51,7 @@ final class Json {
     /** Returns a copy of an object with further fields. */
     static JsonObject with(JsonObject base, Object... fields) {
         var object = new JsonObject();
-        object.asMap().putAll(base.asMap());
+        base.entrySet().forEach(field -> object.add(field.getKey(), field.getValue()));
         for (int i = 0; i < fields.length; i += 2) {
             if (fields[i + 1] != null) {
                 object.add((String) fields[i], element(fields[i + 1]));
@@ -44,7 +60,7 @@ final class Json {
         return object;
     }
 
-    private static JsonElement element(Object value) {
+    static JsonElement element(Object value) {
         if (value instanceof String text) {
             return new JsonPrimitive(text);
         } else if (value instanceof Number number) {
@@ -65,19 +81,116 @@ final class Json {
         return (JsonElement) value;
     }
 
-    /** Parses a document, or throws an {@link IllegalArgumentException}. */
+    /** Parses a document of the gateway, or throws an {@link IllegalArgumentException}. */
     static JsonElement parse(String text) {
-        var reader = new JsonReader(new StringReader(text));
-        reader.setStrictness(Strictness.STRICT);
-        // A deeply nested configuration value must not make a whole message unreadable.
-        reader.setNestingLimit(Integer.MAX_VALUE);
         try {
-            var document = JsonParser.parseReader(reader);
-            // In strict mode this fails if more text follows.
+            return JsonParser.parseString(text.contains(VALUE_FIELD) ? quoteValues(text) : text);
+        } catch (JsonParseException | IndexOutOfBoundsException e) {
+            throw new IllegalArgumentException("invalid JSON", e);
+        }
+    }
+
+    /**
+     * Hides stored JSON values from the parser; {@link #text} restores them. Other clients choose them, and Gson fails
+     * on deep nesting and on some long numbers, which would make all responses of a message unreadable.
+     */
+    private static String quoteValues(String text) {
+        var out = new StringBuilder(text.length());
+        int copied = 0;
+        for (int at = text.indexOf(VALUE_FIELD); at >= 0; at = text.indexOf(VALUE_FIELD, copied)) {
+            int start = at + VALUE_FIELD.length();
+            while (text.charAt(start) <= ' ') {
+                start++;
+            }
+            out.append(text, copied, start);
+            copied = "\"tfn".indexOf(text.charAt(start)) >= 0 ? start : quoteValue(text, start, out);
+        }
+        return out.append(text, copied, text.length()).toString();
+    }
+
+    /** Appends the stand-in for the value at {@code start}, without its white space, and returns the value's end. */
+    private static int quoteValue(String text, int start, StringBuilder out) {
+        out.append("{\"").append(UNPARSED).append("\":\"");
+        boolean inString = false;
+        boolean escaped = false;
+        int end = start;
+        for (int depth = 0; depth > 0 || ",}".indexOf(text.charAt(end)) < 0; end++) {
+            char c = text.charAt(end);
+            inString ^= c == '"' && !escaped;
+            escaped = c == '\\' && !escaped;
+            if (!inString) {
+                depth += c == '[' || c == '{' ? 1 : c == ']' || c == '}' ? -1 : 0;
+            }
+            if (c == '"' || c == '\\') {
+                out.append('\\');
+            }
+            if (inString || c > ' ') {
+                out.append(c);
+            }
+        }
+        out.append("\"}");
+        return end;
+    }
+
+    /** Parses a document of the application, or throws an {@link IllegalArgumentException}. */
+    static JsonElement parseStrictly(String text) {
+        var reader = new JsonReader(new StringReader(text));
+        try {
+            reader.setStrictness(Strictness.STRICT);
+            reader.setNestingLimit(Integer.MAX_VALUE);
+        } catch (LinkageError e) {
+            // An older Gson is almost as strict by default, and has no limit.
+        }
+        try {
+            var document = new Gson().getAdapter(JsonElement.class).read(reader);
+            // This fails if more text follows.
             reader.peek();
             return document;
         } catch (JsonParseException | IOException e) {
             throw new IllegalArgumentException("invalid JSON at " + reader.getPath(), e);
+        }
+    }
+
+    /** Writes a document. Unlike its {@code toString}, this restores stored values, and has no limit of depth. */
+    static String text(JsonElement document) {
+        var text = new StringWriter(256);
+        var out = new JsonWriter(text);
+        var open = new ArrayDeque<Nested>();
+        try {
+            begin(document, out, open);
+            while (!open.isEmpty()) {
+                if (open.peek().rest().hasNext()) {
+                    begin(open.peek().rest().next(), out, open);
+                } else if (open.pop().isArray()) {
+                    out.endArray();
+                } else {
+                    out.endObject();
+                }
+            }
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        }
+        return text.toString();
+    }
+
+    private record Nested(boolean isArray, Iterator<?> rest) {
+    }
+
+    private static void begin(Object item, JsonWriter out, ArrayDeque<Nested> open) throws IOException {
+        if (item instanceof Map.Entry<?, ?> field) {
+            begin(field.getValue(), out.name((String) field.getKey()), open);
+        } else if (item instanceof JsonArray array) {
+            out.beginArray();
+            open.push(new Nested(true, array.iterator()));
+        } else if (item instanceof JsonObject object && object.has(UNPARSED)) {
+            out.jsonValue(string(object, UNPARSED));
+        } else if (item instanceof JsonObject object) {
+            out.beginObject();
+            open.push(new Nested(false, object.entrySet().iterator()));
+        } else if (item instanceof JsonPrimitive value && value.isString()) {
+            out.value(value.getAsString());
+        } else {
+            out.jsonValue(item instanceof JsonPrimitive value ? value.getAsString() : "null");
         }
     }
 
@@ -95,7 +208,7 @@ final class Json {
     static Optional<String> field(JsonObject object, String name) {
         return Optional.ofNullable(object.get(name))
                 .filter(value -> !value.isJsonNull())
-                .map(value -> value.isJsonPrimitive() ? value.getAsString() : value.toString());
+                .map(value -> value.isJsonPrimitive() ? value.getAsString() : text(value));
     }
 
     static <E extends Enum<E>> E constant(JsonObject object, String name, Class<E> type) {
@@ -107,9 +220,13 @@ final class Json {
     }
 
     static <T> List<T> list(JsonObject object, String name, Function<JsonObject, T> reader) {
+        return items(object, name).map(item -> reader.apply(item.getAsJsonObject())).toList();
+    }
+
+    static Stream<JsonElement> items(JsonObject object, String name) {
         return object.get(name) instanceof JsonArray array
-                ? array.asList().stream().map(item -> reader.apply(item.getAsJsonObject())).toList()
-                : List.of();
+                ? StreamSupport.stream(array.spliterator(), false)
+                : Stream.empty();
     }
 
     static Map<String, String> metadata(JsonObject object) {

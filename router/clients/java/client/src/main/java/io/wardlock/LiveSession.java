@@ -23,7 +23,15 @@ final class LiveSession {
     private static final int MAX_FENCE_CHECKS = 128;
     /** Names can be long, and a body has at most 64 KiB. */
     private static final int MAX_FENCE_CHARS = 16_000;
+    /**
+     * The cluster keeps the results of a session's latest 4,096 calls. A session takes no further name beyond these
+     * limits, so that its oldest open call stays within that window even if it releases all that it has.
+     */
+    private static final int MAX_NAMES = 1000;
+    private static final int MAX_SEQ_SPAN = 1800;
 
+    /** Its number among the present sessions of its pool. */
+    final int slot;
     final Pool pool;
     final Loop loop;
     /** Completes when the session is open. */
@@ -35,6 +43,7 @@ final class LiveSession {
     Moment idleSince = Moment.now();
 
     private final Transport transport;
+    private final Loop.Alarm alarm;
     private final Duration ttl;
     private final Set<Call> calls = new HashSet<>();
     private final TreeSet<Long> unsettled = new TreeSet<>();
@@ -43,19 +52,23 @@ final class LiveSession {
     /** The time of the next keep-alive, or null while one is open. */
     private Moment keepAliveAt;
     private volatile Moment jeopardyAt;
+    private boolean jeopardyReported;
     private boolean ended;
 
-    LiveSession(Pool pool, Loop loop, Transport transport, Duration ttl) {
+    LiveSession(Pool pool, int slot, Duration ttl) {
         this.pool = pool;
-        this.loop = loop;
-        this.transport = transport;
+        this.slot = slot;
+        this.loop = pool.loop;
+        this.transport = pool.transport;
+        this.alarm = loop.alarm(this::tick);
         this.ttl = ttl;
     }
 
     void open(JsonObject fields) {
         var call = new Call("POST", "/sessions", Json.with(fields, "ttl", ttl), pool.timeout).keyed();
+        call.in(Outbox.Lane.URGENT);
         // There is no keep-alive yet that would reveal a silent connection.
-        call.patience = Call.GIVE_UP.dividedBy(2);
+        call.patience = Call.FAILOVER_TIMEOUT;
         // A session that was opened unnoticed holds nothing, and expires.
         call.harmless = true;
         loop.whenDone(transport.send(call), (response, error) -> {
@@ -77,6 +90,11 @@ final class LiveSession {
 
     boolean isLost() {
         return life.endReason() != null;
+    }
+
+    boolean hasRoom() {
+        return keys.size() < MAX_NAMES && (unsettled.isEmpty() || lastSeq - unsettled.first() < MAX_SEQ_SPAN)
+                && !isLost();
     }
 
     boolean isInJeopardy() {
@@ -110,7 +128,7 @@ final class LiveSession {
     /** Sends a cancel or a release until it is answered or the session is lost (rule 6), and then settles it. */
     CompletableFuture<JsonObject> finish(String method, String path, JsonObject body) {
         // The cluster may still have a session that the client has given up, so a short attempt is worth it.
-        var call = new Call(method, path, body, ended ? Call.GIVE_UP : Moment.FOREVER);
+        var call = new Call(method, path, body, ended ? Call.GIVE_UP : Moment.FOREVER).in(Outbox.Lane.UPKEEP);
         call.persistent = true;
         loop.whenDone(call.result, (response, error) -> settle(call));
         return send(call);
@@ -121,52 +139,70 @@ final class LiveSession {
             return;
         }
         if (isLost()) {
-            Loop.LOG.log(Level.WARNING, "session {0} is lost: no keep-alive was answered in time", id);
             lose(life.endReason());
+            loop.reporter.log(Level.WARNING, "session " + id + " is lost: no keep-alive was answered in time", null);
             return;
         }
-        loop.tickBy(life.deadline());
-        boolean inJeopardy = loop.isDue(jeopardyAt);
-        List.copyOf(guards).forEach(guard -> guard.tick(inJeopardy));
-        if (keepAliveAt != null && loop.isDue(keepAliveAt)) {
+        if (!pool.isExplicit() && keys.isEmpty() && alarm.isDue(idleSince.plus(ttl))) {
+            lose("its session was idle");
+            delete();
+            return;
+        }
+        alarm.ringBy(life.deadline());
+        if (alarm.isDue(jeopardyAt) && !jeopardyReported) {
+            jeopardyReported = true;
+            guards.forEach(Guard::onJeopardy);
+        }
+        if (keepAliveAt != null && alarm.isDue(keepAliveAt)) {
             keepAlive();
-            checkGuards();
+            check(guards.stream().filter(Guard::isDueForCheck).toList(), ttl.dividedBy(2));
         }
     }
 
-    /** Marks the session and its guards as lost. Returns a future of the callbacks that this runs. */
-    CompletableFuture<Void> lose(String reason) {
+    void add(Guard guard) {
+        guards.add(guard);
+        if (jeopardyReported) {
+            guard.onJeopardy();
+        }
+    }
+
+    /** Marks the session and its guards as lost. */
+    void lose(String reason) {
         life.end(reason);
         if (ended) {
-            return CompletableFuture.completedFuture(null);
+            return;
         }
         ended = true;
-        var callbacks = Futures.all(guards.stream().map(Guard::reportLoss));
+        alarm.cancel();
+        guards.forEach(Guard::reportLoss);
         pool.remove(this);
         var error = WardlockException.of("session-ended", "the session is lost", null);
         opened.completeExceptionally(error);
         List.copyOf(calls).forEach(call -> call.result.completeExceptionally(error));
-        return callbacks;
     }
 
     /** Ends the session in the cluster. If that fails, it expires. */
     CompletableFuture<?> delete() {
-        return id == null
-                ? CompletableFuture.completedFuture(null)
-                : transport.send(new Call("DELETE", "/sessions/" + id, null, Call.GIVE_UP)).exceptionally(e -> null);
+        if (id == null) {
+            return CompletableFuture.completedFuture(null);
+        }
+        var call = new Call("DELETE", "/sessions/" + id, null, Call.GIVE_UP).in(Outbox.Lane.UPKEEP);
+        call.outlivesClose = true;
+        return transport.send(call).exceptionally(e -> null);
     }
 
     private void extend(Moment sent) {
         life.moveTo(sent.plusCertain(ttl));
         jeopardyAt = sent.plusCertain(ttl.dividedBy(2));
+        jeopardyReported &= isInJeopardy();
         // The random part spreads out sessions that were opened together.
         keepAliveAt = sent.plus(ttl.multipliedBy(ThreadLocalRandom.current().nextLong(280, 330)).dividedBy(1000));
-        loop.tickBy(keepAliveAt);
+        alarm.ringBy(keepAliveAt);
     }
 
     private void keepAlive() {
         keepAliveAt = null;
-        var call = new Call("POST", "/sessions/" + id + "/keepalive", null, ttl);
+        var call = new Call("POST", "/sessions/" + id + "/keepalive", null, ttl).in(Outbox.Lane.URGENT);
         call.persistent = true;
         call.patience = Moment.min(ttl.dividedBy(6), Call.PATIENCE);
         loop.whenDone(send(call), (response, error) -> {
@@ -174,36 +210,35 @@ final class LiveSession {
                 extend(call.lastSent);
             } else {
                 keepAliveAt = Moment.in(ttl.dividedBy(20));
-                loop.tickBy(keepAliveAt);
+                alarm.ringBy(keepAliveAt);
             }
         });
     }
 
     /** Looks for grants that an operator has broken, which a keep-alive does not reveal (rule 3). */
-    private void checkGuards() {
+    CompletableFuture<Void> check(List<Guard> due, Duration timeout) {
+        var results = new ArrayList<CompletableFuture<?>>();
         var checks = new ArrayList<Check>();
         int chars = 0;
-        for (var guard : guards) {
-            if (!guard.isDueForCheck()) {
-                continue;
-            }
+        for (var guard : due) {
             for (var grant : guard.grants()) {
                 if (guard.kind() == Kind.ELECTION) {
-                    checkLeader(new Check(guard, grant));
+                    results.add(checkLeader(new Check(guard, grant), timeout));
                     continue;
                 }
                 checks.add(new Check(guard, grant));
                 chars += grant.name().length();
                 if (checks.size() == MAX_FENCE_CHECKS || chars > MAX_FENCE_CHARS) {
-                    checkLocks(List.copyOf(checks));
+                    results.add(checkLocks(List.copyOf(checks), timeout));
                     checks.clear();
                     chars = 0;
                 }
             }
         }
         if (!checks.isEmpty()) {
-            checkLocks(checks);
+            results.add(checkLocks(checks, timeout));
         }
+        return Futures.all(results.stream());
     }
 
     private record Check(Guard guard, Grant grant) {
@@ -213,25 +248,26 @@ final class LiveSession {
     }
 
     /** A check that fails proves nothing, and the next keep-alive checks again. */
-    private void checkLocks(List<Check> checks) {
+    private CompletableFuture<?> checkLocks(List<Check> checks, Duration timeout) {
         var body = Json.object("checks", checks.stream().map(Check::toJson).toList());
-        loop.whenDone(send(new Call("POST", "/fence/check", body, ttl.dividedBy(2))), (response, error) -> {
-            if (error == null) {
-                var valid = Json.list(response, "results", result -> result.get("valid").getAsBoolean());
-                for (int i = 0; i < checks.size(); i++) {
-                    if (!valid.get(i)) {
-                        checks.get(i).guard().onBroken(checks.get(i).grant());
-                    }
+        var call = new Call("POST", "/fence/check", body, timeout).in(Outbox.Lane.UPKEEP);
+        call.harmless = true;
+        return send(call).thenAccept(response -> {
+            var valid = Json.list(response, "results", result -> result.get("valid").getAsBoolean());
+            for (int i = 0; i < checks.size(); i++) {
+                if (!valid.get(i)) {
+                    checks.get(i).guard().onBroken(checks.get(i).grant());
                 }
             }
         });
     }
 
     /** Reads the leader, because {@code /fence/check} knows only locks. */
-    private void checkLeader(Check check) {
-        var call = new Call("GET", "/leader/" + Json.escape(check.grant().name()), null, ttl.dividedBy(2));
-        loop.whenDone(send(call), (leader, error) -> {
-            if (error == null ? Json.number(leader, "fencingToken") != check.grant().token() : error.is("no-leader")) {
+    private CompletableFuture<?> checkLeader(Check check, Duration timeout) {
+        var call = new Call("GET", "/leader/" + Json.escape(check.grant().name()), null, timeout);
+        return send(call.in(Outbox.Lane.UPKEEP)).whenComplete((leader, error) -> {
+            if (error == null ? Json.number(leader, "fencingToken") != check.grant().token()
+                    : WardlockException.from(error).is("no-leader")) {
                 check.guard().onBroken(check.grant());
             }
         });

@@ -31,14 +31,14 @@ public final class LockOptions {
         return waitUpTo(Moment.FOREVER);
     }
 
-    /** Returns options that do not wait. */
+    /** Returns options that do not wait. While the cluster does not respond, the call takes up to 5 seconds. */
     public static LockOptions noWait() {
         return waitUpTo(Duration.ZERO);
     }
 
     /**
      * Returns options that wait in the lock's queue for a limited time. While the cluster does not respond, the call
-     * can take longer, by up to the client's {@linkplain Wardlock.Builder#timeout timeout}.
+     * takes up to a second longer, and throws {@link UnavailableException} or {@link OutcomeUnknownException}.
      *
      * @throws IllegalArgumentException if {@code wait} is negative
      */

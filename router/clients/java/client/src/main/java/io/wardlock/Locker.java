@@ -8,6 +8,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
 
 /**
  * Acquires locks and leaderships. A {@link Wardlock} client is the usual locker, and a {@link Session} the other one.
@@ -17,6 +18,30 @@ import java.util.concurrent.CompletableFuture;
  * its way is released. Cancel the future that you got from here, because a stage derived from it does not pass that on.
  */
 public abstract sealed class Locker permits Wardlock, Session {
+    /**
+     * Work that runs under a guard and has a result.
+     *
+     * @param <G> the type of the guard
+     * @param <T> the type of the result
+     * @param <E> the checked exception of the work, if it has one
+     */
+    @FunctionalInterface
+    public interface Work<G extends Guard, T, E extends Exception> {
+        /** Does the work, and ends soon after an interrupt. */
+        T run(G guard) throws E;
+    }
+
+    /**
+     * Work that runs under a lock and has no result.
+     *
+     * @param <E> the checked exception of the work, if it has one
+     */
+    @FunctionalInterface
+    public interface Action<E extends Exception> {
+        /** Does the work, and ends soon after an interrupt. */
+        void run(HeldLock lock) throws E;
+    }
+
     Locker() {
     }
 
@@ -41,6 +66,51 @@ public abstract sealed class Locker permits Wardlock, Session {
      */
     public final HeldLock lock(String name, LockOptions options) {
         return acquire(lockClaim(name, options));
+    }
+
+    /** Like {@link #withLock(String, LockOptions, Work)}, for an exclusive lock and a wait without a limit. */
+    public final <T, E extends Exception> T withLock(String name, Work<HeldLock, T, E> work) throws E {
+        return withLock(name, LockOptions.waitForever(), work);
+    }
+
+    /** Like {@link #withLock(String, LockOptions, Work)}, for an exclusive lock. */
+    public final <T, E extends Exception> T withLock(String name, Duration wait, Work<HeldLock, T, E> work) throws E {
+        return withLock(name, LockOptions.waitUpTo(wait), work);
+    }
+
+    /**
+     * Acquires a lock, runs the work on this thread, and releases the lock. A loss of the lock interrupts the work;
+     * that interrupt never reaches the code after this call.
+     *
+     * @return the result of the work
+     * @throws LockHeldException if another holder still has the lock after the wait
+     * @throws LockLostException if the lock was lost before the work ended; an exception of the work is suppressed
+     */
+    public final <T, E extends Exception> T withLock(String name, LockOptions options, Work<HeldLock, T, E> work)
+            throws E {
+        Objects.requireNonNull(work, "work");
+        try (var lock = lock(name, options)) {
+            return new GuardedRun<>(lock).run(work);
+        }
+    }
+
+    /** Like {@link #withLock(String, Work)}, without a result. */
+    public final <E extends Exception> void runWithLock(String name, Action<E> action) throws E {
+        runWithLock(name, LockOptions.waitForever(), action);
+    }
+
+    /** Like {@link #withLock(String, Duration, Work)}, without a result. */
+    public final <E extends Exception> void runWithLock(String name, Duration wait, Action<E> action) throws E {
+        runWithLock(name, LockOptions.waitUpTo(wait), action);
+    }
+
+    /** Like {@link #withLock(String, LockOptions, Work)}, without a result. */
+    public final <E extends Exception> void runWithLock(String name, LockOptions options, Action<E> action) throws E {
+        Objects.requireNonNull(action, "action");
+        withLock(name, options, lock -> {
+            action.run(lock);
+            return null;
+        });
     }
 
     /** Acquires an exclusive lock if it is free now. */
@@ -110,7 +180,28 @@ public abstract sealed class Locker permits Wardlock, Session {
         return acquireAsync(electionClaim(election, candidateId, options));
     }
 
+    /**
+     * Runs the work whenever this candidate leads, each time on a new thread. When the leadership is lost, it
+     * interrupts the work, waits for its end, and campaigns again, also through outages. When the work ends while it
+     * leads, it resigns, and returns the result or throws the exception.
+     *
+     * @throws WardlockException with the code {@code cancelled} after an interrupt, or {@code closed} after the client
+     *     was closed, once the work has ended; or for an error that no retry cures, such as {@code access-denied}
+     */
+    public final <T, E extends Exception> T lead(String election, String candidateId, Work<Leadership, T, E> work)
+            throws E {
+        return Candidate.lead(() -> campaign(election, candidateId), Objects.requireNonNull(work, "work"));
+    }
+
     abstract Pool pool();
+
+    /** Starts {@code closer} on the loop, with the calling thread, and waits for it unless it needs that thread. */
+    final void closeWith(Function<Thread, CompletableFuture<Void>> closer) {
+        var closed = CompletableFuture.completedFuture(Thread.currentThread()).thenComposeAsync(closer, pool().loop);
+        if (!pool().transport.dialer.isReadingToken()) {
+            Futures.join(closed);
+        }
+    }
 
     final <G extends Guard> G acquire(Claim<G> claim) {
         // The future stays private, so the loop may complete it. That saves a switch of threads.

@@ -2,42 +2,63 @@ package io.wardlock;
 
 import com.google.gson.JsonObject;
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.Collections;
+import java.util.BitSet;
 import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
 
 /**
- * Gives each acquisition a session that does not use its names, or lets it wait for one (rule 7). It belongs to the
- * loop.
+ * Gives each acquisition its turn, and a session that does not use its names (rule 7). It belongs to the loop.
+ *
+ * <p>Up to 16 acquisitions of a name are unanswered, and further ones queue here. Only the cluster knows whether those
+ * ahead wait or are about to be granted. So one whose wait is over is not refused here: it passes them as a try, one at
+ * a time, and a refusal also answers the equal ones behind it.
  *
  * <p>A client's pool opens and closes its sessions on demand. An explicit {@link Session} is a pool with a single one,
  * which is never replaced.
  */
 final class Pool {
-    private static final int MAX_SESSIONS = 16;
+    private static final int MAX_UNANSWERED = 16;
     /** The time that callbacks get to stop the work, before closing frees their locks. */
-    private static final long CALLBACK_MILLIS = 1000;
+    private static final Duration CALLBACK_TIMEOUT = Duration.ofSeconds(1);
+
+    /** The right of an acquisition to ask the cluster. */
+    record Turn(LiveSession session, List<Claim.Key> keys, boolean isTry) {
+    }
+
+    /** The use of one name. */
+    private static final class Name {
+        /** The slots of the sessions that hold it, wait for it, or have yet to clean it up. */
+        final BitSet slots = new BitSet();
+        final Set<Acquisition<?>> queue = new LinkedHashSet<>();
+        /** The part of the queue whose wait is over. */
+        final Set<Acquisition<?>> overdue = new LinkedHashSet<>();
+        int unanswered;
+        int tries;
+    }
 
     final Loop loop;
+    final Transport transport;
     /** The time that a call may take beyond its wait. */
     final Duration timeout;
-    private final Transport transport;
+    /** Completes when it has no session, and never will again. */
+    final CompletableFuture<Void> finished = new CompletableFuture<>();
     private final JsonObject fields;
     private final Duration ttl;
     private final boolean explicit;
-    private final List<LiveSession> sessions = new ArrayList<>();
-    /** The acquisitions without a session, in order of arrival, and the same under each of their names. */
-    private final Set<Acquisition<?>> waiting = new LinkedHashSet<>();
-    private final Map<Claim.Key, Set<Acquisition<?>>> waitingByKey = new HashMap<>();
+    private final Map<Claim.Key, Name> names = new HashMap<>();
+    private final Map<Integer, LiveSession> sessions = new HashMap<>();
+    /** The slots that have a session, and those whose session is not known to be full. */
+    private final BitSet taken = new BitSet();
+    private final BitSet usable = new BitSet();
+    /** Each queued acquisition, with the index of the name in whose queue it is. */
+    private final Map<Acquisition<?>, Integer> queued = new HashMap<>();
     /** The error for all further acquisitions, or null. */
     private WardlockException refusal;
-    private CompletableFuture<Void> closing;
+    private List<LossListener> stopping;
 
     Pool(Loop loop, Transport transport, Duration timeout, JsonObject fields, Duration ttl, boolean explicit) {
         this.loop = loop;
@@ -56,116 +77,204 @@ final class Pool {
         return refusal != null && refusal.is("closed");
     }
 
-    /** Returns whether it has no session, and never will again. */
-    boolean isFinished() {
-        return refusal != null && (closing == null || closing.isDone());
-    }
-
     /** Returns the error for all further acquisitions, or null while the pool is usable. */
     WardlockException refusal() {
         return refusal;
     }
 
     void submit(Acquisition<?> acquisition) {
-        if (!place(acquisition) && acquisition.keepsWaiting()) {
-            waiting.add(acquisition);
-            acquisition.keys.forEach(key -> waitingByKey.computeIfAbsent(key, k -> new LinkedHashSet<>())
-                    .add(acquisition));
+        if (refusal != null) {
+            acquisition.fail(refusal);
+        } else {
+            advance(acquisition, 0);
         }
     }
 
     void withdraw(Acquisition<?> acquisition) {
-        if (waiting.remove(acquisition)) {
-            acquisition.keys.forEach(key -> waitingByKey.computeIfPresent(key, (k, queue) -> {
-                queue.remove(acquisition);
-                return queue.isEmpty() ? null : queue;
-            }));
+        var index = queued.remove(acquisition);
+        if (index != null) {
+            var key = acquisition.keys.get(index);
+            var name = names.get(key);
+            name.queue.remove(acquisition);
+            name.overdue.remove(acquisition);
+            forgetIfUnused(key, name);
         }
+    }
+
+    /** Gets a prompt answer for an acquisition whose wait is over, if it is queued. */
+    void hurry(Acquisition<?> acquisition) {
+        var index = queued.get(acquisition);
+        if (index != null && explicit) {
+            acquisition.refuse(WardlockException.of("held", acquisition + " is in use in this session", null));
+        } else if (index != null) {
+            var key = acquisition.keys.get(index);
+            names.get(key).overdue.add(acquisition);
+            onChanged(key);
+        }
+    }
+
+    /** Passes a refusal on to equal acquisitions whose wait is over, and which began before its request was sent. */
+    void shareRefusal(Acquisition<?> refused, Moment sent, WardlockException error) {
+        for (var key : refused.keys) {
+            names.get(key).overdue.stream()
+                    .takeWhile(other -> other.began.isBefore(sent))
+                    .filter(other -> other.claim.isRefusedLike(refused.claim))
+                    .toList()
+                    .forEach(other -> other.refuse(error));
+        }
+    }
+
+    /** Ends a turn. Its names stay reserved in its session. */
+    void answered(Turn turn) {
+        count(turn, -1);
+        turn.keys().forEach(this::onChanged);
+        offer(turn.session());
     }
 
     /** Hands names on, once the cluster knows that the session neither holds nor waits for them. */
     void free(LiveSession session, List<Claim.Key> keys) {
-        keys.forEach(session.keys::remove);
-        session.idleSince = Moment.now();
         for (var key : keys) {
-            waitingByKey.getOrDefault(key, Set.of()).stream()
-                    .filter(acquisition -> find(acquisition) != null)
-                    .findFirst()
-                    .ifPresent(this::place);
+            if (session.keys.remove(key)) {
+                names.get(key).slots.clear(session.slot);
+                onChanged(key);
+            }
         }
+        session.idleSince = Moment.now();
+        offer(session);
     }
 
-    /** Forgets a session that is lost, which makes room for a new one. */
+    /** Forgets a session that is lost. */
     void remove(LiveSession session) {
-        sessions.remove(session);
+        sessions.remove(session.slot);
+        taken.clear(session.slot);
+        usable.clear(session.slot);
+        free(session, List.copyOf(session.keys));
         if (explicit && refusal == null) {
             refusal = WardlockException.of("session-ended", "the session is lost: open a new one", null);
+            failQueued(refusal);
+            finished.complete(null);
         }
-        loop.execute(() -> List.copyOf(waiting).forEach(this::place));
     }
 
     LiveSession open() {
-        var session = new LiveSession(this, loop, transport, ttl);
-        sessions.add(session);
+        var session = new LiveSession(this, taken.nextClearBit(0), ttl);
+        sessions.put(session.slot, session);
+        taken.set(session.slot);
+        offer(session);
         loop.whenDone(session.opened, (opened, error) -> {
             // Without any session the waiters have nothing to wait for, and would only fail in turns.
-            if (error != null && refusal == null && sessions.stream().allMatch(other -> other.id() == null)) {
-                List.copyOf(waiting).forEach(acquisition -> acquisition.fail(error));
+            if (error != null && sessions.values().stream().allMatch(other -> other.id() == null)) {
+                failQueued(error);
             }
         });
         session.open(fields);
         return session;
     }
 
-    void tick() {
-        for (var session : List.copyOf(sessions)) {
-            session.tick();
-            if (!explicit && session.keys.isEmpty() && session.id() != null && !session.isLost()
-                    && loop.isDue(session.idleSince.plus(ttl))) {
-                session.lose("its session was idle");
-                session.delete();
-            }
-        }
-        List.copyOf(waiting).forEach(Acquisition::keepsWaiting);
-    }
-
     /** Marks all guards as lost, lets their callbacks run, and then ends the sessions (rule 9). */
-    CompletableFuture<Void> close() {
-        if (closing == null) {
+    CompletableFuture<Void> close(Thread caller) {
+        if (!isClosed()) {
             refusal = WardlockException.closed();
-            var ending = List.copyOf(sessions);
-            closing = Futures.all(ending.stream().map(session -> session.lose("its client or session was closed")))
-                    .completeOnTimeout(null, CALLBACK_MILLIS, TimeUnit.MILLISECONDS)
-                    .thenComposeAsync(stopped -> Futures.all(ending.stream().map(LiveSession::delete)), loop);
+            var ending = List.copyOf(sessions.values());
+            stopping = ending.stream().flatMap(session -> session.guards.stream()).flatMap(Guard::listeners).toList();
+            failQueued(refusal);
+            ending.forEach(session -> session.lose("its client or session was closed"));
+            var stopped = Futures.all(stopping.stream().map(listener -> listener.done));
+            loop.unlessDone(stopped, Moment.in(CALLBACK_TIMEOUT), () -> stopped.complete(null));
+            stopped.thenComposeAsync(done -> Futures.all(ending.stream().map(LiveSession::delete)), loop)
+                    .whenComplete((deleted, error) -> finished.complete(null));
         }
-        return closing;
+        // A callback that closes the client cannot end before that.
+        stopping.stream().filter(listener -> listener.thread == caller).forEach(own -> own.done.complete(null));
+        return finished;
     }
 
-    /** Starts or fails the acquisition, unless it has to wait. */
-    private boolean place(Acquisition<?> acquisition) {
-        if (refusal != null) {
-            acquisition.fail(refusal);
-            return true;
-        }
-        var session = find(acquisition);
-        if (session == null) {
-            if (explicit || sessions.size() >= MAX_SESSIONS) {
-                return false;
+    /** Takes an acquisition through the queues of its names, one after another, so that a set blocks no other name. */
+    private void advance(Acquisition<?> acquisition, int from) {
+        for (int i = explicit ? 0 : from; i < acquisition.keys.size(); i++) {
+            var name = names.get(acquisition.keys.get(i));
+            if (name != null && (isFull(name) || !explicit && !name.queue.isEmpty())) {
+                name.queue.add(acquisition);
+                queued.put(acquisition, i);
+                if (acquisition.isOverdue()) {
+                    hurry(acquisition);
+                }
+                return;
             }
-            session = open();
         }
-        withdraw(acquisition);
-        session.keys.addAll(acquisition.keys);
-        acquisition.start(session);
-        return true;
+        var session = explicit ? sessions.get(0) : find(acquisition.keys);
+        for (var key : acquisition.keys) {
+            session.keys.add(key);
+            names.computeIfAbsent(key, unused -> new Name()).slots.set(session.slot);
+        }
+        var turn = new Turn(session, acquisition.keys, acquisition.isOverdue());
+        count(turn, 1);
+        acquisition.start(turn);
     }
 
-    private LiveSession find(Acquisition<?> acquisition) {
-        for (var session : sessions) {
-            if (Collections.disjoint(session.keys, acquisition.keys) && !session.isLost()) {
-                return session;
+    /** Prefers the lowest slot, so that the sessions of a burst become idle. */
+    private LiveSession find(List<Claim.Key> keys) {
+        var candidates = (BitSet) usable.clone();
+        for (var key : keys) {
+            if (names.containsKey(key)) {
+                candidates.andNot(names.get(key).slots);
             }
         }
-        return null;
+        for (int slot = candidates.nextSetBit(0); slot >= 0; slot = candidates.nextSetBit(slot + 1)) {
+            if (sessions.get(slot).hasRoom()) {
+                return sessions.get(slot);
+            }
+            usable.clear(slot);
+        }
+        return open();
+    }
+
+    private void offer(LiveSession session) {
+        if (sessions.get(session.slot) == session) {
+            usable.set(session.slot);
+        }
+    }
+
+    private void count(Turn turn, int change) {
+        for (var key : turn.keys()) {
+            var name = names.get(key);
+            name.unanswered += change;
+            name.tries += turn.isTry() ? change : 0;
+        }
+    }
+
+    private boolean isFull(Name name) {
+        return explicit ? !name.slots.isEmpty() : name.unanswered >= MAX_UNANSWERED;
+    }
+
+    /** Returns the queued acquisition that may go on, or null. */
+    private Acquisition<?> next(Name name) {
+        Set<Acquisition<?>> allowed = !isFull(name) ? name.queue : name.tries == 0 ? name.overdue : Set.of();
+        return allowed.isEmpty() ? null : allowed.iterator().next();
+    }
+
+    private void onChanged(Claim.Key key) {
+        var name = names.get(key);
+        forgetIfUnused(key, name);
+        if (next(name) != null) {
+            // In a task of its own, a queue of acquisitions that fail at once causes no recursion.
+            loop.executeFirst(() -> {
+                for (var acquisition = next(name); acquisition != null; acquisition = next(name)) {
+                    int index = queued.get(acquisition);
+                    withdraw(acquisition);
+                    advance(acquisition, index + 1);
+                }
+            });
+        }
+    }
+
+    private void forgetIfUnused(Claim.Key key, Name name) {
+        if (name.unanswered == 0 && name.slots.isEmpty() && name.queue.isEmpty()) {
+            names.remove(key);
+        }
+    }
+
+    private void failQueued(WardlockException error) {
+        List.copyOf(queued.keySet()).forEach(acquisition -> acquisition.fail(error));
     }
 }

@@ -1,7 +1,5 @@
 package io.wardlock;
 
-import java.util.concurrent.CompletableFuture;
-
 /**
  * An explicit session, from {@link Wardlock#openSession}. All its locks are lost together, and it is not replaced then:
  * further requests fail with the code {@code session-ended}.
@@ -25,7 +23,7 @@ public final class Session extends Locker implements AutoCloseable {
     /** Marks its guards as lost, and then ends the session, which releases their locks. Further calls do nothing. */
     @Override
     public void close() {
-        Futures.join(CompletableFuture.supplyAsync(pool::close, pool.loop).thenCompose(closing -> closing));
+        closeWith(pool::close);
     }
 
     @Override

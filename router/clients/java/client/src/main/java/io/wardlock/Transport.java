@@ -2,38 +2,43 @@ package io.wardlock;
 
 import com.google.gson.JsonArray;
 import com.google.gson.JsonObject;
+import java.io.ByteArrayOutputStream;
 import java.lang.System.Logger.Level;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayDeque;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
 import java.util.Set;
-import java.util.StringJoiner;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Consumer;
 
 /**
  * Carries calls to a gateway until they are answered: over one connection after another (rule 4), and with retries
  * (rule 5). It belongs to the loop.
  *
- * <p>An open call is ready, in flight, or pausing before a retry. One message is written at a time and takes all calls
- * that are ready, so messages grow with the load and no call waits for a timer.
+ * <p>An open call is ready, in flight, or pausing before a retry. A message takes all calls that the {@link Outbox}
+ * lets go, so messages grow with the load and no call waits for a timer.
  */
 final class Transport implements Connection.Listener {
     private static final int MAX_MESSAGE_CALLS = 1000;
     /** A message of this length takes no further call. */
-    private static final int FULL_MESSAGE_CHARS = 64 << 10;
+    private static final int FULL_MESSAGE_BYTES = 64 << 10;
     /** The gateway would close the connection for a message above 5 MiB, at every retry. */
-    private static final int MAX_CALL_BYTES = (5 << 20) - 4 * FULL_MESSAGE_CHARS;
+    private static final int MAX_CALL_BYTES = (5 << 20) - 4 * FULL_MESSAGE_BYTES;
+    /** An alarm that is later than this shows that the process did not run. */
+    private static final Duration MAX_ALARM_DELAY = Duration.ofMillis(20);
 
+    final Outbox outbox;
+    final Dialer dialer;
     private final Loop loop;
-    private final Dialer dialer;
+    private final Loop.Alarm dialAlarm;
     private final Set<Call> open = new LinkedHashSet<>();
-    private final Queue<Call> ready = new ArrayDeque<>();
     private final Map<Long, Call> inFlight = new HashMap<>();
     private final Queue<Long> abandoned = new ArrayDeque<>();
     private long lastId;
@@ -41,8 +46,8 @@ final class Transport implements Connection.Listener {
     private Moment connectedAt;
     private boolean dialing;
     private boolean closed;
-    /** The start of the write that is queued or under way, or null. */
-    private Moment writingSince;
+    private boolean writeQueued;
+    private Call probe;
     private Moment dialAt = Moment.now();
     /** The numbers of failed attempts to connect, and of those that a retry is unlikely to cure, in a row. */
     private int failures;
@@ -52,22 +57,33 @@ final class Transport implements Connection.Listener {
     Transport(Loop loop, Dialer dialer) {
         this.loop = loop;
         this.dialer = dialer;
+        this.outbox = new Outbox(loop);
+        this.dialAlarm = loop.alarm(this::pump);
     }
 
     CompletableFuture<JsonObject> send(Call call) {
         if (closed) {
             call.result.completeExceptionally(WardlockException.closed());
-        } else {
+        } else if (!call.result.isDone()) {
             open.add(call);
-            loop.tickBy(call.deadline);
-            enqueue(call);
+            outbox.onOpened(call);
+            call.alarm = loop.alarm(() -> review(call));
+            call.alarm.ringBy(call.deadline);
+            loop.whenDone(call.result, (response, error) -> forget(call));
+            if (call.after == null) {
+                enqueue(call);
+            } else {
+                loop.whenDone(call.after, (done, error) -> enqueue(call));
+            }
         }
         return call.result;
     }
 
-    /** Fails all open calls with {@code closed}. */
+    /** Fails the open calls with {@code closed}. */
     void failAll() {
-        List.copyOf(open).forEach(call -> fail(call, WardlockException.closed()));
+        open.stream().filter(call -> closed || !call.outlivesClose).toList()
+                .forEach(call -> fail(call, WardlockException.closed()));
+        outbox.wake(Integer.MAX_VALUE);
     }
 
     void close() {
@@ -76,33 +92,57 @@ final class Transport implements Connection.Listener {
         if (connection != null) {
             connection.close();
             connection = null;
-            writingSince = null;
         }
         dialer.close();
     }
 
-    void tick() {
-        for (var call : List.copyOf(open)) {
-            if (call.result.isDone()) {
-                forget(call);
-            } else if (loop.isDue(call.deadline)) {
-                timeOut(call);
-            } else if (call.id != 0) {
-                if (loop.isDue(call.lastSent.plus(call.wait).plus(call.patience))) {
-                    onBroken(connection, "it does not respond");
-                }
-            } else if (call.mayGiveUp() && isUnserved(call) && loop.isDue(call.giveUpAt)) {
-                timeOut(call);
-            } else if (call.retryAt != null) {
-                if (loop.isDue(call.retryAt)) {
-                    call.retryAt = null;
-                    enqueue(call);
-                }
-            } else if (writingSince != null && loop.isDue(writingSince.plus(call.patience))) {
-                onBroken(connection, "it does not read");
-            }
+    /** Returns the error for a request whose time has run out before it could be sent. */
+    WardlockException unsent() {
+        return dialError != null ? dialError
+                : WardlockException.of("unavailable", "there was no response in time", null);
+    }
+
+    private void review(Call call) {
+        if (call.result.isDone()) {
+            return;
         }
-        pump();
+        if (call.alarm.isDue(call.deadline)) {
+            timeOut(call);
+            probeAfter(call);
+        } else if (call.id != 0) {
+            if (call.alarm.isDue(Outbox.activeUntil(call))) {
+                outbox.deactivate(call);
+                pump();
+            }
+            if (call.alarm.isDue(call.answerBy)) {
+                onSilence(call);
+            }
+        } else if (call.mayGiveUp() && call.giveUpAt != null && call.alarm.isDue(call.giveUpAt) && isUnserved(call)) {
+            timeOut(call);
+        } else if (call.retryAt != null && call.alarm.isDue(call.retryAt)) {
+            call.retryAt = null;
+            enqueue(call);
+        }
+    }
+
+    private void onSilence(Call call) {
+        if (!call.reprieved && call.answerBy.plus(MAX_ALARM_DELAY).hasPassed()) {
+            // The response may have arrived during the pause, so the reader gets time for it.
+            call.reprieved = true;
+            call.answerBy = Moment.in(call.patience.dividedBy(4));
+            call.alarm.ringBy(call.answerBy);
+        } else {
+            onBroken(connection, "it does not respond");
+        }
+    }
+
+    /** Tests the connection, because calls with a short time limit end before they reveal that it is dead. */
+    private void probeAfter(Call expired) {
+        if (connection != null && expired != probe && (probe == null || probe.result.isDone())) {
+            probe = new Call("GET", "/livez", null, Call.GIVE_UP).in(Outbox.Lane.URGENT);
+            probe.patience = Call.FAILOVER_TIMEOUT;
+            send(probe);
+        }
     }
 
     /** Returns whether a call was refused, or has had its chance at every address and at the first one twice. */
@@ -111,65 +151,79 @@ final class Transport implements Connection.Listener {
     }
 
     private void enqueue(Call call) {
+        if (!open.contains(call)) {
+            return;
+        }
         if (connection == null) {
             call.unservedSince(Moment.now());
+            call.alarm.ringBy(call.giveUpAt);
         }
-        ready.add(call);
+        outbox.add(call);
+        pump();
+    }
+
+    @Override
+    public void onWritable() {
         pump();
     }
 
     private void pump() {
         if (connection == null) {
-            if (!dialing && !open.isEmpty() && loop.isDue(dialAt)) {
+            if (!dialing && !closed && !open.isEmpty() && dialAlarm.isDue(dialAt)) {
                 dialing = true;
-                loop.whenDone(dialer.dial(this, failures), this::onDialed);
+                loop.whenDone(dialer.dial(failures), this::onDialed);
             }
-        } else if (writingSince == null && !(ready.isEmpty() && abandoned.isEmpty())) {
-            writingSince = Moment.now();
-            var current = connection;
-            // The write queues behind the loop's other tasks, so the calls that they make join this message.
-            loop.execute(() -> write(current));
+        } else if (!writeQueued && (!abandoned.isEmpty() || outbox.peek(connection.isCongested()) != null)) {
+            writeQueued = true;
+            // The write follows the loop's present batch of tasks, so the calls that they make join this message.
+            loop.executeFirst(this::write);
         }
     }
 
-    private void write(Connection current) {
-        if (current != connection) {
+    private void write() {
+        writeQueued = false;
+        if (connection == null) {
             return;
         }
-        var message = new StringJoiner(",", "[", "]");
+        var message = new ByteArrayOutputStream();
         var now = Moment.now();
-        int count = 0;
-        for (; count < MAX_MESSAGE_CALLS && !abandoned.isEmpty(); count++) {
-            message.add(Json.object("id", abandoned.remove(), "abandon", true).toString());
+        for (int count = 0; count < MAX_MESSAGE_CALLS && message.size() < FULL_MESSAGE_BYTES; count++) {
+            var item = nextItem(now);
+            if (item == null) {
+                break;
+            }
+            message.write(count == 0 ? '[' : ',');
+            message.writeBytes(item);
         }
-        while (count < MAX_MESSAGE_CALLS && message.length() < FULL_MESSAGE_CHARS && !ready.isEmpty()) {
-            var call = ready.remove();
+        if (message.size() > 0) {
+            message.write(']');
+            connection.write(message.toByteArray());
+        }
+        pump();
+    }
+
+    /** Returns the next item of a message, or null. */
+    private byte[] nextItem(Moment now) {
+        if (!abandoned.isEmpty()) {
+            return Json.text(Json.object("id", abandoned.remove(), "abandon", true)).getBytes(StandardCharsets.UTF_8);
+        }
+        boolean congested = connection.isCongested();
+        for (var call = outbox.peek(congested); call != null; call = outbox.peek(congested)) {
+            outbox.activate(call);
             if (call.result.isDone()) {
                 continue;
             }
-            // Encoding also replaces an unpaired surrogate, for which the JDK would refuse the whole message.
+            // Encoding also replaces an unpaired surrogate, for which the gateway would refuse the whole message.
             var item = call.attempt(++lastId, now).getBytes(StandardCharsets.UTF_8);
-            if (item.length > MAX_CALL_BYTES) {
-                fail(call, WardlockException.of("too-large", "the request has more than 4.75 MiB", null));
-                continue;
+            if (item.length <= MAX_CALL_BYTES) {
+                inFlight.put(call.id, call);
+                call.alarm.ringBy(Outbox.activeUntil(call));
+                call.alarm.ringBy(call.answerBy);
+                return item;
             }
-            message.add(new String(item, StandardCharsets.UTF_8));
-            inFlight.put(call.id, call);
-            loop.tickBy(now.plus(call.patience));
-            count++;
+            fail(call, WardlockException.of("too-large", "the request has more than 4.75 MiB", null));
         }
-        writingSince = count == 0 ? null : now;
-        if (count == 0) {
-            return;
-        }
-        loop.whenDone(current.write(message.toString()), (socket, error) -> {
-            if (error != null) {
-                onBroken(current, error.getMessage());
-            } else if (current == connection) {
-                writingSince = null;
-                pump();
-            }
-        });
+        return null;
     }
 
     private void onDialed(Connection dialed, WardlockException error) {
@@ -180,19 +234,17 @@ final class Transport implements Connection.Listener {
             dialError = null;
             connection = dialed;
             connectedAt = Moment.now();
-            if (closed) {
-                close();
-                return;
-            }
-            dialed.start();
-        } else {
+            dialed.start(loop, this);
+            loop.reporter.emit(() -> new ClientEvent.Connected(dialed.toString()));
+        } else if (!closed) {
             onDialFailed(error);
         }
         pump();
     }
 
     private void onDialFailed(WardlockException error) {
-        Loop.LOG.log(failures < dialer.size() ? Level.INFO : Level.DEBUG, error::getMessage);
+        loop.reporter.log(failures < dialer.size() ? Level.INFO : Level.DEBUG, error.getMessage(), null);
+        loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
         boolean refused = !(error instanceof UnavailableException);
         failures++;
         refusals = refused ? refusals + 1 : 0;
@@ -201,10 +253,11 @@ final class Transport implements Connection.Listener {
             dialError = error;
         }
         dialAt = Moment.in(backoff());
-        ready.removeIf(call -> call.result.isDone());
         if (refusals > dialer.size()) {
             refusals = 0;
             open.stream().filter(Call::mayGiveUp).toList().forEach(call -> fail(call, error));
+        } else if (failures == dialer.size() + 1) {
+            List.copyOf(open).forEach(this::review);
         }
     }
 
@@ -213,11 +266,13 @@ final class Transport implements Connection.Listener {
         if (broken != connection) {
             return;
         }
-        Loop.LOG.log(Level.INFO, "the connection to {0} has ended: {1}", broken, reason);
         var error = WardlockException.of("unavailable", "the connection to " + broken + " has ended: " + reason, null);
+        loop.reporter.log(Level.INFO, error.getMessage(), null);
+        if (!open.isEmpty()) {
+            loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
+        }
         connection.abort();
         connection = null;
-        writingSince = null;
         dialAt = Moment.in(backoff());
         inFlight.clear();
         abandoned.clear();
@@ -231,7 +286,7 @@ final class Transport implements Connection.Listener {
                 if (!call.repeatable || call.mayGiveUp() && call.giveUpAt.hasPassed()) {
                     timeOut(call);
                 } else {
-                    ready.add(call);
+                    outbox.add(call);
                 }
             }
         }
@@ -243,30 +298,33 @@ final class Transport implements Connection.Listener {
         if (from != connection) {
             return;
         }
-        String reconnect = null;
-        for (var element : responses) {
-            var response = element.getAsJsonObject();
-            var call = inFlight.remove(Json.number(response, "id"));
-            if (call == null) {
-                continue;
-            }
-            call.id = 0;
-            var body = response.get("body") instanceof JsonObject object ? object : new JsonObject();
-            long status = Json.number(response, "status");
-            if (status < 400) {
-                open.remove(call);
-                call.result.complete(body);
-                continue;
-            }
-            var error = WardlockException.of(body);
-            onError(call, status, error, Json.number(response, "retryAfterMs"));
-            // Another connection has a new token, or a gateway that can reach the cluster.
-            if (status == 401 || isWorthAnotherGateway(error)) {
-                reconnect = error.getMessage();
-            }
+        var reasons = new ArrayList<String>();
+        responses.forEach(response -> loop.run(() -> onResponse(response.getAsJsonObject(), reasons::add)));
+        if (!reasons.isEmpty()) {
+            onBroken(from, reasons.get(0));
         }
-        if (reconnect != null) {
-            onBroken(from, reconnect);
+        pump();
+    }
+
+    private void onResponse(JsonObject response, Consumer<String> reconnect) {
+        long status = Json.number(response, "status");
+        var call = inFlight.remove(Json.number(response, "id"));
+        if (call == null) {
+            return;
+        }
+        call.id = 0;
+        outbox.deactivate(call);
+        var body = response.get("body") instanceof JsonObject object ? object : new JsonObject();
+        if (status < 400) {
+            forget(call);
+            call.result.complete(body);
+            return;
+        }
+        var error = WardlockException.of(body);
+        onError(call, status, error, Json.number(response, "retryAfterMs"));
+        // Another connection has a new token, or a gateway that can reach the cluster.
+        if (status == 401 || isWorthAnotherGateway(error)) {
+            reconnect.accept(error.getMessage());
         }
     }
 
@@ -289,7 +347,8 @@ final class Transport implements Connection.Listener {
             timeOut(call);
         } else if (retries) {
             call.pause(retryAfterMs > 0 ? Moment.min(Duration.ofMillis(retryAfterMs), call.patience) : backoff());
-            loop.tickBy(call.retryAt);
+            call.alarm.ringBy(call.retryAt);
+            loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
         } else {
             fail(call, error);
         }
@@ -318,11 +377,19 @@ final class Transport implements Connection.Listener {
     }
 
     private void forget(Call call) {
-        open.remove(call);
-        if (inFlight.remove(call.id) != null) {
+        if (!open.remove(call)) {
+            return;
+        }
+        call.alarm.cancel();
+        outbox.onEnded(call);
+        // A numbered call ends by its cancellation.
+        if (inFlight.remove(call.id) != null && (call.body == null || !call.body.has("seq"))) {
             abandoned.add(call.id);
         }
         call.id = 0;
+        if (connection != null) {
+            pump();
+        }
     }
 
     private static Duration backoff() {

@@ -57,7 +57,7 @@ public final class Value {
             return new Value(type, Base64.getDecoder().decode(value.getAsString()));
         }
         boolean isJson = JSON_TYPE.matcher(type).matches();
-        var text = isJson || !value.isJsonPrimitive() ? value.toString() : value.getAsString();
+        var text = isJson || !value.isJsonPrimitive() ? Json.text(value) : value.getAsString();
         return new Value(type, text.getBytes(StandardCharsets.UTF_8));
     }
 

@@ -5,17 +5,18 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.URI;
-import java.net.URISyntaxException;
 import java.net.UnknownHostException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
@@ -24,36 +25,34 @@ import javax.net.ssl.SSLContext;
  * A client of a Wardlock cluster. It is thread-safe: create one for each process, and share it.
  *
  * <pre>{@code
- * try (var client = Wardlock.connect("https://wl1:7400");
- *      var lock = client.lock("orders/42", Duration.ofSeconds(5))) {
- *     lock.lost().thenRun(job::cancel);
- *     for (var row : rows) {
- *         lock.check(); // throws LockLostException
- *         store.write(lock.token(), row);
- *     }
+ * try (var client = Wardlock.connect("https://wl1:7400")) {
+ *     // A loss interrupts the work, and the store refuses the fencing token of a former holder.
+ *     client.runWithLock("orders/42", Duration.ofSeconds(5), lock -> store.write(lock.token(), order));
  * }
  * }</pre>
  *
  * <p>The client has one WebSocket to one gateway at a time. If that breaks, it moves to the next address and loses no
  * lock, no place in a queue and no event. It opens sessions when it needs them, and keeps them alive. Up to 16 of its
- * requests can hold or wait for one name in the cluster; further ones wait in the client.
+ * requests wait for one name in the cluster; further ones wait in the client.
  */
 public final class Wardlock extends Locker implements AutoCloseable {
-    private final Loop loop = new Loop(this::tick);
+    private final Loop loop;
+    private final RawCalls rawCalls;
     private final Transport transport;
     private final Pool pool;
     private final String clientId;
     private final Duration timeout;
-    private volatile boolean closed;
 
     // These belong to the loop.
-    private final List<Pool> pools = new ArrayList<>();
+    private final Set<Pool> pools = new HashSet<>();
     private CompletableFuture<Void> closing;
 
     private Wardlock(Builder builder) {
         clientId = builder.clientId != null ? builder.clientId : defaultClientId();
         timeout = builder.timeout;
+        loop = new Loop(builder.listener);
         transport = new Transport(loop, new Dialer(loop, builder.addresses(), builder.tls, builder.token));
+        rawCalls = new RawCalls(loop, transport);
         pool = new Pool(loop, transport, timeout, Json.object("clientId", clientId), builder.sessionTtl, false);
         pools.add(pool);
     }
@@ -131,7 +130,8 @@ public final class Wardlock extends Locker implements AutoCloseable {
     }
 
     /**
-     * Makes any call of the HTTP API, with the client's retries. Changes get an idempotency key.
+     * Makes any call of the HTTP API, with the client's retries. Changes get an idempotency key. If you get no
+     * response, as after an interrupt, an acquire without a {@code seq} is cancelled, and a release goes on.
      *
      * @param method {@code GET}, {@code POST}, {@code PUT} or {@code DELETE}
      * @param path the path after {@code /api/v1}, percent-encoded, with its query
@@ -140,14 +140,12 @@ public final class Wardlock extends Locker implements AutoCloseable {
      * @throws IllegalArgumentException if {@code body} is not a JSON object
      */
     public String call(String method, String path, String body) {
-        var fields = body == null ? null : Json.parse(body);
-        if (fields != null && !fields.isJsonObject()) {
-            throw new IllegalArgumentException("the body must be a JSON object");
-        }
-        var call = new Call(method, Objects.requireNonNull(path, "path"), (JsonObject) fields, timeout);
-        // The cluster does not recognize the retry of a break, which could hit the next holder.
-        call.repeatable = !(method.equals("POST") && path.endsWith("/break"));
-        return Futures.await(send(method.equals("GET") ? call : call.keyed())).toString();
+        return call(method, path, body, timeout);
+    }
+
+    /** Like {@link #call(String, String, String)}, with a time limit in place of the client's timeout. */
+    public String call(String method, String path, String body, Duration limit) {
+        return Json.text(Futures.await(send(RawCalls.create(method, path, body, checkTimeout(limit)), rawCalls::send)));
     }
 
     /**
@@ -156,8 +154,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
      */
     @Override
     public void close() {
-        closed = true;
-        Futures.join(CompletableFuture.supplyAsync(this::shutDown, loop).thenCompose(done -> done));
+        closeWith(this::shutDown);
     }
 
     @Override
@@ -170,11 +167,16 @@ public final class Wardlock extends Locker implements AutoCloseable {
     }
 
     CompletableFuture<JsonObject> send(Call call) {
+        return send(call, transport::send);
+    }
+
+    private CompletableFuture<JsonObject> send(Call call, Consumer<Call> carrier) {
+        transport.dialer.checkCaller();
         loop.execute(() -> {
-            if (closed) {
+            if (closing != null) {
                 call.result.completeExceptionally(WardlockException.closed());
             } else {
-                transport.send(call);
+                carrier.accept(call);
             }
         });
         return call.result;
@@ -223,40 +225,45 @@ public final class Wardlock extends Locker implements AutoCloseable {
     }
 
     private Session openSession(Duration ttl, boolean serial) {
+        transport.dialer.checkCaller();
         var fields = Json.object("clientId", clientId, "serial", serial);
         var single = new Pool(loop, transport, timeout, fields, checkTtl(ttl), true);
         var result = new CompletableFuture<Session>();
         loop.execute(() -> {
-            if (closed) {
+            if (closing != null) {
                 result.completeExceptionally(WardlockException.closed());
                 return;
             }
             pools.add(single);
+            loop.whenDone(single.finished, (done, error) -> pools.remove(single));
             var session = single.open();
             loop.whenDone(session.opened, (opened, error) -> {
                 if (error != null) {
-                    result.completeExceptionally(closed ? WardlockException.closed() : error);
+                    result.completeExceptionally(single.isClosed() ? WardlockException.closed() : error);
                 } else if (!result.complete(new Session(single, session.id()))) {
-                    single.close();
+                    single.close(Thread.currentThread());
                 }
             });
         });
         return Futures.await(result);
     }
 
-    private void tick() {
-        // Sessions come first, so that a loss is reported before anything else takes time.
-        List.copyOf(pools).forEach(Pool::tick);
-        pools.removeIf(Pool::isFinished);
-        transport.tick();
-    }
-
-    private CompletableFuture<Void> shutDown() {
+    private CompletableFuture<Void> shutDown(Thread caller) {
+        var ended = Futures.all(List.copyOf(pools).stream().map(each -> each.close(caller)));
         if (closing == null) {
-            closing = Futures.all(pools.stream().map(Pool::close)).thenRunAsync(transport::close, loop);
             transport.failAll();
+            // The cleanup of a call that was interrupted just now may still be queued.
+            var cleaned = CompletableFuture.completedFuture(rawCalls).thenComposeAsync(RawCalls::close, loop);
+            closing = ended.runAfterBothAsync(cleaned, transport::close, loop).thenRun(loop::close);
         }
         return closing;
+    }
+
+    private static Duration checkTimeout(Duration limit) {
+        if (limit.isNegative() || limit.isZero()) {
+            throw new IllegalArgumentException("the timeout must be positive, not " + limit);
+        }
+        return Moment.min(limit, Moment.FOREVER);
     }
 
     private static Duration checkTtl(Duration ttl) {
@@ -282,6 +289,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
         private List<String> addresses = List.of();
         private Supplier<SSLContext> tls = () -> null;
         private Supplier<String> token = () -> null;
+        private Consumer<ClientEvent> listener;
         private String clientId;
         private Duration sessionTtl = Duration.ofSeconds(10);
         private Duration timeout = Duration.ofSeconds(30);
@@ -359,14 +367,20 @@ public final class Wardlock extends Locker implements AutoCloseable {
         }
 
         /**
-         * Sets the time that a call may take with all its retries, beyond its wait for a lock. The default is 30
-         * seconds. A call that has certainly changed nothing gives up earlier, after 5 seconds without service.
+         * Sets the time that a call may take with all its retries. The default is 30 seconds. A call that has certainly
+         * changed nothing gives up after 5 seconds without service. For an acquire, see {@link LockOptions}.
          */
         public Builder timeout(Duration limit) {
-            if (limit.isNegative() || limit.isZero()) {
-                throw new IllegalArgumentException("the timeout must be positive, not " + limit);
-            }
-            timeout = Moment.min(limit, Moment.FOREVER);
+            timeout = checkTimeout(limit);
+            return this;
+        }
+
+        /**
+         * Sets a listener for metrics and traces. It gets the events in order, on a thread of its own. If it falls
+         * behind by thousands, further events are dropped, so use {@link Guard#lost()} to stop work.
+         */
+        public Builder onEvent(Consumer<ClientEvent> newListener) {
+            listener = Objects.requireNonNull(newListener, "listener");
             return this;
         }
 
@@ -400,24 +414,11 @@ public final class Wardlock extends Locker implements AutoCloseable {
             var urls = addresses.isEmpty()
                     ? Stream.of(variable("WARDLOCK_SERVER").orElse("http://127.0.0.1:7400"))
                     : addresses.stream();
-            return urls.flatMap(list -> Stream.of(list.split(",", -1))).map(Builder::parse).toList();
+            return urls.flatMap(list -> Stream.of(list.split(",", -1))).map(Dialer::parse).toList();
         }
 
         private Optional<String> variable(String name) {
             return Optional.ofNullable(environment.get(name)).filter(value -> !value.isBlank());
-        }
-
-        private static URI parse(String url) {
-            var message = "the address of a gateway must be a URL such as https://wl1:7400, not \"" + url + "\"";
-            try {
-                var uri = new URI(url.strip().replaceFirst("(/api/v1)?/*$", ""));
-                if (uri.getHost() == null || uri.getPort() > 65_535 || !uri.toString().matches("https?://[^?#@]*")) {
-                    throw new IllegalArgumentException(message);
-                }
-                return uri;
-            } catch (URISyntaxException e) {
-                throw new IllegalArgumentException(message, e);
-            }
         }
     }
 }

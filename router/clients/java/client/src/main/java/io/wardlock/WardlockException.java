@@ -53,7 +53,7 @@ public sealed class WardlockException extends RuntimeException
         var code = Objects.requireNonNullElse(Json.string(problem, "code"), "internal");
         var title = Objects.requireNonNullElse(Json.string(problem, "title"), code);
         var detail = Json.string(problem, "detail");
-        return create(code, detail == null ? title : title + ": " + detail, problem.toString(), null);
+        return create(code, detail == null ? title : title + ": " + detail, Json.text(problem), null);
     }
 
     static WardlockException closed() {

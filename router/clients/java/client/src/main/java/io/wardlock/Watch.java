@@ -1,6 +1,7 @@
 package io.wardlock;
 
 import com.google.gson.JsonObject;
+import io.wardlock.internal.Blocking;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
@@ -9,8 +10,6 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Queue;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 
 /**
  * The events of some names. You get each event once, and those of one name in order, also across outages.
@@ -109,7 +108,7 @@ public final class Watch implements AutoCloseable {
     private boolean fetch(Moment end) {
         if (request == null) {
             var path = query + "limit=" + PAGE_SIZE + "&wait=" + PAGE_WAIT.toSeconds() + "&since=" + Json.escape(next);
-            request = new Call("GET", path, null, Moment.FOREVER).waiting(PAGE_WAIT);
+            request = new Call("GET", path, null, Moment.FOREVER).waiting(PAGE_WAIT).in(Outbox.Lane.URGENT);
             client.send(request);
         }
         if (closed) {
@@ -118,10 +117,11 @@ public final class Watch implements AutoCloseable {
         }
         var call = request;
         try {
-            accept(call, call.result.get(end.nanosLeft(), TimeUnit.NANOSECONDS));
+            if (!Blocking.await(call.result, end.nanosLeft())) {
+                return false;
+            }
+            accept(call, call.result.get());
             return true;
-        } catch (TimeoutException e) {
-            return false;
         } catch (InterruptedException e) {
             throw Futures.interrupted(e);
         } catch (ExecutionException e) {

@@ -8,17 +8,23 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import io.wardlock.testing.DevCluster;
 import java.io.IOException;
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.ProxySelector;
 import java.net.ServerSocket;
-import java.net.Socket;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.security.GeneralSecurityException;
+import java.security.MessageDigest;
 import java.time.Duration;
+import java.util.Base64;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.IntStream;
 import javax.net.ssl.SSLServerSocket;
 import org.junit.jupiter.api.Test;
@@ -42,7 +48,7 @@ class ConnectionTest extends ClusterTest {
 
     @Test
     void anOlderGatewayIsNamedAndSkipped() throws IOException {
-        try (var old = new Server(plain(), (server, socket) -> {
+        try (var old = new Server(Server.plain(), (server, socket) -> {
             socket.getInputStream().read(new byte[4096]);
             socket.getOutputStream().write("HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
                     .getBytes(StandardCharsets.US_ASCII));
@@ -57,7 +63,7 @@ class ConnectionTest extends ClusterTest {
 
     @Test
     void withoutAGatewayAllWaitersFail() throws IOException {
-        try (var dead = new Server(plain(), (server, socket) -> socket.close());
+        try (var dead = new Server(Server.plain(), (server, socket) -> socket.close());
              var cutOff = Wardlock.builder().addresses(dead.url("http")).build()) {
             var waits = IntStream.range(0, 100).mapToObj(i -> cutOff.lockAsync(name)).toList();
             for (var wait : waits) {
@@ -69,7 +75,7 @@ class ConnectionTest extends ClusterTest {
 
     @Test
     void aBrokenConnectionKeepsLocksAndWaits() throws IOException {
-        try (var proxy = new Server(plain(), Server::forward); var through = Wardlock.connect(proxy.url("http"))) {
+        try (var proxy = Server.proxy(); var through = Wardlock.connect(proxy.url("http"))) {
             var held = through.lock(name + "/held");
             var holder = rival.lock(name);
             var waiting = through.lockAsync(name);
@@ -78,6 +84,68 @@ class ConnectionTest extends ClusterTest {
             holder.close();
             assertTrue(waiting.join().isHeld());
             assertTrue(held.isHeld());
+        }
+    }
+
+    @Test
+    void everyAddressOfAHostIsTried() throws IOException {
+        try (var proxy = Server.proxy();
+             var dead = new Server(new ServerSocket(proxy.port(), 50, InetAddress.getByName("127.0.0.3")),
+                     (server, socket) -> socket.close());
+             var silent = new ServerSocket(dead.port(), 50, InetAddress.getByName("127.0.0.2"));
+             var connected = Wardlock.connect("http://several.test:" + silent.getLocalPort())) {
+            assertTrue(connected.lock(name).isHeld());
+        }
+    }
+
+    @Test
+    void aHostCanHaveAnUnderscore() {
+        try (var connected = Wardlock.connect(CLUSTER.address().replace("127.0.0.1", "lock_service"))) {
+            assertTrue(connected.lock(name).isHeld());
+        }
+    }
+
+    @Test
+    void aProxyIsUsedExceptForLoopback() throws IOException {
+        var tunnels = ConcurrentHashMap.<String>newKeySet();
+        var usual = ProxySelector.getDefault();
+        try (var proxy = new Server(Server.plain(), (server, socket) -> {
+            tunnels.add(Server.readHead(socket).split(" ")[1]);
+            socket.getOutputStream().write("HTTP/1.1 200 OK\r\n\r\n".getBytes(StandardCharsets.US_ASCII));
+            server.forward(socket);
+        })) {
+            ProxySelector.setDefault(ProxySelector.of(new InetSocketAddress("127.0.0.1", proxy.port())));
+            for (var host : List.of("127.0.0.1", "localhost", "behind.test")) {
+                Wardlock.connect(CLUSTER.address().replace("127.0.0.1", host)).close();
+            }
+            assertEquals(Set.of("behind.test:" + URI.create(CLUSTER.address()).getPort()), tunnels);
+        } finally {
+            ProxySelector.setDefault(usual);
+        }
+    }
+
+    @Test
+    void fragmentsPingsAndABadResponseAreHandled() throws IOException, GeneralSecurityException {
+        var sha1 = MessageDigest.getInstance("SHA-1");
+        var pong = new CompletableFuture<Integer>();
+        try (var mock = new Server(Server.plain(), (server, socket) -> {
+            var key = Server.readHead(socket).replaceAll("(?s).*-Key: (\\S+).*", "$1");
+            var accept = sha1.digest((key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11").getBytes(StandardCharsets.UTF_8));
+            var in = socket.getInputStream();
+            var out = socket.getOutputStream();
+            out.write(("HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\nsec-websocket-accept: "
+                    + Base64.getEncoder().encodeToString(accept) + "\r\n\r\n").getBytes(StandardCharsets.UTF_8));
+            in.skipNBytes(4 + (in.readNBytes(2)[1] & 0x7f));
+            var message = "[7,{\"id\":1,\"status\":200,\"body\":{\"a\":\"ü\"}}]".getBytes(StandardCharsets.UTF_8);
+            for (int i = 0; i < message.length; i++) {
+                out.write(new byte[] {(byte) (i == 0 ? 1 : 0), 1, message[i]});
+            }
+            out.write(new byte[] {(byte) 0x89, 0});
+            pong.complete(in.read());
+            out.write(new byte[] {(byte) 0x80, 0});
+        }); var connected = builder(mock.url("http")).build()) {
+            assertEquals("{\"a\":\"ü\"}", connected.call("GET", "/livez", null));
+            assertEquals(0x8a, pong.join());
         }
     }
 
@@ -148,67 +216,5 @@ class ConnectionTest extends ClusterTest {
         var process = new ProcessBuilder(command).redirectErrorStream(true).start();
         var output = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
         assertEquals(0, process.waitFor(), output);
-    }
-
-    private static ServerSocket plain() throws IOException {
-        return new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
-    }
-
-    /** Serves each connection on a thread of its own. */
-    private static final class Server implements AutoCloseable {
-        interface Handler {
-            void serve(Server server, Socket socket) throws IOException;
-        }
-
-        private interface Task {
-            void run() throws IOException;
-        }
-
-        private final ServerSocket listener;
-        private final List<Socket> sockets = new CopyOnWriteArrayList<>();
-
-        Server(ServerSocket listener, Handler handler) {
-            this.listener = listener;
-            spawn(() -> {
-                while (true) {
-                    var socket = listener.accept();
-                    sockets.add(socket);
-                    spawn(() -> handler.serve(this, socket));
-                }
-            });
-        }
-
-        void forward(Socket socket) throws IOException {
-            var gateway = new Socket(InetAddress.getLoopbackAddress(), URI.create(CLUSTER.address()).getPort());
-            sockets.add(gateway);
-            spawn(() -> gateway.getInputStream().transferTo(socket.getOutputStream()));
-            socket.getInputStream().transferTo(gateway.getOutputStream());
-        }
-
-        String url(String scheme) {
-            return scheme + "://127.0.0.1:" + listener.getLocalPort();
-        }
-
-        void cut() throws IOException {
-            for (var socket : sockets) {
-                socket.close();
-            }
-        }
-
-        @Override
-        public void close() throws IOException {
-            listener.close();
-            cut();
-        }
-
-        private static void spawn(Task task) {
-            new Thread(() -> {
-                try {
-                    task.run();
-                } catch (IOException e) {
-                    // A closed socket ends the thread.
-                }
-            }).start();
-        }
     }
 }

@@ -23,7 +23,8 @@ class LockTest extends ClusterTest {
         var lock = client.lock(name, LockOptions.noWait().withMetadata(Map.of("why", "a test")));
         assertTrue(client.tryLock(name).isEmpty());
         assertInstanceOf(LockHeldException.class, assertFails("held", () -> rival.lock(name, Duration.ZERO)));
-        assertEquals("us", assertFails("wait-timeout", () -> rival.lock(name, BRIEF)).field("holder").orElseThrow());
+        var timeout = assertFails("wait-timeout", () -> answered(() -> rival.lock(name, BRIEF)));
+        assertEquals("us", timeout.field("holder").orElseThrow());
         assertEquals(Map.of("why", "a test"), rival.holders(name).get(0).metadata());
 
         lock.close();
@@ -231,7 +232,7 @@ class LockTest extends ClusterTest {
             shelf.convert(Mode.SHARED, Duration.ZERO);
             assertTrue(shelf.token() > before);
             var reader = theirs.lock("{warehouse}/shelf", tree.withMode(Mode.SHARED));
-            assertThrows(LockHeldException.class, () -> shelf.convert(Mode.EXCLUSIVE, BRIEF));
+            assertThrows(LockHeldException.class, () -> shelf.convert(Mode.EXCLUSIVE, Duration.ZERO));
             shelf.close();
             reader.convert(Mode.EXCLUSIVE, Duration.ZERO);
         }

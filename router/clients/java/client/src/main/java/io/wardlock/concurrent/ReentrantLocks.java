@@ -5,7 +5,9 @@ import io.wardlock.LockHeldException;
 import io.wardlock.LockLostException;
 import io.wardlock.LockOptions;
 import io.wardlock.Locker;
+import io.wardlock.Mode;
 import io.wardlock.WardlockException;
+import io.wardlock.internal.Blocking;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
@@ -14,9 +16,10 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReadWriteLock;
 
 /**
- * Exclusive locks that belong to a thread and are reentrant, for code that expects a {@link Lock}.
+ * Locks that belong to a thread and are reentrant, for code that expects a {@link Lock} or a {@link ReadWriteLock}.
  *
  * <pre>{@code
  * var locks = new ReentrantLocks(client);
@@ -37,7 +40,15 @@ public final class ReentrantLocks {
     private record Owner(Thread thread, String name) {
     }
 
-    private record Hold(HeldLock guard, int count) {
+    private record Hold(HeldLock guard, int reads, int writes) {
+        Hold plus(Mode mode, int count) {
+            return mode == Mode.SHARED
+                    ? new Hold(guard, Math.addExact(reads, count), writes)
+                    : new Hold(guard, reads, Math.addExact(writes, count));
+        }
+    }
+
+    private record Pair(Lock readLock, Lock writeLock) implements ReadWriteLock {
     }
 
     private final Locker locker;
@@ -51,7 +62,17 @@ public final class ReentrantLocks {
 
     /** Returns the lock with this name. All results for one name are the same lock, so you need not keep them. */
     public Lock get(String name) {
-        return new NamedLock(Objects.requireNonNull(name, "name"));
+        return new NamedLock(Objects.requireNonNull(name, "name"), Mode.EXCLUSIVE);
+    }
+
+    /**
+     * Returns the read-write lock with this name, whose write lock is that of {@link #get}.
+     *
+     * <p>A writer may also take the read lock, and so downgrade. A reader cannot upgrade: {@code tryLock} of the write
+     * lock returns false, and {@code lock} throws {@link IllegalMonitorStateException} instead of waiting forever.
+     */
+    public ReadWriteLock readWrite(String name) {
+        return new Pair(new NamedLock(name, Mode.SHARED), get(name));
     }
 
     /**
@@ -73,13 +94,16 @@ public final class ReentrantLocks {
 
     private final class NamedLock implements Lock {
         private final String name;
+        private final Mode mode;
 
-        NamedLock(String name) {
+        NamedLock(String name, Mode mode) {
+            this.mode = mode;
             this.name = name;
         }
 
         @Override
         public void lock() {
+            refuseUpgrade();
             acquire(LockOptions.waitForever());
         }
 
@@ -90,6 +114,7 @@ public final class ReentrantLocks {
 
         @Override
         public void lockInterruptibly() throws InterruptedException {
+            refuseUpgrade();
             acquireInterruptibly(LockOptions.waitForever());
         }
 
@@ -101,12 +126,23 @@ public final class ReentrantLocks {
         @Override
         public void unlock() {
             var owner = owner();
-            var hold = hold(owner);
-            if (hold.count() > 1) {
-                holds.put(owner, new Hold(hold.guard(), hold.count() - 1));
-            } else {
+            var hold = hold(owner).plus(mode, -1);
+            if (hold.reads() < 0 || hold.writes() < 0) {
+                throw new IllegalMonitorStateException("this thread holds the lock \"" + name + "\" in the other mode");
+            }
+            if (hold.reads() == 0 && hold.writes() == 0) {
                 holds.remove(owner);
                 hold.guard().close();
+                return;
+            }
+            holds.put(owner, hold);
+            if (mode == Mode.EXCLUSIVE && hold.writes() == 0) {
+                try {
+                    hold.guard().downgrade();
+                } catch (WardlockException e) {
+                    // An exception would skip the unlock of the read lock. The lock is still exclusive, which also
+                    // protects a reader, or it is lost, which that unlock reports.
+                }
             }
         }
 
@@ -121,14 +157,23 @@ public final class ReentrantLocks {
         }
 
         private boolean acquire(LockOptions options) {
+            if (holds.containsKey(owner())) {
+                return reenter();
+            }
+            var request = locker.lockAsync(name, options.withMode(mode));
             try {
-                // Joining ignores interrupts, so the thread keeps its place in the queue.
-                return reenter() || enter(locker.lockAsync(name, options).join());
+                // An interrupt does not cost the thread its place in the queue.
+                Blocking.awaitUninterruptibly(request, Long.MAX_VALUE);
+                return enter(request.join());
             } catch (CompletionException e) {
                 if (e.getCause() instanceof LockHeldException) {
                     return false;
                 }
                 throw e.getCause() instanceof WardlockException cause ? cause : e;
+            } catch (RuntimeException | Error e) {
+                request.cancel(false);
+                request.thenAccept(HeldLock::releaseAsync);
+                throw e;
             }
         }
 
@@ -137,7 +182,9 @@ public final class ReentrantLocks {
                 throw new InterruptedException();
             }
             try {
-                return reenter() || locker.tryLock(name, options).map(this::enter).orElse(false);
+                return holds.containsKey(owner())
+                        ? reenter()
+                        : locker.tryLock(name, options.withMode(mode)).map(this::enter).orElse(false);
             } catch (WardlockException e) {
                 if (e.getCause() instanceof InterruptedException interrupt && Thread.interrupted()) {
                     throw interrupt;
@@ -146,15 +193,29 @@ public final class ReentrantLocks {
             }
         }
 
+        private boolean isUpgrade() {
+            var hold = holds.get(owner());
+            return mode == Mode.EXCLUSIVE && hold != null && hold.writes() == 0;
+        }
+
+        private void refuseUpgrade() {
+            if (isUpgrade()) {
+                throw new IllegalMonitorStateException("unlock the read lock \"" + name + "\" before you write");
+            }
+        }
+
         private boolean reenter() {
-            return holds.computeIfPresent(owner(), (owner, hold) -> {
-                hold.guard().check();
-                return new Hold(hold.guard(), Math.addExact(hold.count(), 1));
-            }) != null;
+            var hold = hold(owner());
+            hold.guard().check();
+            if (isUpgrade()) {
+                return false;
+            }
+            holds.put(owner(), hold.plus(mode, 1));
+            return true;
         }
 
         private boolean enter(HeldLock guard) {
-            holds.put(owner(), new Hold(guard, 1));
+            holds.put(owner(), new Hold(guard, 0, 0).plus(mode, 1));
             return true;
         }
 

@@ -1,8 +1,21 @@
 package io.wardlock.testing;
 
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
+import io.wardlock.Guard;
+import io.wardlock.HeldLock;
+import io.wardlock.HeldLocks;
+import io.wardlock.Leadership;
+import io.wardlock.LockLostException;
+import io.wardlock.Registration;
+import io.wardlock.UnavailableException;
 import io.wardlock.Wardlock;
+import io.wardlock.WardlockException;
+import io.wardlock.internal.Blocking;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.nio.charset.StandardCharsets;
+import java.util.HexFormat;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
@@ -84,6 +97,68 @@ public final class DevCluster implements AutoCloseable {
     /** Returns a new client with the default settings. */
     public Wardlock connect() {
         return Wardlock.connect(address);
+    }
+
+    /**
+     * Takes a lock, a set or a leadership away in the cluster, as an operator would, and returns when its guard has
+     * reported the loss. Other holders, and the other locks of its client, stay.
+     *
+     * @throws IllegalArgumentException for a registration, or a guard that is not held
+     */
+    public void lose(Guard guard) {
+        if (guard instanceof Registration || !guard.isHeld()) {
+            throw new IllegalArgumentException(guard + " is no lock or leadership that is held");
+        }
+        try (var operator = connect()) {
+            if (guard instanceof HeldLock lock) {
+                breakLock(operator, lock.name(), lock.token());
+            } else if (guard instanceof HeldLocks locks) {
+                locks.tokens().forEach((name, token) -> breakLock(operator, name, token));
+            } else if (guard instanceof Leadership leadership) {
+                var path = "/leader/" + escape(leadership.name());
+                end(operator, path + "/resign", fetch(operator, path), leadership.token(), "sessionId");
+            }
+        } catch (WardlockException e) {
+            if (guard.isHeld()) {
+                throw e;
+            }
+        }
+        while (guard.isHeld()) {
+            try {
+                guard.verify();
+                throw new IllegalArgumentException(guard + " is not from this cluster");
+            } catch (LockLostException | UnavailableException e) {
+                // Without a connection, the guard is lost at its deadline.
+            }
+        }
+        if (guard.state() == Guard.State.LOST) {
+            Blocking.awaitUninterruptibly(guard.lost(), Long.MAX_VALUE);
+        }
+    }
+
+    private static void breakLock(Wardlock operator, String name, long token) {
+        var path = "/locks/" + escape(name);
+        fetch(operator, path).getAsJsonArray("holders")
+                .forEach(holder -> end(operator, path + "/break", holder.getAsJsonObject(), token, "lockId"));
+    }
+
+    private static void end(Wardlock operator, String path, JsonObject holder, long token, String idField) {
+        if (holder.get("fencingToken").getAsLong() == token) {
+            var body = new JsonObject();
+            body.add(idField, holder.get(idField));
+            if (path.endsWith("/break")) {
+                body.addProperty("reason", "a test");
+            }
+            operator.call("POST", path, body.toString());
+        }
+    }
+
+    private static JsonObject fetch(Wardlock operator, String path) {
+        return JsonParser.parseString(operator.call("GET", path, null)).getAsJsonObject();
+    }
+
+    private static String escape(String name) {
+        return HexFormat.of().withPrefix("%").formatHex(name.getBytes(StandardCharsets.UTF_8));
     }
 
     /** Stops the cluster and deletes its data. */

@@ -31,7 +31,7 @@ class ReentrantLocksTest extends ClusterTest {
 
         var other = new FutureTask<>(() -> {
             assertThrows(IllegalMonitorStateException.class, locks.get(name)::unlock);
-            return locks.get(name).tryLock() || locks.get(name).tryLock(50, TimeUnit.MILLISECONDS)
+            return locks.get(name).tryLock() || answered(() -> locks.get(name).tryLock(50, TimeUnit.MILLISECONDS))
                     || locks.get(name).tryLock(-1, TimeUnit.SECONDS);
         });
         new Thread(other).start();
@@ -72,6 +72,39 @@ class ReentrantLocksTest extends ClusterTest {
         assertThrows(LockLostException.class, lock::lock);
         assertThrows(LockLostException.class, lock::unlock);
         assertFails("closed", lock::lock);
+    }
+
+    @Test
+    void aWriterMayReadAndAReaderMayNotWrite() {
+        var lock = locks.readWrite(name);
+        lock.writeLock().lock();
+        assertThrows(IllegalMonitorStateException.class, lock.readLock()::unlock);
+        assertTrue(lock.readLock().tryLock());
+        lock.readLock().unlock();
+        assertEquals("exclusive", rival.holders(name).get(0).mode());
+        lock.writeLock().unlock();
+
+        lock.readLock().lock();
+        assertTrue(result(start(() -> lock.readLock().tryLock(1, TimeUnit.MINUTES))));
+        assertFalse(lock.writeLock().tryLock());
+        assertThrows(IllegalMonitorStateException.class, lock.writeLock()::lock);
+        assertEquals(2, rival.holders(name).size());
+    }
+
+    @Test
+    void aDowngradeLetsNoWriterIn() {
+        var lock = locks.readWrite(name);
+        lock.writeLock().lock();
+        var writer = rival.lockAsync(name);
+        awaitQueue(1);
+        lock.readLock().lock();
+        lock.writeLock().unlock();
+        assertEquals("shared", rival.holders(name).get(0).mode());
+        lock.readLock().lock();
+        lock.readLock().unlock();
+        assertFalse(writer.isDone());
+        lock.readLock().unlock();
+        assertTrue(writer.join().isHeld());
     }
 
     @Test

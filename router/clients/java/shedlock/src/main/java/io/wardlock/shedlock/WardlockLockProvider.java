@@ -11,6 +11,9 @@ import java.time.Instant;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReentrantLock;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
@@ -36,12 +39,16 @@ import net.javacrumbs.shedlock.support.LockException;
 public final class WardlockLockProvider implements ExtensibleLockProvider {
     private static final Duration SESSION_TTL = Duration.ofHours(24);
     private static final Duration MIN_LEASE = Duration.ofMillis(100);
+    private static final Duration ACQUIRE_TIMEOUT = Duration.ofMillis(4900);
     private static final Set<String> TAKEN = Set.of("held", "already-held");
     private static final Set<String> ENDED = Set.of("expired", "session-ended", "unknown-session");
 
     private final Wardlock client;
     private final String prefix;
-    private String sessionId;
+    /** The names with an open acquire. A second one in the session would keep the first from being cancelled. */
+    private final Set<String> acquiring = ConcurrentHashMap.newKeySet();
+    private volatile String sessionId;
+    private final Lock opening = new ReentrantLock(true);
 
     /** Creates a provider whose lock names begin with {@code shedlock/}. */
     public WardlockLockProvider(Wardlock client) {
@@ -55,7 +62,7 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
     }
 
     /**
-     * Acquires the lock if it is free.
+     * Acquires the lock if it is free, within 5 seconds. If this throws, as after an interrupt, nothing stays held.
      *
      * @throws IllegalArgumentException if {@code lockAtMostFor} is longer than 24 hours
      * @throws LockException if the cluster is unavailable or refuses the call
@@ -63,48 +70,52 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         checkLimit(configuration);
+        long deadline = System.nanoTime() + ACQUIRE_TIMEOUT.toNanos();
+        if (!acquiring.add(configuration.getName())) {
+            return Optional.empty();
+        }
         try {
-            var session = liveSession();
+            var session = liveSession(deadline);
             var body = leaseUntil(configuration.getLockAtMostUntil());
             body.addProperty("sessionId", session);
-            var lockId = post(path(configuration) + "/acquire", body).get("lockId").getAsString();
-            return Optional.of(new Lease(configuration, session, lockId));
+            var sent = ClockProvider.now();
+            var lockId = post(path(configuration) + "/acquire", body, deadline).get("lockId").getAsString();
+            return new Lease(configuration, session, lockId).unlessLate(sent);
         } catch (WardlockException e) {
             return emptyIf(TAKEN, e);
+        } finally {
+            acquiring.remove(configuration.getName());
         }
     }
 
     /** Returns a session that lives for another 24 hours. */
-    private String liveSession() {
-        String known;
-        synchronized (this) {
-            known = sessionId;
-        }
+    private String liveSession(long deadline) {
+        var known = sessionId;
         try {
             if (known != null) {
-                keepAlive(known);
+                post("/sessions/" + known + "/keepalive", null, deadline);
                 return known;
             }
         } catch (WardlockException e) {
             emptyIf(ENDED, e);
         }
-        synchronized (this) {
+        opening.lock();
+        try {
             if (Objects.equals(sessionId, known)) {
                 var body = new JsonObject();
                 body.addProperty("clientId", client.clientId());
                 body.addProperty("ttl", SESSION_TTL.toSeconds());
-                sessionId = post("/sessions", body).get("sessionId").getAsString();
+                sessionId = post("/sessions", body, deadline).get("sessionId").getAsString();
             }
             return sessionId;
+        } finally {
+            opening.unlock();
         }
     }
 
-    private void keepAlive(String session) {
-        client.call("POST", "/sessions/" + session + "/keepalive", null);
-    }
-
-    private JsonObject post(String path, JsonObject body) {
-        return JsonParser.parseString(client.call("POST", path, body.toString())).getAsJsonObject();
+    private JsonObject post(String path, JsonObject body, long deadline) {
+        var limit = Duration.ofNanos(Math.max(1, deadline - System.nanoTime()));
+        return JsonParser.parseString(client.call("POST", path, Objects.toString(body, null), limit)).getAsJsonObject();
     }
 
     private String path(LockConfiguration configuration) {
@@ -145,8 +156,6 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
 
         @Override
         protected void doUnlock() {
-            // A task that ends with its thread interrupted must still unlock.
-            boolean interrupted = Thread.interrupted();
             try {
                 var keepUntil = lockConfiguration.getLockAtLeastUntil();
                 if (keepUntil.isAfter(ClockProvider.now())) {
@@ -156,10 +165,6 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
                 }
             } catch (WardlockException e) {
                 emptyIf(ENDED, e);
-            } finally {
-                if (interrupted) {
-                    Thread.currentThread().interrupt();
-                }
             }
         }
 
@@ -167,17 +172,46 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
         protected Optional<SimpleLock> doExtend(LockConfiguration extended) {
             checkLimit(extended);
             try {
-                keepAlive(session);
+                client.call("POST", "/sessions/" + session + "/keepalive", null);
+                var sent = ClockProvider.now();
                 change("/renew", leaseUntil(extended.getLockAtMostUntil()));
-                return Optional.of(new Lease(extended, session, lockId));
+                return new Lease(extended, session, lockId).unlessLate(sent);
             } catch (WardlockException e) {
                 return emptyIf(ENDED, e);
             }
         }
 
+        /** A response that arrives after the end of its lease proves nothing: another task may have the lock. */
+        Optional<SimpleLock> unlessLate(Instant sent) {
+            var now = ClockProvider.now();
+            if (now.isBefore(lockConfiguration.getLockAtMostUntil()) || now.isBefore(sent.plus(MIN_LEASE))) {
+                return Optional.of(this);
+            }
+            doUnlock();
+            return Optional.empty();
+        }
+
+        /** Goes on after an interrupt, because a task that is interrupted must still unlock. */
         private void change(String action, JsonObject body) {
             body.addProperty("lockId", lockId);
-            post(path(lockConfiguration) + action, body);
+            boolean interrupted = Thread.interrupted();
+            try {
+                while (true) {
+                    try {
+                        client.call("POST", path(lockConfiguration) + action, body.toString());
+                        return;
+                    } catch (WardlockException e) {
+                        if (!e.code().equals("cancelled") || !Thread.interrupted()) {
+                            throw e;
+                        }
+                        interrupted = true;
+                    }
+                }
+            } finally {
+                if (interrupted) {
+                    Thread.currentThread().interrupt();
+                }
+            }
         }
     }
 }

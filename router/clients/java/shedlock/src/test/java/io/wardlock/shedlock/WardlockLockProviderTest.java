@@ -9,11 +9,20 @@ import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import io.wardlock.Wardlock;
 import io.wardlock.testing.DevCluster;
+import java.time.Clock;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.InstantSource;
+import java.time.ZoneOffset;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
+import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
 import net.javacrumbs.shedlock.core.LockAssert;
 import net.javacrumbs.shedlock.core.LockConfiguration;
@@ -100,6 +109,51 @@ class WardlockLockProviderTest {
     }
 
     @Test
+    void interruptsAtRandomMomentsLeaveNothingHeld() throws InterruptedException, ExecutionException {
+        provider.lock(config(HOUR, Duration.ZERO)).orElseThrow().unlock();
+        var rounds = new AtomicInteger();
+        var tasks = Stream.generate(() -> new FutureTask<>(() -> {
+            for (int round = rounds.get(); round < 3000; round = rounds.incrementAndGet()) {
+                Thread.interrupted();
+                var configuration = new LockConfiguration(Instant.now(), name + round % 40, HOUR, Duration.ZERO);
+                Optional<SimpleLock> lock;
+                try {
+                    lock = provider.lock(configuration);
+                } catch (LockException e) {
+                    continue;
+                }
+                lock.ifPresent(SimpleLock::unlock);
+            }
+            return null;
+        })).limit(24).toList();
+        var threads = tasks.stream().map(Thread::new).toList();
+        threads.forEach(Thread::start);
+        while (!tasks.stream().allMatch(FutureTask::isDone)) {
+            Thread.sleep(ThreadLocalRandom.current().nextLong(1, 4));
+            threads.stream().filter(thread -> Math.random() < 0.15).forEach(Thread::interrupt);
+        }
+        for (var task : tasks) {
+            task.get();
+        }
+        while (observer.call("GET", "/locks?prefix=shedlock/" + name, null).contains(name)) {
+            Thread.sleep(20);
+        }
+    }
+
+    @Test
+    void aResponseAfterTheEndOfItsLeaseIsNoLock() {
+        // This clock jumps as soon as the cluster has granted the lock.
+        InstantSource clock = () -> Instant.now().plus(HOUR.multipliedBy(observer.holders("shedlock/" + name).size()));
+        ClockProvider.setClock(clock.withZone(ZoneOffset.UTC));
+        try {
+            assertTrue(provider.lock(config(HOUR.dividedBy(2), Duration.ZERO)).isEmpty());
+        } finally {
+            ClockProvider.setClock(Clock.systemUTC());
+        }
+        assertEquals(List.of(), observer.holders("shedlock/" + name));
+    }
+
+    @Test
     void anEndedSessionIsReplaced() {
         provider.lock(config(HOUR, Duration.ZERO)).orElseThrow();
         observer.call("DELETE", "/sessions/" + document().get("sessionId").getAsString(), null);
@@ -114,7 +168,9 @@ class WardlockLockProviderTest {
     }
 
     private SimpleLock expiredLock() {
-        var lock = provider.lock(config(BRIEF, Duration.ZERO)).orElseThrow();
+        // On a slow machine the response can take longer than the lease.
+        var lock = Stream.generate(() -> provider.lock(config(BRIEF, Duration.ZERO)))
+                .flatMap(Optional::stream).findFirst().orElseThrow();
         observer.lock("shedlock/" + name).close();
         return lock;
     }

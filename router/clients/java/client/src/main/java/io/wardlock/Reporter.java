@@ -1,0 +1,54 @@
+package io.wardlock;
+
+import java.lang.System.Logger.Level;
+import java.util.concurrent.Executor;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+
+/** Feeds the log and the event listener. Either may block or throw, so each has a thread and a bounded queue. */
+final class Reporter {
+    private static final int MAX_QUEUED = 4096;
+
+    private final Executor logs;
+    private final Executor events;
+    private final Consumer<ClientEvent> listener;
+
+    /** Creates a reporter. The listener may be null. */
+    Reporter(Workers workers, Consumer<ClientEvent> listener) {
+        this.logs = workers.adopt("wardlock-log", queue());
+        this.events = workers.adopt("wardlock-events", queue());
+        this.listener = listener;
+    }
+
+    /** Logs a message. The cause may be null. */
+    void log(Level level, String message, Throwable cause) {
+        logs.execute(() -> {
+            try {
+                System.getLogger("io.wardlock").log(level, message, cause);
+            } catch (RuntimeException | Error e) {
+                // There is no place to report a log that fails.
+            }
+        });
+    }
+
+    void emit(Supplier<ClientEvent> source) {
+        if (listener != null) {
+            var event = source.get();
+            events.execute(() -> {
+                try {
+                    listener.accept(event);
+                } catch (RuntimeException | Error e) {
+                    log(Level.WARNING, "the event listener failed on " + event, e);
+                }
+            });
+        }
+    }
+
+    private static ThreadPoolExecutor queue() {
+        return new ThreadPoolExecutor(1, 1, 0, TimeUnit.SECONDS, new LinkedBlockingQueue<>(MAX_QUEUED),
+                new ThreadPoolExecutor.DiscardPolicy());
+    }
+}

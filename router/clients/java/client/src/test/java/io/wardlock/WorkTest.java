@@ -1,0 +1,113 @@
+package io.wardlock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.Test;
+
+/** Work under a lock or a leadership, and the fixture that takes them away. */
+class WorkTest extends ClusterTest {
+    @Test
+    void workReturnsOrThrowsAndItsLockIsReleased() {
+        assertEquals(name, client.withLock(name, HeldLock::name));
+        assertThrows(IOException.class, () -> client.runWithLock(name, lock -> {
+            throw new IOException();
+        }));
+        assertTrue(rival.lock(name).isHeld());
+    }
+
+    @Test
+    void aLossInterruptsTheWorkAndNothingAfterIt() {
+        var loss = assertFails("lock-lost", () -> client.runWithLock(name, lock -> {
+            CLUSTER.lose(lock);
+            Thread.sleep(Long.MAX_VALUE);
+        }));
+        assertInstanceOf(InterruptedException.class, loss.getSuppressed()[0]);
+        assertFails("lock-lost", () -> client.runWithLock(name, CLUSTER::lose));
+        assertFalse(Thread.interrupted());
+    }
+
+    @Test
+    void anInnerLossDoesNotSwallowAnOuterOne() {
+        var loss = assertFails("lock-lost", () -> client.runWithLock(name, outer -> {
+            assertFails("lock-lost", () -> client.runWithLock(name + "/inner", inner -> {
+                client.close();
+                Thread.sleep(Long.MAX_VALUE);
+            }));
+            Thread.sleep(Long.MAX_VALUE);
+        }));
+        assertInstanceOf(InterruptedException.class, loss.getSuppressed()[0]);
+        assertFalse(Thread.interrupted());
+    }
+
+    @Test
+    void theFixtureTakesOnlyOneGuard() {
+        var shared = LockOptions.waitForever().withMode(Mode.SHARED);
+        var kept = client.lock(name, shared);
+        for (var guard : List.of(client.lock(name, shared), client.campaign(name, "us"),
+                client.lockAll(List.of(name + "/ä b", name + "/2"), shared))) {
+            CLUSTER.lose(guard);
+            assertTrue(guard.lost().isDone());
+        }
+        kept.verify();
+        assertEquals(1, rival.holders(name).size());
+        assertTrue(rival.leader(name).isEmpty());
+        kept.close();
+        assertThrows(IllegalArgumentException.class, () -> CLUSTER.lose(kept));
+    }
+
+    @Test
+    void aLeaderCampaignsAgainThroughAnOutage() throws IOException, InterruptedException {
+        var terms = new LinkedBlockingQueue<Leadership>();
+        var count = new AtomicInteger();
+        var failures = new Semaphore(0);
+        try (var proxy = Server.proxy();
+             var through = builder(proxy.url("http")).timeout(Duration.ofSeconds(1)).onEvent(event -> {
+                 failures.release(event instanceof ClientEvent.Waited waited && !waited.acquired() ? 1 : 0);
+             }).build()) {
+            proxy.holdResponses();
+            var leader = start(() -> through.lead(name, "us", leadership -> {
+                terms.add(leadership);
+                Thread.sleep(count.incrementAndGet() < 3 ? Long.MAX_VALUE : 0);
+                return "done";
+            }));
+            failures.acquire();
+            proxy.pass();
+            CLUSTER.lose(terms.take());
+            CLUSTER.lose(terms.take());
+            assertEquals("done", result(leader));
+            assertEquals(3, count.get());
+            await(() -> rival.leader(name).isEmpty());
+        }
+    }
+
+    @Test
+    void leadingEndsWithAnErrorAnInterruptOrTheClient() {
+        assertFails("invalid-name", () -> client.lead("x".repeat(2000), "us", Leadership::token));
+        assertFails("lock-lost", () -> client.lead(name, "us", leadership -> {
+            client.runWithLock(name, CLUSTER::lose);
+            return null;
+        }));
+        assertFails("cancelled", () -> leadAnd(Thread.currentThread()::interrupt));
+        assertTrue(Thread.interrupted());
+        await(() -> rival.leader(name).isEmpty());
+        assertFails("closed", () -> leadAnd(client::close));
+    }
+
+    private void leadAnd(Runnable stop) throws InterruptedException {
+        client.lead(name, "us", leadership -> {
+            stop.run();
+            Thread.sleep(Long.MAX_VALUE);
+            return null;
+        });
+    }
+}
