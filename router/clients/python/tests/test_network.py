@@ -140,3 +140,11 @@ def test_a_failed_keep_alive_is_repeated(relay: Relay, name: str) -> None:
     relay.edit = fail_once
     with Client(relay.url, ttl=6) as client, client.lock(name) as lock:
         eventually(lambda: len(keep_alives) > 1 or lock.lost)
+
+
+def test_a_release_returns_without_an_answer(relay: Relay, name: str) -> None:
+    with Client(relay.url, ttl=600) as client:
+        lock = client.lock(name).acquire()
+        relay.edit, client._link.timeout = lambda *_: None, 0.2
+        asyncio.run(asyncio.wait_for(lock.release.aio(), PATIENCE))
+        assert lock.lost

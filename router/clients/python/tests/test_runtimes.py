@@ -17,13 +17,20 @@ from wardlock import Client
 long = pytest.mark.long
 
 
-@pytest.mark.parametrize(("ttl", "call"), [(8, 0.4), pytest.param(20, 2, marks=long)])
-def test_calls_that_hold_the_gil_one_after_the_other(python: Python, ttl: float, call: float) -> None:
+@pytest.mark.parametrize(("ttl", "call", "total"), [(8, 8 / 50, 8), pytest.param(18, 1, 36, marks=long)])
+def test_calls_that_hold_the_gil_one_after_the_other(python: Python, ttl: float, call: float, total: float) -> None:
+    """The worst case, which a real call meets only on an idle machine: each system call of the client waits for one."""
     script = f"""
-import ctypes, wardlock
-with wardlock.Client(ttl={ttl}) as client, client.lock("busy") as lock:
-    for _ in range({round(ttl / call) + 1}):
-        ctypes.PyDLL(None).usleep({round(call * 1e6)})
+import threading, time, wardlock
+busy = False
+def lose_the_gil(frame, event, function):
+    if busy and event in ("c_return", "c_exception") and function.__name__ in ("poll", "send", "recv", "urandom"):
+        time.sleep({call})
+threading.setprofile(lose_the_gil)
+with wardlock.Client(ttl={ttl}) as client, client.lock("busy"):
+    busy = True
+    time.sleep({total})
+    busy = False
 print("kept")
 """
     assert output(python("-c", script))[-1] == "kept"

@@ -16,8 +16,9 @@ One `Client` serves threads and asyncio. Every method that waits for the cluster
 under `.aio`: `client.get(path)` and `await client.get.aio(path)`. A duration is a number of seconds, or a `timedelta`.
 The client logs to the logger `wardlock`.
 
-Keep-alives are sent by a background thread, so a blocked event loop loses no lock. That thread needs the GIL, though:
-if an extension holds it for a long time, choose a `ttl` that is at least twice as long.
+Keep-alives are sent by a background thread, so a blocked event loop loses no lock. That thread needs the GIL many
+times for each one, though. If calls of an extension hold the GIL one after the other, choose a `ttl` of 50 times the
+longest call, times the number of threads that make them. For a single such call, twice its length is enough.
 """
 
 from . import txn

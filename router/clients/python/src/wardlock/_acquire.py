@@ -358,7 +358,7 @@ class Locker:
         async def attempt(session: LiveSession, claim: Claim) -> Registration:
             session.guards.add(registration := Registration(session, claim.names, path, body))
             try:
-                await registration._put({})
+                await registration._put({}, claim.deadline - now() if claim.is_try else None)
             except BaseException:
                 registration._discard()
                 raise

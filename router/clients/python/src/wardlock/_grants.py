@@ -177,8 +177,8 @@ class Registration(Guard):
         self.check()
         await self._put({"health": health})
 
-    async def _put(self, changes: Json) -> None:
-        call = Call("PUT", self._path, {**self._instance, **changes}, key=uuid.uuid4().hex)
+    async def _put(self, changes: Json, limit: float | None = None) -> None:
+        call = Call("PUT", self._path, {**self._instance, **changes}, key=uuid.uuid4().hex, limit=limit)
         self._unanswered.append(call)
         try:
             await self._session.send(call)

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Literal
 
 from ._clock import Duration, now, seconds
 from ._errors import Error, Json, LockLost, OutcomeUnknown
-from ._link import GIVE_UP
 from ._report import ClientEvent
 from ._runner import LoopMailbox, Resource, operation, resolve
 from ._scope import Scope, entering, scoped
@@ -50,6 +49,8 @@ class Guard(Resource):
         self._released = self._loss_reported = False
         self._listeners: list[Callable[[], object]] = []
         self._block: _Block | None = None
+        self._answered: asyncio.Future[None] | None = None
+        """Ends the wait of `release`. It costs less than waiting for the task."""
         self._label = ""
         self._locker: object = None
         """Keeps the client from being collected, which would end the session under a holder at work."""
@@ -73,7 +74,7 @@ class Guard(Resource):
     def lost(self) -> bool:
         """Whether another client may hold it by now. This reads the clock, so it is right even after a pause."""
         if self._loss is None:
-            if reason := self._session.loss():
+            if reason := self._session.loss() or self._runner.closed:
                 self._loss = reason
             elif now() >= self._lease_end:
                 self._loss = "its lease has expired"
@@ -108,7 +109,9 @@ class Guard(Resource):
             return
         lost = self.lost
         if task := self._discard():
-            await asyncio.wait([task], timeout=0 if self._session.loss() else min(GIVE_UP, self._session.link.timeout))
+            self._answered = self._runner.loop.create_future()
+            self._session.link.limit_wait(self._answered)
+            await self._answered
             if task.done() and not task.cancelled() and task.result() and not lost:
                 self._loss, lost = "the cluster has ended it", True
                 self._lose(self._loss)
@@ -218,6 +221,8 @@ class Guard(Resource):
             self._session.retire(error)
             return False
         finally:
+            if self._answered:
+                resolve(self._answered)
             self._session.free(self._names)
 
     async def _give_back(self) -> None:

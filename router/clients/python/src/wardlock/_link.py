@@ -28,13 +28,15 @@ from ._connect import Connection, Settings, open_socket
 from ._errors import Error, Json, OutcomeUnknown, Unavailable, from_problem, malformed
 from ._json import parse_message
 from ._report import ClientEvent
-from ._runner import Runner
+from ._runner import Runner, resolve
 
 GIVE_UP = 5.0
 """The time without service after which a call fails. The gateway, too, takes at most this long beyond a `wait`."""
 MAX_CALLS = 1000
 MAX_BYTES = (5 << 20) - 32 * MAX_CALLS
 """The limit of a message, less room for the ids."""
+TIMER_DELAY = 0.1
+"""Most calls are answered within this time, and so never need a timer."""
 CALL_OVERHEAD = 4096
 """The bytes that a gateway counts for a call beside its text. It allows 64 MiB on a socket."""
 MAX_PACED_BYTES = 4 << 20
@@ -128,6 +130,9 @@ class Link:
         self._work = asyncio.Event()
         self._socket: Connection | None = None
         self._task: asyncio.Task[None] | None = None
+        self._untimed: set[Call] = set()
+        self._untimed_waits: list[asyncio.Future[None]] = []
+        self._timer: asyncio.TimerHandle | None = None
         self._open_bytes = self._paced_bytes = 0
         self._held_back: OrderedDict[Call, None] = OrderedDict()
         self._overflow: Link | None = None
@@ -164,7 +169,8 @@ class Link:
         call.give_up = start + GIVE_UP
         self._task = self._task or self.runner.spawn(self._stay_connected())
         self._open.add(call)
-        self._set_timer(call, start)
+        self._untimed.add(call)
+        self._timer = self._timer or self.runner.loop.call_later(TIMER_DELAY, self._set_timers)
         if call.paced:
             self._held_back[call] = None
             self._pace()
@@ -175,6 +181,7 @@ class Link:
             return await call.answer
         finally:
             self._open.discard(call)
+            self._untimed.discard(call)
             if call.timer:
                 call.timer.cancel()
             if self._in_flight.pop(call.id, None):
@@ -187,6 +194,11 @@ class Link:
             else:
                 self._paced_bytes -= size
                 self._pace()
+
+    def limit_wait(self, wait: asyncio.Future[None]) -> None:
+        """End a caller's wait after the usual time without service. Its call goes on."""
+        self._untimed_waits.append(wait)
+        self._timer = self._timer or self.runner.loop.call_later(TIMER_DELAY, self._set_timers)
 
     def fail(self, error: Error) -> None:
         """Fail all open calls."""
@@ -215,6 +227,15 @@ class Link:
         else:
             self._ready.append(call)
         self._work.set()
+
+    def _set_timers(self) -> None:
+        calls, self._untimed, self._timer = self._untimed, set(), None
+        for call in calls:
+            self._enforce_limits(call)
+        for wait in self._untimed_waits:
+            if not wait.done():
+                self.runner.loop.call_later(min(GIVE_UP, self.timeout) - TIMER_DELAY, resolve, wait)
+        self._untimed_waits.clear()
 
     def _set_timer(self, call: Call, time: float) -> None:
         """Look at the call again when the first of its time limits can have passed."""
@@ -340,7 +361,10 @@ class Link:
         with contextlib.suppress(ConnectionClosed):
             await asyncio.sleep(PING_INTERVAL)
             while True:
-                await self._expect_pong(socket)
+                if (quiet := now() - self._last_served) < PING_INTERVAL:
+                    await asyncio.sleep(PING_INTERVAL - quiet)
+                else:
+                    await self._expect_pong(socket)
 
     async def _expect_pong(self, socket: Connection) -> None:
         received = socket.received

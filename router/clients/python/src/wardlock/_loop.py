@@ -13,6 +13,7 @@ MAX_SKIPPED_POLLS = 8
 
 try:
     _poll = original("select", "poll")
+    _EVENTS = {select.POLLIN: selectors.EVENT_READ, select.POLLOUT: selectors.EVENT_WRITE}
 except AttributeError:  # Windows has only `select`.
     _poll = None
 
@@ -26,6 +27,22 @@ class _Selector(selectors.SelectSelector):
     polls = 0
     _skipped = 0
 
+    def __init__(self) -> None:
+        super().__init__()
+        self._poll = _poll and _poll()
+
+    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
+        key = super().register(fileobj, events, data)
+        if self._poll:
+            self._poll.register(key.fd, sum(flag for flag, event in _EVENTS.items() if events & event))
+        return key
+
+    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
+        key = super().unregister(fileobj)
+        if self._poll:
+            self._poll.unregister(key.fd)
+        return key
+
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         if timeout == 0 and self._skipped < MAX_SKIPPED_POLLS:
             self._skipped += 1
@@ -34,12 +51,8 @@ class _Selector(selectors.SelectSelector):
         self.polls += 1
         if _poll is None:
             return super().select(timeout)
-        poll, keys = _poll(), self.get_map()
-        for key in keys.values():
-            reads, writes = key.events & selectors.EVENT_READ, key.events & selectors.EVENT_WRITE
-            poll.register(key.fd, (reads and select.POLLIN) | (writes and select.POLLOUT))
-        only = {select.POLLIN: selectors.EVENT_READ, select.POLLOUT: selectors.EVENT_WRITE}
-        return [(key := keys[fd], only.get(flags, key.events)) for fd, flags in poll.poll(timeout and timeout * 1000)]
+        keys, ready = self.get_map(), self._poll.poll(timeout and timeout * 1000)
+        return [(key := keys[fd], _EVENTS.get(flags, key.events)) for fd, flags in ready]
 
 
 class Loop(asyncio.SelectorEventLoop):

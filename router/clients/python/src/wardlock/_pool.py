@@ -90,7 +90,6 @@ class Pool:
 
     async def reserve(self, claim: Claim) -> LiveSession:
         """Reserve the names in an open session. The caller must pass them to `free`, and after a grant to `settle`."""
-        self.link.runner.check()
         if self.ended:
             raise copy.copy(self.ended)
         claim.number = next(self._numbers)
@@ -203,7 +202,8 @@ class Pool:
             usage.sessions += 1
             usage.unanswered += 1
             usage.unanswered_tries += claim.is_try
-        claim.wake()
+        if claim.woken:
+            claim.wake()
 
     def _find(self, names: Names) -> LiveSession:
         if self.explicit and self._available:

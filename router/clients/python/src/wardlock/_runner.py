@@ -80,7 +80,7 @@ class Runner:
     @property
     def closed(self) -> str | None:
         """The reason why no more calls are accepted."""
-        return self.close_reason if self._process == process() else self.close_reason or INHERITED
+        return self.close_reason or (None if self._process == process() else INHERITED)
 
     def check(self) -> None:
         if reason := self.closed:

@@ -62,7 +62,7 @@ class LiveSession:
         """Return the reason why the session is lost, or `None` while it is certain to live."""
         if self._loss is None and now() >= self.deadline:
             self._loss = "its session has expired"
-        return self._loss or self.link.runner.closed
+        return self._loss or self.link.runner.close_reason
 
     def jeopardy(self) -> float:
         """Return the time from which less than half of the TTL is left."""
@@ -201,6 +201,8 @@ class LiveSession:
         self._last_keep_alive = now()
         if held and (self._verifying is None or self._verifying.done()):
             self._verifying = self.link.runner.spawn(verify(self, held))
+            await asyncio.sleep(0)  # So the checks share the keep-alive's message. Each message gives the GIL away.
+            await asyncio.sleep(0)
         call = Call("POST", f"/sessions/{self.id}/keepalive", limit=math.inf, patience=self.ttl / 6, urgent=True)
         try:
             await self.send(call)

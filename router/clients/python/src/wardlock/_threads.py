@@ -22,12 +22,12 @@ DRAIN_BATCH = 256
 
 def _gevent() -> Any:
     monkey = sys.modules.get("gevent.monkey")
-    return sys.modules["gevent"] if getattr(monkey, "saved", None) else None
+    return sys.modules["gevent"] if monkey and getattr(monkey, "saved", None) else None
 
 
 def _eventlet() -> Any:
     patcher = sys.modules.get("eventlet.patcher")
-    return sys.modules["eventlet"] if getattr(patcher, "already_patched", None) else None
+    return sys.modules["eventlet"] if patcher and getattr(patcher, "already_patched", None) else None
 
 
 def original(module: str, name: str) -> Any:
