@@ -6,7 +6,7 @@ import WebSocket from "ws";
 import { abortable } from "./abort.js";
 import { fromProblem, messageOf, type Problem, WardlockError } from "./errors.js";
 import type { Settings } from "./settings.js";
-import { setImmediate, sleep } from "./time.js";
+import { sleep } from "./time.js";
 
 /** Matches the error codes of Node.js and OpenSSL for a failed TLS handshake. */
 const TLS_ERROR = /CERT|SSL|TLS|SIGNATURE|EPROTO|INVALID_CA|INVALID_PURPOSE/;
@@ -41,7 +41,8 @@ export class Dialer {
       const headers: Record<string, string> = token ? { authorization: `Bearer ${token}` } : {};
       const attempts: Promise<void>[] = [];
       for (const address of await abortable(this.#resolve(), signal)) {
-        const options = { ...tls, headers, perMessageDeflate: false, lookup: resolveTo(address) };
+        // The substitute for `ws` in Bun takes the certificates as `tls`.
+        const options = { ...tls, tls, headers, perMessageDeflate: false, lookup: resolveTo(address) };
         const socket = new WebSocket(`${this.url.origin.replace("http", "ws")}${path}/api/v1/socket`, options);
         const attempt = handshake(socket).then(() => {
           if (!winner) this.#lastUsed = address.address;
@@ -91,7 +92,7 @@ export class Dialer {
 /** The answer is asynchronous, because a socket that fails at once would have no listener for its error yet. */
 function resolveTo(target: LookupAddress): LookupFunction {
   return (_, { all }, callback) =>
-    setImmediate(() => (all ? callback(null, [target]) : callback(null, target.address, target.family)));
+    void Promise.resolve().then(() => (all ? callback(null, [target]) : callback(null, target.address, target.family)));
 }
 
 function classify(cause: unknown): WardlockError {

@@ -141,7 +141,7 @@ export class LiveSession {
   /** Makes a call that ends when the session is lost, and whose response can tell that it is. */
   async send<T>(request: Request) {
     try {
-      return await this.transport.send<T>(request, this.signal);
+      return await this.transport.send<T>(request, this.signal, this.id);
     } catch (error) {
       // The reason of the caller's signal may be about another session.
       if (error !== request.signal?.reason && hasCode(error, "session-ended", "unknown-session")) {
@@ -221,6 +221,7 @@ export class LiveSession {
         method: "POST",
         path: `/sessions/${this.id}/keepalive`,
         retry: "persistent",
+        urgent: true,
         timeout: this.ttl,
         maxSilence: this.ttl / 6,
         background: true,

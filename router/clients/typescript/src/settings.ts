@@ -82,7 +82,11 @@ export class Settings {
     const { token, tokenFile } = this.#options;
     if (token === undefined && !tokenFile) return undefined;
     try {
-      const text = typeof token === "function" ? await token() : (token ?? readFileSync(tokenFile ?? "", "utf8"));
+      // The function may use the client, so it must not run inside the call that needs the connection.
+      const text =
+        typeof token === "function"
+          ? await Promise.resolve().then(token)
+          : (token ?? readFileSync(tokenFile ?? "", "utf8"));
       // This also removes a byte order mark.
       const trimmed = text.trim();
       if (!/^[!-~]+$/.test(trimmed)) throw new Error("it is empty, or is not one word of ASCII");

@@ -15,9 +15,9 @@ import { onAbort } from "./abort.js";
 import { type Answer, Connection } from "./connection.js";
 import { Dialer } from "./dial.js";
 import { fromProblem, hasCode, messageOf, type Problem, WardlockError } from "./errors.js";
-import { Queue } from "./queue.js";
 import type { Settings } from "./settings.js";
 import { afterReading, checkDuration, clearInterval, now, randomBetween, setInterval, sleep } from "./time.js";
+import { Window } from "./window.js";
 
 /** A call that has changed nothing is given up after this long without service. */
 export const GIVE_UP = 5000;
@@ -25,7 +25,10 @@ const DEFAULT_TIMEOUT = 30_000;
 const MAX_CALL_BYTES = 5 * 2 ** 20 - 64;
 /** The gateway counts this for each call beside its size, and allows 64 MiB on a socket. */
 const CALL_OVERHEAD_BYTES = 4096;
-const MAX_BYTES_IN_FLIGHT = { short: 8 * 2 ** 20, waiting: 32 * 2 ** 20 };
+const MAX_SHORT_BYTES = 6 * 2 ** 20;
+const MAX_WAITING_BYTES = 32 * 2 ** 20;
+/** About 250 waits, and as many releases and cancels, are sent ahead of the cluster's answers. */
+const MAX_BURST_BYTES = 2 ** 20;
 /** The time limit of a connection attempt is counted in steps, so that a blocked event loop uses up only one. */
 const DIAL_TIMEOUT_STEPS = 8;
 
@@ -57,7 +60,7 @@ export interface Request extends CallOptions {
   waits?: boolean;
   /** The connection is replaced if an attempt has no answer for this long. */
   maxSilence?: number;
-  /** The call never queues behind others. This is implied by `persistent`. */
+  /** The call never queues behind others. */
   urgent?: boolean;
   /** The call does not keep the process alive. */
   background?: boolean;
@@ -75,7 +78,7 @@ interface Call {
   readonly request: Request;
   readonly retry: NonNullable<Request["retry"]>;
   readonly json: string;
-  readonly kind: "urgent" | "short" | "waiting";
+  readonly sessionId: string | undefined;
   readonly bytes: number;
   readonly resolve: (reply: Reply<unknown>) => void;
   readonly reject: (error: unknown) => void;
@@ -98,8 +101,10 @@ export class Transport {
   readonly #settings: Settings;
   readonly #dialers: Dialer[];
   readonly #calls = new Set<Call>();
-  readonly #queue = new Queue<Call>();
-  readonly #bytesInFlight = { urgent: 0, short: 0, waiting: 0 };
+  readonly #shortCalls = new Window<Call>(MAX_SHORT_BYTES, this.#attempt.bind(this));
+  readonly #waits = new Window<Call>(MAX_BURST_BYTES, this.#attempt.bind(this), this.#probe.bind(this));
+  readonly #cleanups = new Window<Call>(MAX_BURST_BYTES, this.#attempt.bind(this), this.#probe.bind(this));
+  #waitingBytes = 0;
   #overflow: Transport | undefined;
   #dialFailure: WardlockError | undefined;
   #connection: Connection<Call> | undefined;
@@ -126,12 +131,11 @@ export class Transport {
     return (await this.send<T>({ method, path, body, key: randomUUID(), signal, timeout })).body;
   }
 
-  /** Makes a call. `owner` is the signal of the session to which the call belongs. */
-  send<T>(request: Request, owner?: AbortSignal): Promise<Reply<T>> {
-    const kind = request.urgent || request.retry === "persistent" ? "urgent" : request.waits ? "waiting" : "short";
-    if (kind === "waiting" && this.#bytesInFlight.waiting >= MAX_BYTES_IN_FLIGHT.waiting) {
+  /** Makes a call. `owner` is the signal of the session or watch to which the call belongs. */
+  send<T>(request: Request, owner?: AbortSignal, sessionId?: string): Promise<Reply<T>> {
+    if (request.waits && this.#waitingBytes >= MAX_WAITING_BYTES) {
       this.#overflow ??= new Transport(this.#settings);
-      return this.#overflow.send(request, owner);
+      return this.#overflow.send(request, owner, sessionId);
     }
     return new Promise((resolve, reject) => {
       const { method, path, body, key, signal, timeout = DEFAULT_TIMEOUT } = request;
@@ -151,10 +155,8 @@ export class Transport {
       const leaveOwner = onAbort(owner, (reason) => call.reject(reason));
       const finish = () => {
         if (!this.#calls.delete(call)) return;
-        if (call.leaveQueue) call.leaveQueue();
-        else this.#bytesInFlight[kind] -= call.bytes;
-        // This comes later, because whatever ends this call may be about to end the queued ones too.
-        if (this.#queue.first) void Promise.resolve().then(() => this.#serveQueue());
+        window?.delete(call);
+        if (request.waits) this.#waitingBytes -= call.bytes;
         stopTimeout();
         call.stopTimer?.();
         leaveSignal();
@@ -166,7 +168,7 @@ export class Transport {
         request,
         retry: request.retry ?? (method === "GET" ? "harmless" : "change"),
         json,
-        kind,
+        sessionId,
         bytes: json.length + CALL_OVERHEAD_BYTES,
         sentAt: now(),
         resolve: (reply) => {
@@ -179,9 +181,10 @@ export class Transport {
         },
       };
       this.#calls.add(call);
-      const isFull = this.#queue.first || this.#bytesInFlight.short >= MAX_BYTES_IN_FLIGHT.short;
-      if (kind === "short" && isFull) call.leaveQueue = this.#queue.add(call);
-      else this.#start(call);
+      if (request.waits) this.#waitingBytes += call.bytes;
+      const window = this.#windowOf(call);
+      if (window) window.add(call);
+      else this.#attempt(call);
     });
   }
 
@@ -208,15 +211,16 @@ export class Transport {
     this.#connection?.drop();
   }
 
-  #serveQueue(): void {
-    while (this.#queue.first && this.#bytesInFlight.short < MAX_BYTES_IN_FLIGHT.short) this.#start(this.#queue.first);
+  #windowOf({ request, retry, sessionId }: Call): Window<Call> | undefined {
+    if (request.urgent) return undefined;
+    if (request.waits) return sessionId ? this.#waits : undefined;
+    return retry === "persistent" ? this.#cleanups : this.#shortCalls;
   }
 
-  #start(call: Call): void {
-    call.leaveQueue?.();
-    call.leaveQueue = undefined;
-    this.#bytesInFlight[call.kind] += call.bytes;
-    this.#attempt(call);
+  /** An extra keep-alive, whose answer moves no deadline. */
+  #probe({ sessionId }: Call): Promise<unknown> {
+    const path = `/sessions/${sessionId}/keepalive`;
+    return this.send({ method: "POST", path, retry: "harmless", urgent: true, background: true, timeout: GIVE_UP });
   }
 
   #attempt(call: Call): void {

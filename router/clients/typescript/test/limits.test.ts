@@ -90,6 +90,18 @@ describe("many tasks", () => {
     for (const [key, count] of waits) assert(count < (typeof key === "string" ? 4096 : 8192));
   });
 
+  test("a burst of acquires is sent only as fast as keep-alives are answered", async (t) => {
+    const { url, messages } = await mockGateway(t, ({ path }) =>
+      /acquire|keepalive/.test(path) ? undefined : granted(),
+    );
+    const { locks, config } = connect(t, url);
+    const sent = (action: string) => messages.flat().filter(({ path }) => path.endsWith(action)).length;
+    void Promise.allSettled(times(900, (index) => locks.acquire(`${index}`)));
+    await eventually(() => sent("acquire") > 0);
+    await config.get("a");
+    assert(sent("acquire") <= 256 * sent("keepalive"));
+  });
+
   test("short calls queue for room on the socket, and a release passes them", async (t) => {
     const { url, messages } = await mockGateway(t, ({ path }) => (path === "/config/slow" ? undefined : granted()));
     const { locks, config } = connect(t, url);

@@ -41,7 +41,7 @@ test("the package works, with the newest ws and past a proxy", async (t) => {
       await works(`./node-${version}/bin/node`);
     });
   }
-  for (const version of ["1.2", "1.5"]) {
+  for (const version of ["1.4", "1.5"]) {
     await t.test(`in Bun ${version}`, async () => {
       const bun = `@oven/bun-linux-${process.arch.replace("arm64", "aarch64")}`;
       await install(`${bun}@${version}`);
