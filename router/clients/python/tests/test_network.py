@@ -65,6 +65,13 @@ def test_silent_addresses_of_a_host_are_passed(wardlock_url: str, hosts: dict[st
         assert client.get("absent") is None
 
 
+@pytest.mark.long
+def test_a_blocked_client_does_not_blame_the_gateway(wardlock_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("websockets.client.generate_key", lambda: time.sleep(5.1) or "A" * 22 + "==")
+    with Client(wardlock_url) as client:
+        assert client.get("absent") is None
+
+
 def test_a_wait_ends_in_time_without_a_connection(silent: str) -> None:
     async def main() -> list[object]:
         request = client.lock("a", wait=0.1)

@@ -17,7 +17,8 @@ from wardlock import Client
 long = pytest.mark.long
 
 
-@pytest.mark.parametrize(("ttl", "call", "total"), [(8, 8 / 50, 8), pytest.param(18, 1, 36, marks=long)])
+@long
+@pytest.mark.parametrize(("ttl", "call", "total"), [(8, 8 / 50, 8), (18, 1, 36)])
 def test_calls_that_hold_the_gil_one_after_the_other(python: Python, ttl: float, call: float, total: float) -> None:
     """The worst case, which a real call meets only on an idle machine: each system call of the client waits for one."""
     script = f"""

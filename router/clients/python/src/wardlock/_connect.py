@@ -20,6 +20,7 @@ from websockets.exceptions import InvalidMessage, InvalidStatus
 from websockets.http11 import Response
 
 from ._errors import AuthError, Error, NoSocket, TLSError, Unavailable, from_problem
+from ._loop import Loop
 from ._threads import original
 
 StrPath = str | os.PathLike[str]
@@ -109,8 +110,11 @@ async def open_socket(settings: Settings, address: str, timeout: float, previous
     """
     secure = urlsplit(address).scheme == "https"
     tls, headers = await asyncio.to_thread(lambda: (settings.tls() if secure else None, settings.headers()))
+    loop = cast(Loop, asyncio.get_running_loop())
+    hosts = await _resolve(loop, address, timeout)
+    target = address if hosts else f"{address} through the environment's proxy (see no_proxy)"
 
-    async def attempt(host: str | None) -> Connection:
+    async def attempt(host: str) -> Connection:
         route: dict[str, Any] = {"host": host, "proxy": None} if host else {}
         try:
             opened = await _Connect(
@@ -119,7 +123,7 @@ async def open_socket(settings: Settings, address: str, timeout: float, previous
                 ssl=tls,
                 additional_headers=headers,
                 compression=None,
-                open_timeout=timeout,
+                open_timeout=None,
                 ping_interval=None,
                 close_timeout=0.2,
                 max_size=64 << 20,
@@ -129,7 +133,6 @@ async def open_socket(settings: Settings, address: str, timeout: float, previous
         except InvalidStatus as error:
             raise _refusal(address, error.response) from None
         except Exception as error:
-            target = address if host else f"{address} through the environment's proxy (see no_proxy)"
             if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
                 raise TLSError(f"TLS with {target} failed: {error}") from error
             hint = "; if the gateway uses TLS, use https://" if isinstance(error, InvalidMessage) and not tls else ""
@@ -138,13 +141,13 @@ async def open_socket(settings: Settings, address: str, timeout: float, previous
         connection.host = host
         return connection
 
-    if not (hosts := await _resolve(address, timeout)):
-        return await attempt(None)
     first = hosts.index(previous) + 1 if previous in hosts else 0
-    return await _race(attempt, hosts[first:] + hosts[:first])
+    if connection := await _race(loop, attempt, hosts[first:] + hosts[:first] or [""], timeout):
+        return connection
+    raise Unavailable(f"cannot connect to {target}: timed out")
 
 
-async def _resolve(address: str, timeout: float) -> list[str]:
+async def _resolve(loop: Loop, address: str, timeout: float) -> list[str]:
     """Return the IP addresses of a gateway, or none if it is to be reached through a proxy."""
     url = urlsplit(address)
     name = url.hostname or ""
@@ -153,10 +156,13 @@ async def _resolve(address: str, timeout: float) -> list[str]:
     )
     port = url.port or port
     proxied = not _is_loopback(name) and schemes & getproxies().keys() and not proxy_bypass(f"{name}:{port}")
-    lookup = asyncio.to_thread(original("socket", "getaddrinfo"), name, port, 0, socket.SOCK_STREAM)
+    lookup = loop.run_in_executor(None, original("socket", "getaddrinfo"), name, port, 0, socket.SOCK_STREAM)
     try:
         # Behind a proxy, only the proxy may be able to resolve the name.
-        found = await asyncio.wait_for(lookup, ATTEMPT_DELAY if proxied else timeout)
+        await loop.wait_any([lookup], ATTEMPT_DELAY if proxied else timeout)
+        if lookup.cancel():
+            raise TimeoutError
+        found = lookup.result()
     except Exception as error:
         if proxied:
             return []
@@ -172,7 +178,9 @@ def _is_loopback(host: str) -> bool:
     return host.rstrip(".").rpartition(".")[2] == "localhost"
 
 
-async def _race(attempt: Callable[[str], Coroutine[Any, Any, Connection]], hosts: list[str]) -> Connection:
+async def _race(
+    loop: Loop, attempt: Callable[[str], Coroutine[Any, Any, Connection]], hosts: list[str], timeout: float
+) -> Connection | None:
     """Return the first connection whose handshake is complete. A stalled gateway still accepts TCP connections."""
     running: set[asyncio.Task[Connection]] = set()
     errors: list[BaseException] = []
@@ -181,7 +189,9 @@ async def _race(attempt: Callable[[str], Coroutine[Any, Any, Connection]], hosts
         while hosts or running:
             if hosts:
                 running.add(asyncio.create_task(attempt(hosts.pop(0))))
-            done, _ = await asyncio.wait(running, timeout=delay if hosts else None, return_when=asyncio.FIRST_COMPLETED)
+            await loop.wait_any(running, delay if hosts else timeout)
+            if not (done := [task for task in running if task.done()]) and not hosts:
+                return None
             for task in done:
                 running.remove(task)
                 if (error := task.exception()) is None:

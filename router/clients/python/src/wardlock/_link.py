@@ -256,6 +256,8 @@ class Link:
             self._disconnect_if(lambda: id in self._in_flight)
         if call in self._held_back:
             call.give_up = max(call.give_up, self._last_served + GIVE_UP)
+        if not self.connected:  # A process that is too busy to connect does not blame the gateway.
+            call.give_up = max(call.give_up, self.runner.loop.last_stall + self._connect_timeout)
         if time < call.deadline and (time < call.give_up or in_flight or call.persistent):
             self._set_timer(call, time)
         elif not has_read:

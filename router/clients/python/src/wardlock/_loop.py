@@ -2,14 +2,17 @@
 
 import asyncio
 import contextlib
+import math
 import select
 import selectors
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
+from ._clock import now
 from ._threads import Callback, local, original, start_thread
 
 MAX_SKIPPED_POLLS = 8
+WAIT_STEP = 0.1
 
 try:
     _poll = original("select", "poll")
@@ -62,6 +65,16 @@ class Loop(asyncio.SelectorEventLoop):
         self._polling = _Selector()
         super().__init__(self._polling)
         self.set_debug(False)  # It would log in this thread.
+        self.last_stall = -math.inf
+
+    async def wait_any(self, futures: Collection[asyncio.Future[Any]], timeout: float) -> None:
+        """Wait for one of the futures. Time in which this thread is blocked or busy does not count."""
+        while timeout > 0 and not any(future.done() for future in futures):
+            start = now()
+            await asyncio.wait(futures, timeout=min(timeout, WAIT_STEP), return_when=asyncio.FIRST_COMPLETED)
+            timeout -= WAIT_STEP
+            if now() > start + 3 * WAIT_STEP:
+                self.last_stall = now()
 
     def after_reading(self, callback: Callback) -> None:
         """Call back when what has arrived by now is handled. After a pause, timers are due before anything is read."""

@@ -82,6 +82,8 @@ class Pool:
         self.ttl: float = request["ttl"]
         self.sessions: set[LiveSession] = set()
         self.ended: Error | None = None
+        self.warned_at = -math.inf
+        """A pause of the process is logged once, not for each session."""
         self._numbers = itertools.count()
         self._usage: dict[str, _Usage] = {}
         self._available: list[LiveSession] = []

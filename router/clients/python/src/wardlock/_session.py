@@ -164,7 +164,8 @@ class LiveSession:
         time, spawn = now(), self.link.runner.spawn
         if self._timer:
             self._timer.cancel()
-        if time - due > self.ttl / 6:
+        if time - max(due, self._pool.warned_at) > self.ttl / 6:
+            self._pool.warned_at = time
             self.link.runner.log(
                 logging.WARNING,
                 "keep-alives were delayed by %.1f s of a TTL of %g s: the process was paused, or a call held the GIL",
