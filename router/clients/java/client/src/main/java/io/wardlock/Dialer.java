@@ -27,6 +27,8 @@ import javax.net.ssl.SSLException;
 final class Dialer {
     /** The head start that each IP address of a host has over the next one. */
     private static final Duration ROUTE_DELAY = Duration.ofMillis(200);
+    /** The very first attempt also loads the JDK's network and TLS classes, which takes long on a busy machine. */
+    private static final Duration FIRST_DIAL_TIMEOUT = Duration.ofSeconds(15);
 
     private final Loop loop;
     private final List<URI> addresses;
@@ -65,8 +67,9 @@ final class Dialer {
     CompletableFuture<Connection> dial(int failures) {
         var dial = new Dial(addresses.get(next), Duration.ofMillis(1500L << Math.min(failures / size(), 2)));
         next = (next + 1) % size();
+        var limit = dialing == null ? FIRST_DIAL_TIMEOUT : dial.timeout.plus(Call.GIVE_UP);
         dialing = dial.result;
-        loop.unlessDone(dial.result, Moment.in(dial.timeout.plus(Call.GIVE_UP)),
+        loop.unlessDone(dial.result, Moment.in(limit),
                 () -> dial.result.completeExceptionally(explain(dial.address, new SocketTimeoutException())));
         // Reading files, the application's token source and the name lookup can all block.
         loop.workers().execute(dial::run);
