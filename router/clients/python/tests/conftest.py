@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -22,6 +23,13 @@ def client(wardlock_url: str) -> Iterator[wardlock.Client]:
 @pytest.fixture
 def rival(wardlock_client: wardlock.Client) -> wardlock.Client:
     return wardlock_client
+
+
+@pytest.fixture
+def dead_address() -> Iterator[str]:
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield f"http://127.0.0.1:{bound.getsockname()[1]}"
 
 
 @pytest.fixture

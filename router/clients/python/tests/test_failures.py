@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import pickle
-import socket
 import ssl
 import subprocess
 import threading
@@ -36,13 +35,6 @@ def gateway(answer: Callable[[dict[str, Any]], dict[str, Any]] = lambda _: NO_VA
     with serve(handle, "127.0.0.1", 0, **options) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield f"{'https' if 'ssl' in options else 'http'}://127.0.0.1:{server.socket.getsockname()[1]}"
-
-
-@pytest.fixture
-def dead_address() -> Iterator[str]:
-    with socket.socket() as bound:
-        bound.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{bound.getsockname()[1]}"
 
 
 def test_no_gateway(dead_address: str) -> None:

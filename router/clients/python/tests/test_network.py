@@ -36,9 +36,9 @@ def hosts(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[str]]:
 
 
 def test_only_other_hosts_go_through_a_proxy(
-    wardlock_url: str, silent: str, hosts: dict[str, list[str]], monkeypatch: pytest.MonkeyPatch
+    wardlock_url: str, dead_address: str, hosts: dict[str, list[str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for variable, value in ("http_proxy", silent), ("https_proxy", silent), ("no_proxy", ""):
+    for variable, value in ("http_proxy", dead_address), ("https_proxy", dead_address), ("no_proxy", ""):
         monkeypatch.setenv(variable, value)
     for host in hosts:
         with Client(wardlock_url.replace("127.0.0.1", host)) as client:
