@@ -1,7 +1,7 @@
 // Many tasks at once, and the time limits of callers.
 
 import assert from "node:assert/strict";
-import { after, describe, type TestContext, test } from "node:test";
+import { after, afterEach, describe, test } from "node:test";
 import { setTimeout as sleep, setImmediate as turn } from "node:timers/promises";
 import { Wardlock } from "wardlock";
 import { startCluster } from "wardlock/testing";
@@ -11,9 +11,13 @@ import { eventually, mockGateway, problem, startRelay } from "./support.js";
 const cluster = await startCluster({ args: ["--shards", "2"] });
 after(() => cluster.close());
 
-function connect(t: TestContext, url = cluster.url): Wardlock {
+// The clients close before their gateways do, or each would try for 5 seconds.
+const clients: Wardlock[] = [];
+const closeClients = () => Promise.all(clients.splice(0).map((client) => client.close()));
+
+function connect(url = cluster.url): Wardlock {
   const client = new Wardlock(url, { ttl: 600_000 });
-  t.after(() => client.close());
+  clients.push(client);
   return client;
 }
 
@@ -22,8 +26,10 @@ const granted = (id = 1) => ({ status: 200, body: { sessionId: `${id}`, lockId: 
 const address = { address: "127.0.0.1", port: 80 };
 
 describe("many tasks", () => {
-  test("a burst of tries gets every permit, and no more", async (t) => {
-    const { locks } = connect(t);
+  afterEach(closeClients);
+
+  test("a burst of tries gets every permit, and no more", async () => {
+    const { locks } = connect();
     let name = "permits";
     let outcomes: unknown[] = [];
     // On a slow machine, a round can run out of time.
@@ -40,7 +46,7 @@ describe("many tasks", () => {
 
   test("a wait that runs out behind acquires in flight still asks the cluster", async (t) => {
     const { url } = await mockGateway(t, ({ id }) => granted(id));
-    const { locks } = connect(t, url);
+    const { locks } = connect(url);
     await eventually(async () => {
       const outcomes = await Promise.all(
         times(50, () =>
@@ -60,15 +66,15 @@ describe("many tasks", () => {
       if (!body?.wait) return granted(id);
       return body.wait === "0ms" ? problem(409, "held") : undefined;
     });
-    const { locks } = connect(t, url);
+    const { locks } = connect(url);
     void Promise.allSettled(times(20, () => locks.acquire("a")));
     await eventually(() => messages.flat().some(({ body }) => body?.wait));
     await Promise.all(times(50, () => assert.rejects(locks.acquire("a", { wait: 0 }), { code: "held" })));
     assert.equal(messages.flat().filter(({ body }) => body?.wait).length, 16 + 2);
   });
 
-  test("the local queue is served by priority, then in order", async (t) => {
-    const { locks } = await connect(t).openSession();
+  test("the local queue is served by priority, then in order", async () => {
+    const { locks } = await connect().openSession();
     const order: number[] = [];
     await Promise.all(
       [0, 0, -1, 0, 5].map((priority, index) => locks.request("ranked", { priority }, () => order.push(index))),
@@ -83,7 +89,7 @@ describe("many tasks", () => {
       for (const key of [socket, String(body?.sessionId)]) waits.set(key, (waits.get(key) ?? 0) + 1);
       return undefined;
     });
-    const { locks } = connect(t, url);
+    const { locks } = connect(url);
     void Promise.allSettled(times(9000, (index) => locks.acquire(`held${index}`)));
     await eventually(() => [...waits.values()].reduce((sum, count) => sum + count, 0) >= 2 * 9000);
     await locks.request("free", () => {});
@@ -94,7 +100,7 @@ describe("many tasks", () => {
     const { url, messages } = await mockGateway(t, ({ path }) =>
       /acquire|keepalive/.test(path) ? undefined : granted(),
     );
-    const { locks, config } = connect(t, url);
+    const { locks, config } = connect(url);
     const sent = (action: string) => messages.flat().filter(({ path }) => path.endsWith(action)).length;
     void Promise.allSettled(times(900, (index) => locks.acquire(`${index}`)));
     await eventually(() => sent("acquire") > 0);
@@ -104,7 +110,7 @@ describe("many tasks", () => {
 
   test("short calls queue for room on the socket, and a release passes them", async (t) => {
     const { url, messages } = await mockGateway(t, ({ path }) => (path === "/config/slow" ? undefined : granted()));
-    const { locks, config } = connect(t, url);
+    const { locks, config } = connect(url);
     const lock = await locks.acquire("a");
     const controller = new AbortController();
     void Promise.allSettled(times(3000, () => config.get("slow", { signal: controller.signal })));
@@ -120,7 +126,7 @@ describe("many tasks", () => {
     const { url, messages } = await mockGateway(t, ({ body }) =>
       body?.seq === 2 ? problem(409, "request-too-old") : granted(),
     );
-    await connect(t, url).locks.request("a", () => {});
+    await connect(url).locks.request("a", () => {});
     assert.equal(messages.flat().filter(({ path }) => path.endsWith("/release")).length, 2);
   });
 
@@ -129,7 +135,7 @@ describe("many tasks", () => {
     const { url, messages } = await mockGateway(t, ({ method }) =>
       method === "PUT" && !controller.signal.aborted ? void controller.abort() : granted(),
     );
-    await assert.rejects(connect(t, url).services.register("web", "1", address, { signal: controller.signal }));
+    await assert.rejects(connect(url).services.register("web", "1", address, { signal: controller.signal }));
     await eventually(() => messages.flat().some(({ method }) => method === "DELETE"));
     const [, first, second] = messages.flat();
     assert.deepEqual([second?.method, second?.key], ["PUT", first?.key]);
@@ -137,7 +143,7 @@ describe("many tasks", () => {
 
   test("aborts, exceptions and broken connections at random moments leave nothing held", async (t) => {
     const relay = await startRelay(t, cluster.url);
-    const client = connect(t, relay.url);
+    const client = connect(relay.url);
     const { locks, elections, services } = client;
     const random = (limit: number) => Math.floor(Math.random() * limit);
     const moment = () => [() => null, turn, () => sleep(random(30))][random(3)]?.();
@@ -178,6 +184,8 @@ describe("many tasks", () => {
 });
 
 describe("time limits", () => {
+  afterEach(closeClients);
+
   /** Both timers run in this process, so a slow machine delays them alike. */
   const outcome = (call: Promise<unknown>, limit: number) =>
     Promise.race([
@@ -189,11 +197,11 @@ describe("time limits", () => {
 
   test("each call ends at its limit while the gateway is silent", async (t) => {
     const relay = await startRelay(t, cluster.url);
-    const client = connect(t, relay.url);
+    const client = connect(relay.url);
     await client.locks.acquire("silent/mine");
     const lock = await (await client.openSession()).locks.acquire("silent/converted");
     relay.silent = true;
-    const fresh = connect(t, relay.url);
+    const fresh = connect(relay.url);
     const unknown = [
       outcome(client.locks.acquire("silent/a", { wait: 1000 }), 2000),
       outcome(client.locks.acquire("silent/b", { wait: 0 }), 5000),
@@ -215,6 +223,6 @@ describe("time limits", () => {
 
   test("the timeout of a list covers all its pages", async (t) => {
     const { url } = await mockGateway(t, () => ({ status: 200, body: { configs: [], next: "more" } }));
-    assert.equal(await outcome(connect(t, url).config.list("", { timeout: 100 }), 100), "unavailable");
+    assert.equal(await outcome(connect(url).config.list("", { timeout: 100 }), 100), "unavailable");
   });
 });
