@@ -133,6 +133,9 @@ func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (grant
 		s.finish(body.sequence)
 		claim.free()
 	}
+	if a.waits && r.pending && codeOf(err) == ErrUnavailable {
+		return response, r.firstSent, waitEnded(ctx, a.keys) // it has not left the process
+	}
 	return response, r.firstSent, explainWait(ctx, a.waits && r.pending, a.keys, err)
 }
 

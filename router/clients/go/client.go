@@ -11,6 +11,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -122,6 +123,8 @@ func (c *Client) shutDown() error {
 	return errors.Join(errs...)
 }
 
+var mayWait = regexp.MustCompile(`^(/api/v1)?/(watch|leader/election/|locks.*[/:](acquire|convert)$)`)
+
 // Call makes any call of the HTTP API that the socket carries, with the usual retries. The path is percent-encoded
 // and may have a query. The body, unless it is nil, is encoded as JSON, and the response is decoded into result,
 // unless that is nil.
@@ -129,6 +132,9 @@ func (c *Client) Call(ctx context.Context, method, path string, body, result any
 	r := &request{Method: method, Path: path, Body: body}
 	if method != http.MethodGet {
 		r.Key, r.changes = rand.Text(), true
+	}
+	if mayWait.MatchString(path) {
+		r.class = classWait
 	}
 	return c.link.do(ctx, c.ctx, r, result)
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // maxLines keeps a client from using all the memory that a gateway has for sockets.
-const maxLines = 8
+const maxLines = 6
 
 // A link carries calls to the gateways. All use its first line, except the waits for which that has no room.
 type link struct {

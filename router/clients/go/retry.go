@@ -29,8 +29,9 @@ type request struct {
 	patience time.Duration // if positive, the socket counts as broken after this time without an answer
 
 	inDoubt             bool // an attempt may have been applied
-	pending             bool // the last attempt was in flight when the caller gave up
+	pending             bool // the last attempt was queued or in flight when the caller gave up
 	firstSent, lastSent time.Time
+	queued              time.Duration // the time spent behind the client's own calls, which is no outage
 }
 
 // do sends a request until it is answered (rules 4 and 5), and decodes the answer into result. The call also ends with
@@ -50,6 +51,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 	line := &l.lines[0]
 	if r.class == classWait {
 		if line = l.reserveWait(ctx, owner); line == nil {
+			r.pending = true
 			return cmp.Or(context.Cause(owner), error(interrupted(ctx, nil)))
 		}
 		defer line.waits.release()
@@ -61,7 +63,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 		s, a, err := l.attempt(ctx, owner, line, r, object)
 		if s != nil && !wasSent {
 			// The first attempt may have waited in a queue, and that was no outage.
-			wasSent, giveUp = true, time.Now().Add(giveUpAfter)
+			wasSent, giveUp, r.queued = true, time.Now().Add(giveUpAfter), 0
 		}
 		pause, isTransient := backoff(), true
 		switch {
@@ -113,7 +115,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 		if !r.inDoubt && !isTransient {
 			return err
 		}
-		if !r.inDoubt && !r.persists && time.Now().After(giveUp) {
+		if !r.inDoubt && !r.persists && time.Now().After(giveUp.Add(r.queued)) {
 			if codeOf(err) != ErrUnavailable {
 				err = newError(ErrUnavailable, err, "no service for %v", giveUpAfter)
 			}
@@ -157,10 +159,24 @@ func (l *link) attempt(ctx, owner context.Context, line *line, r *request, objec
 	if err != nil {
 		return nil, answer{}, err
 	}
-	if !s.room[r.class].acquire(ctx, owner, s.ctx.Done()) {
-		return s, answer{}, cmp.Or(context.Cause(s.ctx), errInterrupted)
+	room := s.room[r.class]
+	if !room.tryAcquire() {
+		began := time.Now()
+		hasRoom := room.acquire(ctx, owner, s.ctx.Done())
+		if r.queued += time.Since(began); !hasRoom {
+			r.pending = s.ctx.Err() == nil
+			return s, answer{}, cmp.Or(context.Cause(s.ctx), errInterrupted)
+		}
 	}
-	defer s.room[r.class].release()
+	var parked *time.Timer
+	if r.class == classWait {
+		parked = time.AfterFunc(waitActiveTime, room.release)
+	}
+	defer func() {
+		if parked == nil || parked.Stop() {
+			room.release()
+		}
+	}()
 	if r.lastSent = time.Now(); r.firstSent.IsZero() {
 		r.firstSent = r.lastSent
 	}

@@ -34,11 +34,13 @@ const (
 	classCount
 )
 
-// A gateway takes about 15,000 calls in flight on a socket.
 const (
-	maxWaitsInFlight    = 9000
-	maxPlainInFlight    = 4000
-	maxCleanupsInFlight = 1000
+	// maxWaitsInFlight leaves room for the other classes: a gateway takes about 15,000 calls in flight on a socket.
+	maxWaitsInFlight = 12_000
+	// maxActiveCalls limits the calls of each class that the gateway works on, so that a burst queues in the process,
+	// where keep-alives can pass it. A wait counts as active for waitActiveTime.
+	maxActiveCalls = 512
+	waitActiveTime = 200 * time.Millisecond
 )
 
 // keptBufferBytes is the largest read buffer that a socket keeps for the next message.
@@ -56,7 +58,7 @@ type socket struct {
 	ctx    context.Context // ends when the socket breaks
 	drop   context.CancelCauseFunc
 	wake   chan struct{}
-	room   [classCount]semaphore // waits have theirs in the line, because they keep it across sockets
+	room   [classCount]semaphore // for active calls
 
 	mu         sync.Mutex
 	lastID     uint64
@@ -83,7 +85,9 @@ type answer struct {
 func newSocket(ctx context.Context, conn *websocket.Conn, onBreak func(error)) *socket {
 	s := &socket{conn: conn, opened: time.Now(), wake: make(chan struct{}, 1), inFlight: map[uint64]chan answer{}}
 	s.ctx, s.drop = context.WithCancelCause(ctx)
-	s.room[classPlain], s.room[classCleanup] = make(semaphore, maxPlainInFlight), make(semaphore, maxCleanupsInFlight)
+	for class := range classUrgent {
+		s.room[class] = make(semaphore, maxActiveCalls)
+	}
 	conn.SetReadLimit(maxAnswerBytes)
 	context.AfterFunc(s.ctx, func() {
 		conn.CloseNow()

@@ -75,7 +75,7 @@ func TestLeadershipPassesOnAfterReleaseAndAfterFailure(t *testing.T) {
 
 	_, stopA := campaign("a", time.Hour)
 	expect("a leads")
-	clientB, _ := campaign("b", 6*time.Second)
+	clientB, _ := campaign("b", 10*time.Second)
 	expect("b follows a")
 	stopA()
 	expect("b leads")
