@@ -53,12 +53,12 @@ export async function acquire<Grant, G extends Guard>(
   const start = now();
   const end = start + wait;
   const grace = wait === 0 ? GIVE_UP : ANSWER_GRACE;
-  const waitLeft = () => Math.min(end - now(), MAX_WAIT);
+  const waitLeft = () => (Number.isFinite(end) ? Math.min(end - now(), MAX_WAIT) : MAX_WAIT);
   const timeLeft = () => Math.max(waitLeft() + grace, 0);
   let guard: G | undefined;
   try {
     while (!guard) {
-      const outlastsRequest = end - now() > MAX_WAIT;
+      const outlastsRequest = waitLeft() === MAX_WAIT;
       const slot = await pool.reserve(claim, waitLeft(), timeLeft(), signal);
       if (!slot && outlastsRequest) continue;
       if (!slot) throw notGranted(wait, `others hold or wait for ${claim.names.join(", ")}`);
@@ -105,7 +105,9 @@ async function request<Grant, G extends Guard>(
 ): Promise<G> {
   const { session } = slot;
   const { path } = claim;
-  const body = { ...claim.body, sessionId: session.id, wait: duration(wait), ...session.number() };
+  const { seq, low } = session.number();
+  // V8 is slow to add properties after a spread.
+  const body = { sessionId: session.id, wait: duration(wait), seq, low, ...claim.body };
   const finish = () => {
     session.forget(body.seq);
     slot.free();

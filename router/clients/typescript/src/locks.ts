@@ -345,7 +345,7 @@ export class Locks {
         terms: `${mode} ${permits} ${priority}`,
         priority,
         path: route`/locks/${name}/acquire`,
-        body: { ...terms, mode, permits },
+        body: { mode, permits, ...terms },
         guard: (slot, { body, firstSentAt }) =>
           leased(new Lock(slot, name, body, { mode, permits, lease }, explicit), firstSentAt, body.waitedMs),
       });

@@ -159,6 +159,7 @@ export class Pool {
   }
 
   #serve(usage: Usage): void {
+    if (!usage.waits.first && !usage.tries.first) return;
     for (const queue of [usage.waits, usage.tries]) {
       while (queue.first && this.#obstacle(queue.first.demand, queue.first.isTry) !== usage) this.#place(queue.first);
     }

@@ -153,11 +153,11 @@ export class LiveSession {
 
   /** Makes a numbered call. */
   async post<T>(path: string, body: object, options: Partial<Request>) {
-    const numbers = this.number();
+    const { seq, low } = this.number();
     try {
-      return await this.send<T>({ method: "POST", path, body: { ...body, ...numbers }, ...options });
+      return await this.send<T>({ method: "POST", path, body: { seq, low, ...body }, ...options });
     } finally {
-      this.forget(numbers.seq);
+      this.forget(seq);
     }
   }
 

@@ -28,7 +28,8 @@ export class Window<Call extends Windowed> {
   }
 
   add(call: Call): void {
-    call.leaveQueue = this.#queue.add(call);
+    if (this.#queue.first || this.#bytes >= this.#maxBytes) call.leaveQueue = this.#queue.add(call);
+    else this.#admit(call);
     this.#serve();
   }
 
@@ -39,13 +40,17 @@ export class Window<Call extends Windowed> {
     if (this.#queue.first) void Promise.resolve().then(() => this.#serve());
   }
 
+  #admit(call: Call): void {
+    this.#counted.add(call);
+    this.#bytes += call.bytes;
+    this.#start(call);
+  }
+
   #serve(): void {
     for (let call = this.#queue.first; call && this.#bytes < this.#maxBytes; call = this.#queue.first) {
       call.leaveQueue?.();
       call.leaveQueue = undefined;
-      this.#counted.add(call);
-      this.#bytes += call.bytes;
-      this.#start(call);
+      this.#admit(call);
     }
     if (!this.#queue.first || !this.#probe || this.#probing) return;
     this.#probing = true;
