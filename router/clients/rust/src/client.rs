@@ -2,11 +2,12 @@
 
 use std::{
     fmt, io,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use tokio::sync::Semaphore;
+use tokio::{runtime::Handle, sync::Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wardlock_placement::{MapVersion, ShardMap};
 use wardlock_protocol::Secret;
@@ -14,6 +15,7 @@ use wardlock_wire::access::Credential;
 
 use crate::{
     BootClock, Clock, Error,
+    closing::LoseOnDrop,
     lock_set::SingleFlight,
     pool::Pool,
     routing::{
@@ -34,7 +36,7 @@ use crate::{
 /// Each client runs three tasks, however many sessions it has: one keeps the map fresh, one keeps the sessions alive,
 /// and one cleans up after dropped guards. They end with the last handle. Each connection with calls in flight has one
 /// more task, which watches their deadlines. Each session of [`Client::lock`] has one that closes it when it is idle, and
-/// that counts as a handle until then.
+/// that counts as a handle until then. With a token source, each session has one that sleeps until its deadline.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
@@ -42,6 +44,8 @@ pub struct Client {
 
 pub(crate) struct Inner {
     router: Arc<ShardRouter>,
+    /// The runtime in which the client was created. Sessions run there, because a caller's runtime may end earlier.
+    pub(crate) runtime: Handle,
     keep_alives: OnceLock<Arc<KeepAliveLoop>>,
     pub(crate) defaults: SessionDefaults,
     pool: OnceLock<Arc<Pool>>,
@@ -77,13 +81,15 @@ impl Client {
     ) -> Client {
         let router = Arc::new(ShardRouter::new(dialer, clock, seeds.into_iter().map(Into::into).collect()));
         let stop = CancellationToken::new();
-        let (stop_token, mapped) = (stop.clone(), router.clone());
-        tokio::spawn(async move { stop_token.run_until_cancelled(mapped.keep_map()).await });
-        let keep_alives = start_keep_alives(&router, &stop).into();
+        let (stop_token, mapped) = (stop.clone(), LoseOnDrop(router.clone()));
+        tokio::spawn(async move { stop_token.run_until_cancelled(mapped.0.keep_map()).await });
+        let runtime = Handle::current();
+        let keep_alives = start_keep_alives(&runtime, &router, &stop).into();
         let cleanup = CleanupQueue::start(router.clone());
         Client {
             inner: Arc::new(Inner {
                 router,
+                runtime,
                 keep_alives,
                 defaults: SessionDefaults::default(),
                 pool: OnceLock::new(),
@@ -107,7 +113,7 @@ impl Client {
 
     /// Like [`Client::with_token`], for a token that is renewed. `source` returns the current token; whitespace around it
     /// is ignored. The client asks it at most once a second, and again when the nodes refuse a token. It then retries the
-    /// call with the new one. While `source` fails or returns nothing, the last token stays in use.
+    /// call with the new one. While `source` fails, panics or returns nothing, the last token stays in use.
     ///
     /// `source` runs in the client's tasks, so it must return quickly: read a local file, or a value that another task
     /// keeps fresh. All tokens must have the same identity, because a session obeys only the identity that opened it.
@@ -118,6 +124,8 @@ impl Client {
     /// # }
     /// ```
     pub fn with_token_source(&self, source: impl Fn() -> io::Result<String> + Send + Sync + 'static) -> Client {
+        // A panic would end the task that keeps all sessions alive, or the one that releases dropped guards.
+        let source = move || catch_unwind(AssertUnwindSafe(&source)).map_err(|_| io::Error::other("it panicked"))?;
         self.with_credentials(Credentials::Source(TokenSource::new(source)))
     }
 
@@ -143,6 +151,7 @@ impl Client {
         let stop = CancellationToken::new();
         Client {
             inner: Arc::new(Inner {
+                runtime: self.inner.runtime.clone(),
                 keep_alives: OnceLock::new(),
                 defaults,
                 pool: OnceLock::new(),
@@ -197,13 +206,13 @@ impl Client {
     }
 
     pub(crate) fn keep_alives(&self) -> &KeepAliveLoop {
-        self.inner.keep_alives.get_or_init(|| start_keep_alives(self.router(), &self.inner.stop))
+        self.inner.keep_alives.get_or_init(|| start_keep_alives(&self.inner.runtime, self.router(), &self.inner.stop))
     }
 }
 
-fn start_keep_alives(router: &Arc<ShardRouter>, stop: &CancellationToken) -> Arc<KeepAliveLoop> {
+fn start_keep_alives(runtime: &Handle, router: &Arc<ShardRouter>, stop: &CancellationToken) -> Arc<KeepAliveLoop> {
     let keep_alives = Arc::new(KeepAliveLoop::default());
     let (stop, router, running) = (stop.clone(), Arc::clone(router), Arc::clone(&keep_alives));
-    tokio::spawn(async move { stop.run_until_cancelled(running.run(&router)).await });
+    runtime.spawn(async move { stop.run_until_cancelled(running.run(&router)).await });
     keep_alives
 }

@@ -6,7 +6,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 use wardlock_protocol::SessionId;
 
-use crate::{Client, Error, LockError, Session, session::WeakSession};
+use crate::{Client, Error, LockError, Session, routing::ShardRouter, session::WeakSession};
 
 /// Knows whether a client is closed, and the sessions that closing must end.
 #[derive(Default)]
@@ -37,8 +37,7 @@ impl Client {
     pub async fn close(&self) -> Result<(), Error> {
         let closing = &self.router().closing;
         closing.is_closed.store(true, Ordering::Relaxed);
-        let sessions: Vec<Session> = closing.sessions().values().filter_map(WeakSession::upgrade).collect();
-        sessions.iter().for_each(|session| session.liveness().lose());
+        let sessions = closing.lose_sessions();
         closing.closed.cancel();
         // This wakes the watches.
         self.router().origin.send_modify(|_| {});
@@ -49,6 +48,12 @@ impl Client {
 impl Closing {
     fn sessions(&self) -> MutexGuard<'_, BTreeMap<SessionId, WeakSession>> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lose_sessions(&self) -> Vec<Session> {
+        let sessions: Vec<Session> = self.sessions().values().filter_map(WeakSession::upgrade).collect();
+        sessions.iter().for_each(|session| session.liveness().lose());
+        sessions
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -78,5 +83,14 @@ impl Closing {
 
     pub(crate) fn remove(&self, session: SessionId) {
         self.sessions().remove(&session);
+    }
+}
+
+/// Marks a client's sessions as lost when its runtime ends, because no task is left to report their deadlines.
+pub(crate) struct LoseOnDrop(pub(crate) Arc<ShardRouter>);
+
+impl Drop for LoseOnDrop {
+    fn drop(&mut self) {
+        self.0.closing.lose_sessions();
     }
 }

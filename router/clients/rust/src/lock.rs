@@ -20,6 +20,8 @@ use crate::{
 
 /// The pause before the client asks again about a request that still queues.
 pub(crate) const ASK_AGAIN: Duration = Duration::from_millis(50);
+/// How long after the end of its wait an acquire may still get its answer, by default.
+const TIMEOUT_AFTER_WAIT: Duration = Duration::from_secs(1);
 
 /// The session in which a request is made.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +50,7 @@ pub struct Lock<'a> {
     pub(crate) mode: Mode,
     pub(crate) lease: Option<Duration>,
     pub(crate) wait: Duration,
-    pub(crate) timeout: Duration,
+    pub(crate) timeout: Option<Duration>,
     pub(crate) priority: i32,
     pub(crate) lock_delay: Duration,
     pub(crate) metadata: Metadata,
@@ -60,8 +62,8 @@ impl Client {
     /// released or dropped.
     ///
     /// The guard owns the lock, and locks are not reentrant: two tasks of one process exclude each other. The client
-    /// opens the sessions for this, and replaces lost ones. Up to 16 guards and requests for one name can exist at a time;
-    /// further requests wait within the client. A lost guard counts until it is dropped.
+    /// opens the sessions for this, and replaces lost ones. Up to 16 requests for one name wait in the cluster at a time;
+    /// further ones wait within the client.
     ///
     /// The locks of a [hierarchy](Lock::hierarchy) need a [session](Client::session) of your own.
     pub fn lock<'a>(&'a self, name: &'a str) -> Lock<'a> {
@@ -86,7 +88,7 @@ impl<'a> Lock<'a> {
             mode: Mode::Exclusive,
             lease: None,
             wait: Duration::ZERO,
-            timeout: GIVE_UP,
+            timeout: None,
             priority: 0,
             lock_delay: Duration::ZERO,
             metadata: Metadata::new(),
@@ -135,9 +137,10 @@ impl<'a> Lock<'a> {
     }
 
     /// Sets how long after the end of the wait the client retries a request whose answer is missing. It then fails with
-    /// [`Error::OutcomeUnknown`]. The default is 5 seconds.
+    /// [`Error::OutcomeUnknown`]. The default is 1 second, or 5 seconds for a request that does not wait. Connecting
+    /// and opening a session count, too.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = Some(timeout);
         self
     }
 
@@ -179,12 +182,14 @@ impl<'a> Lock<'a> {
     async fn acquire_in_pool(self, client: &Client) -> Result<Guard, LockError> {
         check_pooled(self.mode)?;
         let key = Key { kind: self.kind, name: Name::new(self.name)? };
-        let mut pooled = PooledAcquire::begin(client, vec![key], self.wait).await?;
+        let (terms, timeout) = (Some((self.mode, self.priority)), self.timeout.unwrap_or(default_timeout(self.wait)));
+        let mut pooled = PooledAcquire::begin(client, vec![key], terms, self.wait, timeout).await?;
         loop {
             let session = pooled.session().await?;
-            match self.clone().wait(pooled.wait()).acquire_in(&session, Some(&pooled.claim)).await {
+            let (wait, timeout) = pooled.time_left();
+            match self.clone().wait(wait).timeout(timeout).acquire_in(&session, Some(&pooled.claim)).await {
                 Err(error) if pooled.retries_after(&error) => {}
-                result => return result,
+                result => return result.inspect(|_| pooled.granted()).map_err(|error| pooled.failed(error)),
             }
         }
     }
@@ -195,6 +200,7 @@ impl<'a> Lock<'a> {
             return self.request(session, claim).await;
         }
         let until = Instant::now() + self.wait.min(FOREVER);
+        self.timeout.get_or_insert(TIMEOUT_AFTER_WAIT);
         loop {
             let credential = credentials.current();
             // Boxed, so that the future of every other acquire stays small.
@@ -229,6 +235,7 @@ impl<'a> Lock<'a> {
             metadata: self.metadata,
             value: self.value,
         };
+        let timeout = self.timeout.unwrap_or(default_timeout(self.wait));
         let clock = &session.client().router().clock;
         let sent = clock.now();
         let command = Command::Acquire(acquire.clone());
@@ -236,7 +243,7 @@ impl<'a> Lock<'a> {
         let result = tokio::select! {
             biased;
             () = session.liveness().lost().cancelled() => Err(LockError::SessionLost),
-            result = wait_for_grant(session, command, self.wait.saturating_add(self.timeout)) => result,
+            result = wait_for_grant(session, command, self.wait.saturating_add(timeout)) => result,
         };
         match result {
             Ok(grant) => {
@@ -258,6 +265,11 @@ impl<'a> Lock<'a> {
     }
 }
 
+/// Returns the default of [`Lock::timeout`].
+pub(crate) fn default_timeout(wait: Duration) -> Duration {
+    if wait.is_zero() { GIVE_UP } else { TIMEOUT_AFTER_WAIT }
+}
+
 /// Refuses a mode of a hierarchy. The locks of one session do not conflict with each other there, so in a pool it would
 /// be a matter of chance whether two tasks exclude each other.
 pub(crate) fn check_pooled(mode: Mode) -> Result<(), Error> {
@@ -270,10 +282,17 @@ pub(crate) fn check_pooled(mode: Mode) -> Result<(), Error> {
 /// Repeats a request until it is granted or refused.
 pub(crate) async fn wait_for_grant(session: &Session, command: Command, timeout: Duration) -> Result<Grant, LockError> {
     let deadline = Instant::now() + timeout.min(FOREVER);
+    let mut is_queued = false;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        return match session.client().raw().write(command.clone(), left).await? {
-            Outcome::Queued { .. } if Instant::now() < deadline => {
+        let answer = session.client().raw().write(command.clone(), left).await;
+        // A queued request can still be granted, even if its repeat has changed nothing.
+        if is_queued && answer.as_ref().is_err_and(Error::is_transient) {
+            return Err(Error::OutcomeUnknown.into());
+        }
+        return match answer? {
+            Outcome::Queued { .. } if Instant::now() + ASK_AGAIN < deadline => {
+                is_queued = true;
                 tokio::time::sleep(ASK_AGAIN).await;
                 continue;
             }

@@ -18,7 +18,7 @@ use crate::{
     Client, Error, Session, SessionState,
     clock::BootTime,
     guard::Guard,
-    lock::{LockError, Owner, check_pooled, to_millis},
+    lock::{LockError, Owner, check_pooled, default_timeout, to_millis},
     pool::{Claim, PooledAcquire},
 };
 
@@ -57,6 +57,7 @@ pub struct LockSet<'a> {
     members: Vec<(String, Mode)>,
     lease: Option<Duration>,
     wait: Duration,
+    timeout: Option<Duration>,
     priority: i32,
     lock_delay: Duration,
     metadata: Metadata,
@@ -95,6 +96,7 @@ impl<'a> LockSet<'a> {
             members: names.into_iter().map(|name| (name.into(), Mode::Exclusive)).collect(),
             lease: None,
             wait: Duration::ZERO,
+            timeout: None,
             priority: 0,
             lock_delay: Duration::ZERO,
             metadata: Metadata::new(),
@@ -134,6 +136,12 @@ impl<'a> LockSet<'a> {
         self
     }
 
+    /// Sets how long after the end of the wait the request may still take, like [`Lock::timeout`](crate::Lock::timeout).
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+
     /// Sets the priority: waiters with a higher one are served first. The default is 0.
     pub fn priority(mut self, priority: i32) -> Self {
         self.priority = priority;
@@ -156,9 +164,10 @@ impl<'a> LockSet<'a> {
     /// the locks that it already has in the background.
     pub async fn acquire(self) -> Result<Guards, SetError> {
         let members = self.sorted_members()?;
+        let timeout = self.timeout.unwrap_or(default_timeout(self.wait));
         let result = match self.owner {
-            Owner::Session(session) => self.acquire_in(session, None, members, self.wait).await,
-            Owner::Pool(client) => Box::pin(self.acquire_in_pool(client, members)).await,
+            Owner::Session(session) => self.acquire_in(session, None, members, self.wait, timeout).await,
+            Owner::Pool(client) => Box::pin(self.acquire_in_pool(client, members, timeout)).await,
         };
         result.map_err(|error| SetError { why: self.owner.client().router().closing.explain(error.why), ..error })
     }
@@ -180,15 +189,22 @@ impl<'a> LockSet<'a> {
         Ok(members)
     }
 
-    async fn acquire_in_pool(&self, client: &Client, members: Vec<Member>) -> Result<Guards, SetError> {
+    async fn acquire_in_pool(
+        &self,
+        client: &Client,
+        members: Vec<Member>,
+        timeout: Duration,
+    ) -> Result<Guards, SetError> {
         members.iter().try_for_each(|member| check_pooled(member.mode))?;
         let keys = members.iter().map(|member| member.key.clone()).collect();
-        let mut pooled = PooledAcquire::begin(client, keys, self.wait).await?;
+        let mut pooled = PooledAcquire::begin(client, keys, None, self.wait, timeout).await?;
         loop {
             let session = pooled.session().await?;
-            match self.acquire_in(&session, Some(&pooled.claim), members.clone(), pooled.wait()).await {
+            let (wait, timeout) = pooled.time_left();
+            match self.acquire_in(&session, Some(&pooled.claim), members.clone(), wait, timeout).await {
                 Err(error) if pooled.retries_after(&error.why) => {}
-                result => return result,
+                Err(error) => return Err(SetError { why: pooled.failed(error.why), ..error }),
+                granted => return granted.inspect(|_| pooled.granted()),
             }
         }
     }
@@ -199,6 +215,7 @@ impl<'a> LockSet<'a> {
         claim: Option<&Arc<Claim>>,
         members: Vec<Member>,
         wait: Duration,
+        timeout: Duration,
     ) -> Result<Guards, SetError> {
         if session.state() == SessionState::Lost {
             return Err(LockError::SessionLost.into());
@@ -217,6 +234,7 @@ impl<'a> LockSet<'a> {
             biased;
             () = session.liveness().lost().cancelled() => return Err(LockError::SessionLost.into()),
             acquired = session.client().acquire_all(&request, &ids) => acquired.map_err(|why| refused(session, why))?,
+            () = tokio::time::sleep(wait.saturating_add(timeout)) => return Err(Error::OutcomeUnknown.into()),
         };
         let guard = |AcquiredLock { key, grant, until }| {
             let claim = claim.map(|claim| claim.only(&key));

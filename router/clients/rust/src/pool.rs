@@ -7,115 +7,178 @@
 //! # Promises
 //! 1. A slot has a name for one acquire at a time, from before the request is sent until its release or its cancel has
 //!    been answered.
-//! 2. Acquires that find their name in every slot wait here, and get a slot in the order of their arrival.
+//! 2. At most [`IN_FLIGHT`] waits for one name are unanswered, and as many tries. Further ones [queue] here, in the order
+//!    of their arrival. Guards do not count.
 //! 3. A slot opens its session at first use, and replaces it when it is lost. A session that has not been used for a
 //!    whole TTL is closed.
 
+pub(crate) mod queue;
+
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
 use tokio::{
-    sync::{oneshot, watch},
+    sync::watch,
     time::{Instant, sleep, timeout_at},
 };
-use wardlock_protocol::{Blocked, Key};
+use wardlock_protocol::{Blocked, Key, limits};
 
+use self::queue::{IN_FLIGHT, QueueId, Queues, Terms, Turn};
 use crate::{Client, Error, LockError, OpenError, Session, SessionBuilder, SessionState, routing::request::FOREVER};
 
-/// The maximum number of sessions, and so of acquires of one name that the cluster knows of.
-pub(crate) const SLOTS: usize = 16;
+/// The number of names at which a slot takes no further acquire. A shard then remembers the outcomes of all requests that
+/// the session has in flight.
+const NAMES_PER_SLOT: usize = limits::ANSWERS_PER_SESSION / 2;
+const _: () = assert!(NAMES_PER_SLOT + limits::SET <= limits::GRANTS_PER_SESSION);
 
 /// The result of opening a slot's session, once there is one.
 type Opening = watch::Sender<Option<Result<Session, OpenError>>>;
 
 /// The pool of one client.
 #[derive(Debug, Default)]
-pub(crate) struct Pool(Mutex<State>);
-
-#[derive(Debug, Default)]
-struct State {
-    slots: [Slot; SLOTS],
-    waiting: VecDeque<Waiter>,
+pub(crate) struct Pool {
+    state: Mutex<State>,
+    queues: Arc<Queues>,
 }
 
 #[derive(Debug, Default)]
+struct State {
+    slots: Vec<Slot>,
+    /// The slots that use each name.
+    names: BTreeMap<Key, SlotSet>,
+    full: SlotSet,
+}
+
+/// One bit for each slot, so that finding a free one among thousands is cheap.
+#[derive(Debug, Default)]
+struct SlotSet(Vec<u64>);
+
+#[derive(Debug, Default)]
 struct Slot {
-    /// The names in use, each with the number of claims that refer to it.
-    names: BTreeMap<Key, usize>,
+    /// The number of names in use.
+    names: usize,
     /// Whether a claim has ended since the session's task last looked.
     was_used: bool,
     /// The session's task owns it. The session refers to the client, which owns the pool.
     opening: Weak<Opening>,
 }
 
-#[derive(Debug)]
-struct Waiter {
-    keys: Vec<Key>,
-    placed: oneshot::Sender<Claim>,
-}
-
 /// Names that are in use in one slot until this is dropped. Requests, guards and cleanup jobs hold it (promise 1).
 #[derive(Debug)]
 pub(crate) struct Claim {
+    names: Vec<Arc<ClaimedName>>,
+    /// Kept until the grant, or else with the names, so that cancelled acquires cannot pile up sessions in an outage.
+    turns: Mutex<Vec<Turn>>,
+}
+
+#[derive(Debug)]
+struct ClaimedName {
     pool: Arc<Pool>,
     slot: usize,
-    keys: Vec<Key>,
+    key: Key,
 }
 
 /// An acquire that has its slot.
 pub(crate) struct PooledAcquire<'a> {
     client: &'a Client,
+    slot: usize,
     pub(crate) claim: Arc<Claim>,
+    /// `None` for a set.
+    terms: Option<Terms>,
     /// The end of the wait; `None` if the acquire only tries.
     until: Option<Instant>,
+    /// The time at which the acquire returns, with or without an answer.
+    deadline: Instant,
     has_retried: bool,
 }
 
 impl<'a> PooledAcquire<'a> {
-    /// Claims the names. If they are in use in every slot, the time until one is free counts towards `wait`.
-    pub(crate) async fn begin(client: &'a Client, keys: Vec<Key>, wait: Duration) -> Result<Self, LockError> {
+    /// Waits for the acquire's turn, and claims the names, which are sorted.
+    pub(crate) async fn begin(
+        client: &'a Client,
+        keys: Vec<Key>,
+        terms: Option<Terms>,
+        wait: Duration,
+        timeout: Duration,
+    ) -> Result<Self, LockError> {
         client.router().closing.check()?;
-        let until = (!wait.is_zero()).then(|| Instant::now() + wait.min(FOREVER));
-        let claim = match client.pool().claim(keys) {
-            Ok(claim) => claim,
-            Err(placed) => {
-                let blocked =
-                    || Blocked { holders: Vec::new(), holder_count: 0, waiters: SLOTS as u32, lock_delay_until: None };
-                let until = until.ok_or_else(|| LockError::Held(blocked()))?;
-                tokio::select! {
-                    biased;
-                    () = client.router().closing.closed() => return Err(Error::Closed.into()),
-                    placed = timeout_at(until, placed) => {
-                        placed.ok().and_then(Result::ok).ok_or_else(|| LockError::WaitTimeout(blocked()))?
-                    }
+        let (pool, end, timeout) = (client.pool(), Instant::now() + wait.min(FOREVER), timeout.min(FOREVER));
+        let (until, deadline) = ((!wait.is_zero()).then_some(end), end + timeout);
+        let queued = async {
+            if until.is_some()
+                && let Ok(turns) = timeout_at(end, pool.queues.turns(&keys, QueueId::Waits)).await
+            {
+                return Ok(turns);
+            }
+            // A wait that ends here still tries, because those ahead of it may merely be in flight. A request just
+            // before the deadline could only make the outcome unknown.
+            match timeout_at(deadline - timeout / 4, pool.queues.turns(&keys, QueueId::Tries)).await {
+                Ok(turns) => match terms.and_then(|terms| turns[0].shared_refusal(terms)) {
+                    Some(by) => Err(if until.is_some() { LockError::WaitTimeout(by) } else { LockError::Held(by) }),
+                    None => Ok(turns),
+                },
+                Err(_) if until.is_some() => {
+                    let (holders, waiters) = (Vec::new(), IN_FLIGHT as u32);
+                    Err(LockError::WaitTimeout(Blocked { holders, holder_count: 0, waiters, lock_delay_until: None }))
                 }
+                Err(_) => Err(Error::unavailable("earlier requests for the lock have no answer yet").into()),
             }
         };
-        Ok(PooledAcquire { client, claim: Arc::new(claim), until, has_retried: false })
+        let turns = tokio::select! {
+            biased;
+            turns = queued => Mutex::new(turns?),
+            () = client.router().closing.closed() => return Err(Error::Closed.into()),
+        };
+        let slot = pool.lock().enter(&keys);
+        let names = keys.into_iter().map(|key| Arc::new(ClaimedName { pool: Arc::clone(pool), slot, key })).collect();
+        let claim = Arc::new(Claim { names, turns });
+        Ok(PooledAcquire { client, slot, claim, terms, until, deadline, has_retried: false })
     }
 
     /// Returns the session of the slot.
     pub(crate) async fn session(&self) -> Result<Session, LockError> {
-        let mut opening = self.claim.pool.open(self.client, self.claim.slot);
-        let opened = opening.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
+        let mut opening = self.client.pool().open(self.client, self.slot);
+        let opened = timeout_at(self.deadline, opening.wait_for(Option::is_some)).await;
+        let opened = opened.map_err(|_| self.no_session())?.ok().and_then(|opened| opened.clone());
         // The task ends without a result only with its runtime.
         opened.ok_or(Error::Closed)?.map_err(|error| match error {
             OpenError::Limit(limit) => LockError::Limit(limit),
             // The session may exist, but it holds no lock.
-            OpenError::TooSlow | OpenError::Call(Error::OutcomeUnknown) => {
-                Error::unavailable("no session could be opened in time").into()
-            }
+            OpenError::TooSlow | OpenError::Call(Error::OutcomeUnknown) => self.no_session().into(),
             OpenError::Call(error) => error.into(),
         })
     }
 
-    /// Returns the rest of the wait. A wait never becomes a mere try, which would fail with another error.
-    pub(crate) fn wait(&self) -> Duration {
-        let left = |until: Instant| until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-        self.until.map_or(Duration::ZERO, left)
+    fn no_session(&self) -> Error {
+        let (router, why) = (self.client.router(), "no session could be opened in time");
+        match router.routes().map().nodes.keys().find_map(|node| router.dialer.rejection(*node)) {
+            None => Error::unavailable(why),
+            rejection => Error::not_connected(why, rejection),
+        }
+    }
+
+    /// Returns the rest of the wait, and of the timeout after it.
+    pub(crate) fn time_left(&self) -> (Duration, Duration) {
+        let now = Instant::now();
+        let until = self.until.map_or(now, |until| until.max(now));
+        (until - now, self.deadline.saturating_duration_since(until))
+    }
+
+    /// Lets the next acquire have its turn.
+    pub(crate) fn granted(&self) {
+        self.claim.turns().clear();
+    }
+
+    /// Returns the error for the caller. A wait that was over before it was sent has only tried.
+    pub(crate) fn failed(&self, error: LockError) -> LockError {
+        let LockError::Held(by) = error else { return error };
+        if let Some(terms) = self.terms {
+            self.claim.turns()[0].share_refusal(terms, &by);
+        }
+        if self.until.is_some() { LockError::WaitTimeout(by) } else { LockError::Held(by) }
     }
 
     /// Returns whether to try again in a new session. The caller has not chosen the lost one, and has had no lock in it.
@@ -127,27 +190,7 @@ impl<'a> PooledAcquire<'a> {
 
 impl Pool {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Claims the names in the first slot that uses none of them, so that later slots become idle. Without such a slot,
-    /// returns a place in the queue.
-    fn claim(self: &Arc<Pool>, keys: Vec<Key>) -> Result<Claim, oneshot::Receiver<Claim>> {
-        let mut state = self.lock();
-        if let Some(slot) = state.slots.iter().position(|slot| slot.is_free_for(&keys)) {
-            return Ok(self.enter(&mut state, slot, keys));
-        }
-        let (placed, receiver) = oneshot::channel();
-        state.waiting.retain(|waiter| !waiter.placed.is_closed());
-        state.waiting.push_back(Waiter { keys, placed });
-        Err(receiver)
-    }
-
-    fn enter(self: &Arc<Pool>, state: &mut State, slot: usize, keys: Vec<Key>) -> Claim {
-        for key in &keys {
-            *state.slots[slot].names.entry(key.clone()).or_default() += 1;
-        }
-        Claim { pool: Arc::clone(self), slot, keys }
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the opening of a slot's session. All acquires share it, and none of them can interrupt it.
@@ -164,7 +207,7 @@ impl Pool {
         let opening = Arc::new(opening);
         state.slots[slot].opening = Arc::downgrade(&opening);
         drop(state);
-        tokio::spawn(Arc::clone(self).keep_session(slot, client.session(client.client_id()), opening));
+        client.inner.runtime.spawn(Arc::clone(self).keep_session(slot, client.session(client.client_id()), opening));
         receiver
     }
 
@@ -187,7 +230,7 @@ impl Pool {
     fn retire_if_idle(&self, slot: usize) -> bool {
         let mut state = self.lock();
         let slot = &mut state.slots[slot];
-        let is_idle = !std::mem::take(&mut slot.was_used) && slot.names.is_empty();
+        let is_idle = !std::mem::take(&mut slot.was_used) && slot.names == 0;
         if is_idle {
             slot.opening = Weak::new();
         }
@@ -195,18 +238,59 @@ impl Pool {
     }
 }
 
-impl Slot {
-    fn is_free_for(&self, keys: &[Key]) -> bool {
-        keys.iter().all(|key| !self.names.contains_key(key))
+impl State {
+    /// Enters the names in the first slot that has room and uses none of them, so that later slots become idle.
+    fn enter(&mut self, keys: &[Key]) -> usize {
+        let using: Vec<&SlotSet> = keys.iter().filter_map(|key| self.names.get(key)).collect();
+        let mut slot = 0;
+        for word in 0.. {
+            let taken = using.iter().fold(self.full.word(word), |taken, slots| taken | slots.word(word));
+            slot += taken.trailing_ones() as usize;
+            if taken != u64::MAX {
+                break;
+            }
+        }
+        if slot == self.slots.len() {
+            self.slots.push(Slot::default());
+        }
+        for key in keys {
+            self.names.entry(key.clone()).or_default().insert(slot);
+        }
+        self.slots[slot].names += keys.len();
+        if self.slots[slot].names >= NAMES_PER_SLOT {
+            self.full.insert(slot);
+        }
+        slot
     }
 
-    fn leave(&mut self, keys: &[Key]) {
-        self.was_used = true;
-        for key in keys {
-            match self.names.get_mut(key) {
-                Some(claims) if *claims > 1 => *claims -= 1,
-                _ => _ = self.names.remove(key),
+    fn leave(&mut self, slot: usize, key: &Key) {
+        self.slots[slot].was_used = true;
+        self.slots[slot].names -= 1;
+        if self.slots[slot].names < NAMES_PER_SLOT {
+            self.full.remove(slot);
+        }
+        if let Some(slots) = self.names.get_mut(key) {
+            slots.remove(slot);
+            if slots.0.iter().all(|word| *word == 0) {
+                self.names.remove(key);
             }
+        }
+    }
+}
+
+impl SlotSet {
+    fn word(&self, index: usize) -> u64 {
+        self.0.get(index).copied().unwrap_or(0)
+    }
+
+    fn insert(&mut self, slot: usize) {
+        self.0.resize(self.0.len().max(slot / 64 + 1), 0);
+        self.0[slot / 64] |= 1 << (slot % 64);
+    }
+
+    fn remove(&mut self, slot: usize) {
+        if let Some(word) = self.0.get_mut(slot / 64) {
+            *word &= !(1 << (slot % 64));
         }
     }
 }
@@ -214,27 +298,17 @@ impl Slot {
 impl Claim {
     /// Returns a claim of one of the names, for a guard that can outlive the others of its set.
     pub(crate) fn only(&self, key: &Key) -> Arc<Claim> {
-        let claim = self.pool.enter(&mut self.pool.lock(), self.slot, vec![key.clone()]);
-        Arc::new(claim)
+        let names = self.names.iter().filter(|name| name.key == *key).cloned().collect();
+        Arc::new(Claim { names, turns: Mutex::default() })
+    }
+
+    fn turns(&self) -> MutexGuard<'_, Vec<Turn>> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Claim {
-    /// Hands the slot over here, so that no later acquire can overtake a waiting one (promise 2).
+impl Drop for ClaimedName {
     fn drop(&mut self) {
-        let (mut state, mut handed_over) = (self.pool.lock(), Vec::new());
-        state.slots[self.slot].leave(&self.keys);
-        for waiter in std::mem::take(&mut state.waiting).into_iter().filter(|waiter| !waiter.placed.is_closed()) {
-            if state.slots[self.slot].is_free_for(&waiter.keys) {
-                handed_over.push((waiter.placed, self.pool.enter(&mut state, self.slot, waiter.keys)));
-            } else {
-                state.waiting.push_back(waiter);
-            }
-        }
-        // A claim whose waiter has just gone is dropped, which takes the lock again.
-        drop(state);
-        for (placed, claim) in handed_over {
-            let _ = placed.send(claim);
-        }
+        self.pool.lock().leave(self.slot, &self.key);
     }
 }

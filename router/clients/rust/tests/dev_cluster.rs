@@ -2,6 +2,7 @@
 
 use std::{net::TcpStream, time::Duration};
 
+use futures_util::future::join_all;
 use tokio::time::timeout;
 use wardlock_client::{Cache, LockError, testing::DevCluster};
 
@@ -51,6 +52,36 @@ async fn caches_follow_locks_and_services_until_their_client_closes() {
     client.close().await.unwrap();
     until(&mut locks, |locks| locks.snapshot().is_empty()).await;
     until(&mut services, |services| services.snapshot().is_empty()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the wardlock program"]
+async fn a_future_that_is_dropped_at_any_moment_leaves_nothing_held() {
+    let cluster = DevCluster::start().unwrap();
+    // No session ends during the test, which would hide a lock that was left behind.
+    let client = &cluster.client().await.unwrap().with_session_ttl(60 * MINUTE);
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    let worker = async |worker: usize| {
+        // The limit follows the speed of the machine, so that some rounds finish and the others end anywhere.
+        let mut limit = Duration::from_millis(10);
+        for round in 0..125 {
+            let (name, other) = (names[worker % 8], names[(worker + 1) % 8]);
+            let work = async {
+                match round % 3 {
+                    0 => client.lock(name).wait(MINUTE).acquire().await.ok()?.release().await.ok(),
+                    1 => client.locks([name, other]).wait(MINUTE).acquire().await.ok()?.release().await.ok(),
+                    _ => client.election(name).campaign(MINUTE).await.ok()?.resign().await.ok(),
+                }
+            };
+            let has_finished = timeout(wardlock_link::random::within(Duration::ZERO..=limit), work).await.is_ok();
+            limit = limit.mul_f64(if has_finished { 0.7 } else { 1.1 }).min(Duration::from_millis(200));
+        }
+    };
+    join_all((0..16).map(worker)).await;
+    assert!(client.locks(names).wait(MINUTE).acquire().await.unwrap().is_held());
+    for name in names {
+        assert!(client.election(name).campaign(MINUTE).await.unwrap().is_held());
+    }
 }
 
 #[test]

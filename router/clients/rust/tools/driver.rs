@@ -123,7 +123,7 @@ async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
     Ok(match text(command, "op") {
         "close" => client.close().await.map(|()| json!({}))?,
         "lock" => {
-            let lock = client.lock(name).wait(wait).timeout(TIMEOUT);
+            let lock = client.lock(name).wait(wait);
             let lock = match text(command, "mode") {
                 "shared" => lock.shared(),
                 "semaphore" => lock.permits(number(command, "permits") as u32),

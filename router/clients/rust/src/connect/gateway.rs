@@ -3,6 +3,7 @@
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{body::Incoming, upgrade::Upgraded};
@@ -10,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
+    net::{TcpStream, ToSocketAddrs, lookup_host},
 };
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 use wardlock_link::tls::Identity;
@@ -19,6 +20,8 @@ use super::address::split_host_port;
 
 /// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The time after which a host's next address is tried as well, as in RFC 8305.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 /// The path that names the nodes.
 const CLUSTER: &str = "/api/v1/cluster";
 /// The path that relays datagrams to the nodes.
@@ -98,7 +101,7 @@ impl Gateway {
         identity: Option<&Identity>,
     ) -> Result<Response<Incoming>, String> {
         let request = request.header(header::HOST, &self.authority).body(Empty::new()).map_err(|e| e.to_string())?;
-        let stream = TcpStream::connect((self.host.as_str(), self.port)).await;
+        let stream = connect((self.host.as_str(), self.port)).await;
         let stream = stream.map_err(|e| format!("{e} (is it running? `wardlock dev` starts a cluster)"))?;
         stream.set_nodelay(true).map_err(|e| e.to_string())?;
         let Some(identity) = identity.filter(|_| self.is_tls) else { return exchange(stream, request).await };
@@ -106,6 +109,21 @@ impl Gateway {
         let name = ServerName::try_from(self.host.clone()).map_err(|e| e.to_string())?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         exchange(stream.map_err(|error| handshake_failure(&error))?, request).await
+    }
+}
+
+/// Connects to the first address of a host that answers.
+async fn connect(host: impl ToSocketAddrs) -> io::Result<TcpStream> {
+    let (mut addresses, mut attempts) = (lookup_host(host).await?, FuturesUnordered::new());
+    let mut last = io::Error::other("the host has no address");
+    loop {
+        attempts.extend(addresses.next().map(TcpStream::connect));
+        match tokio::time::timeout(NEXT_ADDRESS_DELAY, attempts.next()).await {
+            Ok(Some(Ok(stream))) => return Ok(stream),
+            Ok(Some(Err(error))) => last = error,
+            Ok(None) => return Err(last),
+            Err(_) => {}
+        }
     }
 }
 
@@ -160,6 +178,20 @@ mod tests {
 
     fn parsed(url: &str) -> Gateway {
         Gateway::parse(url).expect(url).expect(url)
+    }
+
+    #[tokio::test]
+    async fn a_silent_address_does_not_hide_the_next_one() {
+        let [silent, live] = [1, 8].map(|backlog| {
+            let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+            socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+            socket.listen(backlog).expect("a listener")
+        });
+        let addresses = [&silent, &live].map(|listener| listener.local_addr().expect("an address"));
+        // A listener whose backlog is full answers no further connection.
+        let _backlog = [(); 3].map(|()| std::net::TcpStream::connect_timeout(&addresses[0], NEXT_ADDRESS_DELAY));
+        let stream = tokio::time::timeout(TIMEOUT, connect(&addresses[..])).await.expect("in time");
+        assert_eq!(stream.and_then(|stream| stream.peer_addr()).ok(), Some(addresses[1]));
     }
 
     #[test]

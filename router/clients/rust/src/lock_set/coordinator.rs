@@ -244,6 +244,10 @@ impl SetCoordinator<'_> {
         let mut due = Instant::now() + REPEAT;
         for next in first..self.parts.len() {
             let (before, behind) = self.parts.split_at_mut(next);
+            // During a long wait, the session's other calls can make the id of an unsent part too old for its shard.
+            if next > first && behind[0].open.is_some() && behind[0].state == PartState::Nothing {
+                (behind[0].command.request, behind[0].open) = self.ids.next(behind[0].shard, 0);
+            }
             tokio::select! {
                 biased;
                 reserved = behind[0].reserve(client, left(until).max(Duration::from_millis(1))) => match reserved {

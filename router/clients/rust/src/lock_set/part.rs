@@ -112,12 +112,14 @@ impl Part {
         self.command.wait = to_millis(wait);
         let until = Instant::now() + wait.saturating_add(GIVE_UP).min(FOREVER);
         self.state = PartState::Unknown;
+        let mut is_queued = false;
         loop {
             let answer = client.raw().write(Command::Reserve(self.command.clone()), left(until)).await;
             self.state = match answer {
                 Ok(Outcome::Reserved) => PartState::Reserved,
                 Ok(Outcome::Claimed(grants)) => PartState::Claimed(grants),
                 Ok(Outcome::Queued { .. }) if Instant::now() < until => {
+                    is_queued = true;
                     sleep(ASK_AGAIN).await;
                     continue;
                 }
@@ -128,7 +130,9 @@ impl Part {
                     return Err(self.error(outcome));
                 }
                 Err(error) => {
-                    if error != Error::OutcomeUnknown {
+                    // A part that is queued for one of this client's sessions must still be cancelled.
+                    let needs_cancel = is_queued && self.open.is_some();
+                    if error != Error::OutcomeUnknown && !needs_cancel {
                         self.state = PartState::Nothing;
                     }
                     return Err(error.into());

@@ -190,6 +190,8 @@ impl Queued {
             }
             Err(Error::CredentialExpired) if self.router.credentials.is_renewable() => return Some(self),
             Err(error) => tracing::debug!(%error, "a cleanup job was refused: its lock ends with its lease or session"),
+            // Thousands of the session's calls have overtaken the release. The next attempt has a new id.
+            Ok(Outcome::TooOld) if matches!(self.job, CleanupJob::Release { .. }) => return Some(self),
             Ok(_) => {}
         }
         if let Some(done) = self.done {

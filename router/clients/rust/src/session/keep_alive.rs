@@ -171,15 +171,17 @@ impl Sessions {
                 now
             }
             Err(error) if is_final(&error, router) => {
-                tracing::warn!(session = %id, %error, "a keep-alive was refused, so the session is lost");
-                let _ = liveness.refusal.set(error);
+                let _ = liveness.refusal.set(error.clone());
                 liveness.lose();
+                // A log can block, so the tasks that wait for the loss run first.
+                tokio::spawn(async move {
+                    tokio::task::yield_now().await;
+                    tracing::warn!(session = %id, %error, "a keep-alive was refused, so the session is lost");
+                });
                 now
             }
-            Err(error) => {
-                tracing::debug!(session = %id, %error, "a keep-alive was not answered");
-                now + (liveness.ttl / 20).clamp(Duration::from_millis(50), Duration::from_secs(1))
-            }
+            // This happens just before the deadline, where a log that blocks would delay the report of the loss.
+            Err(_) => now + (liveness.ttl / 20).clamp(Duration::from_millis(50), Duration::from_secs(1)),
         });
         self.due.remove(&(entry.due, id));
         entry.due = now;

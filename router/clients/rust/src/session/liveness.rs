@@ -107,6 +107,14 @@ impl Liveness {
         &self.lost
     }
 
+    /// Reports the loss at the deadline, without the keep-alive task.
+    pub(crate) async fn watch_deadline(self: Arc<Liveness>) {
+        while self.state() != SessionState::Lost {
+            let left = self.deadline().since(self.clock.now()).max(Duration::from_millis(1));
+            let _ = tokio::time::timeout(left, self.lost.cancelled()).await;
+        }
+    }
+
     fn change(&self, change: impl FnOnce(&mut LivenessState)) -> SessionState {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.clock.now();

@@ -13,7 +13,7 @@ use super::{
     fake::{Fake, Reply, healthy, map},
     watches::Shards,
 };
-use crate::{ConfigError, Error, Guard, LockError, OpenError, WatchError, pool::SLOTS};
+use crate::{ConfigError, Error, Guard, LockError, OpenError, WatchError, pool::queue::IN_FLIGHT};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -46,7 +46,7 @@ async fn waiting_and_later_calls_fail() {
     });
     let client = fake.client().await;
     // The last of these waits within the client.
-    let waits = futures_util::future::join_all((0..=SLOTS).map(|_| client.lock("a").wait(60 * SECOND).acquire()));
+    let waits = futures_util::future::join_all((0..=IN_FLIGHT).map(|_| client.lock("a").wait(60 * SECOND).acquire()));
     let (waits, closed) = tokio::join!(waits, async {
         sleep(SECOND).await;
         client.close().await

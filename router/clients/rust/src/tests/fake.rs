@@ -16,7 +16,7 @@ use wardlock_placement::{
     Epoch, Group, GroupId, HashKey, MapVersion, Node, NodeId, Range, Replica, ReplicaId, ShardMap,
 };
 use wardlock_protocol::*;
-use wardlock_wire::{Body, Lane, Op, Refusal, Response};
+use wardlock_wire::{Body, Lane, Op, Refusal, Response, access::ClientCall};
 
 use crate::{BootTime, Client, Clock, routing::Dialer};
 
@@ -104,6 +104,10 @@ impl Transport for Fake {
                 self.calls.lock().expect("calls").push((Instant::now(), to, op));
                 reply
             }
+            Body::For(_, call) => match &*call {
+                ClientCall::Shard(group, .., op) => (self.handler)(to, *group, op),
+                _ => panic!("no test sends this with a token"),
+            },
             other => panic!("no test sends this: {other:?}"),
         };
         match reply {

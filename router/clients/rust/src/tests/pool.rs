@@ -12,12 +12,13 @@ use std::{
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep, timeout};
 use wardlock_protocol::*;
-use wardlock_wire::Op;
+use wardlock_wire::{Op, Response};
 
 use super::fake::{Fake, Reply, grant, healthy, map, outcome};
-use crate::{Client, Error, Guard, LockError, pool::SLOTS};
+use crate::{Client, Error, Guard, LockError, pool::queue::IN_FLIGHT};
 
 const SECOND: Duration = Duration::from_secs(1);
+const HOLDS: usize = 150;
 
 /// A cluster that grants every request, as it does for shared locks.
 fn generous() -> Arc<Fake> {
@@ -36,9 +37,22 @@ async fn take(client: &Client, name: &str) -> Guard {
     client.lock(name).shared().acquire().await.expect("granted")
 }
 
-/// Uses a name in every slot.
+/// Holds a name many times.
 async fn fill(client: &Client, name: &str) -> Vec<Guard> {
-    join_all((0..SLOTS).map(|_| take(client, name))).await
+    join_all((0..HOLDS).map(|_| take(client, name))).await
+}
+
+/// A cluster that takes its time to grant a shared lock, and to refuse a try of an exclusive one.
+fn slow(delay: Duration) -> Arc<Fake> {
+    Fake::new(map(1, 1), move |_, _, op| {
+        let Op::Write(Command::Acquire(acquire)) = op else { return healthy(op) };
+        let outcome = match acquire.mode {
+            Mode::Shared => Outcome::Granted(grant(acquire, 1, Millis(0))),
+            _ if acquire.wait > Millis(0) => return Reply::Never,
+            _ => Outcome::Held(Blocked { holders: Vec::new(), holder_count: 1, waiters: 0, lock_delay_until: None }),
+        };
+        Reply::After(delay, Ok(Response::Outcome(outcome)))
+    })
 }
 
 #[tokio::test(start_paused = true)]
@@ -54,35 +68,57 @@ async fn different_names_share_one_session_which_has_the_clients_settings() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_use_of_a_name_has_its_own_session_up_to_the_limit() {
-    let fake = generous();
+async fn a_burst_of_tries_or_short_waits_gets_every_hold_each_in_its_own_session() {
+    for wait in [Duration::ZERO, SECOND / 1000] {
+        let fake = slow(SECOND / 100);
+        let client = fake.client().await;
+        let burst = (0..HOLDS).map(|_| client.lock("a").shared().wait(wait).acquire());
+        let guards = try_join_all(burst).await.expect("granted");
+        assert_eq!(guards.iter().map(|guard| guard.session().id()).collect::<BTreeSet<_>>().len(), HOLDS);
+        assert!(take(&client, "b").await.is_held());
+        assert_eq!(opened(&fake), HOLDS);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn thousands_of_tries_behind_long_waits_share_a_few_refusals() {
+    let fake = slow(SECOND / 10);
     let client = fake.client().await;
-    let guards = fill(&client, "a").await;
-    assert_eq!(guards.iter().map(|guard| guard.session().id()).collect::<BTreeSet<_>>().len(), SLOTS);
-    assert!(matches!(client.lock("a").acquire().await, Err(LockError::Held(_))));
-    assert!(matches!(client.lock("a").wait(SECOND).acquire().await, Err(LockError::WaitTimeout(_))));
-    assert!(take(&client, "b").await.is_held());
-    assert_eq!(opened(&fake), SLOTS);
+    let waits = join_all((0..100).map(|_| client.lock("a").wait(60 * SECOND).acquire()));
+    let tries = async {
+        sleep(SECOND).await;
+        let refused = join_all((0..5_000).map(|_| client.lock("a").acquire()));
+        let (refused, _other_mode) = tokio::join!(refused, async {
+            sleep(SECOND / 20).await;
+            take(&client, "a").await
+        });
+        assert!(refused.iter().all(|result| matches!(result, Err(LockError::Held(by)) if by.holder_count == 1)));
+        assert!(matches!(client.lock("a").wait(SECOND).acquire().await, Err(LockError::WaitTimeout(_))));
+    };
+    tokio::select! {
+        _ = waits => panic!("the waits have ended first"),
+        () = tries => {}
+    }
+    assert_eq!(count(&fake, |command| matches!(command, Command::Acquire(it) if it.wait > Millis(0))), IN_FLIGHT);
+    assert!(count(&fake, |command| matches!(command, Command::Acquire(_))) < 5 * IN_FLIGHT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn local_waiters_are_served_in_order_and_those_that_left_are_skipped() {
-    let client = generous().client().await;
-    let mut guards = fill(&client, "a").await;
+    let client = slow(SECOND).client().await;
     let served = Mutex::new(Vec::new());
     let waiter = async |number: u32, gives_up_after: Duration| {
-        if let Ok(guard) = timeout(gives_up_after, client.lock("a").wait(60 * SECOND).acquire()).await {
+        sleep(number * SECOND / 10).await;
+        if let Ok(guard) = timeout(gives_up_after, client.lock("a").shared().wait(60 * SECOND).acquire()).await {
             served.lock().expect("served").push(number);
             guard.expect("granted").release().await.expect("released");
         }
     };
-    let newcomer = async {
-        sleep(2 * SECOND).await;
-        guards.pop().expect("a guard").release().await.expect("released");
-        waiter(4, 9 * SECOND).await;
-    };
-    tokio::join!(waiter(1, 9 * SECOND), waiter(2, SECOND), waiter(3, 9 * SECOND), newcomer);
-    assert_eq!(*served.lock().expect("served"), [1, 3, 4]);
+    // These leave room for one request at a time.
+    let ahead = join_all((1..IN_FLIGHT).map(|_| client.lock("a").wait(60 * SECOND).acquire()));
+    let waiters = [(1, 9), (2, 9), (3, 1), (4, 9), (11, 9)].map(|(number, seconds)| waiter(number, seconds * SECOND));
+    tokio::join!(ahead, join_all(waiters));
+    assert_eq!(*served.lock().expect("served"), [1, 2, 4, 11]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -155,11 +191,11 @@ async fn idle_sessions_are_closed_and_then_the_client_ends() {
     let mut guards = fill(&client, "a").await;
     try_join_all(guards.drain(1..).map(Guard::release)).await.expect("released");
     sleep(21 * SECOND).await;
-    assert_eq!(closed(), SLOTS - 1);
+    assert_eq!(closed(), HOLDS - 1);
     assert!(guards[0].is_held());
     drop((guards, client));
     sleep(21 * SECOND).await;
-    assert_eq!((closed(), Arc::strong_count(&fake)), (SLOTS, 1));
+    assert_eq!((closed(), Arc::strong_count(&fake)), (HOLDS, 1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,4 +213,32 @@ async fn a_hierarchy_needs_an_explicit_session() {
     let client = generous().client().await;
     let refused = client.lock("{a}/b").hierarchy().acquire().await.expect_err("refused");
     assert!(refused.to_string().contains("Client::session"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_wait_the_next_part_of_a_set_has_a_newer_id_than_the_calls_meanwhile() {
+    let fake = Fake::new(map(1, 2), |_, _, op| match op {
+        Op::Write(Command::Reserve(reserve)) if reserve.wait == Millis(0) => {
+            let by = Blocked { holders: Vec::new(), holder_count: 1, waiters: 0, lock_delay_until: None };
+            outcome(Outcome::Hindered(FailedMember {
+                key: reserve.members[0].key.clone(),
+                why: MemberFailure::Held(by),
+            }))
+        }
+        Op::Write(Command::Reserve(_)) => Reply::After(2 * SECOND, Ok(Response::Outcome(Outcome::Reserved))),
+        _ => healthy(op),
+    });
+    let client = fake.client().await;
+    let set = client.locks(["a", "b", "c", "d", "e", "f"]).wait(60 * SECOND).acquire();
+    let _ended = tokio::join!(timeout(3 * SECOND, set), async {
+        sleep(SECOND).await;
+        take(&client, "other").await
+    });
+    let seq = |command| match command {
+        Command::Acquire(Acquire { request: RequestId::Native { seq, .. }, .. })
+        | Command::Reserve(Reserve { request: RequestId::Native { seq, .. }, wait: Millis(1..), .. }) => Some(seq),
+        _ => None,
+    };
+    let sent: Vec<u64> = fake.writes().into_iter().filter_map(seq).collect();
+    assert!(sent.len() == 3 && sent.is_sorted(), "{sent:?}");
 }
