@@ -1,6 +1,7 @@
 package wardlock
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // giveUpAfter is the time for which a call goes on without service, unless it may have been applied.
@@ -21,13 +23,15 @@ type request struct {
 	Body   any    `json:"body,omitempty"`
 	Key    string `json:"key,omitempty"`
 
+	class    class
 	changes  bool          // it matters whether an attempt without an answer was applied
 	persists bool          // an outage is no reason to give up
 	patience time.Duration // if positive, the socket counts as broken after this time without an answer
 
 	inDoubt             bool // an attempt may have been applied
-	pending             bool // the last attempt was in flight when the caller gave up
+	pending             bool // the last attempt was queued or in flight when the caller gave up
 	firstSent, lastSent time.Time
+	queued              time.Duration // the time spent behind the client's own calls, which is no outage
 }
 
 // do sends a request until it is answered (rules 4 and 5), and decodes the answer into result. The call also ends with
@@ -40,14 +44,26 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 	if len(object) > maxCallBytes {
 		return newError("too-large", nil, "the request has %d bytes, and the limit is %d", len(object), maxCallBytes)
 	}
+	// The gateway would close the socket, at each retry again.
+	if !utf8.Valid(object) {
+		return newError(ErrInvalid, nil, "the request is not UTF-8")
+	}
+	line := &l.lines[0]
+	if r.class == classWait {
+		if line = l.reserveWait(ctx, owner); line == nil {
+			r.pending = true
+			return cmp.Or(context.Cause(owner), error(interrupted(ctx, nil)))
+		}
+		defer line.waits.release()
+	}
 	giveUp := time.Now().Add(giveUpAfter)
 	var failure error // the reason for the latest retry
 	var wasSent, reauthenticated bool
 	for ctx.Err() == nil && owner.Err() == nil {
-		s, a, err := l.attempt(ctx, owner, r, object)
+		s, a, err := l.attempt(ctx, owner, line, r, object)
 		if s != nil && !wasSent {
 			// The first attempt may have waited in a queue, and that was no outage.
-			wasSent, giveUp = true, time.Now().Add(giveUpAfter)
+			wasSent, giveUp, r.queued = true, time.Now().Add(giveUpAfter), 0
 		}
 		pause, isTransient := backoff(), true
 		switch {
@@ -80,8 +96,12 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 				r.inDoubt = r.inDoubt || r.changes
 			case a.Status == http.StatusServiceUnavailable:
 				// The gateway may be full, or cut off from the cluster. The age keeps the client from hopping.
-				if len(l.addresses) > 1 && problem.Code != "overloaded" && time.Since(s.opened) > giveUpAfter {
+				if l.hasChoice.Load() && problem.Code != "overloaded" && time.Since(s.opened) > giveUpAfter {
 					s.drop(problem)
+				}
+			case a.Status >= http.StatusInternalServerError:
+				if r.inDoubt = r.inDoubt || r.changes; r.class != classCleanup {
+					return problem
 				}
 			default:
 				return problem
@@ -95,13 +115,14 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 		if !r.inDoubt && !isTransient {
 			return err
 		}
-		if !r.inDoubt && !r.persists && time.Now().After(giveUp) {
+		if !r.inDoubt && !r.persists && time.Now().After(giveUp.Add(r.queued)) {
 			if codeOf(err) != ErrUnavailable {
 				err = newError(ErrUnavailable, err, "no service for %v", giveUpAfter)
 			}
 			return err
 		}
 		failure = err
+		l.observer.emit(ClientEvent{Type: EventRetry, Code: codeOf(err)})
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
@@ -120,9 +141,12 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 var errInterrupted = errors.New("interrupted")
 
 // attempt sends a request once. It returns no socket if there was none to send it on.
-func (l *link) attempt(ctx, owner context.Context, r *request, object []byte) (*socket, answer, error) {
-	connecting := l.socket()
+func (l *link) attempt(ctx, owner context.Context, line *line, r *request, object []byte) (*socket, answer, error) {
+	connecting := l.socket(line)
 	if !connecting.isDone() {
+		if ctx.Value(connectingKey{}) == line {
+			return nil, answer{}, newError(ErrInvalid, nil, "Dialer.Token cannot use the connection that waits for it")
+		}
 		select {
 		case <-connecting.done:
 		case <-ctx.Done():
@@ -135,18 +159,36 @@ func (l *link) attempt(ctx, owner context.Context, r *request, object []byte) (*
 	if err != nil {
 		return nil, answer{}, err
 	}
+	room := s.room[r.class]
+	if !room.tryAcquire() {
+		began := time.Now()
+		hasRoom := room.acquire(ctx, owner, s.ctx.Done())
+		if r.queued += time.Since(began); !hasRoom {
+			r.pending = s.ctx.Err() == nil
+			return s, answer{}, cmp.Or(context.Cause(s.ctx), errInterrupted)
+		}
+	}
+	var parked *time.Timer
+	if r.class == classWait {
+		parked = time.AfterFunc(waitActiveTime, room.release)
+	}
+	defer func() {
+		if parked == nil || parked.Stop() {
+			room.release()
+		}
+	}()
 	if r.lastSent = time.Now(); r.firstSent.IsZero() {
 		r.firstSent = r.lastSent
 	}
 	if r.patience > 0 {
-		timer := time.AfterFunc(r.patience, func() { s.drop(errSilent) })
+		arrived := s.expectWithin(r.patience)
 		defer func() {
-			if !timer.Stop() {
+			if arrived(); time.Since(r.lastSent) >= r.patience {
 				r.patience *= 2 // the cluster may be this slow on every connection
 			}
 		}()
 	}
-	id, answered := s.send(object)
+	id, answered := s.send(object, r.class)
 	select {
 	case a := <-answered:
 		return s, a, nil

@@ -38,6 +38,7 @@ func Example() {
 }
 
 func TestLeadershipPassesOnAfterReleaseAndAfterFailure(t *testing.T) {
+	t.Parallel()
 	server, events := wardlocktest.New(t), make(chan string, 10)
 	campaign := func(identity string, lease time.Duration) (*wardlock.Client, context.CancelFunc) {
 		client := server.Client(t)
@@ -74,7 +75,7 @@ func TestLeadershipPassesOnAfterReleaseAndAfterFailure(t *testing.T) {
 
 	_, stopA := campaign("a", time.Hour)
 	expect("a leads")
-	clientB, _ := campaign("b", 6*time.Second)
+	clientB, _ := campaign("b", 10*time.Second)
 	expect("b follows a")
 	stopA()
 	expect("b leads")

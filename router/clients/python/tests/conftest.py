@@ -2,11 +2,13 @@
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
 
 import pytest
+from support import PATIENCE, Relay
 
 import wardlock
 
@@ -24,9 +26,22 @@ def rival(wardlock_client: wardlock.Client) -> wardlock.Client:
 
 
 @pytest.fixture
+def dead_address() -> Iterator[str]:
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield f"http://127.0.0.1:{bound.getsockname()[1]}"
+
+
+@pytest.fixture
+def relay(wardlock_url: str) -> Iterator[Relay]:
+    with Relay(wardlock_url) as relay:
+        yield relay
+
+
+@pytest.fixture
 def name(request: pytest.FixtureRequest) -> str:
     """Give a name that no other test uses."""
-    return f"tests/{request.node.name}"
+    return f"tests/{request.node.name.replace('[', '/').rstrip(']')}"
 
 
 @pytest.fixture
@@ -53,3 +68,10 @@ def python(wardlock_url: str) -> Iterator[Callable[..., subprocess.Popen[str]]]:
     for process in processes:
         with process:
             process.kill()
+
+
+@pytest.fixture
+def slow_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let tries and short waits get their answers however long the machine takes."""
+    monkeypatch.setattr("wardlock._link.WAIT_GRACE", PATIENCE, raising=False)
+    monkeypatch.setattr("wardlock._link.TRY_TIMEOUT", PATIENCE, raising=False)

@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import pickle
-import socket
 import ssl
 import subprocess
 import threading
@@ -36,13 +35,6 @@ def gateway(answer: Callable[[dict[str, Any]], dict[str, Any]] = lambda _: NO_VA
     with serve(handle, "127.0.0.1", 0, **options) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield f"{'https' if 'ssl' in options else 'http'}://127.0.0.1:{server.socket.getsockname()[1]}"
-
-
-@pytest.fixture
-def dead_address() -> Iterator[str]:
-    with socket.socket() as bound:
-        bound.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{bound.getsockname()[1]}"
 
 
 def test_no_gateway(dead_address: str) -> None:
@@ -135,7 +127,7 @@ def test_close_ends_guards_waits_and_later_calls(client: Client, rival: Client, 
     with ThreadPoolExecutor(32) as pool:
         calls = [pool.submit(client.lock(name).acquire) for _ in range(20)] + [pool.submit(next, events)]
         loss = pool.submit(lock.wait_lost)
-        eventually(lambda: waiters(rival, name) == 15)
+        eventually(lambda: waiters(rival, name) == 16)
         client.close()
         assert [type(call.exception(PATIENCE)) for call in calls] == [wardlock.Closed] * 21
         assert loss.result(PATIENCE)
