@@ -22,6 +22,8 @@ pub mod memory;
 #[doc(hidden)]
 pub mod pending;
 pub mod quic;
+#[doc(hidden)]
+pub mod race;
 pub mod random;
 pub mod tls;
 mod transport;

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     Peer,
     log_throttle::LogThrottle,
+    race::{NEXT_ADDRESS_DELAY, first_success},
     tls::{SEED_NAME, node_name},
 };
 
@@ -110,15 +111,13 @@ pub(super) async fn dial(
     // A probe is about this name, so the address of the node's last connection must not stand in for it.
     let resolved = shared.resolver.resolve(address, node.filter(|_| mode != Dial::Probe)).await;
     let resolved = resolved.map_err(|source| DialError::Resolve { address: address.to_owned(), source })?;
-    let mut last = DialError::Unreachable(format!("{address} resolves to no usable address"));
-    for address in resolved {
-        match tokio::time::timeout(timeout, connect(shared, address, node, mode)).await {
-            Ok(Ok(node)) => return Ok(node),
-            Ok(Err(error)) => last = error,
-            Err(_) => last = DialError::Unreachable(format!("{address} does not answer")),
-        }
-    }
-    Err(last)
+    let attempts = resolved.into_iter().map(|address| async move {
+        let connected = tokio::time::timeout(timeout, connect(shared, address, node, mode)).await;
+        connected.map_err(|_| DialError::Unreachable(format!("{address} does not answer")))?
+    });
+    // The addresses of one node take turns, because a second connection to it would replace the first.
+    let delay = if node.is_some() { Duration::MAX } else { NEXT_ADDRESS_DELAY };
+    first_success(attempts, delay, DialError::Unreachable(format!("{address} resolves to no usable address"))).await
 }
 
 async fn connect(

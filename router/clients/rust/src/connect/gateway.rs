@@ -3,7 +3,6 @@
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{body::Incoming, upgrade::Upgraded};
@@ -14,14 +13,15 @@ use tokio::{
     net::{TcpStream, ToSocketAddrs, lookup_host},
 };
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
-use wardlock_link::tls::Identity;
+use wardlock_link::{
+    race::{NEXT_ADDRESS_DELAY, first_success},
+    tls::Identity,
+};
 
 use super::address::split_host_port;
 
 /// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The time after which a host's next address is tried as well, as in RFC 8305.
-const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 /// The path that names the nodes.
 const CLUSTER: &str = "/api/v1/cluster";
 /// The path that relays datagrams to the nodes.
@@ -114,17 +114,8 @@ impl Gateway {
 
 /// Connects to the first address of a host that answers.
 async fn connect(host: impl ToSocketAddrs) -> io::Result<TcpStream> {
-    let (mut addresses, mut attempts) = (lookup_host(host).await?, FuturesUnordered::new());
-    let mut last = io::Error::other("the host has no address");
-    loop {
-        attempts.extend(addresses.next().map(TcpStream::connect));
-        match tokio::time::timeout(NEXT_ADDRESS_DELAY, attempts.next()).await {
-            Ok(Some(Ok(stream))) => return Ok(stream),
-            Ok(Some(Err(error))) => last = error,
-            Ok(None) => return Err(last),
-            Err(_) => {}
-        }
-    }
+    let attempts = lookup_host(host).await?.map(TcpStream::connect);
+    first_success(attempts, NEXT_ADDRESS_DELAY, io::Error::other("the host has no address")).await
 }
 
 async fn exchange<S>(stream: S, request: Request<Empty<Bytes>>) -> Result<Response<Incoming>, String>
