@@ -294,7 +294,8 @@ func (s *Session) verifyGuards() {
 		}
 	}
 	for _, c := range leaderships {
-		leader, err := s.client.Leader(ctx, c.Name)
+		var leader Leader
+		err := s.do(ctx, s.ctx, &request{Method: http.MethodGet, Path: electionPath(c.Name), class: classUrgent}, &leader)
 		if err == nil && leader.Token != c.Token || errors.Is(err, ErrNoLeader) {
 			broken(c)
 		}

@@ -29,6 +29,8 @@ type pool struct {
 	names map[key]*usage
 	slots []*slot
 	full  bitset // the slots that take no more claims
+
+	waiting []*claim // those of an explicit session, in order of arrival
 }
 
 // A key is a name in the namespace of its kind.
@@ -63,6 +65,7 @@ type claim struct {
 	names        []claimedName
 	slot         *slot
 	isWaitingSet bool
+	ready        chan struct{} // closed when a waiting claim of an explicit session has its turns
 }
 
 type claimedName struct {
@@ -77,16 +80,7 @@ func newPool(c *Client) *pool { return &pool{client: c, names: map[key]*usage{}}
 // claim waits for the turn of each name, and then chooses a slot.
 func (p *pool) claim(ctx context.Context, keys []key, waits bool) (*claim, error) {
 	c := p.newClaim(keys, waits)
-	for i := range c.names {
-		name := &c.names[i]
-		if !waits && p.explicit != nil {
-			name.hasTurn = name.queue.tryAcquire()
-		} else {
-			name.hasTurn = name.queue.acquire(ctx, p.client.ctx, nil)
-		}
-		if name.hasTurn {
-			continue
-		}
+	if !c.takeTurns(ctx, waits) {
 		switch c.free(); {
 		case p.client.ctx.Err() != nil:
 			return nil, closedError()
@@ -101,6 +95,49 @@ func (p *pool) claim(ctx context.Context, keys []key, waits bool) (*claim, error
 		p.place(c, waits)
 	}
 	return c, nil
+}
+
+// takeTurns reports whether the claim has got the turns of all its names.
+func (c *claim) takeTurns(ctx context.Context, waits bool) bool {
+	p := c.pool
+	if p.explicit == nil {
+		for i := range c.names {
+			name := &c.names[i]
+			if name.hasTurn = name.queue.acquire(ctx, p.client.ctx, nil); !name.hasTurn {
+				return false
+			}
+		}
+		return true
+	}
+	// Here a turn lasts until the release, so a set that kept some could block the holder that it waits for.
+	p.mu.Lock()
+	if hasTurns := c.takeAllTurnsLocked(); hasTurns || !waits {
+		p.mu.Unlock()
+		return hasTurns
+	}
+	c.ready = make(chan struct{})
+	p.waiting = append(p.waiting, c)
+	p.mu.Unlock()
+	select {
+	case <-c.ready:
+		return true
+	case <-ctx.Done():
+	case <-p.client.ctx.Done():
+	}
+	return false
+}
+
+func (c *claim) takeAllTurnsLocked() bool {
+	if slices.ContainsFunc(c.names, func(name claimedName) bool { return len(name.queue) > 0 }) {
+		return false
+	}
+	for i := range c.names {
+		c.names[i].hasTurn = c.names[i].queue.tryAcquire()
+	}
+	if c.ready != nil {
+		close(c.ready)
+	}
+	return true
 }
 
 func (p *pool) newClaim(keys []key, waits bool) *claim {
@@ -195,6 +232,7 @@ func (c *claim) free() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c.endTurnsLocked()
+	p.waiting = slices.DeleteFunc(p.waiting, func(waiter *claim) bool { return waiter == c || waiter.takeAllTurnsLocked() })
 	for _, name := range c.names {
 		if name.claims--; name.claims == 0 {
 			delete(p.names, name.key)

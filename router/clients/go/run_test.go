@@ -178,3 +178,21 @@ func TestAHookMayBlockAndUseTheClient(t *testing.T) {
 	handOver <- client
 	is(t, receive(t, result))
 }
+
+func TestASetThatWaitsInASessionLeavesItsOtherNamesFree(t *testing.T) {
+	t.Parallel()
+	client := connect(t, wardlock.Dialer{})
+	session := wardlock.WithSession(must(client.NewSession(ctx, wardlock.SessionOptions{})))
+	first, second := t.Name()+"/a", t.Name()+"/b"
+	held := must(client.Lock(ctx, second, session))
+	done := make(chan error)
+	go func() {
+		_, err := client.LockAll(ctx, []wardlock.Member{{Name: first}, {Name: second}}, session)
+		done <- err
+	}()
+	for range 20 {
+		is(t, must(client.TryLock(ctx, first, session)).Unlock())
+	}
+	is(t, held.Unlock())
+	is(t, <-done)
+}

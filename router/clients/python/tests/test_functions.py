@@ -6,6 +6,8 @@ import inspect
 import logging
 import queue
 import threading
+import time
+from collections.abc import Iterator
 from datetime import timedelta
 
 import pytest
@@ -31,6 +33,8 @@ def test_functions_run_under_the_lock(client: Client, name: str) -> None:
     assert request.run(lambda lock, suffix: lock.state + suffix, "!") == "held!"
     with pytest.raises(TypeError, match="generator"):
         request(lambda: (yield))
+    with pytest.raises(TypeError, match="generator"):
+        request.run(lambda _: (yield))
     with pytest.raises(TypeError, match="coroutine"):
         request.run(lambda _: asyncio.sleep(0))
     eventually(lambda: not client.holders(name))
@@ -155,3 +159,24 @@ def test_a_dropped_client_warns_and_ends_once_nothing_uses_it(
     del events
     eventually(lambda: (gc.collect(), set(threading.enumerate()) <= before)[1])
     assert "unclosed wardlock.Client" in str(recwarn.pop(ResourceWarning).message)
+
+
+def test_a_collected_generator_keeps_its_lock_until_its_block_ends(client: Client, name: str) -> None:
+    holders = []
+
+    def rows(cycle: list[object]) -> Iterator[None]:
+        with client.lock(name):
+            try:
+                yield
+            finally:
+                # The client looks for abandoned guards twice a second.
+                time.sleep(1.2)
+                holders.extend(client.holders(name))
+
+    cycle: list[object] = []
+    cycle.append(generator := rows(cycle))
+    next(generator)
+    del cycle, generator
+    gc.collect()
+    assert len(holders) == 1
+    eventually(lambda: not client.holders(name))

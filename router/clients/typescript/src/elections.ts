@@ -65,7 +65,7 @@ export class Leadership extends Guard {
   /** @internal */
   override async verify(): Promise<void> {
     const leads = await this.session
-      .send<Leader>({ method: "GET", path: route`/leader/${this.name}`, background: true })
+      .send<Leader>({ method: "GET", path: route`/leader/${this.name}`, urgent: true, background: true })
       .then(
         ({ body }) => body.fencingToken === this.token,
         (error) => !hasCode(error, "no-leader"),

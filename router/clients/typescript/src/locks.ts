@@ -124,7 +124,7 @@ export class Lock extends Guard {
    * Changes the mode without releasing the lock, and gets a new fencing token. This needs an explicit {@link Session}.
    * After an abort it settles as soon as the cluster has said which mode you hold, and resolves if that is the new one.
    *
-   * If the cluster has not said so a second after the abort or the end of the wait, this fails with `outcome-unknown`.
+   * If the cluster has not said so 1 s after the abort or 5 s after the wait, this fails with `outcome-unknown`.
    * The lock is then lost, unless the new mode is `exclusive`: any other one may let in holders that you do not expect.
    */
   async convert(mode: Exclude<LockMode, "semaphore">, options: WaitOptions = {}): Promise<void> {
@@ -133,7 +133,7 @@ export class Lock extends Guard {
     checkOptions("convert", options, ["signal", "wait"]);
     checkDuration("wait", wait);
     const end = now() + Math.min(wait, MAX_WAIT);
-    const timeLeft = () => end - now() + (wait === 0 ? GIVE_UP : ANSWER_GRACE);
+    const timeLeft = () => end - now() + GIVE_UP;
     const waiting = new AbortController();
     const cleanups = [signal, this.signal].map((source) => onAbort(source, (reason) => waiting.abort(reason)));
     await new Promise<void>((resolve, reject) => {

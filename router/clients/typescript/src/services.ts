@@ -6,8 +6,11 @@ import { type Listing, list } from "./lists.js";
 import { CALL_OPTIONS, checkOptions } from "./options.js";
 import { route, withQuery } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
-import { countDown } from "./time.js";
+import { countDown, now } from "./time.js";
 import { type CallOptions, GIVE_UP, type Request } from "./transport.js";
+
+/** An update that was given up longer ago is not repeated, because it could replace the instance of a successor. */
+const MAX_TRANSIT = 30_000;
 
 /** The health of an instance. All but `critical` count as healthy. */
 export type Health = "passing" | "warning" | "critical";
@@ -34,8 +37,8 @@ export interface Instance extends Required<InstanceSpec> {
 /** An instance that stays registered until you release it or its session is lost. */
 export class Registration extends Guard {
   readonly #path: string;
-  /** The updates that may still be on their way. */
-  readonly #unanswered = new Set<Request>();
+  /** The updates that may still be on their way, each with the time at which it was given up. */
+  readonly #unanswered = new Map<Request, number>();
   #spec: InstanceSpec;
 
   /** @internal */
@@ -53,9 +56,10 @@ export class Registration extends Guard {
     const body = { ...spec, sessionId: this.session.id };
     const request = { method: "PUT", path: this.#path, body, key: randomUUID() } as const;
     await this.whileHeld(async () => {
-      this.#unanswered.add(request);
+      this.#unanswered.set(request, Number.POSITIVE_INFINITY);
       await this.session.send({ ...request, signal, timeout }).catch((error) => {
-        if (!hasCode(error, "outcome-unknown")) this.#unanswered.delete(request);
+        if (hasCode(error, "outcome-unknown")) this.#unanswered.set(request, now());
+        else this.#unanswered.delete(request);
         throw error;
       });
       this.#unanswered.delete(request);
@@ -66,7 +70,8 @@ export class Registration extends Guard {
   /** @internal */
   protected override async giveBack(): Promise<unknown> {
     // An update that arrived after the deletion would register the instance again. A copy of an answered one does not.
-    await Promise.allSettled([...this.#unanswered].map((request) => this.session.send({ ...request, ...PERSISTENT })));
+    const recent = [...this.#unanswered].filter(([, endedAt]) => now() - endedAt < MAX_TRANSIT);
+    await Promise.allSettled(recent.map(([request]) => this.session.send({ ...request, ...PERSISTENT })));
     const path = withQuery(this.#path, { sessionId: this.session.id });
     return this.session.send({ method: "DELETE", path, key: randomUUID(), ...PERSISTENT });
   }

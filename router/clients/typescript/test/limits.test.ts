@@ -206,7 +206,7 @@ describe("time limits", () => {
       outcome(client.locks.acquire("silent/a", { wait: 1000 }), 2000),
       outcome(client.locks.acquire("silent/b", { wait: 0 }), 5000),
       outcome(client.elections.campaign("silent/c", { wait: 1000 }), 2000),
-      outcome(lock.convert("shared", { wait: 3000 }), 4000),
+      outcome(lock.convert("shared", { wait: 100 }), 5100),
     ];
     const unsent = [
       ...times(20, () => outcome(client.locks.acquire("silent/mine", { wait: 1000 }), 2000)),

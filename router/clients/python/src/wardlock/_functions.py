@@ -27,6 +27,10 @@ def _finished(result: T) -> T:
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError("the coroutine would run after the release: use `.aio`, or decorate an `async def`")
+    # A function with `contextmanager` or `asynccontextmanager` returns its generator in a wrapper.
+    body = getattr(result, "gen", None) if type(result).__module__ == "contextlib" else result
+    if inspect.isgenerator(body) or inspect.isasyncgen(body):
+        raise TypeError("a generator would run after the release: use `with` inside it")
     return result
 
 

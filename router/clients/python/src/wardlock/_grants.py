@@ -69,7 +69,7 @@ class Lock(Guard):
         async with self._turn:
             self.check()
             body = {"lockId": self._id, "mode": mode, "wait": wait}
-            path, limit = f"/locks/{segment(self.name)}/convert", self._session.link.time_limit(wait)
+            path, limit = f"/locks/{segment(self.name)}/convert", wait + self._session.link.time_limit(0)
             call = self._conversion = self._session.numbered(path, body, limit, wait)
             try:
                 grant = await self._session.send(call)

@@ -149,7 +149,7 @@ class Link:
         return self._connect_error or "no gateway has answered"
 
     def time_limit(self, wait: float) -> float:
-        """Return the time for all of an acquire or a conversion."""
+        """Return the time for all of an acquire."""
         return wait + min(self.timeout, WAIT_GRACE if wait else TRY_TIMEOUT)
 
     async def send(self, call: Call, *, closing: bool = False) -> Json:

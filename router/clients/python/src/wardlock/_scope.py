@@ -40,6 +40,19 @@ def scoped(method: F) -> F:
     return cast(F, _Exit(method))
 
 
+def _alive(owner: Any) -> Callable[[], object]:
+    """Return a function that tells whether `owner` still exists.
+
+    The collector clears weak references before it closes a generator, whose `finally` may still need the lock.
+    """
+    if sys.implementation.name != "cpython":
+        return weakref.ref(owner)
+    box = [object()]
+    unowned = sys.getrefcount(box[0])
+    owner.token = box[0]
+    return lambda: sys.getrefcount(box[0]) > unowned
+
+
 class _Exit:
     def __init__(self, method: Callable[..., Any]) -> None:
         self._method, self._is_async = method, inspect.iscoroutinefunction(method)
@@ -51,6 +64,6 @@ class _Exit:
         scope = Scope()
         bound = partial(self._method, manager, _scope=scope)
         # `async with` drops the method before it runs the coroutine, which has the scope as an argument.
-        scope.manager, scope.alive = manager, weakref.ref(scope if self._is_async else bound)
+        scope.manager, scope.alive = manager, _alive(scope if self._is_async else bound)
         local.scope = weakref.ref(scope)
         return bound

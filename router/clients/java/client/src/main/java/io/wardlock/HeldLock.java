@@ -91,8 +91,7 @@ public final class HeldLock extends Guard {
     private Call conversion(Mode mode, Duration wait) {
         converted = new CompletableFuture<>();
         var body = session.number(Json.object("lockId", grant.lockId(), "mode", mode.toString()));
-        var timeout = Moment.min(session.pool.timeout, wait.isZero() ? Moment.FOREVER : Acquisition.RESPONSE_TIMEOUT);
-        var call = new Call("POST", path + "/convert", body, wait.plus(timeout));
+        var call = new Call("POST", path + "/convert", body, wait.plus(Moment.min(session.pool.timeout, Call.GIVE_UP)));
         return wait.isZero() ? call : call.waitingUntil(Moment.in(wait));
     }
 

@@ -232,7 +232,7 @@ class LockTest extends ClusterTest {
             shelf.convert(Mode.SHARED, Duration.ZERO);
             assertTrue(shelf.token() > before);
             var reader = theirs.lock("{warehouse}/shelf", tree.withMode(Mode.SHARED));
-            assertThrows(LockHeldException.class, () -> shelf.convert(Mode.EXCLUSIVE, Duration.ZERO));
+            assertThrows(LockHeldException.class, () -> shelf.convert(Mode.EXCLUSIVE, BRIEF));
             shelf.close();
             reader.convert(Mode.EXCLUSIVE, Duration.ZERO);
         }
