@@ -3,15 +3,17 @@
 use std::borrow::Cow;
 
 use utoipa::{
-    PartialSchema, ToSchema,
+    __dev::ComposeSchema,
+    ToSchema,
     openapi::{RefOr, Schema},
 };
 
 use crate::api::documents::moves::MovesDoc;
 
-impl PartialSchema for MovesDoc<'_> {
+// This is the trait that `derive(ToSchema)` implements, and needs of a type argument. It implies `PartialSchema`.
+impl ComposeSchema for MovesDoc<'_> {
     #[inline]
-    fn schema() -> RefOr<Schema> {
+    fn compose(_generics: Vec<RefOr<Schema>>) -> RefOr<Schema> {
         schema(&Self::name())
     }
 }
