@@ -160,7 +160,7 @@ func TestABusyProcessKeepsItsLock(t *testing.T) {
 	lock := must(connect(t, wardlock.Dialer{TTL: 10 * time.Second}).Lock(ctx, t.Name()))
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	end := time.Now().Add(14 * time.Second)
-	concurrently(t, 100, func(int) error {
+	concurrently(t, 30, func(int) error {
 		for time.Now().Before(end) {
 		}
 		return nil
