@@ -18,7 +18,7 @@ fn sample(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(file)
 }
 
-/// What must be found in an archive or a backup.
+/// Reads the state that a test expects after it opens an archive or restores a backup.
 fn contents(name: &str) -> Value {
     serde_json::from_slice(&std::fs::read(sample(&format!("{name}.json"))).unwrap()).unwrap()
 }
