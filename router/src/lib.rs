@@ -13,6 +13,8 @@ pub mod http;
 pub mod link;
 pub mod open_files;
 pub mod redis;
+#[doc(hidden)]
+pub mod ttl_cap;
 pub mod webhook;
 
 #[doc(no_inline)]
