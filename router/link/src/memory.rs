@@ -64,7 +64,7 @@ struct NetworkState {
     /// The waiting calls from one party to another, until either is detached.
     waiting: BTreeMap<(Party, Party), Arc<Pending>>,
     cuts: BTreeSet<(NodeId, NodeId)>,
-    held: BTreeSet<NodeId>,
+    held: BTreeSet<Party>,
     /// The connections of clients whose messages are lost.
     muted: BTreeSet<u64>,
     /// Changes when held messages can go on.
@@ -182,7 +182,19 @@ impl MemoryNetwork {
 
     /// Holds back all messages from and to a node until [`MemoryNetwork::heal`]. They stay in order and none is lost.
     pub fn hold(&self, node: NodeId) {
-        self.lock().held.insert(node);
+        self.lock().held.insert(Party::Node(node));
+    }
+
+    /// Holds back all messages from and to a client, until [`MemoryNetwork::resume_client`] or [`MemoryNetwork::heal`].
+    pub fn hold_client(&self, connection: u64) {
+        self.lock().held.insert(Party::Client(connection));
+    }
+
+    /// Delivers the client's held messages, and its later ones.
+    pub fn resume_client(&self, connection: u64) {
+        let mut state = self.lock();
+        state.held.remove(&Party::Client(connection));
+        state.released.send_replace(());
     }
 
     /// Ends all faults: cuts, held messages, losses, duplicates and reordering. The delay stays.
@@ -287,7 +299,7 @@ impl MemoryNetwork {
     /// If messages between these parties are held back, returns a receiver for their release.
     fn held(&self, from: Party, to: Party) -> Option<watch::Receiver<()>> {
         let state = self.lock();
-        let held = |party| matches!(party, Party::Node(node) if state.held.contains(&node));
+        let held = |party| state.held.contains(&party);
         (held(from) || held(to)).then(|| state.released.subscribe())
     }
 
