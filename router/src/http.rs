@@ -13,7 +13,7 @@ pub mod probes;
 mod response;
 pub mod server;
 mod sites;
-mod socket;
+pub(crate) mod socket;
 mod visitor;
 
 use std::borrow::Cow;

@@ -10,6 +10,8 @@ pub mod findings;
 pub mod forecast;
 pub mod front;
 pub mod http;
+#[doc(hidden)]
+pub mod internal;
 pub mod link;
 pub mod open_files;
 pub mod redis;

@@ -34,7 +34,7 @@ use tokio::{
 };
 use tungstenite::protocol::frame::coding::{CloseCode, Data};
 
-pub(super) use self::budget::Budget;
+pub(crate) use self::budget::Budget;
 use self::{calls::Calls, frames::Frames};
 use crate::api::{Backend, Caller};
 
@@ -129,7 +129,7 @@ impl Drop for Counted {
 }
 
 /// Serves a socket until it closes. `early` has the bytes that were read together with the handshake.
-pub(super) async fn serve<B, S>(stream: S, early: Bytes, caller: Caller<B>, budget: &Arc<Budget>)
+pub(crate) async fn serve<B, S>(stream: S, early: Bytes, caller: Caller<B>, budget: &Arc<Budget>)
 where
     B: Backend,
     S: AsyncRead + AsyncWrite + Unpin,

@@ -1,0 +1,47 @@
+//! The fronts of a gateway without listeners, for the simulator. This module can change in any release.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use tokio::io::DuplexStream;
+use wardlock_wire::access::{Credential, Proof};
+
+use crate::{
+    Client,
+    api::{Api, Caller, GatewayInfo},
+    http::{ServerConfig, socket},
+    redis,
+    webhook::Targets,
+};
+
+/// Serves connections in memory, as those of local clients. The futures are boxed so that the handlers are compiled
+/// only in this crate.
+pub struct Fronts {
+    api: Api<Client>,
+    budget: Arc<socket::Budget>,
+    redis: Arc<redis::Server<Client>>,
+}
+
+impl Fronts {
+    /// Fronts with the default limits.
+    pub fn new(client: Client, info: GatewayInfo) -> Fronts {
+        let api = Api::new(client, info, Targets::default());
+        Fronts { redis: redis::Server::new(api.clone(), ServerConfig::default()), budget: socket::Budget::new(), api }
+    }
+
+    /// Serves a WebSocket whose handshake is complete.
+    pub fn socket(&self, stream: DuplexStream) -> BoxFuture<'_, ()> {
+        socket::serve(stream, Bytes::new(), Caller::new(&self.api, Credential::of(Proof::Local)), &self.budget).boxed()
+    }
+
+    /// Serves a Redis connection until it ends or fails.
+    pub fn redis(&self, stream: DuplexStream) -> BoxFuture<'_, ()> {
+        self.redis.serve_stream(stream).map(drop).boxed()
+    }
+
+    /// Closes the WebSockets as a shutdown does.
+    pub fn stop(&self) {
+        self.api.stopping().cancel();
+    }
+}
