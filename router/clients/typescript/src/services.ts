@@ -9,7 +9,7 @@ import type { Pool, Slot } from "./pool.js";
 import { countDown, now } from "./time.js";
 import { type CallOptions, GIVE_UP, type Request } from "./transport.js";
 
-/** An update that was given up longer ago is not repeated, because it could replace the instance of a successor. */
+/** An update that was given up longer ago is no longer on its way. */
 const MAX_TRANSIT = 30_000;
 
 /** The health of an instance. All but `critical` count as healthy. */
@@ -71,9 +71,19 @@ export class Registration extends Guard {
   protected override async giveBack(): Promise<unknown> {
     // An update that arrived after the deletion would register the instance again. A copy of an answered one does not.
     const recent = [...this.#unanswered].filter(([, endedAt]) => now() - endedAt < MAX_TRANSIT);
-    await Promise.allSettled(recent.map(([request]) => this.session.send({ ...request, ...PERSISTENT })));
+    if (recent.length > 0 && !(await this.#hasSuccessor())) {
+      await Promise.allSettled(recent.map(([request]) => this.session.send({ ...request, ...PERSISTENT })));
+    }
     const path = withQuery(this.#path, { sessionId: this.session.id });
     return this.session.send({ method: "DELETE", path, key: randomUUID(), ...PERSISTENT });
+  }
+
+  /** Whether another session has the id by now. Repeating an update that never arrived would replace its instance. */
+  #hasSuccessor(): Promise<boolean> {
+    return this.session.send<{ sessionId: string }>({ method: "GET", path: this.#path, ...PERSISTENT }).then(
+      ({ body }) => body.sessionId !== this.session.id,
+      () => false,
+    );
   }
 }
 

@@ -137,8 +137,18 @@ describe("many tasks", () => {
     );
     await assert.rejects(connect(url).services.register("web", "1", address, { signal: controller.signal }));
     await eventually(() => messages.flat().some(({ method }) => method === "DELETE"));
-    const [, first, second] = messages.flat();
+    const [, first, , second] = messages.flat();
     assert.deepEqual([second?.method, second?.key], ["PUT", first?.key]);
+  });
+
+  test("a registration that is aborted is not repeated over a successor", async (t) => {
+    const controller = new AbortController();
+    const { url, messages } = await mockGateway(t, ({ method }) =>
+      method === "PUT" && !controller.signal.aborted ? void controller.abort() : granted(method === "GET" ? 2 : 1),
+    );
+    await assert.rejects(connect(url).services.register("web", "1", address, { signal: controller.signal }));
+    await eventually(() => messages.flat().some(({ method }) => method === "DELETE"));
+    assert.equal(messages.flat().filter(({ method }) => method === "PUT").length, 1);
   });
 
   test("aborts, exceptions and broken connections at random moments leave nothing held", async (t) => {
