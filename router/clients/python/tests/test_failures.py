@@ -19,6 +19,7 @@ from websockets.sync.server import ServerConnection, serve
 
 import wardlock
 from wardlock import Client
+from wardlock._link import Call
 from wardlock.testing import dev_cluster
 
 NO_VALUE = {"status": 404, "body": {"code": "no-such-path"}}
@@ -183,3 +184,12 @@ def test_the_fixture_names_a_missing_program(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setenv("WARDLOCK_BINARY", "/nowhere/wardlock")
     with pytest.raises(RuntimeError, match="cannot find the program '/nowhere/wardlock'"), dev_cluster():
         pass
+
+
+def test_an_unanswered_registration_is_not_repeated_over_a_successor(client: Client, rival: Client) -> None:
+    first = client.register("succeeded", "1", "10.0.0.1", 80).acquire()
+    first._unanswered.append(Call("PUT", first._path, first._instance, key="never-arrived"))
+    with rival.register("succeeded", "1", "10.0.0.2", 80):
+        with pytest.raises(wardlock.LockLost):
+            first.release()
+        assert client.call("GET", first._path)["address"] == "10.0.0.2"

@@ -67,6 +67,77 @@ def test_an_exception_at_any_instruction_leaves_nothing_held(client: Client, nam
         eventually(lambda: not held(client, name))
 
 
+def test_an_exception_at_any_instruction_under_a_stack_leaves_nothing_held(client: Client, name: str) -> None:
+    tracebacks = []
+    with client.lock("kept"):
+        for number in range(10_000):
+            request = client.lock(f"{name}/{number}")
+            try:
+                with at_instruction(number, interrupt) as reached, contextlib.ExitStack() as stack:
+                    stack.enter_context(request)
+            except Interrupt as error:
+                tracebacks.append(error)
+            if not reached:
+                break
+        assert len(tracebacks) > 300
+        eventually(lambda: not held(client, name))
+
+
+def test_an_exception_at_any_instruction_of_a_bare_release_leaves_nothing_held(client: Client, name: str) -> None:
+    with contextlib.ExitStack() as stack:
+        kept = stack.enter_context(client.lock("kept"))
+        stack.pop_all()
+    for number in range(10_000):
+        request = client.lock(f"{name}/{number}")
+        lock = request.acquire()
+        assert isinstance(request.acquire, wardlock.Operation)
+        assert isinstance(lock.release, wardlock.Operation)
+        with contextlib.suppress(Interrupt), at_instruction(number, interrupt) as reached:
+            lock.release()
+        if not reached:
+            break
+    assert number > 100
+    eventually(lambda: not held(client, name))
+    assert not kept.lost
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="it runs signal handlers between any two instructions")
+def test_a_signal_at_any_point_of_a_bare_acquire_leaves_nothing_held(python: Python) -> None:
+    """The handler signals again as its last step, so it runs at each point at which CPython handles signals."""
+    script = f"""
+import _thread, collections, signal, time, wardlock
+def handle(*_):
+    global left
+    left -= 1
+    if left == 0:
+        raise KeyboardInterrupt
+    if left > 0:
+        collections.defaultdict(_thread.interrupt_main)[0]  # A call would run the handler at once.
+def work(request):
+    _thread.interrupt_main()
+    lock = request.acquire()
+    try:
+        lock.check()
+    finally:
+        lock.release()
+signal.signal(signal.SIGINT, handle)
+with wardlock.Client(ttl=600) as client, client.lock("kept"):
+    for point in range(1, 10_000):
+        left = point
+        try:
+            work(client.lock(f"signal/{{point}}"))
+            left = 0
+            break
+        except KeyboardInterrupt:
+            pass
+    end = time.monotonic() + {PATIENCE}
+    while (held := client.call("GET", "/locks?prefix=signal/")["locks"]) and time.monotonic() < end:
+        time.sleep(0.05)
+print(point > 30, held)
+"""
+    assert output(python("-c", script))[-1] == "True []"
+
+
 def test_an_exception_at_any_instruction_of_a_task_leaves_nothing_held(client: Client, name: str) -> None:
     async def work(request: wardlock.Request[wardlock.Lock]) -> None:
         async with request:

@@ -71,6 +71,30 @@ print(len(set(log)), log == sorted(log))
     assert lines[-1] == "60 True", lines
 
 
+@pytest.mark.parametrize(
+    "patch", ["gevent.monkey; gevent.monkey.patch_all()", pytest.param("eventlet; eventlet.monkey_patch()", marks=long)]
+)
+def test_a_full_pipe_does_not_hide_a_loss_from_greenlets(python: Python, patch: str) -> None:
+    script = f"""
+import contextlib, os
+reader, writer = os.pipe()
+os.set_blocking(writer, False)
+with contextlib.suppress(BlockingIOError):
+    while True:
+        os.write(writer, bytes(4096))
+os.set_blocking(writer, True)
+import {patch}
+import logging, wardlock
+logging.basicConfig(stream=open(writer, "w"), level=logging.INFO)
+client = wardlock.Client(on_event=logging.warning)
+lock = client.lock("pipe").acquire()
+client.call("POST", "/locks/pipe/break", {{"reason": "a test"}})
+print(lock.wait_lost(), flush=True)
+os._exit(0)
+"""
+    assert output(python("-W", "ignore", "-c", script))[-1] == "True"
+
+
 def test_a_fork_without_pythons_hooks(python: Python) -> None:
     script = """
 import ctypes, os, sys, wardlock

@@ -16,8 +16,8 @@ from ._guard import Guard, Names
 from ._link import Call, segment
 from ._pool import Claim, Pool
 from ._report import ClientEvent
-from ._runner import Runner, operation
-from ._scope import Scope, entering, scoped
+from ._runner import Runner, acquiring
+from ._scope import Scope, entering, lifetime, mark_releases, scoped
 from ._session import LiveSession
 from ._types import Health, Mode
 
@@ -53,7 +53,7 @@ class Request(Generic[G]):
     def _runner(self) -> Runner:
         return self._locker._runner
 
-    @operation
+    @acquiring
     async def acquire(self) -> G:
         """Wait for the guard, and return it. You must release it; until then it lives as long as the client.
 
@@ -65,7 +65,7 @@ class Request(Generic[G]):
         """
         return await self._acquire(self._wait)
 
-    @operation
+    @acquiring
     async def try_acquire(self) -> G | None:
         """Return the guard if it can be had without waiting, and otherwise `None`."""
         try:
@@ -95,7 +95,7 @@ class Request(Generic[G]):
         return cast(F, functools.wraps(function)(awaitable if inspect.iscoroutinefunction(function) else blocking))
 
     def __enter__(self) -> G:
-        alive = scope.alive if (scope := entering(self)) else None
+        alive = lifetime(scope := entering(self))
         return self._enter(scope, threading.get_ident(), self._runner.call(lambda: self._acquire(self._wait, alive)))
 
     @scoped
@@ -105,7 +105,7 @@ class Request(Generic[G]):
         Guard.__exit__(self._leave(_scope, threading.get_ident()), kind, error, traceback)
 
     async def __aenter__(self) -> G:
-        alive = scope.alive if (scope := entering(self)) else None
+        alive = lifetime(scope := entering(self))
         guard = await self._runner.call_async(lambda: self._acquire(self._wait, alive))
         return await self._enter(scope, asyncio.current_task(), guard).__aenter__()
 
@@ -127,7 +127,7 @@ class Request(Generic[G]):
             return cast(G, scope.guard)
         # Frameworks may leave a block in another thread or task than the one that entered it.
         entered = self._entered.copy()
-        entry = next((entry for entry in reversed(entered) if entry[0] == caller), entered[0])
+        entry = ([entry for entry in entered if entry[0] == caller] or entered[:1])[-1]
         self._entered.remove(entry)
         return entry[1]
 
@@ -138,6 +138,8 @@ class Request(Generic[G]):
         try:
             guard = await self._obtain(pool, wait, start)
             guard._locker, guard._label, guard._in_scope = self._locker, self._label, in_scope
+            if not in_scope:
+                mark_releases(guard)
             return guard
         finally:
             if runner.hook:

@@ -189,12 +189,21 @@ class Registration(Guard):
         self._unanswered.remove(call)
 
     async def _give_back(self) -> None:
-        # A registration cannot be cancelled, and a late one would undo the deletion. So each is completed first.
+        # A registration cannot be cancelled, and a late one would undo the deletion. So each is completed first,
+        # unless that would replace the instance of a successor.
         for call in self._unanswered.copy():
+            if await self._has_successor():
+                break
             with contextlib.suppress(Error):
                 await self._session.send(Call("PUT", call.path, call.body, key=call.key, limit=math.inf))
         path = f"{self._path}?sessionId={self._session.id}"
         await self._session.send(Call("DELETE", path, key=uuid.uuid4().hex, limit=math.inf))
+
+    async def _has_successor(self) -> bool:
+        with contextlib.suppress(Error):
+            instance = await self._session.send(Call("GET", self._path, limit=math.inf))
+            return bool(instance["sessionId"] != self._session.id)
+        return False
 
 
 async def _break_lock(session: "LiveSession", name: str, id: str) -> None:

@@ -18,7 +18,7 @@ from ._clock import Duration, now, seconds
 from ._errors import Error, Json, LockLost, OutcomeUnknown
 from ._report import ClientEvent
 from ._runner import LoopMailbox, Resource, operation, resolve
-from ._scope import Scope, entering, scoped
+from ._scope import Scope, entering, lifetime, scoped
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -46,7 +46,7 @@ class Guard(Resource):
         self._lease_end = math.inf
         self._lease_timer: asyncio.TimerHandle | None = None
         self._loss: str | None = None
-        self._released = self._loss_reported = False
+        self._released = self._release_called = self._loss_reported = False
         self._listeners: list[Callable[[], object]] = []
         self._block: _Block | None = None
         self._answered: asyncio.Future[None] | None = None
@@ -105,9 +105,9 @@ class Guard(Resource):
         Raises:
             LockLost: The guard was lost before the release, so your work may have overlapped with the next holder's.
         """
-        if self._released:
+        if self._release_called:
             return
-        lost = self.lost
+        self._release_called, lost = True, self._was_lost()
         if task := self._discard():
             self._answered = self._runner.loop.create_future()
             self._session.link.limit_wait(self._answered)
@@ -119,8 +119,7 @@ class Guard(Resource):
             raise self._lost_error()
 
     def __enter__(self) -> "Self":
-        if scope := entering(self):
-            self._in_scope = scope.alive
+        self._in_scope = lifetime(entering(self)) or self._in_scope
         return self
 
     @scoped
@@ -134,7 +133,7 @@ class Guard(Resource):
                 raise
 
     async def __aenter__(self) -> "Self":
-        self.__enter__()
+        self._in_scope = lifetime(entering(self)) or self._in_scope
         self._block = _Block(self)
         return self
 
@@ -199,6 +198,7 @@ class Guard(Resource):
     def _discard(self) -> asyncio.Task[bool] | None:
         """Start the release, which goes on until it is answered or the session is lost (rule 6)."""
         self._released, self._locker = True, None
+        vars(self).pop("release", None)  # That of `mark_releases` is a reference cycle.
         if self._runner.closed:
             return None
         self._lose(RELEASED)

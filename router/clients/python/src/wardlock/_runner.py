@@ -17,11 +17,13 @@ import functools
 import logging
 import sys
 from collections.abc import Callable, Coroutine
+from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from ._errors import Closed, Error
 from ._loop import Loop
 from ._report import ClientEvent, Hook, Reporter, log
+from ._streams import POLL, wait_for_room
 from ._threads import Callback, Mailbox, local, new_lock, new_signal, process, start_thread
 
 if TYPE_CHECKING:
@@ -75,6 +77,8 @@ class Runner:
         self._process = process()
         self._parts: list[tuple[Loop, Mailbox, Reporter, Reporter]] = []
         self._running = new_lock()
+        self._last_loss: ClientEvent | None = None
+        self._delivered_loss: ClientEvent | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
 
     @property
@@ -138,10 +142,16 @@ class Runner:
         return task
 
     def log(self, level: int, message: str, *args: object, error: BaseException | None = None) -> None:
-        self._logs.post(lambda: log.log(level, message, *args, exc_info=error))
+        def write() -> None:
+            wait_for_room()
+            log.log(level, message, *args, exc_info=error)
+
+        self._logs.post(write)
 
     def emit(self, event: ClientEvent) -> None:
         if hook := self.hook:
+            if event.kind == "lost":
+                self._last_loss = event
             self._events.post(lambda: self._deliver(hook, event))
 
     def outside(self, callback: Callback) -> None:
@@ -162,6 +172,15 @@ class Runner:
         self.loop.stop()
 
     def _deliver(self, hook: Hook, event: ClientEvent) -> None:
+        has_room = wait_for_room(prints=True, give_up=lambda: self._last_loss is not self._delivered_loss)
+        if event.kind == "lost":
+            self._delivered_loss = event
+        if not has_room:
+            # Only a loss is worth the risk that the hook blocks, and those that wait for it run first.
+            if event.kind != "lost":
+                return
+            wait, _ = new_signal()
+            wait(timeout=POLL)
         try:
             hook(event)
         except Exception as error:
@@ -298,7 +317,14 @@ class _HasRunner(Protocol):
 S = TypeVar("S", bound=_HasRunner)
 
 
-class Operation(Generic[P, T]):
+class _OperationType(type):
+    def __instancecheck__(cls, instance: object) -> bool:
+        """Accept the methods that `acquiring` returns."""
+        is_acquiring = isinstance(instance, MethodType) and hasattr(instance, "aio")
+        return super().__instancecheck__(cast(MethodType, instance).__self__ if is_acquiring else instance)
+
+
+class Operation(Generic[P, T], metaclass=_OperationType):
     """A method with two forms: `client.get(path)` blocks, and `await client.get.aio(path)` does not."""
 
     def __init__(self, runner: Runner, method: Callable[P, Coroutine[Any, Any, T]]) -> None:
@@ -334,7 +360,26 @@ class operation(Generic[S, P, T]):  # noqa: N801 - It is a decorator, like `prop
     def __get__(self, instance: S | None, owner: type | None = None) -> object:
         if instance is None:
             return self._blocking
-        return Operation(instance._runner, self._method.__get__(instance))
+        return self._bind(Operation(instance._runner, self._method.__get__(instance)))
+
+    def _bind(self, bound: Operation[P, T]) -> object:
+        return bound
+
+
+class acquiring(operation[S, P, T]):  # noqa: N801
+    """An operation whose result its caller must release.
+
+    CPython runs signal handlers after the call of an object, before the caller can store the result or enter a `try`.
+    From 3.11 on it does not after the call of a method, so this gives a method.
+    """
+
+    def _bind(self, bound: Operation[P, T]) -> object:
+        @functools.wraps(self._method)
+        def blocking(bound: Operation[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+            return bound._runner.call(lambda: bound.__wrapped__(*args, **kwargs))
+
+        vars(blocking)["aio"] = bound.aio
+        return MethodType(blocking, bound)
 
 
 class Closing:

@@ -2,22 +2,30 @@
 
 A signal handler can raise at the end of `__enter__` or at the start of `__exit__`, where no `try` reaches. But the
 statement looks `__exit__` up before it enters, and drops it however it ends. So each statement gets an `__exit__` of
-its own, and a guard is released when that is gone. Other callers, such as `ExitStack`, get the plain method.
+its own, and a guard is released when that is gone. An `ExitStack` gets a callback before the acquire instead, and
+a guard without a block gets a `release` that leaves a mark before a signal handler can run.
 """
 
 import inspect
 import sys
+import time
 import weakref
 from collections.abc import Callable
+from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from opcode import opmap
 from typing import Any, TypeVar, cast
 
+from ._runner import Operation
 from ._threads import local
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 _WITH = {opmap.get(name) for name in ("SETUP_WITH", "BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")}
+_STACKS = (ExitStack.enter_context.__code__, AsyncExitStack.enter_async_context.__code__)
+
+RELEASE_GRACE = 1
+"""The seconds after which a `release` that has not reached the I/O thread counts as interrupted."""
 
 
 class Scope:
@@ -33,6 +41,32 @@ def entering(manager: object) -> Scope | None:
     reference, local.scope = getattr(local, "scope", None), None
     scope: Scope | None = reference and reference()
     return scope if scope and scope.manager is manager and scope.alive() else None
+
+
+def lifetime(scope: Scope | None) -> Callable[[], object] | None:
+    """Return a function that tells whether the statement or the stack that has called `__enter__` is still open."""
+    if scope:
+        return scope.alive
+    frame = sys._getframe(1).f_back
+    if frame is None or frame.f_code not in _STACKS:
+        return None
+    ended: list[None] = []
+    frame.f_locals["self"].callback(ended.append, None)
+    return lambda: not ended
+
+
+class _MarkingRelease(partial[None], Operation[[], None]):
+    """A `release` that begins in built-in functions, where no signal handler runs."""
+
+
+def mark_releases(guard: Any) -> None:
+    """Have a guard released even if an exception hits the first instruction of its `release`."""
+    marks: list[float] = []
+    marking = map(marks.append, iter(time.monotonic, None))
+    plain = guard.release
+    guard.release = _MarkingRelease(next, map(lambda _: plain(), marking))  # noqa: C417 - A generator is Python code.
+    vars(guard.release).update(vars(plain))
+    guard._in_scope = lambda: not marks or time.monotonic() < marks[0] + RELEASE_GRACE
 
 
 def scoped(method: F) -> F:
