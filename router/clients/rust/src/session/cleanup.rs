@@ -270,7 +270,12 @@ async fn withdraw_set(router: &ShardRouter, parts: &[Reserve], has_final_ids: bo
         write(router, Command::Withdraw { session, request, key })
     }));
     let withdrawn = withdrawn.await;
-    if withdrawn.contains(&Ok(Outcome::Cancelled)) && has_final_ids {
+    // A part whose number is too old may have gone on under another id. The first part never does.
+    let may_go_on = withdrawn.first() != Some(&Ok(Outcome::Cancelled))
+        && parts.iter().zip(&withdrawn).any(|(part, withdrawn)| {
+            matches!((part.request, withdrawn), (RequestId::Native { .. }, Ok(Outcome::TooOld) | Err(_)))
+        });
+    if withdrawn.contains(&Ok(Outcome::Cancelled)) && has_final_ids && !may_go_on {
         let cancelled = join_all(parts.iter().map(|part| {
             let (session, request, key) = names(part);
             write(router, Command::Cancel { session, request, key })
