@@ -13,6 +13,7 @@ pub mod freshness;
 pub mod heat;
 pub mod inbox;
 pub mod leader;
+mod numbered;
 pub(crate) mod range_check;
 pub mod runner;
 pub mod sessions;

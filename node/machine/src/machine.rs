@@ -29,6 +29,7 @@ mod floor;
 mod grants;
 mod holdings;
 mod lazy_outcome;
+mod numbered;
 mod owners;
 mod reserve;
 mod reuse;

@@ -31,6 +31,7 @@ use wardlock_wire::{Commits, KeptAlive, Refusal, Response};
 pub use self::reads::Read;
 use super::{
     heat::HeatTracker,
+    numbered::NumberedRequests,
     sessions::Deadlines,
     shard_calls::{ShardCall, ShardCalls},
     txn_waiters::{BlockedRequest, TxnWaiters},
@@ -127,6 +128,7 @@ pub struct Leader {
     shard_calls: ShardCalls,
     sessions: Deadlines,
     waiters: Waiters,
+    numbered: NumberedRequests,
     watches: Watches,
     txn_waiters: TxnWaiters,
     heat: HeatTracker,
@@ -158,6 +160,7 @@ impl Leader {
             shard_calls: ShardCalls::default(),
             sessions: Deadlines::default(),
             waiters: Waiters::default(),
+            numbered: NumberedRequests::default(),
             watches: Watches::new(machine),
             txn_waiters: TxnWaiters::default(),
             heat: HeatTracker::new(now),
@@ -271,6 +274,7 @@ impl Leader {
     /// Acts on the effects of an applied entry.
     pub fn effects(&mut self, machine: &Machine, effects: Effects, now: Duration, wall: WallMs) {
         for answered in effects.settled {
+            self.numbered.settled(machine, &answered);
             self.waiters.settled(answered);
         }
         self.watches.applied(machine);

@@ -145,8 +145,8 @@ impl<'a> Call<'a> {
     /// The numbers of [`RequestId::Native`] for a call with a `seq`: its own, and the
     /// lowest that is still needed. The call may use [`SetId::NUMBERS`] numbers from its own on.
     ///
-    /// A shard answers a known number without a look at the request. The fingerprint of the call and its names keeps a
-    /// `seq` that is used twice by mistake from getting the grant of another lock.
+    /// The number includes a fingerprint of the call and its names, so a `seq` that is used for two locks by mistake
+    /// makes two requests. The shard's leader compares the other fields.
     pub(super) fn numbers<'n>(&self, op: &str, names: impl IntoIterator<Item = &'n Name>) -> Option<(u64, u64)> {
         let (seq, low) = self.seq?;
         let mut hasher = hasher();
@@ -207,6 +207,16 @@ impl<'a> Call<'a> {
     /// Whether the client may retry to get the response.
     pub(super) fn may_be_retried(&self) -> bool {
         self.has_key() || self.seq.is_some()
+    }
+
+    /// The refusal for an outcome of a call that may have a `seq`.
+    pub(super) fn refusal(&self, outcome: Outcome) -> Problem {
+        if outcome != Outcome::KeyReused || self.seq.is_none() {
+            return outcome::refusal(outcome);
+        }
+        let detail = "this seq belongs to another request; give each new call a higher seq, and change only `wait` and \
+            `low` in a retry";
+        outcome::refused(Code::KeyReused, detail).with("field", "seq")
     }
 
     /// Whether the call has an idempotency key.

@@ -16,6 +16,8 @@ use crate::{
 
 mod convert;
 
+pub(super) use self::convert::in_family;
+
 /// The relation of a lock id to a key.
 enum GrantStatus {
     /// The session holds this lock with this grant.

@@ -46,7 +46,11 @@ impl Machine {
         }
         match recall {
             RequestStatus::Answered(stored) => self.stored_part_outcome(stored, &ask),
-            RequestStatus::TooOld => Outcome::TooOld.into(),
+            RequestStatus::TooOld => match self.claimed(attachment, ask.request, &ask.members[0].key) {
+                Some((first, count)) if count as usize == ask.members.len() => LazyOutcome::Claimed(first, count),
+                Some(_) => Outcome::Expired.into(),
+                None => Outcome::TooOld.into(),
+            },
             RequestStatus::New if self.manager.sets.is_full(&ask) => Outcome::Limit(Limit::Waiters).into(),
             RequestStatus::New => {
                 if let Some((first, count)) = self.claimed(attachment, ask.request, &ask.members[0].key) {
@@ -87,7 +91,7 @@ impl Machine {
     }
 
     /// The grants of a claimed part whose outcome is forgotten: the first token, and the number of consecutive ones.
-    fn claimed(&self, attachment: SessionHandle, request: RequestId, key: &Key) -> Option<(Token, u32)> {
+    pub(super) fn claimed(&self, attachment: SessionHandle, request: RequestId, key: &Key) -> Option<(Token, u32)> {
         let first = self.manager.attached[attachment].held.get(self.locks.find(key)?)?;
         let own = |token: &Token| {
             let held = self.manager.grants.get(token).and_then(|at| self.locks.entry(*at).1.holder(*token));

@@ -115,7 +115,11 @@ impl Model {
         }
         match known {
             Known::Before(kept) => self.tell_part(kept, ask),
-            Known::TooOld => Outcome::TooOld,
+            Known::TooOld => match self.claimed(session, request, &ask.members[0].key) {
+                own if own.is_empty() => Outcome::TooOld,
+                own if own.len() == ask.members.len() => Outcome::Claimed(own),
+                _ => Outcome::Expired,
+            },
             Known::New => {
                 let own = self.claimed(session, request, &ask.members[0].key);
                 if own.len() == ask.members.len() {

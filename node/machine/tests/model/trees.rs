@@ -238,7 +238,8 @@ impl Model {
             return Outcome::Queued { position: self.position(session, key) };
         }
         if too_old {
-            return Outcome::TooOld;
+            let own = self.holders(key).find(|held| held.session() == session && held.request.is_same(request));
+            return own.map_or(Outcome::TooOld, |held| Outcome::Granted(held.grant.clone()));
         }
         let kept = match claim {
             Claim::Holds => return self.convert_held(ask, waits),

@@ -58,7 +58,8 @@ impl Leader {
         let blocked = match &op {
             Op::Write(command) if !machine.is_answered(command) => machine
                 .blocked_by_txn(command)
-                .or_else(|| self.txn_waiters.blocked_by_older(command, now).map(Outcome::Conflict)),
+                .or_else(|| self.txn_waiters.blocked_by_older(command, now).map(Outcome::Conflict))
+                .or_else(|| self.numbered.admit(machine, command)),
             _ => None,
         };
         match blocked {

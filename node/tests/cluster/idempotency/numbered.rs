@@ -1,5 +1,8 @@
 //! Calls with `seq` and `low`, whose retries are safe at any rate, and the cancel of calls with a `seq` or a key.
 
+mod overtaken;
+mod replayed;
+
 use tokio::{task::JoinHandle, time::sleep};
 
 use super::*;

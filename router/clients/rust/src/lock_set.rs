@@ -2,6 +2,7 @@
 
 mod cancel;
 mod coordinator;
+mod error;
 mod part;
 mod single_flight;
 
@@ -10,7 +11,8 @@ use std::{fmt, future::Future, ops::Index, sync::Arc, time::Duration};
 use futures_util::future::{join_all, select_all};
 use wardlock_protocol::{FailedMember, Key, Member, Metadata, Mode, Name, Outcome, Token, limits};
 
-pub use self::coordinator::{AcquireSetError, AcquiredLock, AcquiredSet, LockSetRequest};
+pub use self::coordinator::{AcquiredLock, AcquiredSet, LockSetRequest};
+pub use self::error::AcquireSetError;
 pub use self::part::SetId;
 use self::part::SetRequestIds;
 pub(crate) use self::single_flight::SingleFlight;

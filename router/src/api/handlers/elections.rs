@@ -127,7 +127,7 @@ impl<B: Backend> Api<B> {
                 Reply::ok(&ElectionDoc::led(&grant, same))
             }
             Outcome::Held(by) | Outcome::WaitTimeout(by) => Reply::ok(&ElectionDoc::lost(&by)),
-            other => Err(outcome::refusal(other)),
+            other => Err(call.refusal(other)),
         }
     }
 
@@ -177,7 +177,7 @@ impl<B: Backend> Api<B> {
         let command = Command::Proclaim { request, key, lock_id, value };
         match self.backend().write(command, call.timeout).await? {
             Outcome::Renewed(grant) => Reply::ok(&ProclaimedDoc::from(&grant)),
-            other => Err(outcome::refusal(other)),
+            other => Err(call.refusal(other)),
         }
     }
 
@@ -186,10 +186,15 @@ impl<B: Backend> Api<B> {
         let call = &call.numbered(request.seq, request.low)?;
         let lock_id = self.leadership(&name, given_id, request.session_id.value(), call.timeout).await?;
         let request = self.request_id(call, "resign", lock_id.session, &name, &given_id);
-        let command = Command::Release { request, key: Key::election(name), lock_id };
-        match self.backend().write(command, call.timeout).await? {
+        let key = Key::election(name);
+        let outcome = match given_id {
+            Some(_) => self.release(request, key, lock_id, call).await?,
+            // A late copy of this request must not end a later leadership of the session.
+            None => self.backend().write(Command::Release { request, key, lock_id }, call.timeout).await?,
+        };
+        match outcome {
             Outcome::Released => Reply::ok(&SUCCESS),
-            other => Err(outcome::refusal(other)),
+            other => Err(call.refusal(other)),
         }
     }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wardlock_protocol::{Acquire, Answer, Command, Key, Kind, Mode, Name, Object, Outcome, Query, TreeMode};
+use wardlock_protocol::{
+    Acquire, Answer, Command, Key, Kind, LockId, Mode, Name, Object, Outcome, Query, RequestId, TreeMode,
+};
 
 use super::{history, page_end, page_size, trees::in_tree};
 use crate::{
@@ -128,7 +130,7 @@ impl<B: Backend> Api<B> {
         }
         match self.write_acquire(acquire, call).await? {
             Outcome::Granted(grant) => Reply::ok(&Granted::from(&grant)),
-            other => Err(outcome::refusal(other)),
+            other => Err(call.refusal(other)),
         }
     }
 
@@ -136,10 +138,9 @@ impl<B: Backend> Api<B> {
         let lock_id = request.lock_id.0;
         let call = &call.numbered(request.seq, request.low)?;
         let request = self.request_id(call, "release", lock_id.session, &name, &lock_id);
-        let command = Command::Release { request, key: Key::lock(name), lock_id };
-        match self.backend().write(command, call.timeout).await? {
+        match self.release(request, Key::lock(name), lock_id, call).await? {
             Outcome::Released => Reply::ok(&SUCCESS),
-            other => Err(outcome::refusal(other)),
+            other => Err(call.refusal(other)),
         }
     }
 
@@ -149,8 +150,12 @@ impl<B: Backend> Api<B> {
         let request = self.request_id(call, "renew", lock_id.session, &name, &(lock_id, lease));
         let command = Command::Renew { request, key: Key::lock(name), lock_id, lease };
         match self.backend().write(command, call.timeout).await? {
+            // A later renewal has shortened the lease, and the client of this retry would count on the longer one.
+            Outcome::Renewed(grant) if call.may_be_retried() && grant.lease < lease => {
+                Err(call.refusal(Outcome::TooOld))
+            }
             Outcome::Renewed(grant) => Reply::ok(&Granted::from(&grant)),
-            other => Err(outcome::refusal(other)),
+            other => Err(call.refusal(other)),
         }
     }
 
@@ -169,7 +174,7 @@ impl<B: Backend> Api<B> {
             Outcome::Broken(grants) => {
                 Reply::ok(&Broken { success: true, broken: grants.iter().map(HolderDoc::from).collect() })
             }
-            other => Err(outcome::refusal(other)),
+            other => Err(call.refusal(other)),
         }
     }
 
@@ -211,6 +216,28 @@ impl<B: Backend> Api<B> {
             move || self.backend().cancel_acquire(acquire)
         });
         self.write_or_cancel(Command::Acquire(acquire), timeout, cancel)
+    }
+
+    /// Releases a grant, however many of the session's calls have overtaken the request: its lock id makes it safe to
+    /// send it again under a new id.
+    pub(crate) async fn release(
+        &self,
+        mut request: RequestId,
+        key: Key,
+        lock_id: LockId,
+        call: &Call<'_>,
+    ) -> Result<Outcome, Error> {
+        let mut is_forgotten = false;
+        loop {
+            match self.backend().write(Command::Release { request, key: key.clone(), lock_id }, call.timeout).await? {
+                Outcome::TooOld if matches!(request, RequestId::Native { .. }) => {
+                    (request, is_forgotten) = (RequestId::Keyed { key: self.backend().random_key() }, true);
+                }
+                // The first attempt may have released the grant.
+                Outcome::Expired if is_forgotten => return Ok(Outcome::TooOld),
+                outcome => return Ok(outcome),
+            }
+        }
     }
 
     /// Takes an acquire out of the queue, or releases its grant. If it has not arrived yet, it will never be granted.

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use wardlock_protocol::{Command, Key, Member, Name, Outcome, RequestId, limits};
+use wardlock_protocol::{Key, Member, Name, Outcome, RequestId, limits};
 
 use super::locks::lock_mode;
 use crate::{
@@ -120,7 +120,10 @@ impl<B: Backend> Api<B> {
             Some(id) => timeout(wait + call.left(), self.backend().acquire_set_once(set, id)).await,
             None => timeout(wait + call.left(), self.backend().acquire_set(set, None)).await,
         };
-        Reply::ok(&GrantedSet::from(&taken.unwrap_or(Err(Error::OutcomeUnknown.into()))?))
+        match taken.unwrap_or(Err(Error::OutcomeUnknown.into())) {
+            Err(AcquireSetError::Refused(outcome)) => Err(call.refusal(outcome)),
+            taken => Reply::ok(&GrantedSet::from(&taken?)),
+        }
     }
 
     /// Releases each lock by itself: a lock that has ended does not keep the others.
@@ -142,12 +145,10 @@ impl<B: Backend> Api<B> {
                 Some((first, low)) => RequestId::Native { seq: first + nth, low },
                 None => self.request_id(call, "release", lock_id.session, &name, &lock_id),
             };
-            let command = Command::Release { request, key: Key::lock(name.clone()), lock_id };
-            let timeout = call.timeout;
             async move {
-                match self.backend().write(command, timeout).await {
+                match self.release(request, Key::lock(name.clone()), lock_id, call).await {
                     Ok(Outcome::Released) => Ok(()),
-                    Ok(other) => Err((name, outcome::refusal(other))),
+                    Ok(other) => Err((name, call.refusal(other))),
                     Err(error) => Err((name, error.into())),
                 }
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use wardlock_protocol::{Answer, Command, Convert, Key, Millis, Name, Outcome, Query, check_path};
+use wardlock_protocol::{Answer, Command, Convert, Grant, Key, Millis, Name, Outcome, Query, check_path};
 
 use crate::{
     Error,
@@ -66,13 +66,17 @@ impl<B: Backend> Api<B> {
             move || self.backend().cancel_convert(convert)
         });
         match self.write_or_cancel(Command::Convert(convert), timeout, cancel).await? {
+            // The mode is the same, so the grant and its lease go on. Its wait belongs to an earlier request.
+            Outcome::Granted(grant) if grant.lock_id == lock_id => {
+                Reply::ok(&Granted::from(&Grant { waited: Millis(0), ..grant }))
+            }
             Outcome::Granted(grant) => Reply::ok(&Granted::from(&grant)),
             Outcome::Mismatch { mode } => {
                 let (mode, permits) = mode_members(mode);
                 let detail = "a semaphore cannot change its mode, and a lock cannot enter or leave a hierarchy";
                 Err(outcome::refused(Code::ModeMismatch, detail).with("mode", mode).with("permits", permits))
             }
-            other => Err(outcome::refusal(other.of_others(lock_id.session))),
+            other => Err(call.refusal(other.of_others(lock_id.session))),
         }
     }
 

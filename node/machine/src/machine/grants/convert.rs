@@ -39,7 +39,11 @@ impl Machine {
             }
         }
         if recall == RequestStatus::TooOld {
-            return Outcome::TooOld.into();
+            // The outcome is forgotten, but its grant may still be there.
+            let own = attachment.and_then(|attachment| self.claimed(attachment, ask.request, &ask.key));
+            return own.map_or(Outcome::TooOld.into(), |(token, _)| {
+                self.stored_outcome(CachedOutcome::Granted(token), &ask.key)
+            });
         }
         match (claim, attachment) {
             (GrantStatus::Holds(at), Some(attachment)) if !self.manager.attached[attachment].dropping => {
@@ -114,7 +118,7 @@ impl Machine {
 }
 
 /// Exclusive and shared stand for modes of a hierarchy if the lock is held in one.
-fn in_family(now: Mode, mode: Mode) -> Mode {
+pub(crate) fn in_family(now: Mode, mode: Mode) -> Mode {
     match (now, mode) {
         (Mode::Tree(_), Mode::Exclusive) => Mode::Tree(TreeMode::Exclusive),
         (Mode::Tree(_), Mode::Shared) => Mode::Tree(TreeMode::Shared),

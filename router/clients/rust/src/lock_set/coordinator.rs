@@ -15,26 +15,25 @@
 //! 4. A retry with the same idempotency key gets the set that the first call acquired, or completes it if that call
 //!    died halfway. It never acquires a second set. An incomplete set is released once a shard has refused its part for
 //!    good, or if no retry comes. A complete set is kept, because its caller may already use it.
+//! 5. No lease begins before the first attempt of the call plus the reported wait, whichever attempt reports it.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wardlock_placement::GroupId;
-use wardlock_protocol::{
-    FailedMember, Grant, Key, Member, MemberFailure, Metadata, Millis, Outcome, Reserve, SessionId,
-};
+use wardlock_protocol::{Grant, Key, Member, MemberFailure, Metadata, Millis, Outcome, Reserve, SessionId};
 
 use super::{
-    cancel::ROUNDS,
-    part::{Part, PartState, REPEAT, SetId, SetRequestIds, keep_reserved, left},
+    AcquireSetError,
+    cancel::{Round, withdraw},
+    part::{Part, PartState, REPEAT, SetId, SetRequestIds, TOO_OLD, keep_reserved, left},
 };
 use crate::{
     Client, Error, Raw,
     clock::{BootTime, less_drift},
-    error::text::{blocked_text, limit_text, mode_text, printable},
     guard::TIMEOUT,
-    lock::{ASK_AGAIN, LockError, to_duration, to_millis},
+    lock::{ASK_AGAIN, to_duration, to_millis},
     routing::{request::FOREVER, retry::GIVE_UP, route_table::Target},
     session::cleanup::CleanupJob,
 };
@@ -68,7 +67,8 @@ pub struct LockSetRequest {
 pub struct AcquiredSet {
     /// The locks, in the order of their names.
     pub locks: Vec<AcquiredLock>,
-    /// The time that the set waited, if not all locks were free.
+    /// The time that the set waited, if not all locks were free. It counts from the first attempt of a call that is
+    /// retried, and no lease has begun before its end.
     pub waited: Duration,
 }
 
@@ -79,22 +79,9 @@ pub struct AcquiredLock {
     pub key: Key,
     /// The grant.
     pub grant: Grant,
-    /// The end of the grant's own lease, if it has one, by the client's [`Clock`](crate::Clock).
+    /// The end of the grant's own lease, if it has one, by the client's [`Clock`](crate::Clock). A retry may get
+    /// a grant from before it began: count from the first attempt then, and add [`AcquiredSet::waited`] and the lease.
     pub until: Option<BootTime>,
-}
-
-/// The reason why a set was not acquired.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AcquireSetError {
-    /// A shard refused a part of the set.
-    #[error("no lock of the set was acquired: {}", refusal_text(.0))]
-    Refused(Outcome),
-    /// The call failed.
-    #[error(transparent)]
-    Call(#[from] Error),
-    /// A reservation has ended before the set was complete.
-    #[error("no lock of the set was acquired: a reservation ended before all locks were free; retry")]
-    Gone,
 }
 
 /// A set in progress. Dropping it releases what it has. A complete set stays if a retry can still get it.
@@ -106,6 +93,8 @@ struct SetCoordinator<'a> {
     retriable: bool,
     /// Whether the parts are requested by the ids with which they would be claimed.
     has_final_ids: bool,
+    /// Whether a shard has refused the number of a part as too old.
+    is_overtaken: bool,
     /// The time from the start until the granted requests were sent, if not all locks were free. No lease begins
     /// earlier.
     waited: Duration,
@@ -132,12 +121,11 @@ impl Client {
         self.ready(TIMEOUT).await?;
         let began = Instant::now();
         let until = began + request.wait.min(FOREVER);
-        let mut round = 0;
+        let mut round = Round::default();
         loop {
-            let mut set = SetCoordinator::new(self, request, ids, round)?;
+            let mut set = SetCoordinator::new(self, request, ids, round.number)?;
             let credential = self.router().credentials.current();
             let acquired = set.acquire(request, began, round).await;
-            round += 2;
             match acquired {
                 Ok(mut locks) => {
                     locks.sort_by(|a, b| a.key.cmp(&b.key));
@@ -149,12 +137,14 @@ impl Client {
                     // has been replaced, so begin again.
                     let is_replaced = why == AcquireSetError::Refused(Outcome::Cancelled)
                         && credential != self.router().credentials.current();
-                    if why != AcquireSetError::Gone && !is_replaced || ids.given().is_some() && round >= ROUNDS {
+                    if why == TOO_OLD {
+                        round.number = self.find_round(request, ids, round.number).await?;
+                        continue;
+                    }
+                    if why != AcquireSetError::Gone && !is_replaced {
                         return Err(why);
                     }
-                    if !self.may_begin(request, ids, round).await? {
-                        return Err(AcquireSetError::Refused(Outcome::Cancelled));
-                    }
+                    round = self.next_round(request, ids, round, began).await?;
                     if Instant::now() >= until.max(began + GIVE_UP) {
                         return Err(why);
                     }
@@ -181,6 +171,7 @@ impl SetCoordinator<'_> {
             retriable: ids.given().is_some(),
             has_final_ids,
             waited: Duration::ZERO,
+            is_overtaken: false,
         })
     }
 
@@ -188,16 +179,14 @@ impl SetCoordinator<'_> {
         &mut self,
         request: &LockSetRequest,
         began: Instant,
-        round: u32,
+        Round { number: round, after }: Round,
     ) -> Result<Vec<AcquiredLock>, AcquireSetError> {
         let (client, until) = (self.client, began + request.wait.min(FOREVER));
-        let mut has_waited = round > 0;
+        self.waited = after;
         if let [part] = self.parts.as_mut_slice() {
             let sent = client.router().clock.now();
-            let before = if has_waited { began.elapsed() } else { Duration::ZERO };
             part.reserve(client, left(until)).await?;
-            let PartState::Claimed(grants) = &part.state else { return Err(Error::OutcomeUnknown.into()) };
-            self.waited = before + to_duration(grants.iter().map(|grant| grant.waited).max().unwrap_or_default());
+            self.waited += part.waited().ok_or(Error::OutcomeUnknown)?;
             return Ok(
                 self.hand_over(|grant| sent + less_drift(to_duration(grant.waited).saturating_add(lease(grant))))
             );
@@ -207,25 +196,42 @@ impl SetCoordinator<'_> {
         let asked = join_all(self.parts.iter_mut().map(|part| part.reserve(client, Duration::ZERO))).await;
         self.parts.iter_mut().for_each(|part| part.command.continue_call());
         if let Some(first) = asked.iter().position(Result::is_err) {
+            self.is_overtaken = asked.contains(&Err(TOO_OLD));
             // Return at once if waiting cannot help.
             let may_help =
-                |why: &AcquireSetError| *why == AcquireSetError::Gone || !request.wait.is_zero() && is_held(why);
+                |why: &AcquireSetError| *why == AcquireSetError::Gone || !request.wait.is_zero() && may_wait(why);
             if let Some(why) = asked.iter().filter_map(|asked| asked.as_ref().err()).find(|why| !may_help(why)) {
                 return Err(why.clone());
             }
-            let held = asked.iter().position(|asked| asked.as_ref().is_err_and(is_held));
+            let held = asked.iter().position(|asked| asked.as_ref().is_err_and(may_wait));
             self.restart_from(held.unwrap_or(asked.len()), round + 1);
             // Another call with the same key has released what it had here.
             if asked[first] == Err(AcquireSetError::Gone) {
                 return Err(AcquireSetError::Gone);
             }
-            has_waited = true;
-            self.wait(first, until).await?;
-        }
-        if has_waited {
+            self.wait(first, until, round).await?;
+            if self.retriable {
+                return self.claim_in_order().await;
+            }
             self.waited = began.elapsed();
         }
         self.claim().await
+    }
+
+    /// Claims the first part before the others. Its shard has timed the whole wait, and no lease begins before its own,
+    /// so every retry reports the same wait (promise 5). This call's clock cannot tell: another call may have claimed the
+    /// set long ago.
+    async fn claim_in_order(&mut self) -> Result<Vec<AcquiredLock>, AcquireSetError> {
+        let sent = self.client.router().clock.now();
+        // Version 0.2.0 claims all parts at once, and may have died before it reached the first.
+        let earlier = self.parts[0].waited().or_else(|| self.parts.iter().filter_map(Part::waited).min());
+        self.parts[0].claim(self.client).await?;
+        self.waited += earlier.into_iter().chain(self.parts[0].waited()).min().unwrap_or_default();
+        let mut locks = self.claim().await?;
+        for lock in &mut locks {
+            lock.until = lock.until.map(|_| sent + less_drift(lease(&lock.grant)));
+        }
+        Ok(locks)
     }
 
     /// Releases the parts from `first` on, and gives them new request ids: they are requested again, one after another.
@@ -239,7 +245,7 @@ impl SetCoordinator<'_> {
     }
 
     /// Reserves the parts from `first` on, one after another, and keeps the earlier ones reserved meanwhile.
-    async fn wait(&mut self, first: usize, until: Instant) -> Result<(), AcquireSetError> {
+    async fn wait(&mut self, first: usize, until: Instant, round: u32) -> Result<(), AcquireSetError> {
         let client = self.client;
         let mut due = Instant::now() + REPEAT;
         for next in first..self.parts.len() {
@@ -248,9 +254,18 @@ impl SetCoordinator<'_> {
             if next > first && behind[0].open.is_some() && behind[0].state == PartState::Nothing {
                 (behind[0].command.request, behind[0].open) = self.ids.next(behind[0].shard, 0);
             }
+            let reserved = async {
+                let wait = left(until).max(Duration::from_millis(1));
+                let reserved = behind[0].reserve(client, wait).await;
+                self.is_overtaken |= reserved == Err(TOO_OLD);
+                match before.first().zip(self.ids.fallback(round)) {
+                    Some((first, id)) if reserved == Err(TOO_OLD) => behind[0].fall_back(client, first, id, wait).await,
+                    _ => reserved,
+                }
+            };
             tokio::select! {
                 biased;
-                reserved = behind[0].reserve(client, left(until).max(Duration::from_millis(1))) => match reserved {
+                reserved = reserved => match reserved {
                     // A request that waits gets `Held` only if a retry with the same key has asked without waiting: the
                     // shard repeats that answer.
                     Err(why) if is_held(&why) => return Err(AcquireSetError::Gone),
@@ -308,7 +323,16 @@ impl SetCoordinator<'_> {
                     return AcquireSetError::Refused(Outcome::Hindered(failure));
                 }
                 Ok(Outcome::Deadlock(circle)) => return AcquireSetError::Refused(Outcome::Deadlock(circle)),
+                Ok(Outcome::TooOld) => self.is_overtaken = true,
                 Ok(_) => {}
+                Err(error) => return error.into(),
+            }
+        }
+        // Another call may complete the set with a fallback id, unless the first part can no longer be claimed.
+        if self.is_overtaken {
+            match client.raw().finish(withdraw(&self.parts[0]), TIMEOUT).await {
+                Ok(Outcome::Cancelled) => {}
+                Ok(_) => return TOO_OLD,
                 Err(error) => return error.into(),
             }
         }
@@ -326,6 +350,8 @@ impl SetCoordinator<'_> {
             // Promise 4.
             match &why {
                 AcquireSetError::Gone => {}
+                // The parts belong to the request that had this id first.
+                AcquireSetError::Refused(Outcome::KeyReused) => self.parts.clear(),
                 AcquireSetError::Refused(refusal) if is_final(refusal) => {
                     // Claimed parts were claimed when no other part was refused; the shard no longer has that refusal.
                     self.parts.retain(|part| !matches!(part.state, PartState::Claimed(_)));
@@ -357,7 +383,8 @@ impl Drop for SetCoordinator<'_> {
             self.parts.iter_mut().for_each(|part| part.release_later(self.client));
         } else if self.parts.iter().any(|part| part.state != PartState::Nothing) {
             let parts = self.parts.drain(..).map(|part| part.command).collect();
-            self.client.inner.cleanup.push(CleanupJob::WithdrawSet { parts, has_final_ids: self.has_final_ids });
+            let has_final_ids = self.has_final_ids && !self.is_overtaken;
+            self.client.inner.cleanup.push(CleanupJob::WithdrawSet { parts, has_final_ids });
         }
     }
 }
@@ -404,6 +431,11 @@ fn is_final(refusal: &Outcome) -> bool {
     }
 }
 
+/// Whether a part goes on to its request that waits. If the first one is forgotten, that one may already be queued.
+fn may_wait(why: &AcquireSetError) -> bool {
+    is_held(why) || *why == TOO_OLD
+}
+
 /// Whether the lock is held, so that waiting may help.
 fn is_held(why: &AcquireSetError) -> bool {
     match why {
@@ -414,25 +446,4 @@ fn is_held(why: &AcquireSetError) -> bool {
 
 fn lease(grant: &Grant) -> Duration {
     grant.lease.map_or(Duration::ZERO, to_duration)
-}
-
-/// Names the lock that a set failed at, and the reason.
-fn refusal_text(refusal: &Outcome) -> String {
-    let Outcome::Hindered(FailedMember { key, why }) = refusal else {
-        return match refusal {
-            Outcome::Deadlock(cycle) => format!("deadlock: {cycle}; release the locks that you hold, then retry"),
-            Outcome::Cancelled => "the request was cancelled while it waited".to_owned(),
-            Outcome::Limit(limit) => format!("limit reached: {}", limit_text(*limit)),
-            Outcome::Closing | Outcome::Ended | Outcome::UnknownSession => LockError::SessionLost.to_string(),
-            other => format!("unexpected outcome: {other:?}"),
-        };
-    };
-    let name = printable(key.name.as_str());
-    match why {
-        MemberFailure::Held(by) => format!("{name} {}", blocked_text(by)),
-        MemberFailure::WaitTimeout(by) => format!("{name} was not free in time: it {}", blocked_text(by)),
-        MemberFailure::AlreadyHeld(grant) => format!("this session already holds {name}, as {}", grant.lock_id),
-        MemberFailure::Mismatch { mode } => format!("{name} is in use as {}", mode_text(*mode)),
-        MemberFailure::Limit(limit) => format!("{name}: limit reached: {}", limit_text(*limit)),
-    }
 }

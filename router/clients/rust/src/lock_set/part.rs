@@ -8,11 +8,11 @@ use wardlock_link::random;
 use wardlock_placement::GroupId;
 use wardlock_protocol::{Command, Grant, Millis, Outcome, RequestId, Reserve};
 
-use super::coordinator::AcquireSetError;
+use super::AcquireSetError;
 use crate::{
     Client, Error,
     guard::TIMEOUT,
-    lock::{ASK_AGAIN, to_millis},
+    lock::{ASK_AGAIN, to_duration, to_millis},
     pool::Claim,
     routing::{request::FOREVER, retry::GIVE_UP},
     session::{
@@ -23,6 +23,9 @@ use crate::{
 
 /// The time between two requests that keep a part reserved while the set waits elsewhere.
 pub(super) const REPEAT: Duration = Duration::from_secs(3);
+
+/// The error of a part whose shard has forgotten its request, and has neither reservations nor grants for it.
+pub(super) const TOO_OLD: AcquireSetError = AcquireSetError::Refused(Outcome::TooOld);
 
 /// The id by which the retries and the cancel of a set find it, at any gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +63,13 @@ impl SetRequestIds {
             SetRequestIds::Given(id) => Some(*id),
             _ => None,
         }
+    }
+
+    /// The id that replaces a number which a shard refuses as too old, because thousands of the session's calls have
+    /// overtaken the set. A key has no such order. `None` unless the caller assigns the numbers.
+    pub(super) fn fallback(&self, round: u32) -> Option<RequestId> {
+        let SetId::Numbered { seq, .. } = self.given()? else { return None };
+        Some(RequestId::Keyed { key: u128::from(seq) << 64 | u128::from(round) << 48 })
     }
 
     pub(super) fn next(&self, shard: GroupId, round: u32) -> (RequestId, Option<OpenRequest>) {
@@ -123,8 +133,8 @@ impl Part {
                     sleep(ASK_AGAIN).await;
                     continue;
                 }
-                Ok(Outcome::TooOld) if self.keyed => return Err(AcquireSetError::Refused(Outcome::TooOld)),
-                Ok(Outcome::Queued { .. } | Outcome::TooOld) => return Err(Error::OutcomeUnknown.into()),
+                Ok(Outcome::TooOld) if !self.keyed => return Err(Error::OutcomeUnknown.into()),
+                Ok(Outcome::Queued { .. }) => return Err(Error::OutcomeUnknown.into()),
                 Ok(outcome) => {
                     self.state = PartState::Nothing;
                     return Err(self.error(outcome));
@@ -145,12 +155,17 @@ impl Part {
     pub(super) async fn claim(&mut self, client: &Client) -> Result<(), AcquireSetError> {
         let Reserve { session, request, members, .. } = &self.command;
         let command = Command::Claim { session: *session, request: *request, key: members[0].key.clone() };
-        match client.raw().finish(command, TIMEOUT).await? {
+        let mut outcome = client.raw().finish(command, TIMEOUT).await?;
+        if outcome == Outcome::TooOld {
+            // The shard has forgotten an earlier claim, but finds its grants by the names of the locks.
+            outcome = client.raw().finish(self.repeat(), TIMEOUT).await?;
+        }
+        match outcome {
             Outcome::Claimed(grants) => {
                 self.state = PartState::Claimed(grants);
                 Ok(())
             }
-            Outcome::TooOld => Err(Error::OutcomeUnknown.into()),
+            Outcome::TooOld | Outcome::Reserved => Err(Error::OutcomeUnknown.into()),
             outcome => {
                 self.state = PartState::Nothing;
                 Err(self.error(outcome))
@@ -158,11 +173,41 @@ impl Part {
         }
     }
 
+    /// Reserves the part by its [fallback id](SetRequestIds::fallback). No shard refuses that id as too old, so the
+    /// set's `first` part, which keeps its number, must show that this is not a late copy of a finished call.
+    pub(super) async fn fall_back(
+        &mut self,
+        client: &Client,
+        first: &Part,
+        id: RequestId,
+        wait: Duration,
+    ) -> Result<(), AcquireSetError> {
+        match client.raw().finish(first.repeat(), TIMEOUT).await? {
+            Outcome::Reserved => {
+                self.command.request = id;
+                self.reserve(client, wait).await
+            }
+            // Another call has reserved all parts. A claim finds this one, and never acquires it a second time.
+            Outcome::Claimed(_) => {
+                self.command.request = id;
+                self.claim(client).await.map_err(|why| if why == AcquireSetError::Gone { TOO_OLD } else { why })
+            }
+            other => Err(first.error(other)),
+        }
+    }
+
+    /// The time from the part's first request to its grants, by its shard's clock.
+    pub(super) fn waited(&self) -> Option<Duration> {
+        let PartState::Claimed(grants) = &self.state else { return None };
+        grants.iter().map(|grant| to_duration(grant.waited)).min()
+    }
+
     /// Converts an outcome of this part into the error of the set.
     pub(super) fn error(&self, outcome: Outcome) -> AcquireSetError {
         match outcome {
             // An earlier call with the same key released this part, and went on with another request id.
             Outcome::Cancelled if self.keyed => AcquireSetError::Gone,
+            Outcome::TooOld if !self.keyed => AcquireSetError::Gone,
             Outcome::Lapsed => AcquireSetError::Gone,
             other => AcquireSetError::Refused(other),
         }

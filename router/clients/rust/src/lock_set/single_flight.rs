@@ -8,7 +8,7 @@ use std::{
 
 use tokio::{sync::watch, time::sleep};
 use wardlock_link::random;
-use wardlock_protocol::SessionId;
+use wardlock_protocol::{Outcome, SessionId};
 
 use super::{AcquireSetError, AcquiredSet, LockSetRequest, SetId, SetRequestIds};
 use crate::{Client, Error, Raw};
@@ -22,12 +22,15 @@ type ResultSender = watch::Sender<Option<Result<AcquiredSet, AcquireSetError>>>;
 /// The session of an acquire, and its key or its number.
 type Flight = (SessionId, u128);
 
+/// The request of an acquire in flight, and the way to its callers.
+type Running = (Arc<LockSetRequest>, Arc<ResultSender>);
+
 /// The acquires in flight.
 #[derive(Default)]
-pub(crate) struct SingleFlight(Mutex<random::Map<Flight, Arc<ResultSender>>>);
+pub(crate) struct SingleFlight(Mutex<random::Map<Flight, Running>>);
 
 impl SingleFlight {
-    fn lock(&self) -> MutexGuard<'_, random::Map<Flight, Arc<ResultSender>>> {
+    fn lock(&self) -> MutexGuard<'_, random::Map<Flight, Running>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -56,11 +59,17 @@ impl Raw<'_> {
         let mut receiver = {
             let mut running = self.client.inner.keyed_sets.lock();
             match running.get(&key) {
-                Some(sender) => sender.subscribe(),
+                Some((first, sender)) => {
+                    // A retry may have less time left to wait.
+                    if **first != (LockSetRequest { wait: first.wait, ..request }) {
+                        return Err(AcquireSetError::Refused(Outcome::KeyReused));
+                    }
+                    sender.subscribe()
+                }
                 None => {
                     let (sender, receiver) = watch::channel(None);
-                    let sender = Arc::new(sender);
-                    running.insert(key, Arc::clone(&sender));
+                    let (request, sender) = (Arc::new(request), Arc::new(sender));
+                    running.insert(key, (Arc::clone(&request), Arc::clone(&sender)));
                     tokio::spawn(run(self.client.clone(), request, id, key, sender));
                     receiver
                 }
@@ -71,7 +80,7 @@ impl Raw<'_> {
     }
 }
 
-async fn run(client: Client, request: LockSetRequest, id: SetId, key: Flight, sender: Arc<ResultSender>) {
+async fn run(client: Client, request: Arc<LockSetRequest>, id: SetId, key: Flight, sender: Arc<ResultSender>) {
     let (running, ids) = (&client.inner.keyed_sets, SetRequestIds::Given(id));
     let done = tokio::select! {
         biased;
