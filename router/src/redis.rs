@@ -6,17 +6,23 @@
 //! # Guarantees
 //! 1. A reply that reports a change is sent only after the change is committed. An unknown outcome is an error.
 //! 2. A lock never ends before its expiry, even if its gateway dies: see `sessions`.
-//! 3. A lock is released only by a command. In particular, an acquire with an unknown outcome is not cancelled: its
-//!    client may retry, find its own value in the key, and rely on the lock.
+//! 3. An acquire whose client does not get its outcome is withdrawn, unless a client has seen its value in the key and
+//!    may rely on it: see `acquires`. Any other lock is released only by a command.
 //! 4. Replies are in the order of the commands, and a connection's commands on one key take effect in that order.
 //! 5. As with HTTP, a client beyond loopback needs TLS, and a certificate or a token that the nodes accept.
 
+mod acquires;
+mod action;
 mod command;
 mod connection;
+mod hangup;
 mod locks;
+mod pipeline;
+mod refusals;
 pub mod resp;
 mod scripts;
 mod sessions;
+mod set;
 
 use std::{
     io,
@@ -37,10 +43,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wardlock_wire::access::Proof;
 
-use self::{connection::Connection, scripts::Scripts, sessions::Sessions};
+use self::{acquires::Acquires, connection::Connection, refusals::Refusals, scripts::Scripts, sessions::Sessions};
 use crate::{
     LogThrottle,
     api::{Api, Backend, capacity::Capacity},
+    findings::Findings,
     http::{
         ServeError, ServerConfig,
         server::{self, BACKLOG, slots},
@@ -60,7 +67,9 @@ pub struct Server<B> {
     config: ServerConfig,
     slots: Arc<Capacity>,
     sessions: Sessions<B>,
-    scripts: Scripts,
+    acquires: Acquires,
+    scripts: Arc<Scripts>,
+    refusals: Arc<Refusals>,
     last_client_id: AtomicU64,
     stopping: CancellationToken,
 }
@@ -75,7 +84,9 @@ impl<B: Backend> Server<B> {
             config,
             slots,
             sessions: Sessions::new(),
-            scripts: Scripts::default(),
+            acquires: Acquires::new(),
+            scripts: Arc::default(),
+            refusals: Refusals::new(),
             last_client_id: AtomicU64::new(0),
             stopping: CancellationToken::new(),
         })
@@ -92,6 +103,8 @@ impl<B: Backend> Server<B> {
     ) -> Result<(), ServeError> {
         server::check(listener.local_addr()?, self.config.tls.as_ref())?;
         SockRef::from(&listener).listen(BACKLOG)?;
+        let refusals = Arc::clone(&self.refusals);
+        let _findings = Findings::process().add_source(move || refusals.findings());
         let mut connections = JoinSet::new();
         tokio::select! {
             () = shutdown => {}
@@ -99,7 +112,10 @@ impl<B: Backend> Server<B> {
             () = self.sessions.keep_all_alive() => {}
         }
         self.stopping.cancel();
-        let drained = async { while connections.join_next().await.is_some() {} };
+        let drained = async {
+            while connections.join_next().await.is_some() {}
+            self.acquires.drain().await;
+        };
         if timeout(self.config.drain, drained).await.is_err() {
             tracing::warn!(left = connections.len(), "Redis connections are closed with commands in flight");
         }
@@ -108,7 +124,7 @@ impl<B: Backend> Server<B> {
 
     /// Serves one open connection of a local client until it ends or fails.
     pub async fn serve_stream(&self, stream: impl AsyncRead + AsyncWrite) -> io::Result<()> {
-        Connection::new(self, Proof::Local, None).run(stream).await
+        Connection::new(self, Proof::Local, None).run(std::pin::pin!(stream), |_| None).await
     }
 
     async fn accept(self: &Arc<Self>, listener: TcpListener, connections: &mut JoinSet<()>) {
@@ -141,11 +157,11 @@ impl<B: Backend> Server<B> {
         tcp.set_nodelay(true)?;
         SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
         let connection = |proof| Connection::new(&self, proof, Some((from, permit)));
-        let Some(tls) = &self.config.tls else { return connection(Proof::Local).run(tcp).await };
+        let Some(tls) = &self.config.tls else { return connection(Proof::Local).run(tcp, |tcp| Some(tcp)).await };
         let handshake = async { tls.accept(tcp, from, self.api.takes_tokens().await).await };
         let (stream, proof, certificate) = timeout(self.config.header_timeout, handshake).await??;
         tokio::select! {
-            served = connection(proof).run(stream) => served,
+            served = connection(proof).run(stream, |tls| Some(tls.get_ref().0)) => served,
             Some(why) = OptionFuture::from(certificate.as_ref().map(PeerCertificate::ended)) => Err(io::Error::other(why)),
         }
     }

@@ -9,11 +9,11 @@ use crate::{http::script, image, within};
 /// Serves a connection, `turn · size of the pieces · bytes`.
 ///
 /// A command is incomplete until its last byte, and means the same when it is encoded again. Each command up to `QUIT`
-/// gets exactly one reply, whatever its arguments contain, and so does a protocol error. The cluster is asked only for
-/// things within its bounds.
+/// gets exactly one reply, whatever its arguments contain, and so does a protocol error. After `CLIENT REPLY` or an
+/// oversized command, only the form of the replies is checked. The cluster is asked only for things within its bounds.
 pub fn connections(data: &[u8]) {
     let [turn, piece, bytes @ ..] = data else { return };
-    let expected = within(64 * bytes.len() + (16 << 10), "parsing commands", || count_commands(bytes));
+    let (expected, is_exact) = within(64 * bytes.len() + (16 << 10), "parsing commands", || count_commands(bytes));
     let gateway = script::gateway(*turn);
     let mut replies = Vec::new();
     image::run(async {
@@ -27,16 +27,20 @@ pub fn connections(data: &[u8]) {
     for _ in 0..expected {
         rest = skip_reply(rest);
     }
+    while !is_exact && !rest.is_empty() {
+        rest = skip_reply(rest);
+    }
     assert_eq!(rest, b"", "there are more replies than commands");
 }
 
-fn count_commands(mut bytes: &[u8]) -> usize {
+/// Returns the number of replies, and whether no more may follow.
+fn count_commands(mut bytes: &[u8]) -> (usize, bool) {
     let mut count = 0;
     loop {
         let (arguments, length) = match resp::parse(bytes) {
             Ok(Some(parsed)) => parsed,
-            Ok(None) => return count,
-            Err(_) => return count + 1,
+            Ok(None) => return (count, true),
+            Err(error) => return (count + 1, error != resp::ProtocolError::TooLarge),
         };
         assert!(length <= resp::COMMAND_BYTES && arguments.len() <= resp::ARGUMENTS);
         for cut in [length / 2, length - 1] {
@@ -46,9 +50,12 @@ fn count_commands(mut bytes: &[u8]) -> usize {
         if encoded.len() <= resp::COMMAND_BYTES {
             assert_eq!(resp::parse(&encoded), Ok(Some((arguments.clone(), encoded.len()))));
         }
+        if arguments.get(1).is_some_and(|subcommand| subcommand.eq_ignore_ascii_case(b"reply")) {
+            return (count, false);
+        }
         count += usize::from(!arguments.is_empty());
         if arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(b"quit")) {
-            return count;
+            return (count, true);
         }
         bytes = &bytes[length..];
     }
@@ -85,6 +92,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "SET a v XX EX 86400,SET a v IFEQ v PX 9,SET a v NX PXAT 9,DELEX a IFEQ v,EXISTS a b,EXPIREAT a 1",
         "EVALSHA 96da70f7716f27d278a5218544df37fd8b0a5e4c 2 a b v 100",
         "EVALSHA f335028e570b0f7f958d558097d9857b8dd9b09b 1 a v 100 0",
+        "SET a v NX GET KEEPTTL,SET a ADDED:1@h XX PX 9,SETEX a 1 v,WAIT 1 0,CLIENT REPLY SKIP,INCR a,RESET",
         "MULTI,SETNX a v,EXEC,SCRIPT EXISTS x,PING x,QUIT,PING",
     ];
     let mut seeds = vec![[&[0, 9][..], &encode(&[b"EVAL", script.as_bytes(), b"1", b"a", b"\xff\r\n"])].concat()];

@@ -16,6 +16,7 @@ mod nodes;
 mod pacing;
 mod quorum;
 mod read_barrier;
+mod redis;
 mod retries;
 mod sessions;
 mod sets;

@@ -211,7 +211,12 @@ impl Cluster {
 
     /// Connects a client, which has the placement map already.
     pub async fn client(&self) -> Client {
-        let transport = self.network.attach_client(1_000 + self.hosts.len() as u64);
+        self.client_on(1_000 + self.hosts.len() as u64).await
+    }
+
+    /// A client with this number in the network.
+    pub async fn client_on(&self, connection: u64) -> Client {
+        let transport = self.network.attach_client(connection);
         let seeds = (1..=3).map(|n: u32| n.to_string());
         let client = Client::with_clock(Arc::new(DirectDialer(transport)), seeds, Arc::clone(&self.clock) as _);
         client.ready(TIMEOUT).await.expect("a map");

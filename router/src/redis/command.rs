@@ -4,10 +4,12 @@ use bytes::Bytes;
 use wardlock_protocol::{Millis, Name, limits};
 
 use super::{
-    locks::{Action, Format, LockCommand, VALUE_BYTES, now_ms},
+    action::{Action, Format, LockCommand},
+    locks::{VALUE_BYTES, now_ms},
     resp::{self, Reply},
     scripts::Scripts,
     sessions::SESSION_TTL,
+    set,
 };
 
 /// The end of every error about something that Redis does and this endpoint does not.
@@ -26,7 +28,7 @@ pub(super) enum Command {
 
 /// The commands that take only some numbers of arguments, to tell a wrong number from an unknown command.
 const KNOWN: &str = "auth client del delex delifeq echo eval evalsha exists expire expireat get pexpire pexpireat ping \
-    pttl script select set setnx ttl unlink wardlock.token";
+    psetex pttl script select set setex setnx ttl unlink wait wardlock.token";
 
 /// Parses a command whose name is in lower case. The error is the reply.
 pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Result<Command, Reply> {
@@ -34,8 +36,14 @@ pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Resul
     let reply = |reply| Ok(Command::Reply(reply));
     let count = |keys: &[&[u8]], action| lock(keys, action, Format::Count);
     let release = |key, expected| count(&[key], Action::Release(Some(Bytes::copy_from_slice(expected))));
+    let set = |key, new, options: &[&[u8]]| {
+        let (action, format) = set::parse(value(new)?, options)?;
+        lock(&[key], action, format)
+    };
     match (name, arguments) {
-        ("set", [key, new, options @ ..]) => lock(&[key], set(value(new)?, options)?, Format::Status),
+        ("set", [key, new, options @ ..]) => set(key, new, options),
+        ("setex", [key, time, new]) => set(key, new, &[b"ex", time]),
+        ("psetex", [key, time, new]) => set(key, new, &[b"px", time]),
         ("setnx", [key, new]) => count(&[key], Action::Acquire(value(new)?, None)),
         ("get", [_]) => count(arguments, Action::Get),
         ("exists", [_, ..]) => count(arguments, Action::Exists(None)),
@@ -66,6 +74,8 @@ pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Resul
             }
             _ => Err(unsupported("SCRIPT supports only LOAD source and EXISTS sha1")),
         },
+        // Clients send this to clean up after a refused WATCH.
+        ("unwatch", []) => reply(Reply::OK),
         ("ping", []) => reply(Reply::Status("PONG")),
         ("ping" | "echo", [message]) => reply(Reply::Bulk(Bytes::copy_from_slice(message))),
         ("select", [database]) if integer(database)? == 0 => reply(Reply::OK),
@@ -82,33 +92,6 @@ pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Resul
             Err(Reply::error(format_args!("wrong number of arguments for '{name}' command")))
         }
         _ => Err(unsupported(&format!("unknown command '{name}'"))),
-    }
-}
-
-fn set(value: Bytes, options: &[&[u8]]) -> Result<Action, Reply> {
-    let syntax = || unsupported("syntax error: SET takes NX, XX or IFEQ value, and one of EX, PX, EXAT and PXAT");
-    let (mut if_free, mut if_held, mut expected, mut expiry) = (false, false, None, None);
-    let mut options = options.iter();
-    while let Some(option) = options.next() {
-        match lowercase(option).as_str() {
-            "nx" => if_free = true,
-            "xx" => if_held = true,
-            "ifeq" if expected.is_none() => expected = Some(*options.next().ok_or_else(syntax)?),
-            unit @ ("ex" | "px" | "exat" | "pxat") if expiry.is_none() => {
-                expiry = Some(lease(millis(options.next().ok_or_else(syntax)?, unit)?).map_err(Reply::error)?);
-            }
-            _ => return Err(syntax()),
-        }
-    }
-    match (if_free, if_held, expected, expiry) {
-        (true, false, None, _) => Ok(Action::Acquire(value, expiry)),
-        (false, true, None, Some(lease)) => Ok(Action::SetIfHeld(value, lease)),
-        (false, false, Some(expected), Some(lease)) if expected == value => Ok(Action::Renew(Some(value), lease)),
-        (false, true, None, _) | (false, false, Some(_), _) => {
-            Err(unsupported("SET with XX or IFEQ can only renew a lock, so it needs the same value and an expiry"))
-        }
-        (false, false, None, _) => Err(unsupported("SET needs NX, XX or IFEQ")),
-        _ => Err(syntax()),
     }
 }
 
@@ -150,7 +133,7 @@ pub(super) fn lease(millis: i64) -> Result<Millis, &'static str> {
 }
 
 /// Converts a duration or a Unix time to milliseconds from now. The command or option, such as `pxat`, tells the unit.
-fn millis(time: &[u8], keyword: &str) -> Result<i64, Reply> {
+pub(super) fn millis(time: &[u8], keyword: &str) -> Result<i64, Reply> {
     let millis = integer(time)?.saturating_mul(if keyword.starts_with('p') { 1 } else { 1_000 });
     Ok(millis.saturating_sub(if keyword.ends_with("at") { now_ms() } else { 0 }))
 }

@@ -1,16 +1,11 @@
-//! One connection: its state, and its pipeline of commands.
+//! One connection: its input and output, and the commands that change its state.
 //!
-//! Libraries send the commands of all their threads over one connection, so commands on different keys run at the same
-//! time. Each waits only for the earlier commands on its own keys.
+//! After any reply the connection is in the state that Redis would be in after the same reply, because that is the state
+//! that a client library assumes. So `MULTI` is accepted and `EXEC` fails, and `CLIENT REPLY` is obeyed.
 
 use std::{io, net::SocketAddr, sync::atomic::Ordering, time::Duration};
 
 use bytes::{Buf, BytesMut};
-use futures_util::{
-    FutureExt, StreamExt,
-    future::{BoxFuture, ready},
-    stream::FuturesOrdered,
-};
 use http::StatusCode;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -18,8 +13,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_io_timeout::TimeoutWriter;
-use tokio_util::sync::CancellationToken;
-use wardlock_protocol::{Name, Secret};
+use wardlock_protocol::Secret;
 use wardlock_wire::{
     access::{BEARER_BYTES, Credential, Proof},
     policy::AccessMode,
@@ -27,17 +21,16 @@ use wardlock_wire::{
 
 use super::{
     Server,
-    command::{self, Command, PURPOSE, REDIS_VERSION, label, lowercase, unsupported},
-    locks::{LockCommand, Locks},
-    resp::{self, COMMAND_BYTES, Reply},
+    command::{self, Command, PURPOSE, REDIS_VERSION, integer, label, lowercase, unsupported},
+    hangup::{self, TcpOf},
+    pipeline::{Pipeline, Sender, refusal},
+    refusals::{self, Subject},
+    resp::{self, COMMAND_BYTES, Oversized, ProtocolError, Reply},
 };
-use crate::{
-    api::{Answer, Backend, Code, Op, Problem, call::TIMEOUT, capacity::Permit},
-    random,
-};
+use crate::api::{Backend, capacity::Permit};
 
-/// Maximum number of commands in flight. Later ones wait in the socket.
-const IN_FLIGHT: usize = 256;
+/// This much input is read ahead of a full pipeline, in order to see the end of the connection behind it.
+const READ_AHEAD_BYTES: usize = 1 << 20;
 /// No command starts while this many bytes of replies are unsent. Some clients write a whole pipeline before they read.
 const UNSENT_BYTES: usize = 1 << 20;
 /// The time that a client has to read more of its replies.
@@ -45,9 +38,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that a command may take after its client has closed the connection. The client may have given up and gone
 /// on elsewhere, where a late `DEL` would end its next lock.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time that a command may wait for earlier ones on its keys. After an outage, the commands that have piled up must
-/// not take locks for callers that have given up.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
+/// A client that only shuts down its sending side does so right after its last command. One that has waited for longer
+/// than this has given up, which a proxy would hide from [`hangup`].
+const HALF_CLOSE_TIME: Duration = Duration::from_millis(25);
 
 pub(super) struct Connection<'a, B> {
     server: &'a Server<B>,
@@ -58,12 +51,31 @@ pub(super) struct Connection<'a, B> {
     client: ClientInfo,
     resp3: bool,
     in_multi: bool,
+    replies: Replies,
+    /// Whether the client expects a reply to the current command.
+    wants_reply: bool,
     /// No further command starts.
     is_closing: bool,
-    in_flight: FuturesOrdered<BoxFuture<'a, Reply>>,
-    /// For each key, a token that is cancelled when its latest command has finished.
-    latest: random::Map<Name, CancellationToken>,
+    pipeline: Pipeline<'a, B>,
+    oversized: Option<Oversized>,
     output: BytesMut,
+}
+
+/// The mode that `CLIENT REPLY` sets.
+#[derive(Clone, Copy, PartialEq)]
+enum Replies {
+    On,
+    Off,
+    SkipNext,
+}
+
+/// The state of the client's side of the connection.
+#[derive(Clone, Copy, PartialEq)]
+enum Peer {
+    Open,
+    /// The input has ended, and the client may still read.
+    HalfClosed,
+    Closed,
 }
 
 /// The facts that `CLIENT` sets and shows.
@@ -90,52 +102,94 @@ impl<'a, B: Backend> Connection<'a, B> {
             resp3: false,
             in_multi: false,
             is_closing: false,
-            in_flight: FuturesOrdered::new(),
-            latest: random::Map::default(),
+            replies: Replies::On,
+            wants_reply: true,
+            pipeline: Pipeline::new(server),
+            oversized: None,
             output: BytesMut::new(),
         }
     }
 
+    pub(super) async fn run<S: AsyncRead + AsyncWrite + Unpin>(
+        mut self,
+        mut stream: S,
+        tcp_of: TcpOf<S>,
+    ) -> io::Result<()> {
+        let mut input = BytesMut::new();
+        if let Some(silence) = self.exchange(&mut stream, &mut input, Peer::Open).await? {
+            let mut peer = Peer::HalfClosed;
+            // No command runs meanwhile. An acquire that has finished by now is ahead of the client's release.
+            if self.pipeline.is_acquiring() || !input.is_empty() {
+                if hangup::is_closed(&mut stream, tcp_of).await {
+                    peer = Peer::Closed;
+                }
+                if peer == Peer::Closed || silence > HALF_CLOSE_TIME {
+                    self.pipeline.give_up();
+                }
+            }
+            self.exchange(&mut stream, &mut input, peer).await?;
+        }
+        // Closing a socket with unread input resets it, and the client would lose the last reply.
+        let close = async { stream.shutdown().await.and(tokio::io::copy(&mut stream, &mut tokio::io::sink()).await) };
+        let _ = timeout(CLOSE_TIMEOUT, close).await;
+        Ok(())
+    }
+
+    /// Serves commands until the connection is done, or until its input ends: then it returns the silence before that.
+    ///
     /// The commands in flight are polled even while the client does not read, because other connections may wait for
     /// the session that one of them opens.
-    pub(super) async fn run(mut self, stream: impl AsyncRead + AsyncWrite) -> io::Result<()> {
+    async fn exchange(
+        &mut self,
+        stream: impl AsyncRead + AsyncWrite,
+        input: &mut BytesMut,
+        peer: Peer,
+    ) -> io::Result<Option<Duration>> {
         let (mut reader, writer) = tokio::io::split(stream);
         let mut writer = Box::pin(TimeoutWriter::new(writer));
         writer.as_mut().set_timeout_pinned(Some(WRITE_TIMEOUT));
-        let authenticate_by = Instant::now() + self.server.config.header_timeout;
+        let (has_ended, mut last_read) = (peer != Peer::Open, Instant::now());
+        let authenticate_by = last_read + self.server.config.header_timeout;
         let mut stopping = std::pin::pin!(self.server.stopping.cancelled());
-        let (mut input, mut has_ended, mut is_unsent) = (BytesMut::new(), false, false);
+        // TLS may hold replies from before the end of the input.
+        let mut is_unsent = peer == Peer::HalfClosed;
         loop {
-            self.start_commands(&mut input).await;
-            is_unsent |= !self.output.is_empty();
-            if (has_ended || self.is_closing) && self.in_flight.is_empty() && !is_unsent {
-                break;
+            self.start_commands(input).await;
+            if peer == Peer::Closed {
+                self.output.clear();
             }
-            let reads = !has_ended && !self.is_closing && input.len() < COMMAND_BYTES;
+            is_unsent |= !self.output.is_empty();
+            if (has_ended || self.is_closing) && self.pipeline.is_empty() && !is_unsent {
+                return Ok(None);
+            }
+            let reads =
+                !has_ended && input.len() < if self.pipeline.is_full() { READ_AHEAD_BYTES } else { COMMAND_BYTES };
             input.reserve(4_096);
-            let (is_waiting, output) = (!self.in_flight.is_empty(), &mut self.output);
+            let (is_waiting, output) = (!self.pipeline.is_empty(), &mut self.output);
             tokio::select! {
                 biased;
                 () = sleep_until(authenticate_by), if self.slot.is_none() => return Err(io::ErrorKind::TimedOut.into()),
                 () = &mut stopping, if !self.is_closing => self.is_closing = true,
-                Some(reply) = self.in_flight.next() => reply.encode(self.resp3, &mut self.output),
+                // This comes first, so that no acquire begins or finishes for a client that is known to have gone.
+                read = reader.read_buf(input), if reads => match read {
+                    Ok(1..) => last_read = Instant::now(),
+                    _ => return Ok(Some(last_read.elapsed())),
+                },
+                reply = self.pipeline.next(), if is_waiting => if let Some(reply) = reply {
+                    reply.encode(self.resp3, &mut self.output);
+                },
                 sent = async { writer.write_all_buf(output).await.and(writer.flush().await) }, if is_unsent => {
                     sent?;
                     is_unsent = false;
                 }
-                read = reader.read_buf(&mut input), if reads => has_ended = !matches!(read, Ok(1..)),
-                () = sleep(CLOSE_TIMEOUT), if has_ended && is_waiting => return Ok(()),
+                () = sleep(CLOSE_TIMEOUT), if has_ended && is_waiting => return Err(io::ErrorKind::TimedOut.into()),
             }
         }
-        writer.shutdown().await?;
-        // Closing a socket with unread input resets it, and the client would lose the last reply.
-        let _ = timeout(CLOSE_TIMEOUT, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
-        Ok(())
     }
 
     /// Starts the complete commands in `input`, as far as there is room.
     async fn start_commands(&mut self, input: &mut BytesMut) {
-        while !self.is_closing && self.in_flight.len() < IN_FLIGHT && self.output.len() < UNSENT_BYTES {
+        while !self.is_closing && !self.pipeline.is_full() && self.output.len() < UNSENT_BYTES {
             if self.slot.is_none() && (self.credential.proof != Proof::Nothing || self.credential.bearer.is_some()) {
                 self.slot = self.server.slots.take();
                 if self.slot.is_none() {
@@ -143,70 +197,121 @@ impl<'a, B: Backend> Connection<'a, B> {
                 }
                 self.unauthenticated = None;
             }
+            match self.oversized.as_mut().map_or(Ok(true), |oversized| oversized.discard(input)) {
+                Ok(true) => self.oversized = None,
+                Ok(false) => return,
+                // The command has had its reply.
+                Err(_) => return self.is_closing = true,
+            }
             let (arguments, length) = match resp::parse(input) {
                 Ok(Some(parsed)) => parsed,
                 Ok(None) => return,
-                Err(error) => return self.close_with(Reply::error(format_args!("Protocol error: {error}"))),
+                Err(error) => {
+                    if error == ProtocolError::TooLarge && self.slot.is_some() {
+                        self.oversized = Oversized::begin(input);
+                    }
+                    if self.oversized.is_none() {
+                        return self.close_with(Reply::error(format_args!("Protocol error: {error}")));
+                    }
+                    self.begin_command();
+                    self.reply(unsupported(&error.to_string()));
+                    continue;
+                }
             };
             if let [name, arguments @ ..] = &arguments[..] {
-                self.start(&lowercase(name), arguments).await;
+                let name = lowercase(name);
+                // Earlier commands are answered in the earlier version of the protocol, and must not wait for a login.
+                if matches!(&*name, "auth" | "hello" | "reset") && !self.pipeline.is_empty() {
+                    return;
+                }
+                self.begin_command();
+                self.start(&name, arguments).await;
             }
             input.advance(length);
+        }
+    }
+
+    fn begin_command(&mut self) {
+        self.wants_reply = self.replies == Replies::On;
+        if self.replies == Replies::SkipNext {
+            self.replies = Replies::On;
         }
     }
 
     async fn start(&mut self, name: &str, arguments: &[&[u8]]) {
         let reply = match (name, arguments) {
             ("quit", _) => return self.close_with(Reply::OK),
-            ("exec" | "discard", _) => {
-                self.in_multi = false;
-                Err(Reply::Error(format!("EXECABORT transactions are not supported, and nothing was run; {PURPOSE}")))
+            ("reset", []) => {
+                (self.in_multi, self.resp3, self.replies, self.wants_reply) = (false, false, Replies::On, true);
+                (self.credential.bearer, self.client.name) = (None, String::new());
+                Ok(Reply::Status("RESET"))
             }
-            // The client has sent these without waiting for the refusal of MULTI, and expects all or none to run.
-            _ if self.in_multi => Err(unsupported("transactions are not supported, so send DISCARD")),
-            ("auth", [token] | [_, token]) => self.authenticate(token).await,
-            ("hello", _) => self.hello(arguments).await,
+            ("auth", [token]) if !self.in_multi => self.authenticate(None, token).await,
+            ("auth", [user, token]) if !self.in_multi => self.authenticate(Some(user), token).await,
+            ("hello", _) if !self.in_multi => self.hello(arguments).await,
             _ if self.slot.is_none() => Err(needs_token()),
-            ("multi", _) => {
-                self.in_multi = true;
-                Err(unsupported("transactions are not supported"))
-            }
+            ("multi" | "exec" | "discard", []) => self.transaction(name),
+            _ if self.in_multi => return self.refuse(name, arguments, Reply::Status("QUEUED")),
+            ("client", [subcommand, mode]) if lowercase(subcommand) == "reply" => self.set_replies(&lowercase(mode)),
             ("client", [subcommand, rest @ ..]) => self.client.run(&lowercase(subcommand), rest),
+            ("wait", [replicas, time]) => integer(replicas).and(integer(time)).and_then(|time| self.wait(time)),
             _ => match command::parse(name, arguments, &self.server.scripts) {
-                Ok(Command::Lock(command)) => return self.start_lock_command(command),
-                Ok(Command::Reply(reply)) | Err(reply) => Ok(reply),
+                Ok(Command::Lock(command)) => {
+                    return self.pipeline.start(command, Subject::of(name, arguments), self.sender());
+                }
+                Ok(Command::Reply(reply)) => Ok(reply),
+                Err(reply) => return self.refuse(name, arguments, reply),
             },
         };
         self.reply(reply.unwrap_or_else(|error| error));
     }
 
-    fn start_lock_command(&mut self, command: LockCommand) {
-        if self.in_flight.is_empty() || self.latest.len() >= 4 * IN_FLIGHT {
-            self.latest.retain(|_, finished| !finished.is_cancelled());
+    fn refuse(&mut self, name: &str, arguments: &[&[u8]], reply: Reply) {
+        match refusals::keys(name, arguments) {
+            keys if keys.is_empty() => self.reply(reply),
+            keys => self.pipeline.refuse(keys, Subject::of(name, arguments), self.sender(), reply),
         }
-        let earlier: Vec<_> = command.keys.iter().filter_map(|key| self.latest.remove(key)).collect();
-        let finished = CancellationToken::new();
-        self.latest.extend(command.keys.iter().map(|key| (key.clone(), finished.clone())));
-        let (server, credential) = (self.server, self.credential.clone());
-        let client = format!("{} {}", self.client.name, self.client.address);
-        let arrived = Instant::now();
-        let run = async move {
-            let _finished = finished.drop_guard();
-            for earlier in earlier {
-                earlier.cancelled().await;
+    }
+
+    fn sender(&self) -> Sender {
+        let ClientInfo { name, address, .. } = &self.client;
+        let space = if name.is_empty() || address.is_empty() { "" } else { " " };
+        Sender {
+            credential: self.credential.clone(),
+            client: [name, space, address].concat(),
+            wants_reply: self.wants_reply,
+        }
+    }
+
+    fn transaction(&mut self, name: &str) -> Result<Reply, Reply> {
+        match (name, std::mem::replace(&mut self.in_multi, name == "multi")) {
+            ("multi", false) | ("discard", true) => Ok(Reply::OK),
+            ("multi", true) => Err(Reply::error("MULTI calls can not be nested")),
+            (_, true) => {
+                Err(Reply::Error(format!("EXECABORT transactions are not supported, and nothing was run; {PURPOSE}")))
             }
-            let (command, client, sessions) = (&command, client.trim(), &server.sessions);
-            let served = server.api.serve(credential, Op::named(command.action.op(), arrived), |caller| async move {
-                if arrived.elapsed() > QUEUE_TIMEOUT {
-                    return Err(
-                        Code::Overloaded.because("earlier commands on the key took too long; nothing was changed")
-                    );
-                }
-                Locks { caller: &caller, sessions, client, deadline: Instant::now() + TIMEOUT }.run(command).await
-            });
-            served.await.unwrap_or_else(|problem| refusal(&problem))
+            (_, false) => Err(Reply::error(format_args!("{} without MULTI", name.to_ascii_uppercase()))),
+        }
+    }
+
+    fn set_replies(&mut self, mode: &str) -> Result<Reply, Reply> {
+        self.replies = match (mode, self.replies) {
+            ("on", _) => Replies::On,
+            ("off", _) | ("skip", Replies::Off) => Replies::Off,
+            ("skip", _) => Replies::SkipNext,
+            _ => return Err(Reply::error("syntax error: CLIENT REPLY takes ON, OFF or SKIP")),
         };
-        self.in_flight.push_back(run.boxed());
+        self.wants_reply = self.replies == Replies::On;
+        Ok(Reply::OK)
+    }
+
+    /// Returns the number of followers in a majority. The reply follows those of earlier changes, which these all have.
+    fn wait(&self, timeout_ms: i64) -> Result<Reply, Reply> {
+        if timeout_ms < 0 {
+            return Err(Reply::error("timeout is negative"));
+        }
+        let replicas = self.server.api.backend().map().shards().map(|(.., shard)| shard.replicas.len()).min();
+        Ok(Reply::Integer(replicas.unwrap_or(0) as i64 / 2))
     }
 
     async fn hello(&mut self, arguments: &[&[u8]]) -> Result<Reply, Reply> {
@@ -215,19 +320,18 @@ impl<'a, B: Backend> Connection<'a, B> {
             [version @ (b"2" | b"3"), options @ ..] => (*version == b"3", options),
             _ => return Err(Reply::Error("NOPROTO unsupported protocol version".into())),
         };
-        let (mut token, mut name) = (None, self.client.name.clone());
+        let (mut login, mut name) = (None, self.client.name.clone());
         while let [option, rest @ ..] = options {
             match (lowercase(option).as_str(), rest) {
-                ("auth", [_, given, rest @ ..]) => (token, options) = (Some(given), rest),
+                ("auth", [user, token, rest @ ..]) => (login, options) = (Some((user, token)), rest),
                 ("setname", [given, rest @ ..]) => (name, options) = (label(given)?, rest),
                 _ => return Err(Reply::error("syntax error: HELLO takes AUTH user token and SETNAME name")),
             }
         }
-        match token {
-            Some(token) => drop(self.authenticate(token).await?),
+        match login {
+            Some((user, token)) => drop(self.authenticate(Some(user), token).await?),
             None if self.slot.is_none() => return Err(needs_token()),
-            // Earlier commands are answered in the earlier version of the protocol.
-            None => self.finish_commands().await,
+            None => {}
         }
         (self.resp3, self.client.name) = (resp3, name);
         Ok(Reply::Map(vec![
@@ -242,8 +346,10 @@ impl<'a, B: Backend> Connection<'a, B> {
     }
 
     /// Uses the token for later commands, if the nodes accept it. They check it again with each command.
-    async fn authenticate(&mut self, token: &[u8]) -> Result<Reply, Reply> {
-        self.finish_commands().await;
+    async fn authenticate(&mut self, user: Option<&[u8]>, token: &[u8]) -> Result<Reply, Reply> {
+        if self.slot.is_some() && !self.server.api.may_have_policy() {
+            return without_access_control(user);
+        }
         let wrong = |why: &str| Reply::Error(format!("WRONGPASS {why}"));
         if token.len() > BEARER_BYTES {
             return Err(wrong("the token is too long"));
@@ -252,11 +358,7 @@ impl<'a, B: Backend> Connection<'a, B> {
         let credential = Credential { bearer, ..self.credential.clone() };
         let api = &self.server.api;
         match api.identify(credential.clone()).await {
-            // Clients that tolerate a server without a password look for these words.
-            Ok(_) if !api.backend().has_policy() => Err(Reply::error(
-                "AUTH <password> called without any password configured for the default user. This cluster has no \
-                 access control, so connect without a password",
-            )),
+            Ok(_) if !api.backend().has_policy() => without_access_control(user),
             // Clients with tokens go on working while an operator has switched access control off.
             Ok(caller) if caller.identity.is_some() || caller.mode == AccessMode::Off => {
                 self.credential = credential;
@@ -268,16 +370,11 @@ impl<'a, B: Backend> Connection<'a, B> {
         }
     }
 
-    async fn finish_commands(&mut self) {
-        while let Some(reply) = self.in_flight.next().await {
-            reply.encode(self.resp3, &mut self.output);
-        }
-    }
-
     fn reply(&mut self, reply: Reply) {
-        match self.in_flight.is_empty() {
+        match self.pipeline.is_empty() {
+            _ if !self.wants_reply => {}
             true => reply.encode(self.resp3, &mut self.output),
-            false => self.in_flight.push_back(ready(reply).boxed()),
+            false => self.pipeline.push_reply(reply),
         }
     }
 
@@ -286,8 +383,6 @@ impl<'a, B: Backend> Connection<'a, B> {
         self.is_closing = true;
     }
 }
-
-impl Answer for Reply {}
 
 impl ClientInfo {
     fn run(&mut self, subcommand: &str, arguments: &[&[u8]]) -> Result<Reply, Reply> {
@@ -312,13 +407,15 @@ fn needs_token() -> Reply {
     Reply::Error("NOAUTH Authentication required. Send a Wardlock token as the password.".into())
 }
 
-/// The error for a refusal of the API. Some clients retry after `TRYAGAIN`, so it is used only if nothing was changed.
-fn refusal(problem: &Problem) -> Reply {
-    let code = match problem.status() {
-        StatusCode::UNAUTHORIZED => "NOAUTH",
-        StatusCode::FORBIDDEN => "NOPERM",
-        _ if problem.retry_after().is_some() => "TRYAGAIN",
-        _ => "ERR",
-    };
-    Reply::Error(format!("{code} {}", problem.detail()))
+/// Answers a login as a Redis without a password does.
+fn without_access_control(user: Option<&[u8]>) -> Result<Reply, Reply> {
+    let advice = "This cluster has no access control, so connect without a password";
+    match user {
+        Some(b"default") => Ok(Reply::OK),
+        Some(_) => Err(Reply::Error(format!("WRONGPASS there is only the user 'default'. {advice}"))),
+        // Clients that tolerate a server without a password look for these words.
+        None => Err(Reply::error(format_args!(
+            "AUTH <password> called without any password configured for the default user. {advice}"
+        ))),
+    }
 }

@@ -3,6 +3,8 @@
 //! A command that depends on a key's value reads the grant, and then acts on its lock id. A grant never changes its
 //! value and lock ids are never reused, so the two steps cannot hit a later holder. A new value would take a release
 //! and an acquire, and a failure between them would free the lock early, so it is refused.
+//!
+//! Each reply from which a client can conclude that it holds a key is about a [confirmed](super::acquires) grant.
 
 use std::{
     collections::BTreeSet,
@@ -10,15 +12,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::{TryFutureExt, join_all, try_join_all};
-use tokio::time::Instant;
+use futures_util::future::{FutureExt, TryFutureExt, join_all, try_join_all};
+use tokio::time::{Instant, timeout_at};
 use wardlock_protocol::{Acquire, Command, Grant, Key, Limit, Metadata, Millis, Name, Outcome, RequestId, limits};
 use wardlock_wire::KeptAlive;
 
 use super::{
-    command::lease,
+    acquires::{Acquires, Change, Pending, withdrawal_of},
+    action::{Action, Format, LockCommand},
+    command::{PURPOSE, lease},
     resp::Reply,
-    sessions::{Sessions, no_session},
+    sessions::{Sessions, check_lease, identity_of, no_session},
+    set::{Condition, Expiry, NEEDS_CONDITION, Overwrite},
 };
 use crate::{
     Error,
@@ -29,7 +34,7 @@ use crate::{
 pub(super) const VALUE_BYTES: usize = 1_024;
 
 /// The metadata of a grant: its value as Latin-1, which has a character for every byte; and the client that has set it.
-const VALUE: &str = "redis/value";
+pub(super) const VALUE: &str = "redis/value";
 const CLIENT: &str = "redis/client";
 
 /// The value that a lock shows if no Redis client holds it. It never counts as equal to a caller's value.
@@ -38,64 +43,11 @@ const NATIVE: Bytes = Bytes::from_static(b"wardlock:native");
 /// Maximum number of attempts of an acquire. Each session that is full or has ended takes one.
 const ATTEMPTS: usize = 64;
 
-/// A command on at least one key.
-pub(super) struct LockCommand {
-    pub(super) keys: Vec<Name>,
-    pub(super) action: Action,
-    pub(super) format: Format,
-}
-
-/// The operations on keys. An optional value is the one that the key must have.
-pub(super) enum Action {
-    Get,
-    Exists(Option<Bytes>),
-    /// The rest of the lease, in units of this many milliseconds.
-    Ttl(i64),
-    Token(Option<Bytes>),
-    /// Acquires all keys or none.
-    Acquire(Bytes, Option<Millis>),
-    AcquireOrRenew(Bytes, Millis),
-    Release(Option<Bytes>),
-    /// Renews all keys or none.
-    Renew(Option<Bytes>, Millis),
-    /// Like a renewal, but another value is an error: Redis would overwrite it.
-    SetIfHeld(Bytes, Millis),
-    /// Replaces an expiry or adds to it, if the result is positive.
-    Extend {
-        value: Bytes,
-        millis: i64,
-        adds: bool,
-    },
-}
-
-/// The form in which a command reports how many keys it has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
-    Count,
-    /// The count, or -1 if the key is free.
-    CountOrFree,
-    /// OK or null.
-    Status,
-    /// Lua's true or false, which Redis sends as 1 or null.
-    Boolean,
-}
-
-impl Action {
-    /// The label `op` in the metrics.
-    pub(super) fn op(&self) -> &'static str {
-        match self {
-            Action::Acquire(..) | Action::AcquireOrRenew(..) => "redis_acquire",
-            Action::Release(_) => "redis_release",
-            Action::Renew(..) | Action::SetIfHeld(..) | Action::Extend { .. } => "redis_renew",
-            Action::Get | Action::Exists(_) | Action::Ttl(_) | Action::Token(_) => "redis_read",
-        }
-    }
-}
-
 /// The surroundings of one command.
 pub(super) struct Locks<'a, B> {
     pub(super) caller: &'a Api<B>,
     pub(super) sessions: &'a Sessions<B>,
+    pub(super) acquires: &'a Acquires,
     /// The connection, for people who look at a lock.
     pub(super) client: &'a str,
     pub(super) deadline: Instant,
@@ -115,33 +67,58 @@ impl<B: Backend> Locks<'_, B> {
         let changed = |count: usize| match (format, count) {
             (Format::Status | Format::Boolean, 0) => Reply::Null,
             (Format::Status, _) => Reply::OK,
+            (Format::ErrorCode, _) => Reply::Integer((count == 0).into()),
             _ => Reply::Integer(count as i64),
         };
         let all = |done: bool| changed(if done { keys.len() } else { 0 });
-        Ok(match action {
-            Action::Get => {
-                self.holder(key).await?.map_or(Reply::Null, |grant| Reply::Bulk(value_of(&grant).unwrap_or(NATIVE)))
+        let mut releasing = Vec::new();
+        match action {
+            Action::Acquire(value, _) | Action::AcquireOrRenew(value, _) => {
+                self.wait_for(Change::Release, keys, value).await?
             }
+            Action::Release(Some(value)) => {
+                releasing.extend(keys.iter().map(|key| self.acquires.enter(Change::Release, key, value)))
+            }
+            _ => {}
+        }
+        Ok(match action {
+            Action::Get => show(self.confirm(key, self.holder(key).await?).await?.as_ref()),
+            Action::IsFree => all(self.holder(key).await?.is_none()),
             Action::Exists(expected) => changed(self.holders(keys, expected.as_ref()).await?.len()),
             Action::Ttl(unit_ms) => Reply::Integer(match self.holder(key).await? {
                 Some(grant) => remaining_ms(&grant).map_or(-1, |left| (left + unit_ms / 2) / unit_ms),
                 None => -2,
             }),
+            Action::TtlIfEqual { value, otherwise } => Reply::Integer(match self.own(key, value).await? {
+                Some(grant) => remaining_ms(&grant).unwrap_or(-1).max(*otherwise),
+                None => *otherwise,
+            }),
             Action::Token(expected) => {
                 let held = self.holders(keys, expected.as_ref()).await?;
                 held.first().map_or(Reply::Null, |(_, grant)| Reply::Integer(grant.lock_id.token.0 as i64))
             }
-            Action::Acquire(value, lease) => all(self.acquire_all(keys, value, *lease).await?),
-            Action::AcquireOrRenew(value, lease) => all(match self.acquire(key, value, Some(*lease)).await? {
-                Attempt::Granted(_) => true,
-                Attempt::Held(Some(grant)) if has_value(&grant, value) => {
-                    self.renew(key, &grant, *lease).await?.is_some()
-                        || self.acquire_all(keys, value, Some(*lease)).await?
+            Action::Acquire(value, lease) if *format == Format::Previous => {
+                match self.acquire_or_confirm(key, value, *lease).await? {
+                    Attempt::Granted(_) => Reply::Null,
+                    Attempt::Held(grant) => Reply::Bulk(grant.as_ref().and_then(value_of).unwrap_or(NATIVE)),
                 }
-                Attempt::Held(_) => false,
-            }),
+            }
+            Action::Acquire(value, lease) => all(self.acquire_all(keys, value, *lease).await?),
+            Action::AcquireOrRenew(value, lease) => {
+                all(match self.acquire_or_confirm(key, value, Some(*lease)).await? {
+                    Attempt::Granted(_) => true,
+                    Attempt::Held(Some(grant)) if has_value(&grant, value) => {
+                        self.renew(key, &grant, *lease).await?.is_some()
+                            || self.acquire_all(keys, value, Some(*lease)).await?
+                    }
+                    Attempt::Held(_) => false,
+                })
+            }
             Action::Release(expected) => {
-                let mut held = self.holders(&distinct(keys), None).await?;
+                let mut held = match expected {
+                    Some(value) => self.holders_after_acquires(&distinct(keys), value).await?,
+                    None => self.holders(&distinct(keys), None).await?,
+                };
                 if held.is_empty() && *format == Format::CountOrFree {
                     return Ok(Reply::Integer(-1));
                 }
@@ -155,14 +132,13 @@ impl<B: Backend> Locks<'_, B> {
                 let renewals = join_all(held.iter().map(|(key, grant)| renew(key, grant)));
                 all(held.len() == keys.len() && count(renewals.await)? == keys.len())
             }
-            Action::SetIfHeld(value, lease) => all(match self.holder(key).await? {
-                Some(grant) if has_value(&grant, value) => self.renew(key, &grant, *lease).await?.is_some(),
-                Some(_) => return Err(Code::Held.because("the key has another value, which SET XX cannot change")),
+            Action::Overwrite(set) => match (format, self.overwrite(key, set).boxed().await?) {
+                (Format::Previous, (_, previous)) => show(previous.as_ref()),
+                (_, (is_done, _)) => all(is_done),
+            },
+            Action::Extend { value, millis, adds } => all(match self.own(key, value).await? {
+                Some(grant) => self.extend(key, &grant, *millis, *adds).await?,
                 None => false,
-            }),
-            Action::Extend { value, millis, adds } => all(match self.holder(key).await? {
-                Some(grant) if has_value(&grant, value) => self.extend(key, &grant, *millis, *adds).await?,
-                _ => false,
             }),
         })
     }
@@ -172,40 +148,136 @@ impl<B: Backend> Locks<'_, B> {
         Ok(lock.and_then(|lock| lock.holders.into_iter().next()))
     }
 
+    /// The key's grant, if it has this value.
+    async fn own(&self, key: &Name, value: &Bytes) -> Result<Option<Grant>, Problem> {
+        self.confirm(key, self.holder(key).await?.filter(|grant| has_value(grant, value))).await
+    }
+
+    /// Makes sure that a grant is never withdrawn. Returns `None` if it has ended.
+    async fn confirm(&self, key: &Name, grant: Option<Grant>) -> Result<Option<Grant>, Problem> {
+        let grant = match grant {
+            Some(grant) if !self.acquires.is_confirmed(&grant) => grant,
+            confirmed => return Ok(confirmed),
+        };
+        let confirm = async move {
+            let identity = identity_of(self.caller, self.deadline).await?;
+            let Some(request) = withdrawal_of(&grant, identity.as_ref()) else { return Ok(Some(grant)) };
+            // The reader may be a rival, so a withdrawal by this gateway goes first.
+            self.wait_for(Change::Acquire, std::slice::from_ref(key), &value_of(&grant).unwrap_or_default()).await?;
+            let use_up = Command::Withdraw { session: grant.lock_id.session, request, key: Key::lock(key.clone()) };
+            match self.caller.backend().write(use_up, self.left()).await {
+                Ok(Outcome::Cancelled | Outcome::TooOld | Outcome::NotAttached) => {}
+                Ok(other) => return Err(outcome::refusal(other)),
+                Err(Error::OutcomeUnknown) => return Err(undecided()),
+                Err(error) => return Err(error.into()),
+            }
+            let current = self.holder(key).await?.filter(|current| current.lock_id == grant.lock_id);
+            Ok(current.inspect(|grant| self.acquires.note_confirmed(grant)))
+        };
+        confirm.boxed().await
+    }
+
+    /// Waits for the changes of this kind and value that the gateway has pending now.
+    async fn wait_for(&self, change: Change, keys: &[Name], value: &Bytes) -> Result<(), Problem> {
+        for ended in Vec::from_iter(keys.iter().flat_map(|key| self.acquires.pending(change, key, value))) {
+            timeout_at(self.deadline, ended.cancelled()).await.map_err(|_| undecided())?;
+        }
+        Ok(())
+    }
+
     /// The keys that are held, with the expected value if there is one, and their grants.
     async fn holders(&self, keys: &[Name], expected: Option<&Bytes>) -> Result<Vec<(Name, Grant)>, Problem> {
-        let grants = try_join_all(keys.iter().map(|key| self.holder(key))).await?;
-        let held = keys.iter().zip(grants).filter_map(|(key, grant)| Some((key.clone(), grant?)));
-        Ok(held.filter(|(_, grant)| expected.is_none_or(|value| has_value(grant, value))).collect())
+        let grants = match expected {
+            Some(value) => try_join_all(keys.iter().map(|key| self.own(key, value))).await?,
+            None => try_join_all(keys.iter().map(|key| self.holder(key))).await?,
+        };
+        Ok(keys.iter().zip(grants).filter_map(|(key, grant)| Some((key.clone(), grant?))).collect())
+    }
+
+    /// The keys that are held and their grants, for a release, which should not overtake the acquire of its value.
+    async fn holders_after_acquires(&self, keys: &[Name], value: &Bytes) -> Result<Vec<(Name, Grant)>, Problem> {
+        self.wait_for(Change::Acquire, keys, value).await?;
+        let held = self.holders(keys, None).await?;
+        if held.len() == keys.len() {
+            return Ok(held);
+        }
+        // A read does not wait for uncommitted writes, such as the acquire of a gateway that has died. A write does, and
+        // this one changes nothing.
+        let (session, request) = (self.caller.backend().new_session_id(), self.random_request());
+        let free = Vec::from_iter(keys.iter().filter(|key| held.iter().all(|(other, _)| other != *key)).cloned());
+        join_all(free.into_iter().map(|key| self.write(Command::Cancel { session, request, key: Key::lock(key) })))
+            .await;
+        self.holders(keys, None).await
     }
 
     /// Takes the keys in the order of their names, so that of two clients with the same keys one gets them all.
     async fn acquire_all(&self, keys: &[Name], value: &Bytes, lease: Option<Millis>) -> Result<bool, Problem> {
-        let mut taken = Vec::new();
+        let (mut taken, mut all_pending) = (Vec::new(), Vec::new());
         for key in distinct(keys) {
-            match self.acquire(&key, value, lease).await {
+            let mut pending = self.acquires.begin(self.caller, &key, value);
+            match self.acquire(&key, value, lease, &mut pending).await {
                 Ok(Attempt::Granted(grant)) => taken.push((key, grant)),
                 failed => {
                     let released = join_all(taken.iter().map(|(key, grant)| self.release(key, grant))).await;
-                    return count(released).map_err(|_| unknown()).and(failed).map(|_| false);
+                    count(released).map_err(|_| unknown())?;
+                    all_pending.iter_mut().for_each(Pending::settle);
+                    return failed.map(|_| false);
                 }
             }
+            all_pending.push(pending);
         }
+        all_pending.iter_mut().for_each(Pending::settle);
+        taken.iter().for_each(|(_, grant)| self.acquires.note_confirmed(grant));
         Ok(true)
     }
 
-    async fn acquire(&self, key: &Name, value: &Bytes, lease: Option<Millis>) -> Result<Attempt, Problem> {
+    /// Acquires the key, or confirms its grant if that has the same value.
+    async fn acquire_or_confirm(&self, key: &Name, value: &Bytes, lease: Option<Millis>) -> Result<Attempt, Problem> {
+        for _ in 0..ATTEMPTS {
+            let mut pending = self.acquires.begin(self.caller, key, value);
+            let attempt = self.acquire(key, value, lease, &mut pending).await?;
+            pending.settle();
+            drop(pending);
+            match &attempt {
+                Attempt::Granted(grant) => self.acquires.note_confirmed(grant),
+                Attempt::Held(Some(grant)) if has_value(grant, value) => {
+                    let Some(_) = self.confirm(key, Some(grant.clone())).await? else { continue };
+                }
+                Attempt::Held(_) => {}
+            }
+            return Ok(attempt);
+        }
+        Err(undecided())
+    }
+
+    /// After a grant, the caller must settle `pending`.
+    async fn acquire(
+        &self,
+        key: &Name,
+        value: &Bytes,
+        lease: Option<Millis>,
+        pending: &mut Pending<'_, B>,
+    ) -> Result<Attempt, Problem> {
         let (value, mut tried) = (String::from_iter(value.iter().copied().map(char::from)), Vec::new());
         let metadata = || Metadata::from([(VALUE.into(), value.clone()), (CLIENT.into(), self.client.into())]);
+        let needed = lease.unwrap_or(Millis(0));
         for _ in 0..ATTEMPTS {
-            let session = self.sessions.pick(self.caller, &tried, self.deadline).await?;
-            if !session.cover(self.caller, lease.unwrap_or(Millis(0)), self.left()).await? {
+            let session = self.sessions.pick(self.caller, needed, &tried, self.deadline).await?;
+            if !session.cover(self.caller, needed, self.left()).await? {
                 tried.push(session.id);
                 continue;
             }
             let (request, metadata) = (session.begin_request(), metadata());
-            let acquire = Acquire { lease, metadata, ..Acquire::new(session.id, request.id(), Key::lock(key.clone())) };
-            match self.write(Command::Acquire(acquire)).await? {
+            let mut acquire =
+                Acquire { lease, metadata, ..Acquire::new(session.id, request.id(), Key::lock(key.clone())) };
+            pending.sending(&mut acquire, request);
+            let written = self.caller.backend().write(Command::Acquire(acquire), self.left()).await;
+            match written {
+                Err(Error::OutcomeUnknown) => return Err(unknown()),
+                Ok(Outcome::Granted(_)) => {}
+                _ => pending.settle(),
+            }
+            match written? {
                 Outcome::Granted(grant) => return Ok(Attempt::Granted(grant)),
                 // The session is shared, so this grant belongs to any of the gateway's clients.
                 Outcome::AlreadyHeld(grant) => return Ok(Attempt::Held(Some(grant))),
@@ -221,8 +293,34 @@ impl<B: Backend> Locks<'_, B> {
         Err(no_session())
     }
 
+    /// Returns whether the key was set, and the grant that it had.
+    async fn overwrite(&self, key: &Name, set: &Overwrite) -> Result<(bool, Option<Grant>), Problem> {
+        let refused = || match set.condition {
+            Condition::Always => Code::Invalid.because(format!("{NEEDS_CONDITION}; {PURPOSE}")),
+            _ => Code::Held.because("the key has another value, which SET XX cannot change"),
+        };
+        let held = self.holder(key).await?;
+        if let Some(grant) = &held
+            && !set.is_from_holder(value_of(grant).as_deref()).ok_or_else(refused)?
+        {
+            return Ok((false, held));
+        }
+        let held = self.confirm(key, held).await?;
+        let is_done = match (&held, set.expiry) {
+            (None, _) => false,
+            (Some(_), Expiry::Keep) => true,
+            (Some(grant), Expiry::Past) => self.release(key, grant).await?,
+            (Some(grant), Expiry::After(lease)) => self.renew(key, grant, lease).await?.is_some(),
+        };
+        if !is_done && set.condition == Condition::Always {
+            return Err(refused());
+        }
+        Ok((is_done, held.filter(|_| is_done)))
+    }
+
     /// Returns false if the grant had already ended.
     async fn release(&self, key: &Name, grant: &Grant) -> Result<bool, Problem> {
+        self.acquires.forget(grant);
         let (request, key) = (self.random_request(), Key::lock(key.clone()));
         match self.write(Command::Release { request, key, lock_id: grant.lock_id }).await? {
             Outcome::Released => Ok(true),
@@ -250,6 +348,7 @@ impl<B: Backend> Locks<'_, B> {
     /// Returns `None` if the grant had already ended.
     async fn renew(&self, key: &Name, grant: &Grant, lease: Millis) -> Result<Option<Grant>, Problem> {
         check_not_native(key, grant)?;
+        check_lease(lease, grant.session_ttl)?;
         let (request, key, lock_id) = (self.random_request(), Key::lock(key.clone()), grant.lock_id);
         // The session must outlast the new lease, and the gateway that opened it may be gone.
         let is_alive = self.caller.backend().keep_alive(lock_id.session, self.left()).await? == KeptAlive::Alive;
@@ -298,6 +397,10 @@ fn unknown() -> Problem {
     Problem::outcome_unknown("outcome unknown: the command may have been applied, or only to some of its keys")
 }
 
+fn undecided() -> Problem {
+    Code::Unavailable.because("an earlier command on the key did not finish in time; nothing was changed")
+}
+
 /// A native client would go on working without its lock, so a careless `DEL` must not end it.
 fn check_not_native(key: &Name, grant: &Grant) -> Result<(), Problem> {
     if grant.metadata.contains_key(VALUE) {
@@ -305,6 +408,11 @@ fn check_not_native(key: &Name, grant: &Grant) -> Result<(), Problem> {
     }
     let (key, holder) = (key.as_str(), &grant.holder);
     Err(Code::Held.because(format!("lock {key:?} is held by the native client {holder:?}; see `wardlock lock break`")))
+}
+
+/// The reply of `GET`.
+fn show(grant: Option<&Grant>) -> Reply {
+    grant.map_or(Reply::Null, |grant| Reply::Bulk(value_of(grant).unwrap_or(NATIVE)))
 }
 
 fn value_of(grant: &Grant) -> Option<Bytes> {

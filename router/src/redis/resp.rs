@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Maximum size of a command in bytes, as for the body of an HTTP call.
 pub const COMMAND_BYTES: usize = crate::api::input::BODY_BYTES;
@@ -14,7 +14,7 @@ pub const ARGUMENTS: usize = 256;
 /// Maximum length of a line such as `$5\r\n`.
 const HEADER_BYTES: usize = 24;
 
-/// The reason why the bytes of a connection are no command. The connection cannot continue.
+/// The reason why the bytes of a connection are no command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// The command exceeds [`COMMAND_BYTES`] or [`ARGUMENTS`].
@@ -86,6 +86,40 @@ fn inline(input: &[u8]) -> Result<Option<Parsed<'_>>, ProtocolError> {
         [_, _, version] if version.starts_with(b"HTTP/") => Err(ProtocolError::Http),
         _ if words.len() > ARGUMENTS => Err(ProtocolError::TooLarge),
         _ => Ok(Some((words, end + 1))),
+    }
+}
+
+/// The rest of an array that is too large. It is discarded as it arrives, so that the connection can continue.
+pub(super) struct Oversized {
+    arguments: usize,
+    /// The rest of the current argument, with its line break.
+    bytes: usize,
+}
+
+impl Oversized {
+    /// The length beyond which Redis closes the connection, too.
+    const MAX: usize = 512 << 20;
+
+    /// Begins to discard the command at the start of `input`, if it is an array.
+    pub(super) fn begin(input: &mut BytesMut) -> Option<Oversized> {
+        let (arguments, rest) = header(input, b'*', Self::MAX).ok()??;
+        input.advance(input.len() - rest.len());
+        Some(Oversized { arguments, bytes: 0 })
+    }
+
+    /// Removes the command's bytes from `input`. Returns whether it has ended.
+    pub(super) fn discard(&mut self, input: &mut BytesMut) -> Result<bool, ProtocolError> {
+        loop {
+            let arrived = self.bytes.min(input.len());
+            input.advance(arrived);
+            self.bytes -= arrived;
+            if self.bytes > 0 || self.arguments == 0 {
+                return Ok(self.bytes == 0);
+            }
+            let Some((length, rest)) = header(input, b'$', Self::MAX)? else { return Ok(false) };
+            input.advance(input.len() - rest.len());
+            (self.arguments, self.bytes) = (self.arguments - 1, length + 2);
+        }
     }
 }
 

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::{
+    action::{Action, Format, LockCommand},
     command::{expire, integer, lease, unsupported, value},
-    locks::{Action, Format, LockCommand},
     resp::Reply,
 };
 use crate::random;
@@ -31,6 +31,10 @@ pub(super) enum Script {
     /// Adds to the expiry, or replaces it unless `ARGV[3]` is 0. A key without an expiry stays without one.
     /// The older script deletes the key if the result is not positive, so it is refused unless its time is positive.
     Extend { is_older: bool },
+    /// Replaces the expiry with a time in seconds, if the key has the value and an expiry. Returns an error code.
+    RenewSeconds,
+    /// Returns the rest of the expiry if the key has the value. The result is never less than `otherwise`.
+    Ttl { otherwise: i64 },
     /// Sets all keys if all are free.
     Acquire(Format),
     /// Sets the key if it is free, or its expiry if it has the value.
@@ -94,6 +98,30 @@ const KNOWN: &[(&str, Script, &[&str])] = &[
         &["f0f9038aa2b6d6c3436c72d147573ea2a58f0ef2"]),
     ("47a0651d34b521defa5c00cc210d8860633aa2ac", Script::Release(Format::Boolean),
         &["356d97191f2b63031781ccc0e8e82f02e1995a90"]),
+    // redis-semaphore.
+    ("60f3e9f1361c2676028697e8f3d52c74f07801a2", Script::Renew(Format::Count),
+        &["594683e49a64ebaf975caf5f8079a1d097c438f1"]),
+    ("19a56b1ed0dae42bf092ea0d8378eae60aea1ed8", Script::AcquireOrRenew(Format::Count),
+        &["15c8f9866a66624fdde522d8ee86a463c6a7b821"]),
+    ("59fc40c2430dadce9e370e8dfef3ec570358c663", Script::Release(Format::Count),
+        &["7157921a7cc7cfba979acf6d63f073151df17d12"]),
+    // python-redis-lock.
+    ("713fe64c4d2647b7b38d0b281725d8160c69aad8", Script::Release(Format::ErrorCode),
+        &["90da91872223f85eb1376a17e3c4df21ace8c54b"]),
+    ("1c87c6347ad689ea66b674516b09f90ef37ef15b", Script::RenewSeconds,
+        &["fed16109024d968d9496e4140fe1355bac05ebff"]),
+    // pottery.
+    ("3c1b57984c3b36aae6025091f273540f1be3767f", Script::Ttl { otherwise: 0 },
+        &["f5f7bd3a3aa4a63c507c1155c5ea1219b350d992"]),
+    // bsm/redislock before 0.9.
+    ("be5bfdce0a8fff90369347691707cb388c316070", Script::Ttl { otherwise: -3 },
+        &["6484da7d58920897fdc22b7f9afd1a3d47524ea8"]),
+    // rslock.
+    ("f0cfe2368cf2f393b1ad4d1c736ebad2309e2f12", Script::Renew(Format::Count),
+        &["17a49af0c4b1a9034503fa84f3570f5ca76c4cbf"]),
+    // go-zero.
+    ("e1699fa3fd58a671322f225f68644b302540b7ba", Script::AcquireOrRenew(Format::Status),
+        &["dbecad63894903ddf755d05d73a3eb7432ef75c0"]),
 ];
 
 /// The scripts that clients have loaded, by their SHA-1.
@@ -146,6 +174,11 @@ impl Script {
                 let adds = argv.get(2).is_some_and(|replaces| *replaces == b"0");
                 (Action::Extend { value: value(own)?, millis, adds }, Format::Count)
             }
+            Script::RenewSeconds => {
+                let millis = lease().and(millis())?.saturating_mul(1_000);
+                (Action::Extend { value: value(own)?, millis, adds: false }, Format::ErrorCode)
+            }
+            Script::Ttl { otherwise } => (Action::TtlIfEqual { value: value(own)?, otherwise }, Format::Count),
             Script::Acquire(format) => (Action::Acquire(value(own)?, Some(lease()?)), format),
             Script::AcquireOrRenew(format) => (Action::AcquireOrRenew(value(own)?, lease()?), format),
         };
@@ -161,9 +194,11 @@ fn normalize(mut source: &[u8]) -> Vec<u8> {
     while let [first, rest @ ..] = source {
         let until = |is_end: &dyn Fn(&u8) -> bool| 1 + rest.iter().position(is_end).unwrap_or(rest.len());
         let length = match (first, rest) {
-            // A block comment can end within a line, or hide later lines. It stays, so the script is unknown.
-            (b'-', [b'-', b'[', ..]) => source.len(),
-            (b'-', [b'-', ..]) => until(&|byte| b"\r\n".contains(byte)),
+            (b'-', [b'-', comment @ ..]) => match comment_length(comment) {
+                Some(length) => 2 + length,
+                // Lua refuses a block comment without an end. It stays, so the script is unknown.
+                None => return source.to_vec(),
+            },
             (b'"' | b'\'', _) => source.len().min(until(&|byte| byte == first) + 1),
             (b'=' | b'~' | b'<' | b'>', [b'=', ..]) => 2,
             _ if is_word(first) => until(&|byte| !is_word(byte)),
@@ -172,7 +207,7 @@ fn normalize(mut source: &[u8]) -> Vec<u8> {
         let token;
         (token, source) = source.split_at(length);
         match token {
-            [b'-', b'-', comment @ ..] if !comment.starts_with(b"[") => continue,
+            [b'-', b'-', ..] => continue,
             [byte] if byte.is_ascii_whitespace() || *byte == b';' => continue,
             [b'"' | b'\'', text @ .., _] => tokens.extend([b"\"", &text.to_ascii_lowercase()[..], b"\""].concat()),
             _ => tokens.extend(token),
@@ -182,7 +217,17 @@ fn normalize(mut source: &[u8]) -> Vec<u8> {
     tokens
 }
 
-fn sha1(bytes: &[u8]) -> String {
+/// The length of the comment after a `--`: a block such as `[[…]]` or `[==[…]==]`, or else the rest of the line.
+fn comment_length(text: &[u8]) -> Option<usize> {
+    let level = text.iter().skip(1).take_while(|byte| **byte == b'=').count();
+    if text.first() != Some(&b'[') || text.get(level + 1) != Some(&b'[') {
+        return Some(text.iter().position(|byte| b"\r\n".contains(byte)).unwrap_or(text.len()));
+    }
+    let end = [b"]", &text[1..=level], b"]"].concat();
+    text.windows(end.len()).position(|window| window == end).map(|at| at + end.len())
+}
+
+pub(super) fn sha1(bytes: &[u8]) -> String {
     let digits = digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
     let digits = digits.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()

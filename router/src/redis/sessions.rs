@@ -1,8 +1,8 @@
 //! The sessions in which a gateway holds the locks of its Redis clients.
 //!
 //! A Redis lock outlives its connection and its gateway, but a grant ends with its session. So the sessions have the
-//! longest TTL and are never closed, and before a lease starts, its session is made to last at least as long. For locks
-//! without an expiry, the gateway also sends keep-alives as long as it runs.
+//! longest TTL that the nodes allow and are never closed, and before a lease starts, its session is made to last at
+//! least as long. For locks without an expiry, the gateway also sends keep-alives as long as it runs.
 //!
 //! A session obeys only the identity that opened it, so each identity has its own. It gets another one when those that
 //! it has are full.
@@ -14,30 +14,38 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
 use wardlock_protocol::{ClientInfo, Command, Metadata, Millis, Name, Outcome, RequestId, SessionId, limits};
 use wardlock_wire::KeptAlive;
 
 use crate::{
     api::{Api, Backend, Code, Problem, call::TIMEOUT, outcome},
-    random,
+    random, ttl_cap,
 };
 
-/// The TTL of the sessions, and so the longest expiry.
+/// The TTL of the sessions, and so the longest expiry, unless the nodes have a lower cap.
 pub(super) const SESSION_TTL: Millis = limits::SESSION_TTL_MAX;
-const TTL: Duration = Duration::from_millis(SESSION_TTL.0);
 const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(600);
 /// The client id of the sessions, which lists show as the holder.
 const CLIENT_ID: &str = "redis";
 
 /// The sessions of all identities. Without access control there is one identity, `None`.
-pub(super) struct Sessions<B>(Mutex<random::Map<Option<Name>, Arc<Pool<B>>>>);
+pub(super) struct Sessions<B> {
+    pools: Mutex<random::Map<Option<Name>, Arc<Pool<B>>>>,
+    /// The time between two keep-alives, which suits the shortest TTL so far.
+    period: watch::Sender<Duration>,
+}
 
 /// The sessions of one identity. The first one takes new locks.
 type Pool<B> = tokio::sync::Mutex<Vec<Arc<Session<B>>>>;
 
 pub(super) struct Session<B> {
     pub(super) id: SessionId,
+    ttl: Millis,
+    identity: Option<Name>,
     state: Mutex<State<B>>,
 }
 
@@ -50,62 +58,73 @@ struct State<B> {
     in_flight: BTreeSet<u64>,
 }
 
-/// A numbered request. Once it is dropped, the next request tells the shard to refuse late copies of it.
-pub(super) struct Request<'a, B> {
-    session: &'a Session<B>,
+/// A numbered request, which reserves the next number, too. Once it is dropped, the next request tells the shard to
+/// refuse both.
+pub(super) struct Request<B> {
+    session: Arc<Session<B>>,
     seq: u64,
     low: u64,
 }
 
 impl<B: Backend> Sessions<B> {
     pub(super) fn new() -> Sessions<B> {
-        Sessions(Mutex::default())
+        Sessions { pools: Mutex::default(), period: watch::Sender::new(KEEP_ALIVE_PERIOD) }
     }
 
-    /// A session of the caller that is not among `tried`. Opens one if there is none. Later calls try it first.
+    /// A session of the caller for `lease`, not among `tried`. Opens one if there is none. Later calls try it first.
     pub(super) async fn pick(
         &self,
         caller: &Api<B>,
+        lease: Millis,
         tried: &[SessionId],
         deadline: Instant,
     ) -> Result<Arc<Session<B>>, Problem> {
-        let identity = match caller.may_have_policy() {
-            true => Box::pin(caller.introduction(deadline - Instant::now())).await?.identity,
-            false => None,
-        };
-        let pool = Arc::clone(lock(&self.0).entry(identity).or_default());
+        let identity = identity_of(caller, deadline).await?;
+        let pool = Arc::clone(lock(&self.pools).entry(identity.clone()).or_default());
         let mut pool = timeout_at(deadline, pool.lock()).await.map_err(|_| no_session())?;
-        if let Some(at) = pool.iter().position(|session| !tried.contains(&session.id)) {
+        if let Some(at) = pool.iter().position(|session| session.ttl >= lease && !tried.contains(&session.id)) {
             pool.rotate_left(at);
             pool[0].state().caller = caller.clone();
             return Ok(Arc::clone(&pool[0]));
         }
-        let (id, alive_at) = (caller.backend().new_session_id(), Instant::now());
-        let holder = ClientInfo { client_id: CLIENT_ID.to_owned(), ttl: SESSION_TTL, metadata: Metadata::new() };
-        match caller.backend().write(Command::OpenSession { session: id, holder }, deadline - alive_at).await {
-            Ok(Outcome::Opened { .. }) => {}
-            Ok(other) => return Err(outcome::refusal(other)),
-            Err(crate::Error::OutcomeUnknown) => return Err(no_session()),
-            Err(error) => return Err(error.into()),
+        let (id, alive_at, mut ttl) = (caller.backend().new_session_id(), Instant::now(), SESSION_TTL);
+        loop {
+            let holder = ClientInfo { client_id: CLIENT_ID.to_owned(), ttl, metadata: Metadata::new() };
+            match caller.backend().write(Command::OpenSession { session: id, holder }, deadline - Instant::now()).await
+            {
+                Ok(Outcome::Opened { .. }) => break,
+                Ok(other) => return Err(outcome::refusal(other)),
+                Err(crate::Error::OutcomeUnknown) => return Err(no_session()),
+                Err(error) => ttl = ttl_cap::of(&error).filter(|cap| *cap < ttl).ok_or(error)?,
+            }
+            check_lease(lease, ttl)?;
         }
+        let needed = Duration::from_millis(ttl.0) / 3;
+        self.period.send_if_modified(|period| std::mem::replace(period, needed.min(*period)) > needed);
         let (caller, in_flight) = (caller.clone(), BTreeSet::new());
         let state = Mutex::new(State { caller, alive_at, last_seq: 0, in_flight });
-        pool.insert(0, Arc::new(Session { id, state }));
+        pool.insert(0, Arc::new(Session { id, ttl, identity, state }));
         Ok(Arc::clone(&pool[0]))
     }
 
     /// Sends keep-alives, and forgets the sessions that have ended. Never returns.
     pub(super) async fn keep_all_alive(&self) {
+        let mut periods = self.period.subscribe();
         loop {
-            tokio::time::sleep(KEEP_ALIVE_PERIOD).await;
-            let pools: Vec<_> = lock(&self.0).values().cloned().collect();
+            let period = *periods.borrow_and_update();
+            tokio::select! {
+                biased;
+                _ = periods.changed() => {}
+                () = sleep(period) => {}
+            }
+            let pools: Vec<_> = lock(&self.pools).values().cloned().collect();
             let pools = stream::iter(pools).for_each_concurrent(64, |pool| async move {
                 let sessions = pool.lock().await.clone();
                 for session in sessions {
                     let caller = session.state().caller.clone();
-                    let is_alive = session.cover(&caller, SESSION_TTL, TIMEOUT).await.unwrap_or_else(|problem| {
+                    let is_alive = session.cover(&caller, session.ttl, TIMEOUT).await.unwrap_or_else(|problem| {
                         tracing::warn!("a keep-alive for Redis locks failed: {}", problem.detail());
-                        session.state().alive_at.elapsed() < TTL
+                        session.state().alive_at.elapsed() < Duration::from_millis(SESSION_TTL.0)
                     });
                     if !is_alive {
                         pool.lock().await.retain(|other| other.id != session.id);
@@ -114,7 +133,7 @@ impl<B: Backend> Sessions<B> {
             });
             pools.await;
             let is_unused = |pool: &Pool<B>| pool.try_lock().is_ok_and(|sessions| sessions.is_empty());
-            lock(&self.0).retain(|_, pool| Arc::strong_count(pool) > 1 || !is_unused(pool));
+            lock(&self.pools).retain(|_, pool| Arc::strong_count(pool) > 1 || !is_unused(pool));
         }
     }
 }
@@ -124,7 +143,7 @@ impl<B: Backend> Session<B> {
     pub(super) async fn cover(&self, caller: &Api<B>, lease: Millis, timeout: Duration) -> Result<bool, Problem> {
         let now = Instant::now();
         // The other half of the TTL is a margin, because this clock stops while the machine is suspended.
-        if now - self.state().alive_at + Duration::from_millis(lease.0) < TTL / 2 {
+        if now - self.state().alive_at + Duration::from_millis(lease.0) < Duration::from_millis(self.ttl.0) / 2 {
             return Ok(true);
         }
         let is_alive = caller.backend().keep_alive(self.id, timeout).await? == KeptAlive::Alive;
@@ -134,12 +153,12 @@ impl<B: Backend> Session<B> {
         Ok(is_alive)
     }
 
-    pub(super) fn begin_request(&self) -> Request<'_, B> {
+    pub(super) fn begin_request(self: &Arc<Self>) -> Request<B> {
         let mut state = self.state();
-        state.last_seq += 1;
-        let seq = state.last_seq;
+        state.last_seq += 2;
+        let seq = state.last_seq - 1;
         state.in_flight.insert(seq);
-        Request { session: self, seq, low: state.in_flight.first().copied().unwrap_or(seq) }
+        Request { session: Arc::clone(self), seq, low: state.in_flight.first().copied().unwrap_or(seq) }
     }
 
     fn state(&self) -> MutexGuard<'_, State<B>> {
@@ -147,16 +166,41 @@ impl<B: Backend> Session<B> {
     }
 }
 
-impl<B> Request<'_, B> {
+impl<B> Request<B> {
     pub(super) fn id(&self) -> RequestId {
         RequestId::Native { seq: self.seq, low: self.low }
     }
+
+    pub(super) fn reserved_seq(&self) -> u64 {
+        self.seq + 1
+    }
+
+    pub(super) fn identity(&self) -> Option<&Name> {
+        self.session.identity.as_ref()
+    }
 }
 
-impl<B> Drop for Request<'_, B> {
+impl<B> Drop for Request<B> {
     fn drop(&mut self) {
         lock(&self.session.state).in_flight.remove(&self.seq);
     }
+}
+
+pub(super) async fn identity_of<B: Backend>(caller: &Api<B>, deadline: Instant) -> Result<Option<Name>, Problem> {
+    match caller.may_have_policy() {
+        true => Ok(Box::pin(caller.introduction(deadline - Instant::now())).await?.identity),
+        false => Ok(None),
+    }
+}
+
+/// Refuses a lease that could outlast a session with this TTL.
+pub(super) fn check_lease(lease: Millis, ttl: Millis) -> Result<(), Problem> {
+    if lease <= ttl {
+        return Ok(());
+    }
+    let seconds = ttl.0 / 1_000;
+    Err(Code::Invalid
+        .because(format!("invalid expire time: the maximum is {seconds} s, the cluster's max_session_ttl_s")))
 }
 
 pub(super) fn no_session() -> Problem {

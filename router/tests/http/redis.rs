@@ -1,10 +1,10 @@
 //! The Redis front over a fake cluster, for the cases that a real one does not produce on demand.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream},
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
     time::{sleep, timeout},
 };
 use wardlock_machine::*;
@@ -27,7 +27,17 @@ struct Client(BufReader<DuplexStream>);
 
 impl Client {
     fn of(fake: &Fake) -> Client {
+        Client::connect(Server::new(fake.gateway().api().clone(), ServerConfig::default()))
+    }
+
+    /// A client of a server that sends keep-alives.
+    async fn of_running(fake: &Fake) -> Client {
         let server = Server::new(fake.gateway().api().clone(), ServerConfig::default());
+        tokio::spawn(server.clone().serve(TcpListener::bind("127.0.0.1:0").await.unwrap(), std::future::pending()));
+        Client::connect(server)
+    }
+
+    fn connect(server: Arc<Server<Fake>>) -> Client {
         let (client, stream) = tokio::io::duplex(4_096);
         tokio::spawn(async move { server.serve_stream(stream).await });
         Client(BufReader::new(client))
@@ -68,20 +78,68 @@ fn grant() -> Grant {
 }
 
 fn held() -> Answer {
-    Answer::Object(Some(Object { holders: vec![grant()], holder_count: 1, ..Object::free(&key()) }))
+    held_by(grant())
+}
+
+fn held_by(grant: Grant) -> Answer {
+    Answer::Object(Some(Object { holders: vec![grant], holder_count: 1, ..Object::free(&key()) }))
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_outcome_is_an_error_that_invites_no_retry_and_releases_nothing() {
+async fn an_unknown_outcome_is_an_error_that_invites_no_retry_and_the_acquire_is_withdrawn() {
     let fake = Fake::new();
     fake.will(OPENED).fails(Error::OutcomeUnknown).fails(Error::Overloaded);
+    fake.will(Outcome::Cancelled).will(Outcome::Granted(grant())).will(Outcome::Released).fails(Error::Overloaded);
     let mut client = Client::of(&fake);
     assert!(client.ask("SET a v NX PX 1").await.starts_with("-ERR outcome unknown"));
+    sleep(HOUR).await;
     assert!(client.ask("SET a v NX PX 1").await.starts_with("-TRYAGAIN"));
-    let [_, Command::Acquire(first), Command::Acquire(second)] = &fake.asked()[..] else { panic!() };
+    sleep(HOUR).await;
+    let [_, Command::Acquire(first), .., Command::Release { request, .. }, Command::Acquire(second)] =
+        &fake.asked()[..]
+    else {
+        panic!("{:?}", fake.asked())
+    };
     assert_eq!(first.lease, Some(limits::LEASE_MIN));
-    assert_eq!(second.request, RequestId::Native { seq: 2, low: 2 }, "a late copy of the first is refused");
-    assert!(fake.cancelled.lock().unwrap().is_empty());
+    assert_eq!(*request, RequestId::Native { seq: 2, low: 0 });
+    assert_eq!(second.request, RequestId::Native { seq: 3, low: 3 }, "a late copy of the first is refused");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cap_on_session_ttls_limits_the_expiry_and_shortens_the_keep_alive_period() {
+    let (fake, cap) = (Fake::new(), Millis(60_000));
+    let (mut client, refusal) =
+        (Client::of_running(&fake).await, Error::Malformed(wardlock_router::ttl_cap::message(cap)));
+    fake.fails(refusal.clone()).will(OPENED).will(Outcome::Granted(grant())).fails(refusal);
+    assert_eq!(client.ask("SET a v NX EX 60").await, "+OK");
+    assert!(matches!(&fake.asked()[1], Command::OpenSession { holder, .. } if holder.ttl == cap));
+    assert!(client.ask("SET b v NX EX 61").await.contains("max_session_ttl_s"));
+    let capped = held_by(Grant { session_ttl: cap, ..grant() });
+    fake.answers(capped.clone()).answers(capped).will(Outcome::Granted(grant()));
+    assert!(client.ask("EXPIRE a 61").await.contains("max_session_ttl_s"));
+    sleep(HOUR / 12).await;
+    *fake.kept.lock().unwrap() = Some(Err(Error::Overloaded));
+    assert_eq!(client.ask("SET b v NX").await, "+OK", "the session has a recent keep-alive");
+}
+
+#[tokio::test]
+async fn over_tcp_a_closed_connection_acquires_nothing_and_a_half_closed_one_does() {
+    let (fake, listener) = (Fake::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    fake.will(OPENED).will(Outcome::Granted(grant()));
+    // Both clients are done before the server reads, as if it had been paused.
+    let send = async |key| {
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        client.write_all(format!("SET {key} v NX\r\n").as_bytes()).await.and(client.shutdown().await).unwrap();
+        client
+    };
+    drop(send("closed").await);
+    let (mut client, mut reply) = (send("half-closed").await, String::new());
+    tokio::time::pause();
+    let server = Server::new(fake.gateway().api().clone(), ServerConfig::default());
+    tokio::spawn(server.serve(listener, std::future::pending()));
+    client.read_to_string(&mut reply).await.unwrap();
+    let keys: Vec<_> = fake.asked().iter().filter_map(|command| Some(command.key()?.name.to_string())).collect();
+    assert_eq!((&*reply, keys), ("+OK\r\n", vec!["half-closed".to_owned()]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,11 +179,7 @@ async fn no_lease_starts_that_could_outlast_its_session() {
 #[tokio::test(start_paused = true)]
 async fn a_running_gateway_keeps_its_sessions_alive() {
     let fake = Fake::new();
-    let server = Server::new(fake.gateway().api().clone(), ServerConfig::default());
-    tokio::spawn(server.clone().serve(TcpListener::bind("127.0.0.1:0").await.unwrap(), std::future::pending()));
-    let (client, stream) = tokio::io::duplex(4_096);
-    tokio::spawn(async move { server.serve_stream(stream).await });
-    let mut client = Client(BufReader::new(client));
+    let mut client = Client::of_running(&fake).await;
     fake.will(OPENED).will(Outcome::Granted(grant())).will(Outcome::Granted(grant()));
     assert_eq!(client.ask("SET a v NX").await, "+OK");
     sleep(72 * HOUR).await;
@@ -151,6 +205,7 @@ async fn a_command_that_would_have_to_give_up_its_grant_changes_nothing() {
     fake.answers(held());
     let mut client = Client::of(&fake);
     for command in ["SET a w XX EX 9", "SET a v XX", "SET a w IFEQ v EX 9"] {
+        fake.answers(held());
         assert!(client.ask(command).await.starts_with("-ERR"), "{command}");
     }
     assert_eq!(fake.asked(), []);

@@ -41,7 +41,7 @@ fn fill(port: u16, polls: usize) -> Vec<TcpStream> {
     polls
 }
 
-fn doctor_says(port: u16, text: &str) {
+pub(crate) fn doctor_says(port: u16, text: &str) {
     wait_until(&format!("doctor says {text:?}"), TIMEOUT, || {
         let doctor = wardlock().args(["doctor", "--server", &format!("http://127.0.0.1:{port}")]).output().unwrap();
         unwrapped(&String::from_utf8_lossy(&doctor.stdout)).contains(text) && !doctor.status.success()

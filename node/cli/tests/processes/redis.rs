@@ -7,8 +7,9 @@ use std::{
 
 use serde_json::json;
 
+use crate::connections::doctor_says;
 use crate::support::{
-    Dev,
+    Dev, exchange,
     fleet::{Fleet, TIMEOUT},
     place, wait_until,
 };
@@ -70,12 +71,14 @@ fn redis_commands_and_scripts_work_on_native_locks() {
     let (_place, dev) = (place(), Dev::anywhere(&["--nodes", "1", "--shards", "2", "--redis-listen", "127.0.0.1:0"]));
     let mut redis = Redis::connect(dev.ready["redis"].as_str().unwrap().strip_prefix("redis://").unwrap());
     commands(&mut redis);
+    renewals_by_set(&mut redis);
+    refusals(&mut redis);
     scripts(&mut redis);
     pipelines(&mut redis);
     native_clients(&mut redis, &dev);
     redis.check(
         "HELLO 4 => -NOPROTO…
-        HELLO 3 SETNAME me => %server wardlock version 7.0.0 proto :3 …
+        HELLO 3 AUTH default x SETNAME me => %server wardlock version 7.0.0 proto :3 …
         CLIENT GETNAME => me
         GET free => _
         QUIT => +OK",
@@ -86,7 +89,7 @@ fn commands(redis: &mut Redis) {
     redis.check(
         "SET a v NX EX 1000 => +OK
         set a w px 1000 nx => $-1
-        SET a w NX GET => -ERR syntax error…
+        SET a w NX GET => v
         EXISTS a a free => :2
         TTL free => :-2
         EXPIRE a 10 GT => -ERR an expiry takes no options…
@@ -112,12 +115,13 @@ fn commands(redis: &mut Redis) {
         SET a v NX PX 0 => -ERR invalid expire time…
         SET a v NX EX 9223372036854775807 => -ERR invalid expire time…
         SET a v NX PX 1.5 => -ERR value is not an integer…
-        SETEX a 1 v => -ERR unknown command 'setex'; this is Wardlock…
+        SETEX a 1 v => -ERR SET needs NX…
+        INCR a => -ERR unknown command 'incr'; this is Wardlock…
         GET => -ERR wrong number of arguments for 'get' command
         SELECT 1 => -ERR there is only database 0…
         AUTH secret => -ERR AUTH <password> called without any password…
-        MULTI => -ERR transactions are not supported…
-        SET a v NX => -ERR transactions are not supported…
+        MULTI => +OK
+        SET a v NX => +QUEUED
         EXEC => -EXECABORT…
         EXISTS a => :0
         SET short v NX PX 1 => +OK",
@@ -130,6 +134,35 @@ fn commands(redis: &mut Redis) {
     assert!(redis.call(&[b"SETNX", b"\xff", b"v"]).starts_with("-ERR a key is the name of a lock"));
 }
 
+fn renewals_by_set(redis: &mut Redis) {
+    redis.check(
+        "SET j v NX PXAT 1 => +OK
+        SET j v NX GET KEEPTTL => $-1
+        SET j w NX PXAT 1 => $-1
+        SETEX j 5900 v => +OK
+        SET j v XX KEEPTTL GET => v
+        TTL j => :5…
+        SET j w EX 9 => -ERR SET needs NX…
+        SET j v XX EXAT 1 => +OK
+        SET j ADDED:1@here NX EX 600 => +OK
+        SET j ADDED:2@here XX EX 4900 => +OK
+        SET j ADDED:3@there XX EX 1 => $-1
+        TTL j => :4…
+        WAIT 1 0 => :0",
+    );
+}
+
+fn refusals(redis: &mut Redis) {
+    let (long, many) = (format!("SET k {} NX", "x".repeat(1 << 20)), format!("DEL{}", " k".repeat(300)));
+    for refused in ["WATCH k", "EXEC", "MULTI x", "SUBSCRIBE c", "MONITOR", "SELECT 1", "AUTH me x", &long, &many] {
+        assert!(redis.ask(refused).starts_with('-'), "{refused:.20}");
+        redis.check("SET k v NX => +OK\nDEL k => :1");
+    }
+    let silent = b"CLIENT REPLY SKIP\r\nSETNX k v\r\nCLIENT REPLY OFF\r\nINCR k\r\nPING\r\n";
+    redis.0.get_mut().write_all(silent).unwrap();
+    redis.check("CLIENT REPLY ON => +OK\nMULTI => +OK\nRESET => +RESET\nAUTH default x => +OK\nDEL k => :1");
+}
+
 fn scripts(redis: &mut Redis) {
     let source = "-- Unlock.\r\nif redis.call ( 'GET', KEYS[ 1 ] )==ARGV[1]\tthen\nreturn redis.call(\"Del\",KEYS[1]);
         else return 0 end";
@@ -137,6 +170,11 @@ fn scripts(redis: &mut Redis) {
     for changed in [source.replace("==", "~="), source.replace("\r\n", " "), format!("--[[\n{source}\n--]]")] {
         assert!(redis.call(&[b"EVAL", changed.as_bytes(), b"1", b"s", b"v"]).starts_with("-ERR unknown script"));
     }
+    for comment in ["--[[ a\nb ]]", "--[=[ ]] ]=]", "--[ a\n"] {
+        let commented = source.replace("then", &format!("then {comment}"));
+        assert_eq!(redis.call(&[b"EVAL", commented.as_bytes(), b"1", b"s", b"v"]), ":0", "{comment}");
+    }
+    assert!(redis.call(&[b"SCRIPT", b"LOAD", format!("{source} --[[").as_bytes()]).starts_with("-ERR unknown script"));
     // The scripts of node-redlock 5 and Spring Integration, which need no loading.
     let (all, renew_all) = ("96da70f7716f27d278a5218544df37fd8b0a5e4c", "aed6f382e410db8ba7926d4e5e9aab410bf2a78a");
     let obtain = "175897a4e379e99e79a54937be09226f76cdcfe5";
@@ -203,4 +241,34 @@ fn a_redis_lock_outlives_its_gateway_and_any_other_serves_it() {
     Redis::connect(&of_router).check("TTL a => :5…\nDELEX a IFEQ v => :1\nSET a w NX => +OK");
     let taken = fleet.fails(&router.replace(&http, &fleet.address(8)));
     assert!(taken.contains(&format!("TCP port {}", fleet.base + 6)), "{taken}");
+}
+
+#[test]
+fn a_refusal_on_a_held_key_is_logged_counted_and_a_finding() {
+    let mut fleet = Fleet::unstarted();
+    fleet.start(
+        1,
+        &format!(
+            "--bootstrap --data-dir d1 --certs-hint {} --redis-listen {}",
+            fleet.dir.path().join("certs").display(),
+            fleet.address(5)
+        ),
+    );
+    fleet.settle(1, 1);
+    Redis::connect(&fleet.address(5)).check(
+        "CLIENT SETNAME billing => +OK
+        SET a v NX EX 600 => +OK
+        PERSIST free => -ERR…
+        PERSIST a => -ERR…
+        SET a w XX EX 9 => -ERR…
+        EVAL abc 2 free a => -ERR unknown script…
+        EVALSHA 0123 1 a => -NOSCRIPT…",
+    );
+    for refused in ["command PERSIST", "command SET", "script a9993e364706816aba3e25717850c26c9cd0d89d", "script 0123"]
+    {
+        fleet.logs(1, &format!("{refused} was refused on a held key"));
+        doctor_says(fleet.base + 1, &format!("{refused} of the client \"billing 127.0.0.1\""));
+    }
+    let metrics = exchange(fleet.base + 1, "GET", "/metrics", b"", &[]).unwrap().body;
+    assert!(metrics.contains("wardlock_redis_held_key_refusals_total 4\n"), "{metrics}");
 }

@@ -1,0 +1,163 @@
+//! Redis clients that give up on a command while the cluster stalls.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream},
+    time::sleep,
+};
+use wardlock_client::Client;
+use wardlock_link::memory::LinkConditions;
+use wardlock_router::{
+    http::{Gateway, GatewayInfo, ServerConfig},
+    redis::Server,
+};
+
+use crate::support::{Cluster, holder_count, paused};
+
+const SET: &str = "SET a v NX EX 600";
+const RELEASE: &str = "DELEX a IFEQ v";
+/// The scripts of node-redlock, and of Spring, which renews the key if it has the value.
+const ACQUIRE_BOTH: &str = "EVALSHA 96da70f7716f27d278a5218544df37fd8b0a5e4c 2 a b v 600000";
+const OBTAIN: &str = "EVALSHA 175897a4e379e99e79a54937be09226f76cdcfe5 1 a v 600000";
+const SETTLE: Duration = Duration::from_secs(15);
+
+struct Connection(BufReader<DuplexStream>);
+
+impl Connection {
+    async fn sending(server: &Arc<Server<Client>>, lines: &str) -> Connection {
+        let ((mut client, stream), server) = (tokio::io::duplex(1 << 16), Arc::clone(server));
+        tokio::spawn(async move { server.serve_stream(stream).await });
+        client.write_all(format!("{lines}\r\n").as_bytes()).await.unwrap();
+        Connection(BufReader::new(client))
+    }
+
+    async fn reply(&mut self) -> String {
+        (&mut self.0).lines().next_line().await.unwrap().unwrap_or_default()
+    }
+}
+
+async fn ask(server: &Arc<Server<Client>>, line: &str) -> String {
+    Connection::sending(server, line).await.reply().await
+}
+
+/// Starts a gateway whose session is known to the shard of `a`. `connection` is its number in the network.
+async fn gateway(cluster: &Cluster, connection: u64) -> Arc<Server<Client>> {
+    let (ready, metrics) = (Arc::new(|| Ok(())), Arc::new(String::new));
+    let info = GatewayInfo { cluster: "test".to_owned(), certs_hint: None, ready, metrics };
+    let gateway = Gateway::new(cluster.client_on(connection).await, info);
+    let server = Server::new(gateway.api().clone(), ServerConfig::default());
+    assert_eq!([ask(&server, SET).await, ask(&server, RELEASE).await], ["+OK", ":1"]);
+    server
+}
+
+fn stall(cluster: &Cluster) {
+    cluster.hosts.keys().for_each(|node| cluster.network.hold(*node));
+}
+
+async fn millis(count: u64) {
+    sleep(Duration::from_millis(count)).await;
+}
+
+#[test]
+fn an_acquire_that_lands_after_its_client_has_gone_is_withdrawn() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (client, server) = (cluster.client().await, gateway(&cluster, 901).await);
+        let unread = format!("SETNX b v\r\n{}{SET}", "PING\r\n".repeat(300));
+        for commands in [SET, ACQUIRE_BOTH, OBTAIN, "SET a v NX GET", "SETNX a v\r\nEXPIRE a 600", &unread] {
+            // The longest patience gets the error for an unknown outcome.
+            for (patience, rest) in [(5, 50), (200, 3_000), (7_000, 10)] {
+                stall(&cluster);
+                let connection = Connection::sending(&server, commands).await;
+                millis(patience).await;
+                drop(connection);
+                millis(rest).await;
+                cluster.network.heal();
+                sleep(SETTLE).await;
+                let holders = [holder_count(&client, "a").await, holder_count(&client, "b").await];
+                assert_eq!(holders, [0, 0], "{commands:.60} after {patience} ms");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_client_that_finds_its_value_at_another_gateway_keeps_the_lock() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (client, first, second) =
+            (cluster.client().await, gateway(&cluster, 901).await, gateway(&cluster, 902).await);
+        cluster
+            .network
+            .set_conditions(LinkConditions { delay: Duration::from_millis(10), ..LinkConditions::default() });
+        for (retry, reply, holders) in [
+            ("GET a", "$1", 1),
+            (OBTAIN, ":1", 1),
+            ("SET a v NX GET", "$1", 1),
+            ("SET a v XX KEEPTTL", "+OK", 1),
+            ("SET a v IFEQ v EX 600", "+OK", 1),
+            ("WARDLOCK.TOKEN a v", ":", 1),
+            ("EXISTS a", ":1", 0),
+            ("SET a rival NX GET", "$1", 0),
+        ] {
+            // The acquire reaches the leader, and its answer is lost.
+            let connection = Connection::sending(&first, SET).await;
+            millis(15).await;
+            cluster.network.mute_client(901);
+            millis(300).await;
+            drop(connection);
+            assert!(ask(&second, retry).await.starts_with(reply), "{retry}");
+            cluster.network.unmute_client(901);
+            sleep(SETTLE).await;
+            assert_eq!(holder_count(&client, "a").await, holders, "{retry}");
+            ask(&second, RELEASE).await;
+        }
+
+        // The first gateway never gets to withdraw, and the release arrives before the acquire is committed.
+        let _connection = Connection::sending(&first, SET).await;
+        millis(1).await;
+        let mut release = Connection::sending(&second, RELEASE).await;
+        millis(14).await;
+        cluster.network.mute_client(901);
+        assert_eq!(release.reply().await, ":1");
+    });
+}
+
+#[test]
+fn one_gateway_keeps_the_acquires_and_releases_of_a_value_in_order() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (client, server) = (cluster.client().await, gateway(&cluster, 901).await);
+        for (commands, replies, holders) in [([SET, RELEASE], ["+OK", ":1"], 0), ([RELEASE, SET], [":0", "+OK"], 1)] {
+            cluster.network.mute_client(901);
+            let mut delayed = Connection::sending(&server, commands[0]).await;
+            millis(1).await;
+            cluster.network.unmute_client(901);
+            let second = ask(&server, commands[1]).await;
+            assert_eq!([delayed.reply().await, second], replies);
+            assert_eq!(holder_count(&client, "a").await, holders);
+        }
+    });
+}
+
+#[test]
+fn a_client_that_half_closes_has_the_lock_exactly_if_it_reads_ok() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (client, server) = (cluster.client().await, gateway(&cluster, 901).await);
+        for (before, after, is_granted) in [(0, 100, true), (100, 10, false), (0, 3_000, false)] {
+            stall(&cluster);
+            let mut connection = Connection::sending(&server, SET).await;
+            millis(before).await;
+            connection.0.shutdown().await.unwrap();
+            millis(after).await;
+            cluster.network.heal();
+            assert_eq!(connection.reply().await == "+OK", is_granted);
+            drop(connection);
+            sleep(SETTLE).await;
+            assert_eq!(holder_count(&client, "a").await, usize::from(is_granted));
+            ask(&server, RELEASE).await;
+        }
+    });
+}
