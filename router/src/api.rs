@@ -68,7 +68,10 @@ use self::{
     handlers::watch,
     write_window::{WriteSlot, WriteWindow},
 };
-use crate::webhook::Targets;
+use crate::{
+    connections::{Connections, Regular},
+    webhook::Targets,
+};
 
 /// The result of a handler.
 pub(crate) type CallResult = Result<Reply, Problem>;
@@ -125,8 +128,8 @@ struct Shared<B> {
     writes: WriteWindow,
     /// Permits for watches.
     watches: Arc<Capacity>,
-    /// The regular slots of the listener.
-    connections: Arc<Capacity>,
+    /// The connections of all fronts.
+    connections: Arc<Connections>,
     /// The allowed targets of webhooks.
     targets: Targets,
 }
@@ -143,7 +146,7 @@ impl<B: Backend> Api<B> {
             values: Semaphore::new(VALUES),
             writes: WriteWindow::default(),
             watches: Capacity::new(watch::WATCHES),
-            connections: Capacity::new(usize::MAX),
+            connections: Connections::new("http_connections"),
             targets,
         };
         Api { shared: Arc::new(shared), acting: Acting::new(backend) }
@@ -160,16 +163,17 @@ impl<B: Backend> Api<B> {
 
     /// Whether the gateway has reached its connection limit.
     pub(crate) fn is_full(&self) -> bool {
-        self.shared.connections.used() >= self.shared.connections.max()
+        self.shared.connections.regular.used() >= self.shared.connections.regular.max()
     }
 
     /// Takes a regular slot of the listener, if one is left.
-    pub(crate) fn take_connection(&self) -> Option<capacity::Permit> {
+    pub(crate) fn take_connection(&self) -> Option<Regular> {
         self.shared.connections.take()
     }
 
-    /// Lets each of this many connections have a watch. Returns the counter for the listener's regular slots.
-    pub(crate) fn size_for(&self, connections: usize) -> Arc<Capacity> {
+    /// Sets the limit of connections, and lets each have a watch.
+    pub(crate) fn size_for(&self, connections: usize) -> Arc<Connections> {
+        self.shared.connections.set_max(connections);
         self.shared.watches.set_max(connections.max(watch::WATCHES));
         Arc::clone(&self.shared.connections)
     }

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+mod connections;
 pub mod dns;
 pub mod findings;
 pub mod forecast;

@@ -9,6 +9,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub const PROBES: Cap = Cap(256);
 /// Connections for DNS over TCP.
 pub const DNS: Cap = Cap(128);
+/// Redis connections that have no slot of the gateway: they have not logged in yet, or are being refused.
+pub(crate) const REDIS_LOGINS: Cap = Cap(256);
 /// Calls through the admin socket of a node: one for each shard, and some more.
 pub const ADMIN: Cap = Cap(1_100);
 /// Webhook deliveries that a node has in flight.
@@ -53,7 +55,7 @@ impl Beside {
     /// The number of files that are left for the gateway's connections under this limit.
     pub fn leaves(self, limit: usize) -> usize {
         let mut node = NODE_FILES + ADMIN.under(limit);
-        let mut process = PROCESS_FILES + PROBES.under(limit) + DNS.under(limit);
+        let mut process = PROCESS_FILES + PROBES.under(limit) + DNS.under(limit) + REDIS_LOGINS.under(limit);
         if self.webhooks && self.nodes > 0 {
             node += DELIVERIES.under(limit) * crate::webhook::ABREAST;
             process += IDLE_WEBHOOKS.under(limit);

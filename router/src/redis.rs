@@ -46,26 +46,29 @@ use wardlock_wire::access::Proof;
 use self::{acquires::Acquires, connection::Connection, refusals::Refusals, scripts::Scripts, sessions::Sessions};
 use crate::{
     LogThrottle,
-    api::{Api, Backend, capacity::Capacity},
+    api::{Api, Backend},
+    connections::{Connections, OpenSocket},
     findings::Findings,
     http::{
         ServeError, ServerConfig,
-        server::{self, BACKLOG, slots},
+        server::{self, BACKLOG},
     },
+    open_files,
     tls::PeerCertificate,
 };
 
-/// Maximum number of connections that have not authenticated yet. They take none of the gateway's slots, so strangers
-/// cannot shut out HTTP clients. Further connections wait in the backlog.
-const UNAUTHENTICATED: usize = 256;
 /// Connection pools expect idle connections to stay open, so only TCP keep-alives remove those of dead machines.
 const TCP_KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60));
+
+/// The place of a connection that has not authenticated yet. It takes none of the gateway's slots, so strangers cannot
+/// shut out HTTP clients. While there is no place, further connections wait in the backlog.
+type Login = (Option<OpenSocket>, OwnedSemaphorePermit);
 
 /// A Redis endpoint. It shares the limit of connections with the HTTP listener of the same [`Api`].
 pub struct Server<B> {
     api: Api<B>,
     config: ServerConfig,
-    slots: Arc<Capacity>,
+    slots: Arc<Connections>,
     sessions: Sessions<B>,
     acquires: Acquires,
     scripts: Arc<Scripts>,
@@ -78,7 +81,6 @@ impl<B: Backend> Server<B> {
     /// An endpoint for `api`. The idle timeout and the origins of `config` do not apply to it.
     pub fn new(api: Api<B>, config: ServerConfig) -> Arc<Server<B>> {
         let slots = api.size_for(config.connections);
-        slots.set_max(slots::regular(config.connections));
         Arc::new(Server {
             api,
             config,
@@ -128,11 +130,13 @@ impl<B: Backend> Server<B> {
     }
 
     async fn accept(self: &Arc<Self>, listener: TcpListener, connections: &mut JoinSet<()>) {
-        let (unauthenticated, warnings) = (Arc::new(Semaphore::new(UNAUTHENTICATED)), LogThrottle::new());
+        let places = open_files::REDIS_LOGINS.get();
+        let (logins, _reported) = Connections::reported("redis_logins", places);
+        let (unauthenticated, warnings) = (Arc::new(Semaphore::new(places)), LogThrottle::new());
         while let Ok(permit) = Arc::clone(&unauthenticated).acquire_owned().await {
             match listener.accept().await {
                 Ok((stream, from)) => {
-                    let served = Arc::clone(self).connect(stream, from, permit);
+                    let served = Arc::clone(self).connect(stream, from, (logins.open(), permit));
                     connections
                         .spawn(served.unwrap_or_else(|error| tracing::debug!(%error, "a connection ended badly")));
                 }
@@ -148,15 +152,10 @@ impl<B: Backend> Server<B> {
         }
     }
 
-    async fn connect(
-        self: Arc<Self>,
-        tcp: TcpStream,
-        from: SocketAddr,
-        permit: OwnedSemaphorePermit,
-    ) -> io::Result<()> {
+    async fn connect(self: Arc<Self>, tcp: TcpStream, from: SocketAddr, login: Login) -> io::Result<()> {
         tcp.set_nodelay(true)?;
         SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
-        let connection = |proof| Connection::new(&self, proof, Some((from, permit)));
+        let connection = |proof| Connection::new(&self, proof, Some((from, login)));
         let Some(tls) = &self.config.tls else { return connection(Proof::Local).run(tcp, |tcp| Some(tcp)).await };
         let handshake = async { tls.accept(tcp, from, self.api.takes_tokens().await).await };
         let (stream, proof, certificate) = timeout(self.config.header_timeout, handshake).await??;

@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     address_shares::{AddressShares, Place},
+    connections::{Connections, OpenSocket},
     open_files,
 };
 
@@ -100,13 +101,15 @@ async fn datagrams<D: Directory>(socket: &UdpSocket, zone: &Zone, directory: &D)
 
 async fn connections<D: Directory>(listener: &TcpListener, zone: &Zone, directory: &D) {
     let (mut running, places) = (FuturesUnordered::new(), AddressShares::new(open_files::DNS.get()));
+    let (limit, _reported) = Connections::reported("dns_connections", open_files::DNS.get());
     loop {
         tokio::select! {
             biased;
             Some(()) = running.next(), if !running.is_empty() => {}
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) => {
-                    running.extend(places.take(from.ip()).map(|place| converse(stream, place, zone, directory)));
+                    let place = places.take(from.ip()).zip(limit.open());
+                    running.extend(place.map(|place| converse(stream, place, zone, directory)));
                 }
                 // For example, there are no more file descriptors.
                 Err(_) => sleep(PAUSE).await,
@@ -116,7 +119,7 @@ async fn connections<D: Directory>(listener: &TcpListener, zone: &Zone, director
 }
 
 /// Serves one connection, query by query.
-async fn converse<D: Directory>(mut stream: TcpStream, _place: Place, zone: &Zone, directory: &D) {
+async fn converse<D: Directory>(mut stream: TcpStream, _place: (Place, OpenSocket), zone: &Zone, directory: &D) {
     let _ = stream.set_nodelay(true);
     loop {
         let Ok(Some(question)) = timeout(IDLE, read(&mut stream)).await else { return };

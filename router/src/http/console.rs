@@ -123,7 +123,7 @@ impl Console {
         config: ServerConfig,
     ) -> Result<(), ServeError> {
         server::check(listener.local_addr()?, config.tls.as_ref())?;
-        let regular = gateway.api().size_for(config.connections);
+        let limit = gateway.api().size_for(config.connections);
         let handler = ConsoleHandler {
             console: self,
             api: GatewayHandler::new(gateway.clone(), &config),
@@ -131,7 +131,7 @@ impl Console {
             sites: Sites::new(&config.origins, config.tls.is_some()),
             reads: SharedReads::default(),
         };
-        server::listen(listener, Arc::new(handler), regular, shutdown, config).await;
+        server::listen(listener, Arc::new(handler), limit, shutdown, config).await;
         Ok(())
     }
 
@@ -160,7 +160,6 @@ struct ConsoleHandler {
 }
 
 impl RequestHandler for Arc<ConsoleHandler> {
-    const LIMIT: &str = ApiHandler::LIMIT;
     const UNREAD: Duration = ApiHandler::UNREAD;
 
     fn answer(

@@ -20,9 +20,9 @@ use wardlock_wire::access::Credential;
 use crate::{
     api::{
         Backend, Op, Route,
-        capacity::Capacity,
         path::{self, Unroutable},
     },
+    connections::Connections,
     http::{
         Gateway, ServerConfig, Visitor, respond,
         server::{self, RequestHandler},
@@ -42,7 +42,8 @@ pub async fn serve_probes<B: Backend>(listener: TcpListener, gateway: Gateway<B>
         drain: Duration::from_secs(1),
         ..ServerConfig::default()
     };
-    server::listen(listener, Probes(gateway), Capacity::new(0), shutdown, config).await;
+    let (limit, _reported) = Connections::reported("probe_connections", config.connections);
+    server::listen(listener, Probes(gateway), limit, shutdown, config).await;
 }
 
 struct Probes<B>(Gateway<B>);
@@ -54,7 +55,6 @@ impl<B> Clone for Probes<B> {
 }
 
 impl<B: Backend> RequestHandler for Probes<B> {
-    const LIMIT: &str = "probe_connections";
     const UNREAD: Duration = IDLE_TIMEOUT;
 
     async fn answer(

@@ -14,7 +14,7 @@
 //!    [`ServerConfig::drain`], then closes the rest.
 
 mod read_timer;
-pub(crate) mod slots;
+mod slots;
 mod stall;
 
 use std::{
@@ -52,6 +52,7 @@ use self::{read_timer::ReadTimer, slots::Slots, stall::Measured};
 use crate::{
     LogThrottle,
     api::{Backend, Caller, Code, Problem, capacity::Capacity},
+    connections::Connections,
     http::{
         Gateway, Sites, Visitor,
         socket::{
@@ -177,8 +178,6 @@ pub(crate) struct InReserve;
 
 /// Answers the requests of a listener.
 pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
-    /// The name of the listener's limit of connections in the metrics.
-    const LIMIT: &str;
     /// The time that a client has to read more of a response.
     const UNREAD: Duration;
 
@@ -223,7 +222,6 @@ impl<B: Backend> GatewayHandler<B> {
 }
 
 impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
-    const LIMIT: &str = "http_connections";
     const UNREAD: Duration = Duration::from_secs(60);
 
     // This is not an `async fn`, whose future would store the request a second time.
@@ -282,17 +280,16 @@ pub async fn serve<B: Backend>(
     config: ServerConfig,
 ) -> Result<(), ServeError> {
     check(listener.local_addr()?, config.tls.as_ref())?;
-    let regular = gateway.api().size_for(config.connections);
-    listen(listener, GatewayHandler::new(gateway, &config), regular, shutdown, config).await;
+    let limit = gateway.api().size_for(config.connections);
+    listen(listener, GatewayHandler::new(gateway, &config), limit, shutdown, config).await;
     Ok(())
 }
 
-/// Serves any handler at any address, and counts the regular slots in `regular`. The caller has checked which clients
-/// may connect.
+/// Serves any handler at any address, within `limit`. The caller has checked which clients may connect.
 pub(crate) async fn listen<A: RequestHandler>(
     listener: TcpListener,
     handler: A,
-    regular: Arc<Capacity>,
+    limit: Arc<Connections>,
     shutdown: impl Future<Output = ()>,
     config: ServerConfig,
 ) {
@@ -300,14 +297,11 @@ pub(crate) async fn listen<A: RequestHandler>(
     if let Err(error) = socket2::SockRef::from(&listener).listen(BACKLOG) {
         tracing::debug!(%error, "the backlog cannot be raised");
     }
-    regular.set_max(slots::regular(config.connections));
-    let mut slots = Slots::new(config.connections);
+    let mut slots = Slots::new();
     let draining = CancellationToken::new();
     let warnings = LogThrottle::new();
     let mut shutdown = std::pin::pin!(shutdown);
-    let used = metrics::gauge!("wardlock_limit_used_ratio", "limit" => A::LIMIT);
     loop {
-        used.set((slots.used() as f64 / regular.max() as f64).min(1.0));
         let accepted = tokio::select! {
             biased;
             () = &mut shutdown => break,
@@ -325,15 +319,18 @@ pub(crate) async fn listen<A: RequestHandler>(
                 continue;
             }
         };
-        tokio::select! {
+        let socket = tokio::select! {
             biased;
             () = &mut shutdown => break,
-            () = slots.make_room() => {}
-        }
-        let terms =
-            Terms { regular: Arc::clone(&regular), draining: draining.child_token(), timer: ReadTimer::new(&config) };
+            socket = slots.make_room(&limit) => socket,
+        };
+        let terms = Terms {
+            regular: Arc::clone(&limit.regular),
+            draining: draining.child_token(),
+            timer: ReadTimer::new(&config),
+        };
         let stall = Arc::clone(&terms.timer.stall);
-        slots.spawn(stall, connection(stream, from, config.tls.clone(), handler.clone(), terms));
+        slots.spawn(socket, stall, connection(stream, from, config.tls.clone(), handler.clone(), terms));
     }
     drop(listener);
     handler.stop();

@@ -29,7 +29,7 @@ use wardlock_wire::{
 };
 
 use super::{CallError, CallResult, PendingReply, Transport, pending::Pending};
-use crate::{Dialer, open_files};
+use crate::{Dialer, connections::Connections, open_files};
 
 /// The socket's name in the data directory.
 pub const SOCKET: &str = "console.sock";
@@ -53,12 +53,18 @@ pub async fn serve(dir: &Path, own: NodeId, transport: &dyn Transport) -> io::Re
     fs::set_permissions(&path, Permissions::from_mode(0o600))?;
     let credential = Arc::new(Credential::of(Proof::Console));
     let (mut running, calls) = (FuturesUnordered::new(), open_files::ADMIN.get());
+    // It is no finding, because the calls of `wardlock doctor` itself can fill it for a moment.
+    let limit = Connections::new("admin_connections");
+    limit.set_max(calls);
     loop {
         tokio::select! {
             biased;
             Some(_) = running.next(), if !running.is_empty() => {}
             accepted = listener.accept(), if running.len() < calls => match accepted {
-                Ok((stream, _)) => running.push(timeout(LONGEST, forward(stream, own, transport, &credential))),
+                Ok((stream, _)) => {
+                    let counted = limit.open();
+                    running.push(timeout(LONGEST, forward(stream, own, transport, &credential)).map(|_| drop(counted)));
+                }
                 Err(_) => sleep(PAUSE).await,
             },
         }

@@ -9,7 +9,6 @@ use bytes::{Buf, BytesMut};
 use http::StatusCode;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    sync::OwnedSemaphorePermit,
     time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_io_timeout::TimeoutWriter;
@@ -20,14 +19,14 @@ use wardlock_wire::{
 };
 
 use super::{
-    Server,
+    Login, Server,
     command::{self, Command, PURPOSE, REDIS_VERSION, integer, label, lowercase, unsupported},
     hangup::{self, TcpOf},
     pipeline::{Pipeline, Sender, refusal},
     refusals::{self, Subject},
     resp::{self, COMMAND_BYTES, Oversized, ProtocolError, Reply},
 };
-use crate::api::{Backend, capacity::Permit};
+use crate::{api::Backend, connections::Regular};
 
 /// This much input is read ahead of a full pipeline, in order to see the end of the connection behind it.
 const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -38,6 +37,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that a command may take after its client has closed the connection. The client may have given up and gone
 /// on elsewhere, where a late `DEL` would end its next lock.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that a refused connection stays open. Others wait for its place meanwhile.
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(20);
 /// A client that only shuts down its sending side does so right after its last command. One that has waited for longer
 /// than this has given up, which a proxy would hide from [`hangup`].
 const HALF_CLOSE_TIME: Duration = Duration::from_millis(25);
@@ -46,8 +47,8 @@ pub(super) struct Connection<'a, B> {
     server: &'a Server<B>,
     credential: Credential,
     /// The permit of a connection that has not authenticated, and the gateway's slot that replaces it.
-    unauthenticated: Option<OwnedSemaphorePermit>,
-    slot: Option<Permit>,
+    unauthenticated: Option<Login>,
+    slot: Option<Regular>,
     client: ClientInfo,
     resp3: bool,
     in_multi: bool,
@@ -89,7 +90,7 @@ struct ClientInfo {
 }
 
 impl<'a, B: Backend> Connection<'a, B> {
-    pub(super) fn new(server: &'a Server<B>, proof: Proof, peer: Option<(SocketAddr, OwnedSemaphorePermit)>) -> Self {
+    pub(super) fn new(server: &'a Server<B>, proof: Proof, peer: Option<(SocketAddr, Login)>) -> Self {
         let id = server.last_client_id.fetch_add(1, Ordering::Relaxed) as i64 + 1;
         let (from, unauthenticated) = peer.unzip();
         let address = from.map(|from| from.to_string()).unwrap_or_default();
@@ -131,7 +132,7 @@ impl<'a, B: Backend> Connection<'a, B> {
         }
         // Closing a socket with unread input resets it, and the client would lose the last reply.
         let close = async { stream.shutdown().await.and(tokio::io::copy(&mut stream, &mut tokio::io::sink()).await) };
-        let _ = timeout(CLOSE_TIMEOUT, close).await;
+        let _ = timeout(if self.slot.is_some() { CLOSE_TIMEOUT } else { REFUSAL_TIMEOUT }, close).await;
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::json;
 
-use crate::support::{Dev, exchange, free_port, http::begin, place, unwrapped, wait_until, wardlock};
+use crate::support::{Dev, exchange, fleet::Fleet, free_port, http::begin, place, unwrapped, wait_until, wardlock};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: &str = "/api/v1/watch?config=x&wait=120";
@@ -41,11 +41,14 @@ fn fill(port: u16, polls: usize) -> Vec<TcpStream> {
     polls
 }
 
+/// The output of `wardlock doctor`, if it finds a problem.
+fn doctor(port: u16) -> String {
+    let doctor = wardlock().args(["doctor", "--server", &format!("http://127.0.0.1:{port}")]).output().unwrap();
+    if doctor.status.success() { String::new() } else { unwrapped(&String::from_utf8_lossy(&doctor.stdout)) }
+}
+
 pub(crate) fn doctor_says(port: u16, text: &str) {
-    wait_until(&format!("doctor says {text:?}"), TIMEOUT, || {
-        let doctor = wardlock().args(["doctor", "--server", &format!("http://127.0.0.1:{port}")]).output().unwrap();
-        unwrapped(&String::from_utf8_lossy(&doctor.stdout)).contains(text) && !doctor.status.success()
-    });
+    wait_until(&format!("doctor says {text:?}"), TIMEOUT, || doctor(port).contains(text));
 }
 
 #[test]
@@ -70,6 +73,49 @@ fn a_holder_keeps_its_lock_beside_more_connections_than_the_process_has_files() 
 
     drop((polls, silent));
     wait_until("the gateway is ready again", TIMEOUT, || status(dev.port, "/readyz") == Some(200));
+}
+
+#[test]
+fn all_listeners_together_leave_a_node_its_files_and_report_that_they_are_full() {
+    let mut fleet = Fleet::unstarted();
+    let (port, [http, redis, dns, probes]) = (fleet.base + 1, [1, 2, 3, 4].map(|offset| fleet.address(offset)));
+    let words = format!(
+        "node --bootstrap --shards 1 --data-dir d1 --certs certs --disk-low-mark-mib 16 --disk-reserve-mib 1 \
+         --listen-quic {http} --listen-http {http} --redis-listen {redis} --dns-listen {dns} --listen-probes {probes}"
+    );
+    let mut node = with_few_files();
+    node.args(words.split(' ')).arg("--certs-hint").arg(fleet.dir.path().join("certs"));
+    fleet.nodes.insert(1, node.current_dir(fleet.dir.path()).stderr(Stdio::null()).spawn().unwrap());
+    wait_until("it is ready", TIMEOUT, || status(port, "/readyz") == Some(200));
+    wardlock_router::open_files::raise();
+    let connect = |address: &str, count| Vec::from_iter((0..count).map(|_| TcpStream::connect(address).unwrap()));
+    let is_full = |limit: &str| {
+        let metrics = exchange(port, "GET", "/metrics", b"", &[]);
+        metrics.is_ok_and(|it| it.body.contains(&format!("wardlock_limit_used_ratio{{limit=\"{limit}\"}} 1\n")))
+    };
+
+    let mut open = connect(&redis, 420);
+    let mut refusal = String::new();
+    open.last().unwrap().read_to_string(&mut refusal).unwrap();
+    assert_eq!(refusal, "-ERR max number of clients reached\r\n");
+    assert!(is_full("http_connections"));
+    doctor_says(port, "hard limit of 400 open files");
+    for (address, limit) in [(&dns, "dns_connections"), (&probes, "probe_connections")] {
+        // Silent connections time out, so each attempt has new ones.
+        wait_until(limit, TIMEOUT, || {
+            let _silent = connect(address, 14);
+            doctor(port).contains(limit) && is_full(limit)
+        });
+    }
+    open.extend([connect(&http, 130), connect(&dns, 30), connect(&probes, 30)].into_iter().flatten());
+    wait_until("the silent connections are accepted", TIMEOUT, || {
+        let is_live = status(port, "/livez") == Some(200);
+        let files = std::fs::read_dir(format!("/proc/{}/fd", fleet.nodes[&1].id())).unwrap().count();
+        assert!(files < 380, "{files} of 400 files are open");
+        is_live
+    });
+    drop(open);
+    wait_until("the gateway has room again", TIMEOUT, || status(port, "/readyz") == Some(200));
 }
 
 struct Killed(Child);

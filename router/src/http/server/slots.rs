@@ -15,24 +15,18 @@ use tokio::{
 };
 
 use super::stall::Stall;
-use crate::LogThrottle;
+use crate::{
+    LogThrottle,
+    connections::{Connections, OpenSocket},
+};
 
-/// One in this many slots belongs to the reserve, up to [`RESERVE_MAX`].
-const RESERVE_SHARE: usize = 8;
-const RESERVE_MAX: usize = 1_024;
 /// A connection counts as stalled when it has waited this long for its client.
 const STALLED: Duration = Duration::from_secs(1);
 /// The minimum time between two searches for stalled connections, each of which visits all slots.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The number of regular slots of a listener with this many connections.
-pub(crate) fn regular(connections: usize) -> usize {
-    (connections - connections.div_ceil(RESERVE_SHARE).min(RESERVE_MAX)).max(1)
-}
-
 /// The tasks of the open connections.
 pub(super) struct Slots {
-    most: usize,
     tasks: JoinSet<()>,
     open: HashMap<Id, Slot>,
     /// The result of the last search, with the longest stall at the end.
@@ -44,12 +38,13 @@ pub(super) struct Slots {
 struct Slot {
     stall: Arc<Stall>,
     task: AbortHandle,
+    _socket: OpenSocket,
 }
 
 impl Slots {
-    pub(super) fn new(most: usize) -> Slots {
+    pub(super) fn new() -> Slots {
         let (tasks, open, closed) = (JoinSet::new(), HashMap::new(), LogThrottle::new());
-        Slots { most, tasks, open, stalled: Vec::new(), next_search: Instant::now(), closed }
+        Slots { tasks, open, stalled: Vec::new(), next_search: Instant::now(), closed }
     }
 
     pub(super) fn used(&self) -> usize {
@@ -57,9 +52,14 @@ impl Slots {
     }
 
     /// Serves a connection in a slot that [`Self::make_room`] has freed.
-    pub(super) fn spawn(&mut self, stall: Arc<Stall>, serve: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn spawn(
+        &mut self,
+        socket: OpenSocket,
+        stall: Arc<Stall>,
+        serve: impl Future<Output = ()> + Send + 'static,
+    ) {
         let task = self.tasks.spawn(serve);
-        self.open.insert(task.id(), Slot { stall, task });
+        self.open.insert(task.id(), Slot { stall, task, _socket: socket });
     }
 
     /// Waits until a connection has ended. `None`: there is no connection.
@@ -70,15 +70,18 @@ impl Slots {
     }
 
     /// Waits until a slot is free.
-    pub(super) async fn make_room(&mut self) {
-        while self.used() >= self.most {
+    pub(super) async fn make_room(&mut self, limit: &Arc<Connections>) -> OpenSocket {
+        loop {
+            if let Some(socket) = limit.open() {
+                return socket;
+            }
             if let Some(slot) = self.longest_stall() {
                 slot.task.abort();
                 if let Some(suppressed) = self.closed.allow("") {
                     tracing::warn!(suppressed, "all connections are in use: closing a silent or slow one");
                 }
             }
-            // No event marks the moment at which a wait becomes a stall.
+            // No event marks the moment at which a wait becomes a stall, or another front closes a socket.
             tokio::select! {
                 biased;
                 Some(()) = self.next_end() => {}
