@@ -30,3 +30,25 @@ pub(super) async fn is_closed<S: AsyncWrite + Unpin>(stream: &mut S, tcp_of: Tcp
     tokio::time::sleep(ROUND_TRIP).await;
     is_reset()
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::{io::AsyncReadExt, net::TcpListener, time::timeout};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_probe_finds_a_closed_client_and_is_invisible_to_a_half_closed_one() -> io::Result<()> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let mut client = TcpStream::connect(listener.local_addr()?).await?;
+        let (mut stream, mut reply) = (listener.accept().await?.0, [0; 3]);
+        client.shutdown().await?;
+        assert!(!is_closed(&mut stream, |tcp| Some(tcp)).await);
+        stream.write_all(b"+OK").await?;
+        client.read_exact(&mut reply).await?;
+        assert_eq!(&reply, b"+OK");
+        drop(client);
+        let is_found = async { while !is_closed(&mut stream, |tcp| Some(tcp)).await {} };
+        Ok(timeout(Duration::from_secs(60), is_found).await?)
+    }
+}

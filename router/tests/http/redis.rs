@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     time::{sleep, timeout},
 };
 use wardlock_machine::*;
@@ -122,26 +122,6 @@ async fn a_cap_on_session_ttls_limits_the_expiry_and_shortens_the_keep_alive_per
     assert_eq!(client.ask("SET b v NX").await, "+OK", "the session has a recent keep-alive");
 }
 
-#[tokio::test]
-async fn over_tcp_a_closed_connection_acquires_nothing_and_a_half_closed_one_does() {
-    let (fake, listener) = (Fake::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    fake.will(OPENED).will(Outcome::Granted(grant()));
-    // Both clients are done before the server reads, as if it had been paused.
-    let send = async |key| {
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        client.write_all(format!("SET {key} v NX\r\n").as_bytes()).await.and(client.shutdown().await).unwrap();
-        client
-    };
-    drop(send("closed").await);
-    let (mut client, mut reply) = (send("half-closed").await, String::new());
-    tokio::time::pause();
-    let server = Server::new(fake.gateway().api().clone(), ServerConfig::default());
-    tokio::spawn(server.serve(listener, std::future::pending()));
-    client.read_to_string(&mut reply).await.unwrap();
-    let keys: Vec<_> = fake.asked().iter().filter_map(|command| Some(command.key()?.name.to_string())).collect();
-    assert_eq!((&*reply, keys), ("+OK\r\n", vec!["half-closed".to_owned()]));
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_session_that_is_full_or_has_ended_is_replaced() {
     for refusal in [Outcome::Limit(Limit::GrantsPerSession), Outcome::Ended, Outcome::UnknownSession] {
@@ -221,7 +201,9 @@ async fn a_command_waits_for_earlier_ones_on_its_key_and_ends_with_its_connectio
     let keys: Vec<_> = fake.asked().iter().filter_map(|command| Some(command.key()?.name.to_string())).collect();
     assert_eq!(keys, ["a", "b"]);
     client.0.shutdown().await.unwrap();
-    assert_eq!(timeout(HOUR, client.0.read(&mut [0])).await.unwrap().unwrap(), 0);
+    let mut replies = String::new();
+    timeout(HOUR, client.0.read_to_string(&mut replies)).await.unwrap().unwrap();
+    assert_eq!(replies.matches("-ERR the connection was closed").count(), 3, "{replies}");
 }
 
 #[tokio::test(start_paused = true)]
