@@ -80,7 +80,7 @@ fn all_listeners_together_leave_a_node_its_files_and_report_that_they_are_full()
     let mut fleet = Fleet::unstarted();
     let (port, [http, redis, dns, probes]) = (fleet.base + 1, [1, 2, 3, 4].map(|offset| fleet.address(offset)));
     let words = format!(
-        "node --bootstrap --shards 1 --data-dir d1 --certs certs --disk-low-mark-mib 16 --disk-reserve-mib 1 \
+        "node --node 1 --bootstrap --shards 1 --data-dir d1 --certs certs --disk-low-mark-mib 16 --disk-reserve-mib 1 \
          --listen-quic {http} --listen-http {http} --redis-listen {redis} --dns-listen {dns} --listen-probes {probes}"
     );
     let mut node = with_few_files();
