@@ -174,7 +174,9 @@ impl Recovery {
         let map = map.ok_or(Error::NoMap)?.clone();
         for (at, (survivor, own)) in survivors.iter().zip(&maps).enumerate() {
             let why = match () {
-                () if own.is_founded() && own.lineage() != map.lineage() => "it is of another cluster than the others",
+                () if own.is_founded() && own.lineage() != map.lineage() || own.is_other_recovery(&map) => {
+                    "it is of another cluster than the others"
+                }
                 () if survivors[..at].iter().any(|other| other.node == survivor.node) => {
                     "another one is of the same node"
                 }
@@ -218,6 +220,8 @@ impl Recovery {
         map.nodes = info.map(|info| (self.node, info)).into_iter().collect();
         map.version.0 += JUMP * u64::from(self.incarnation - map.incarnation);
         map.next_replica.0 += JUMP * u64::from(self.incarnation - map.incarnation);
+        // Nodes of two recoveries from the same data can connect, and must not answer for each other's replicas.
+        map.next_replica.0 += random::within(0..JUMP / 2);
         map.incarnation = self.incarnation;
         for (&id, group) in &mut map.groups {
             group.epoch.0 += u64::from(id != PLACEMENT);

@@ -47,6 +47,19 @@ impl ShardMap {
         self.is_founded().then_some(Lineage { founding, incarnation: self.incarnation })
     }
 
+    /// Whether the maps come from two separate recoveries of one cluster. These have the same lineage, but no disk is in
+    /// both, and neither has removed a node of the other.
+    pub fn is_other_recovery(&self, other: &ShardMap) -> bool {
+        let is_unknown_to = |own: &Roster, other: &Roster| {
+            let is_known = |(node, disk)| other.births.get(node) == Some(disk) || other.removed.contains(node);
+            !own.births.is_empty() && !own.births.iter().any(is_known)
+        };
+        self.incarnation > 1
+            && self.lineage() == other.lineage()
+            && is_unknown_to(&self.roster, &other.roster)
+            && is_unknown_to(&other.roster, &self.roster)
+    }
+
     /// Every group that owns a range.
     pub fn shards(&self) -> impl Iterator<Item = (GroupId, Range, &Group)> {
         self.groups.iter().filter_map(|(id, group)| Some((*id, group.range?, group)))

@@ -49,7 +49,8 @@ impl Context {
     pub(super) fn take_map(&self, map: Arc<ShardMap>) {
         static INVALID: LogThrottle = LogThrottle::new();
         self.parts.maps.send_if_modified(|known| {
-            if map.version <= known.version || known.is_founded() && known.lineage() != map.lineage() {
+            let is_foreign = || known.is_founded() && known.lineage() != map.lineage() || known.is_other_recovery(&map);
+            if map.version <= known.version || is_foreign() {
                 return false;
             }
             if let Err(error) = map.check() {

@@ -307,7 +307,12 @@ impl ShardRouter {
             },
         };
         let Some(map) = map else { return Ok(()) };
-        if is_other_cluster(&map, &known) && self.is_alive(&known).await {
+        // A node's own client stays with the node's cluster, which the node may have chosen during the call.
+        let is_foreign = match self.home.get() {
+            Some(_) => is_other_cluster(&map, self.routes().map()),
+            None => is_other_cluster(&map, &known) && self.is_alive(&known).await,
+        };
+        if is_foreign {
             return Err(Error::no_answer(format!("node {source} belongs to another cluster")));
         }
         self.verified_source.store(source.0, Ordering::Relaxed);
@@ -376,7 +381,7 @@ impl ShardRouter {
     }
 }
 
-/// Returns whether two maps come from different bootstraps, each of which draws its own key.
+/// Returns whether two maps come from different bootstraps, each of which draws its own key, or recoveries.
 fn is_other_cluster(map: &ShardMap, known: &ShardMap) -> bool {
-    map.is_founded() && known.is_founded() && map.hash_key != known.hash_key
+    map.is_founded() && known.is_founded() && (map.hash_key != known.hash_key || map.is_other_recovery(known))
 }
