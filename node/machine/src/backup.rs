@@ -6,6 +6,9 @@
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
+/// The client id of the sessions in which gateways hold Redis locks.
+const REDIS_CLIENT: &str = "redis";
+
 /// One record of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Saved {
@@ -60,18 +63,50 @@ pub struct SavedHook {
 /// The longest times for which clients rely on their locks without the cluster. A restore waits for their sum.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderTimes {
-    /// The longest TTL of a session.
+    /// The longest TTL of a session that can hold locks, or the longest expiry of a Redis lock.
     pub ttl: Millis,
-    /// A session with that TTL, and its client id.
+    /// That session and its client id. A newline and the name of a lock follow if it holds one for that long.
     pub session: Option<(SessionId, String)>,
     /// The longest lock-delay.
     pub lock_delay: Millis,
 }
 
 impl HolderTimes {
+    /// The session with the longest time, its client id, and the lock that it holds for that long, if one is known.
+    pub fn holder(&self) -> Option<(SessionId, &str, Option<&str>)> {
+        let (id, text) = self.session.as_ref()?;
+        Some(text.split_once('\n').map_or((*id, text, None), |(client, lock)| (*id, client, Some(lock))))
+    }
+
+    /// Whether the time is the TTL of a Redis gateway's session. Version 0.2.0 records that instead of the locks.
+    pub fn is_of_gateway(&self) -> bool {
+        matches!(self.holder(), Some((_, REDIS_CLIENT, None)))
+    }
+
+    /// Counts an open session, whose client may acquire a lock at any moment after the backup. A gateway's own sessions
+    /// do not count: a service instance acquires nothing, and a Redis client relies on the expiry of its key.
+    pub(crate) fn add_session(&mut self, id: SessionId, client: &ClientInfo) {
+        let is_of_instance = client.metadata.get("opened-for").is_some_and(|purpose| purpose == "instance");
+        if client.ttl > self.ttl && client.client_id != REDIS_CLIENT && !is_of_instance {
+            (self.ttl, self.session) = (client.ttl, Some((id, client.client_id.clone())));
+        }
+    }
+
+    /// Counts a grant on which its holder relies for `length` after a renewal.
+    pub(crate) fn add_grant(&mut self, id: SessionId, client: &str, lock: &Name, length: Millis) {
+        if (length, true) > self.rank() {
+            (self.ttl, self.session) = (length, Some((id, format!("{client}\n{lock}"))));
+        }
+    }
+
+    /// Of two equal times, the one that names a lock says more.
+    fn rank(&self) -> (Millis, bool) {
+        (self.ttl, matches!(self.holder(), Some((.., Some(_)))))
+    }
+
     /// Keeps the longer of each pair of times.
     pub fn merge(&mut self, other: HolderTimes) {
-        if other.ttl > self.ttl {
+        if other.rank() > self.rank() {
             (self.ttl, self.session) = (other.ttl, other.session);
         }
         self.lock_delay = self.lock_delay.max(other.lock_delay);

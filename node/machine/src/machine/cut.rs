@@ -40,7 +40,7 @@ enum Stage {
     Paths(Option<Name>),
     /// Looks for the longest TTL among the sessions after this one.
     Sessions(Option<SessionId>),
-    /// Looks for the longest lock-delay from this place in the table of locks on.
+    /// Looks for the longest grant and lock-delay from this place in the table of locks on.
     Locks(usize),
     Done,
 }
@@ -129,9 +129,8 @@ impl Cut {
                     self.stage = Stage::Locks(0);
                     return 0;
                 };
-                if session.holder.ttl > self.holders.ttl {
-                    self.holders.ttl = session.holder.ttl;
-                    self.holders.session = Some((id, session.holder.client_id.clone()));
+                if session.closing.is_none() {
+                    self.holders.add_session(id, &session.holder);
                 }
                 self.stage = Stage::Sessions(Some(id));
                 1
@@ -139,7 +138,12 @@ impl Cut {
             Stage::Locks(place) => {
                 let next = machine.locks.at_places(*place).next();
                 self.stage = if next.is_some() { Stage::Locks(place + 1) } else { Stage::Done };
-                let Some((_, lock)) = next.flatten() else { return 1 };
+                let Some((key, lock)) = next.flatten() else { return 1 };
+                for ask in lock.holders().map(|held| &held.ask) {
+                    let client = machine.manager.holder(ask);
+                    let length = ask.lease.map_or(client.ttl(), |lease| lease.millis().min(client.ttl()));
+                    self.holders.add_grant(ask.session, client.id(), &key.name, length);
+                }
                 let running = lock.closed.as_ref().map(|closed| closed.until.since(machine.now()));
                 let delays = lock.holders().map(|held| held.ask.lock_delay.millis()).chain(running);
                 self.holders.lock_delay = delays.fold(self.holders.lock_delay, Millis::max);

@@ -108,7 +108,8 @@ fn a_cut_finds_the_longest_ttl_and_lock_delay() {
     for (session, ttl, lock_delay) in [(1, 5_000, 0), (2, 90_000, 1_000), (3, 2_000, 7_000)] {
         acquire(&mut machine, session, ttl, lock_delay);
     }
-    let session = Some((SessionId::new(Incarnation(1), 2), "ttl-90000".to_owned()));
+    let id = SessionId::new(Incarnation(1), 2);
+    let session = Some((id, format!("ttl-90000\n{id}")));
     let expected = HolderTimes { ttl: Millis(90_000), session, lock_delay: Millis(7_000) };
     assert_eq!(read(&mut machine, |_, _| {}).unwrap().1, expected);
 }

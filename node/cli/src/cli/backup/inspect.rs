@@ -4,7 +4,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use serde_json::{Value, json};
-use wardlock_machine::{HolderTimes, SessionId};
+use wardlock_machine::HolderTimes;
 use wardlock_node::backup::{Backup, Summary};
 
 use super::{Input, count, length, size};
@@ -47,13 +47,15 @@ pub(super) fn run(InspectArgs { input }: &InspectArgs, server: &Server) -> Resul
 
 /// The description of a backup as JSON. It has no secret.
 pub(super) fn document(Summary { header, counts, holders, bytes }: &Summary) -> Value {
-    let session = |(id, client): &(SessionId, String)| json!({"sessionId": id.to_string(), "clientId": client});
+    let session = holders
+        .holder()
+        .map(|(id, client, lock)| json!({"sessionId": id.to_string(), "clientId": client, "lockName": lock}));
     json!({
         "cluster": header.cluster, "incarnation": header.lineage.incarnation, "takenAt": view::time(header.taken),
         "writtenBy": header.written_by, "bytes": bytes, "shards": header.shards, "replicas": header.replicas,
         "values": counts.values, "oldVersions": counts.old_versions, "webhooks": counts.webhooks,
         "policy": header.policy().map(|policy| json!({"version": policy.version, "mode": policy.mode.name()})),
-        "longestTtl": holders.ttl.0 as f64 / 1000.0, "longestTtlSession": holders.session.as_ref().map(session),
+        "longestTtl": holders.ttl.0 as f64 / 1000.0, "longestTtlSession": session,
         "longestLockDelay": holders.lock_delay.0 as f64 / 1000.0, "restoreWait": default_wait(holders).as_secs_f64(),
     })
 }
@@ -80,14 +82,19 @@ fn text(Summary { header, counts, holders, bytes }: &Summary, min_shards: u32) -
     rows.map(|(name, value)| format!("{name:<10}{}\n", printable(&value))).concat()
 }
 
-/// Names the session and the lock-delay that a restore waits for.
-pub(super) fn longest(HolderTimes { ttl, session, lock_delay }: &HolderTimes) -> String {
-    let [ttl, delay] = [ttl, lock_delay].map(|millis| length(Duration::from_millis(millis.0)));
-    let session = session.as_ref().map_or_else(
-        || "no session was open".to_owned(),
-        |(id, client)| format!("the longest TTL was {ttl}, of session {id} ({client})"),
-    );
-    if lock_delay.0 > 0 { format!("{session}, and the longest lock-delay {delay}") } else { session }
+/// Names the lock or the session, and the lock-delay, that a restore waits for.
+pub(super) fn longest(holders: &HolderTimes) -> String {
+    let [ttl, delay] = [holders.ttl, holders.lock_delay].map(|millis| length(Duration::from_millis(millis.0)));
+    let holder = match holders.holder() {
+        None => "no lock was held".to_owned(),
+        Some((id, client, Some(lock))) => format!("session {id} ({client}) held \"{lock}\", for {ttl} per renewal"),
+        Some((id, client, None)) if holders.is_of_gateway() => format!(
+            "version 0.2.0 recorded only the TTL of session {id} ({client}), {ttl}, which hides all locks; the longest \
+             Redis expiry or session TTL of your clients is enough for --wait"
+        ),
+        Some((id, client, None)) => format!("session {id} ({client}) had a TTL of {ttl}, and may hold a lock by now"),
+    };
+    if holders.lock_delay.0 > 0 { format!("{holder}; the longest lock-delay was {delay}") } else { holder }
 }
 
 /// The time for which clients of the old cluster may rely on their locks, as far as the backup shows.
