@@ -41,6 +41,15 @@ impl Signals {
         Signals::catch(STOP)
     }
 
+    /// Catches INT and TERM, and HUP and QUIT unless they are ignored, as under `nohup`. Must be called within a runtime.
+    ///
+    /// # Errors
+    /// If the system refuses a handler.
+    pub fn to_clean_up() -> Result<Signals, Failure> {
+        let others = [Signal::HUP, Signal::QUIT].into_iter().filter(|kind| !contains(ignored(), *kind));
+        Signals::catch(STOP.into_iter().chain(others))
+    }
+
     /// Catches the signals that a supervised command gets too, and makes this process immune to being suspended. Must be
     /// called within a runtime, on the thread that writes to stderr.
     ///
