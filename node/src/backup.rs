@@ -13,7 +13,9 @@
 //! | [`restore`] | distributes a backup over any number of shards |
 //! | [`floor`] | the number above which a new cluster issues fencing tokens, versions and revisions |
 //! | [`new_cluster`] | writes the data directory of a new cluster, also for [`crate::recover`] |
+//! | [`draft`] | completes that directory, or deletes it |
 
+mod draft;
 mod file;
 pub(crate) mod floor;
 pub(crate) mod new_cluster;
@@ -23,9 +25,10 @@ mod save;
 mod schedule;
 
 pub use self::{
+    draft::Draft,
     file::{Counts, FileError, Header, Summary, read},
     floor::CLOCK_SKEW,
-    new_cluster::{Draft, RestoreError},
+    new_cluster::RestoreError,
     partial::PartialFile,
     restore::{Backup, Restore, RestoreOptions},
     save::{Progress, SaveError, Target, save},

@@ -1,15 +1,9 @@
 //! Writes the data of a new cluster of one node, which other nodes then join. A restore and a recovery both end here.
 //!
 //! Each group is a snapshot with one fresh replica as its only member, and a vote in the snapshot's term.
-//!
-//! # Promises
-//! 1. The directory has a log only when it is complete, and no node starts on it before that.
-//! 2. After a failure the directory is as it was before.
 
 use std::{
     collections::BTreeMap,
-    fs,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -23,12 +17,13 @@ use wardlock_wire::{
     raft::{LogPos, Members, SnapshotMeta, Vote},
 };
 
+use super::Draft;
 use crate::{
     disk::{
-        identity::{self, ClaimError, DataDir},
+        identity::ClaimError,
         inventory::Inventory,
-        log::{self, LogWriter, Options, SharedLog},
-        snapshots::{self, Snapshots},
+        log::{LogWriter, Options, SharedLog},
+        snapshots::Snapshots,
     },
     raft::{replica::StateMachine, types::vote_from_wire},
 };
@@ -38,10 +33,6 @@ pub(crate) const JUMP: u64 = 1 << 24;
 /// The highest incarnation whose first fencing token is below 2⁵³.
 const LAST_INCARNATION: u16 = (1 << 13) - 1;
 pub(crate) const CACHE_BYTES: usize = 1 << 20;
-/// The subdirectory that has the log until the data directory is complete.
-const DRAFT: &str = "new";
-/// An empty file system has this directory.
-const LOST_AND_FOUND: &str = "lost+found";
 
 /// The reasons why a restore or a recovery fails.
 #[derive(Debug, thiserror::Error)]
@@ -143,13 +134,10 @@ impl NewCluster {
         path: &Path,
         shard: impl FnMut(GroupId) -> Result<Machine, RestoreError>,
     ) -> Result<Draft, RestoreError> {
-        let draft = Draft::claim(path, self)?;
+        let draft = Draft::claim(path, &self.name, self.node, self.map.roster.level)?;
         let snapshots = Snapshots::open_dir(path, CACHE_BYTES).map_err(unusable(path))?;
-        // The snapshots hold secrets, and a directory that was there before may be open to other users.
-        fs::set_permissions(path.join(snapshots::FILE), fs::Permissions::from_mode(0o600)).map_err(unusable(path))?;
-        let log_dir = path.join(DRAFT);
-        fs::create_dir(&log_dir).map_err(unusable(path))?;
-        let log = SharedLog::open_dir(&log_dir, Options::default(), Arc::new(|_| ())).map_err(unusable(path))?;
+        let log =
+            SharedLog::open_dir(&draft.log_dir(), Options::default(), Arc::new(|_| ())).map_err(unusable(path))?;
         self.write(path, &snapshots, log, shard).await?;
         Ok(draft)
     }
@@ -191,68 +179,5 @@ impl NewCluster {
         let policy = self.policy.as_ref().map(Policy::encode).unwrap_or_default();
         let placement = Placement::of(self.map.clone()).map_err(|why| RestoreError::Invalid(why.to_string()))?;
         placement.with_policy(policy).map_err(|why| RestoreError::Invalid(why.to_string()))
-    }
-}
-
-/// A data directory that lacks only its last step. Dropping it deletes everything that was written.
-#[derive(Debug)]
-#[must_use = "a draft is deleted unless it is completed"]
-pub struct Draft {
-    path: PathBuf,
-    /// Has the lock on the directory.
-    dir: Option<DataDir>,
-    /// Whether the directory was there before.
-    existed: bool,
-    is_kept: bool,
-}
-
-impl Draft {
-    /// Fails unless the directory is empty or does not exist.
-    pub fn check_empty(path: &Path) -> Result<(), RestoreError> {
-        match fs::read_dir(path).map(|entries| entries.flatten().any(|entry| entry.file_name() != LOST_AND_FOUND)) {
-            Ok(true) => Err(unusable(path)("it is not empty; give a new or empty directory")),
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(unusable(path)(error)),
-            _ => Ok(()),
-        }
-    }
-
-    fn claim(path: &Path, cluster: &NewCluster) -> Result<Draft, RestoreError> {
-        Draft::check_empty(path)?;
-        let mut draft = Draft { path: path.to_owned(), dir: None, existed: path.exists(), is_kept: false };
-        let claimed = DataDir::claim(path, &cluster.name, cluster.node);
-        // Any other error means that another process has taken the directory meanwhile.
-        draft.is_kept = claimed.as_ref().is_err_and(|error| !matches!(error, ClaimError::Io { .. }));
-        let dir = draft.dir.insert(claimed?);
-        dir.raise(cluster.map.roster.level)?;
-        // From here on a start is refused until the log is there.
-        dir.mark_used()?;
-        Ok(draft)
-    }
-
-    /// Moves the log into place. From then on a node starts on the directory.
-    pub fn complete(mut self) -> Result<(), RestoreError> {
-        let (path, draft) = (&self.path, self.path.join(DRAFT));
-        let moved = fs::rename(draft.join(log::FILE), path.join(log::FILE)).and_then(|()| fs::remove_dir(&draft));
-        moved.and_then(|()| fs::File::open(path)?.sync_all()).map_err(unusable(path))?;
-        self.is_kept = true;
-        Ok(())
-    }
-}
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        if self.is_kept {
-            return;
-        }
-        // Only known names are deleted, because an operator may have put other files here during a long wait. Files
-        // that cannot be deleted do no harm: without a log, no node starts on them.
-        let _ = fs::remove_dir_all(self.path.join(DRAFT));
-        for name in [log::FILE, snapshots::FILE, identity::IDENTITY, identity::LOCK] {
-            let _ = fs::remove_file(self.path.join(name));
-            let _ = fs::remove_file(self.path.join(format!("{name}.new")));
-        }
-        if !self.existed {
-            let _ = fs::remove_dir(&self.path);
-        }
     }
 }

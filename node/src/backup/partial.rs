@@ -1,13 +1,18 @@
 //! A backup file that gets its name only when it is complete, on disk, and read back without an error.
+//!
+//! Until then it has no name at all (`O_TMPFILE`), so not even SIGKILL or a power failure leaves it behind. It has a hidden
+//! name on file systems that cannot do that, such as NFS, and for the moment in which it replaces an older file. The next
+//! save deletes such a file once its process is gone.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{self, Seek, Write},
-    os::unix::fs::OpenOptionsExt,
+    os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
-use tempfile::NamedTempFile;
+use rustix::fs::{AtFlags, CWD, Mode, OFlags};
+use tempfile::TempPath;
 
 use super::{SaveError, Target};
 
@@ -17,32 +22,90 @@ pub(super) const SUFFIX: &str = ".partial";
 /// A backup file that is being written. Only its owner can read it, and it is deleted when it is dropped.
 #[derive(Debug)]
 pub struct PartialFile {
-    file: NamedTempFile,
+    file: File,
+    hidden: Option<TempPath>,
     path: PathBuf,
 }
 
 impl PartialFile {
-    /// Creates a hidden file beside `path`.
+    /// Creates the file in the directory of `path`.
     pub fn create(path: &Path) -> io::Result<PartialFile> {
-        let name = path.file_name().ok_or_else(|| io::Error::other("the path has no file name"))?;
-        // The name must leave room for the random part.
-        let prefix: String =
-            ".".chars().chain(name.to_string_lossy().chars().filter(char::is_ascii).take(200)).collect();
-        // `tempfile_in` would put the hidden name into its errors, which means nothing to the user.
-        let create = |hidden: &Path| File::options().read(true).write(true).create_new(true).mode(0o600).open(hidden);
-        let file = tempfile::Builder::new().prefix(&(prefix + ".")).suffix(SUFFIX).make_in(directory(path), create)?;
-        Ok(PartialFile { file, path: path.to_owned() })
+        delete_abandoned(path)?;
+        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+        let unnamed = rustix::fs::open(directory(path), flags, Mode::RUSR | Mode::WUSR).map(File::from);
+        let (file, hidden) = match unnamed.ok().filter(|file| proc_path(file).exists()) {
+            Some(file) => (file, None),
+            None => {
+                let create = |at: &Path| File::options().read(true).write(true).create_new(true).mode(0o600).open(at);
+                make_hidden(path, create).map(|(file, hidden)| (file, Some(hidden)))?
+            }
+        };
+        // Where this fails, other saves cannot lock the file either, and leave it alone.
+        let _ = file.try_lock();
+        Ok(PartialFile { file, hidden, path: path.to_owned() })
+    }
+
+    /// Another handle of the file, for a process that writes it.
+    pub fn handle(&self) -> io::Result<File> {
+        self.file.try_clone()
     }
 
     /// Syncs and checks the file, and then gives it its name. It replaces a file of that name.
     pub fn publish(mut self) -> Result<(), SaveError> {
-        let file = self.file.as_file_mut();
-        file.sync_all()?;
-        file.rewind()?;
-        super::read(file, drop)?;
-        self.file.persist(&self.path).map_err(|failed| failed.error)?;
-        Ok(File::open(directory(&self.path))?.sync_all()?)
+        self.file.sync_all()?;
+        self.file.rewind()?;
+        super::read(&self.file, drop)?;
+        Ok(self.publish_unchecked()?)
     }
+
+    /// Like [`PartialFile::publish`], for a backup that is compressed or encrypted.
+    pub fn publish_unchecked(self) -> io::Result<()> {
+        self.file.sync_all()?;
+        let link = |at: &Path| Ok(rustix::fs::linkat(CWD, proc_path(&self.file), CWD, at, AtFlags::SYMLINK_FOLLOW)?);
+        match self.hidden {
+            Some(hidden) => hidden.persist(&self.path)?,
+            // A link cannot replace a file.
+            None => {
+                link(&self.path).or_else(|_| io::Result::Ok(make_hidden(&self.path, link)?.1.persist(&self.path)?))?
+            }
+        }
+        File::open(directory(&self.path))?.sync_all()
+    }
+}
+
+/// The only path by which an unprivileged process can link an unnamed file.
+fn proc_path(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+fn hidden_prefix(path: &Path) -> io::Result<String> {
+    let name = path.file_name().ok_or_else(|| io::Error::other("the path has no file name"))?;
+    // The name must leave room for the random part.
+    Ok(format!(".{}.", name.to_string_lossy().chars().filter(char::is_ascii).take(200).collect::<String>()))
+}
+
+/// `tempfile_in` would put the hidden name into its errors, which means nothing to the user.
+fn make_hidden<T>(path: &Path, make: impl FnMut(&Path) -> io::Result<T>) -> io::Result<(T, TempPath)> {
+    Ok(tempfile::Builder::new()
+        .prefix(&hidden_prefix(path)?)
+        .suffix(SUFFIX)
+        .make_in(directory(path), make)?
+        .into_parts())
+}
+
+fn delete_abandoned(path: &Path) -> io::Result<()> {
+    let prefix = hidden_prefix(path)?;
+    let is_partial = |name: &str| name.strip_prefix(&prefix).is_some_and(|rest| rest.ends_with(SUFFIX));
+    for entry in fs::read_dir(directory(path)).into_iter().flatten().flatten() {
+        if entry.file_name().to_str().is_some_and(is_partial)
+            && entry.file_type().is_ok_and(|kind| kind.is_file())
+            && File::options().write(true).open(entry.path()).is_ok_and(|file| file.try_lock().is_ok())
+        {
+            // A file that stays does not hinder this save.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+    Ok(())
 }
 
 fn directory(path: &Path) -> &Path {
@@ -51,17 +114,17 @@ fn directory(path: &Path) -> &Path {
 
 impl Write for PartialFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.as_file_mut().write(bytes)
+        self.file.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.file.as_file_mut().flush()
+        self.file.flush()
     }
 }
 
 impl Target for PartialFile {
     fn reset(&mut self) -> io::Result<()> {
-        self.file.as_file().set_len(0)?;
-        self.file.as_file_mut().rewind()
+        self.file.set_len(0)?;
+        self.file.rewind()
     }
 }

@@ -72,7 +72,8 @@ pub enum ClaimError {
     /// Its log is gone.
     #[error(
         "{} was used by node {node} of cluster {cluster:?}, but its log is missing or empty: the node must not start \
-         without its votes. Empty the directory: the node then gets new replicas from the others",
+         without its votes. Empty the directory: the node then gets new replicas from the others. If a restore or a \
+         recovery into it was interrupted, run that again instead",
         path.display()
     )]
     LogMissing {
@@ -115,9 +116,11 @@ pub struct DataDir {
 impl DataDir {
     /// Locks the directory, and creates it if necessary. It must belong to this node, or be new.
     pub fn claim(path: &Path, cluster: &str, node: NodeId) -> Result<DataDir, ClaimError> {
-        // No other user may read it, because the log and the snapshots have the secrets of webhooks.
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed(path))?;
-        let lock = lock(path)?;
+        DataDir::claim_locked(path, lock(path)?, cluster, node)
+    }
+
+    /// Like [`DataDir::claim`], for a caller that has the directory's [`lock`].
+    pub(crate) fn claim_locked(path: &Path, lock: File, cluster: &str, node: NodeId) -> Result<DataDir, ClaimError> {
         let record = match read(path)? {
             Some(found) => {
                 check(path, &found, cluster, node)?;
@@ -198,7 +201,10 @@ impl Drop for DataDir {
     }
 }
 
-fn lock(dir: &Path) -> Result<File, ClaimError> {
+/// Creates the directory if necessary, and locks it.
+pub(crate) fn lock(dir: &Path) -> Result<File, ClaimError> {
+    // No other user may read it, because the log and the snapshots have the secrets of webhooks.
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed(dir))?;
     let path = dir.join(LOCK);
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path).map_err(failed(&path))?;
     match file.try_lock() {

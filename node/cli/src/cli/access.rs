@@ -99,7 +99,10 @@ enum AccessCommand {
     #[command(after_help = "Example:\n  wardlock access whoami --certs certs/payments-api")]
     Whoami,
     /// Create, list and revoke bearer tokens.
-    #[command(subcommand, after_help = "Example:\n  wardlock access token create ci --ttl 30d > ci.token")]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  umask 077\n  wardlock access token create ci --ttl 30d > ci.new && mv ci.new ci.token"
+    )]
     Token(tokens::TokenCommand),
     /// Reject all credentials of an identity and close its sessions. Use it when credentials are stolen.
     #[command(after_help = "Example:\n  wardlock access revoke payments-api")]

@@ -28,7 +28,9 @@ const TTL_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
 #[derive(Subcommand, Debug)]
 pub(super) enum TokenCommand {
     /// Create a bearer token for the identity `token:NAME`. It is printed only once; the cluster stores its hash.
-    #[command(after_help = "Example:\n  wardlock access token create ci --ttl 30d > ci.token")]
+    #[command(
+        after_help = "Example:\n  umask 077\n  wardlock access token create ci --ttl 30d > ci.new && mv ci.new ci.token"
+    )]
     Create {
         /// Name of the identity. Bearer tokens can share a name, so you can rotate them without downtime.
         #[arg(value_parser = identity)]

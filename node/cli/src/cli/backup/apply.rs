@@ -82,7 +82,8 @@ pub(super) async fn run(args: &ApplyArgs, server: &Server) -> Result<ExitCode, F
         }
     });
     let header = read.map_err(|error| input.failure(error))?.header;
-    if saved.is_empty() {
+    // A mistyped prefix or a wrong file must not delete everything. Comparing an empty backup as a whole is harmless.
+    if saved.is_empty() && !(args.dry_run && args.prefix.is_empty()) {
         return Err(input.failure(format!("the backup has no value with the prefix {:?}", args.prefix)));
     }
     let client = server.connect().await?;

@@ -26,8 +26,9 @@ use crate::{
 
 /// Make a new cluster from a backup, with any number of shards.
 ///
-/// Works offline, and writes the data directory of a cluster of one node, which other nodes then join. Stop all nodes of
-/// the old cluster first. Its clients may believe for one more TTL that they hold their locks, so the command waits that
+/// Works offline, and writes the data directory of a cluster of one node, which other nodes then join: run it on one
+/// host only. Stop all nodes of the old cluster first.
+/// Its clients may believe for one more TTL that they hold their locks, so the command waits that
 /// long before it completes the directory.
 ///
 /// Fencing tokens, versions and revisions start above all of the old cluster. They start from the time, so this machine's
@@ -55,8 +56,8 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "TIME", value_parser = stop_time, required_unless_present = "drill")]
     stopped_at: Option<WallMs>,
 
-    /// How long after --stopped-at old clients may rely on their locks. [default: the longest TTL plus the longest
-    /// lock-delay in the backup, and at least 60s]
+    /// How long after --stopped-at old clients may rely on their locks. [default: the longest TTL or Redis expiry
+    /// plus the longest lock-delay in the backup, and at least 60s]
     #[arg(short, long, value_name = "DURATION", value_parser = args::seconds)]
     wait: Option<Duration>,
 
@@ -116,7 +117,7 @@ pub(super) async fn run(args: &RestoreArgs, server: &Server) -> Result<ExitCode,
     let (cluster, floor, map) = (restore.cluster().to_owned(), restore.floor(), restore.map().clone());
 
     // A caught signal lets the draft be deleted.
-    let mut signals = Signals::to_stop()?;
+    let mut signals = Signals::to_clean_up()?;
     let draft = restore.draft(&args.data_dir).await.map_err(Failure::error)?;
     tokio::select! {
         biased;
@@ -203,7 +204,8 @@ fn advice(args: &RestoreArgs, cluster: &str, summary: &Summary) -> Vec<String> {
             "1. Give the directory to the node's user, and start it with its usual settings and {flags}."
         ));
         lines.push(format!(
-            "2. Start the other nodes with empty data directories, and with node {node} in `peers` or `join`."
+            "2. Start the other nodes with empty data directories, and with node {node} in `peers` or `join`. \
+             Do not restore on them. The cluster serves once a majority of `peers` has joined."
         ));
     }
     lines

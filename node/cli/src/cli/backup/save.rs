@@ -2,15 +2,17 @@
 
 use std::{
     cell::Cell,
+    ffi::OsString,
     fs::{self, File, Permissions},
     io::{self, IsTerminal, Write},
     os::{fd::AsFd, unix::fs::PermissionsExt},
     path::{Path, PathBuf},
-    process::ExitCode,
+    process::{ExitCode, Stdio},
     time::Duration,
 };
 
 use clap::Args;
+use tokio::{io::AsyncWriteExt, process::Command};
 use wardlock_node::backup::{self, PartialFile, Progress, SaveError, Summary, Target};
 
 use super::{count, inspect, is_dash, size};
@@ -37,10 +39,15 @@ const LOG_EVERY: Duration = Duration::from_secs(2);
 #[command(after_help = "\
 Example:
   wardlock backup save production.backup
-  wardlock backup save - | zstd | age -R recipients.txt > production.backup.zst.age")]
+  wardlock backup save production.backup.gz -- gzip
+  wardlock backup save production.backup.age -- age -R recipients.txt")]
 pub(super) struct SaveArgs {
     /// The file to write, or - for stdout.
     file: PathBuf,
+
+    /// A command that compresses or encrypts from stdin to stdout. The file gets its output, and only if it succeeds.
+    #[arg(last = true, value_name = "COMMAND")]
+    filter: Vec<OsString>,
 }
 
 /// The place that the backup goes to.
@@ -70,14 +77,25 @@ pub(super) async fn run(args: &SaveArgs, server: &Server) -> Result<ExitCode, Fa
     match Destination::open(&args.file).map_err(|error| failed(error.into()))? {
         Destination::File(path) => {
             // A caught signal lets the partial file be deleted.
-            let mut signals = Signals::to_stop()?;
+            let mut signals = Signals::to_clean_up()?;
             let mut file = PartialFile::create(&path).map_err(|error| failed(error.into()))?;
-            let summary = tokio::select! {
-                saved = save(server, &mut file) => saved?.map_err(failed)?,
-                signal = signals.next() => return Err(Failure::signal(signal)),
+            let saving = async {
+                let Some((filter, arguments)) = args.filter.split_first() else {
+                    let summary = save(server, &mut file).await?.map_err(failed)?;
+                    return file.publish().map(|()| summary).map_err(failed);
+                };
+                let mut buffer = Vec::new();
+                let summary = save(server, &mut buffer).await?.map_err(failed)?;
+                write_through(Command::new(filter).args(arguments), &buffer, &file)
+                    .await
+                    .map_err(|error| Failure::error(format!("no backup was saved: {}: {error}", filter.display())))?;
+                file.publish_unchecked().map(|()| summary).map_err(|error| failed(error.into()))
             };
-            file.publish().map_err(failed)?;
+            let summary = signals.interrupt(saving).await?;
             output::show(server.output, || inspect::document(&summary), || describe(&summary, &name))
+        }
+        Destination::Stream(_) if !args.filter.is_empty() => {
+            Err(Failure::usage(format!("{name} is not a regular file: name one, or pipe the backup into the command")))
         }
         Destination::Stream(mut stream) => {
             let mut buffer = Vec::new();
@@ -105,6 +123,16 @@ impl Destination {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Destination::File(path.to_owned())),
             Err(error) => Err(error),
         }
+    }
+}
+
+async fn write_through(filter: &mut Command, backup: &[u8], file: &PartialFile) -> io::Result<()> {
+    let mut child = filter.stdin(Stdio::piped()).stdout(file.handle()?).kill_on_drop(true).spawn()?;
+    let written = child.stdin.take().expect("stdin is a pipe").write_all(backup).await;
+    match child.wait().await? {
+        status if !status.success() => Err(io::Error::other(status.to_string())),
+        _ if file.handle()?.metadata()?.len() == 0 => Err(io::Error::other("it wrote nothing to stdout")),
+        _ => written,
     }
 }
 

@@ -12,6 +12,7 @@ use crate::{
     common::{
         failure::{Failure, chain},
         output::{self, Format, Table},
+        signals::Signals,
         wrap,
     },
 };
@@ -48,7 +49,8 @@ pub(super) async fn run(args: &RecoverArgs, format: Format) -> Result<ExitCode, 
     let failed = |error: wardlock_node::recover::Error| Failure::error(chain(&error));
     let recovery = Recovery::read(&args.data_dir, args.incarnation).map_err(failed)?;
     if let Some(dir) = &args.force_new {
-        recovery.write(dir).await.map_err(failed)?;
+        // A caught signal lets the incomplete directory be deleted.
+        Signals::to_clean_up()?.interrupt(async { recovery.write(dir).await.map_err(failed) }).await?;
     }
     let shards =
         || recovery.sources.iter().filter(|(id, _)| **id != PLACEMENT).map(|(id, source)| (*id, source.as_ref()));
@@ -100,7 +102,8 @@ fn advice(args: &RecoverArgs, recovery: &Recovery) -> String {
          1. Make sure that no node of the old cluster runs, and wait for the longest TTL of its sessions.\n\
          2. Give the directory to the node's user, and start it with its usual settings and \
          `--cluster {cluster} --node {node} --data-dir {}`.\n\
-         3. Start the other nodes with empty data directories, and with node {node} in `peers` or `join`.",
+         3. Start the other nodes with empty data directories, and with node {node} in `peers` or `join`. \
+         Do not recover on them. The cluster serves once a majority of `peers` has joined.",
         output::word(&dir.display().to_string())
     )
 }
