@@ -5,6 +5,7 @@
 //! [`events`] are counted when they happen. Gauges are read when a server asks for them ([`sample`]), so they cost
 //! nothing between two scrapes.
 
+mod alerts;
 mod events;
 mod help;
 mod process;
@@ -12,11 +13,13 @@ mod sample;
 
 use std::{
     sync::OnceLock,
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use metrics::gauge;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use tokio::sync::watch;
+use wardlock_router::findings::Findings;
 
 use self::sample::Sources;
 pub use self::{
@@ -29,7 +32,7 @@ const SECONDS: [f64; 16] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0];
 /// Further buckets for the times for which locks are held and waited for.
 const LONG_SECONDS: [f64; 3] = [300.0, 900.0, 3600.0];
-/// How often histograms are aggregated.
+/// How often histograms are aggregated, and alerts evaluated.
 const UPKEEP: Duration = Duration::from_secs(5);
 /// Buckets for ratios.
 const RATIOS: [f64; 11] = [0.05, 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.9, 1.0];
@@ -79,16 +82,22 @@ fn start() -> PrometheusHandle {
     }
     help::describe();
     gauge!("wardlock_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1);
-    // Histograms keep every sample until they are aggregated, even if no server scrapes them.
-    let upkeep = handle.clone();
-    let aggregate = move || {
-        loop {
-            std::thread::sleep(UPKEEP);
-            upkeep.run_upkeep();
-        }
-    };
-    if let Err(error) = std::thread::Builder::new().name("metrics".to_owned()).spawn(aggregate) {
+    if let Err(error) = std::thread::Builder::new().name("metrics".to_owned()).spawn(upkeep) {
         tracing::warn!("histograms are aggregated only when a server scrapes them: {error}");
     }
     handle
+}
+
+/// Aggregates the histograms, which otherwise keep every sample until a server scrapes them, and evaluates the alerts.
+fn upkeep() {
+    let (exporter, began, mut alerts) = (install(), Instant::now(), alerts::Alerts::default());
+    let (findings, current) = watch::channel(Vec::new());
+    let _source = Findings::process().add_source(move || current.borrow().clone());
+    loop {
+        std::thread::sleep(UPKEEP);
+        exporter.recorded.run_upkeep();
+        let mut found = alerts.evaluate(began.elapsed(), &exporter.recorded.render(), &|| exporter.render());
+        found.extend(alerts::open_files(&process::render(exporter.started)));
+        findings.send_replace(found);
+    }
 }

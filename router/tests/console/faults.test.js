@@ -16,6 +16,7 @@ test("a page outlives one dead node, the loss of the majority, and their return"
   await cluster.kill(3);
   await sees(overview, "Node 3 is unreachable. Every shard has a leader.");
   await sees(overview.getByRole("link", { name: "Nodes up" }), "2 of 3");
+  assert.equal(await overview.getByText("The cluster is healthy").count(), 0);
   await sees(overview.getByRole("region", { name: "Findings" }).getByRole("heading"), /node 3/i);
 
   await cluster.kill(2);

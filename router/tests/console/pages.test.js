@@ -54,6 +54,8 @@ test("every page is accessible in light and dark, and fits a phone", async () =>
 test("the overview has the findings, the totals, the write rate and the most contended lock", async () => {
   const page = await browser.open(gateway.origin);
   await sees(page.getByRole("region", { name: "Findings" }), /checks passed/);
+  await sees(page.getByRole("region", { name: "Findings" }), "Possible deadlock");
+  assert.equal(await page.getByText("The cluster is healthy").count(), 0);
   await sees(page.getByRole("link", { name: "Nodes up" }), "3 of 3");
   await sees(page.getByRole("link", { name: /^Sessions \d/ }), "17");
   const first = page.getByRole("group", { name: "Most contended locks" }).locator("tbody tr").first();

@@ -11,7 +11,7 @@ use std::{process::ExitCode, time::Duration};
 use clap::Args;
 use futures_util::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
-use wardlock_client::{Client, Error};
+use wardlock_client::{Client, Error, deadlock};
 use wardlock_machine::{Key, Object, limits};
 use wardlock_wire::{Finding, Heat};
 
@@ -39,8 +39,8 @@ const CHECKED: u32 = 100;
 /// Check the cluster for problems, and explain how to fix them.
 ///
 /// Checks nodes and the links between them, shards, replica moves, leader balance, limits, disks, certificates and
-/// clocks. It also finds sessions that nearly expired because their client paused, and contended locks that such
-/// sessions hold.
+/// clocks, and reports failed backups and what the alerts would. It also finds deadlocks, queues that do not move,
+/// sessions that nearly expired because their client paused, and contended locks that such sessions hold.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Exit status: 0 healthy, 1 problems found, 2 the cluster could not be checked.
@@ -71,12 +71,17 @@ pub(super) fn report(client: Client) -> BoxFuture<'static, Result<Value, Error>>
 }
 
 async fn examine(client: &Client) -> Result<Diagnosis, Error> {
-    let first = diagnose::diagnose(&look(client).await?);
+    let before = look(client).await?;
+    let first = diagnose::diagnose(&before);
     if first.findings.is_empty() {
         return Ok(first);
     }
     tokio::time::sleep(AGAIN).await;
-    Ok(diagnose::diagnose(&look(client).await?))
+    let mut after = look(client).await?;
+    if let Ok(earlier) = &before.waits {
+        after.waits = after.waits.map(|waits| deadlock::common_waits(earlier, waits));
+    }
+    Ok(diagnose::diagnose(&after))
 }
 
 async fn look(client: &Client) -> Result<Observations, Error> {
@@ -85,16 +90,23 @@ async fn look(client: &Client) -> Result<Observations, Error> {
     let earlier = survey.looks().filter(|(_, look)| look.health().is_none());
     let clients = join_all(earlier.map(|(node, _)| client.admin().connected_clients(node, STATUS))).await;
     let clients = clients.into_iter().flatten().flatten().collect();
-    let (tight, crowded) = if survey.is_led() {
-        let (tight, crowded) = tokio::join!(client.admin().sessions_near_expiry(CHECKED, TIMEOUT), crowded(client));
-        (tight.map_err(|error| error.to_string()), crowded.map_err(|error| error.to_string()))
+    let reported = || survey.looks().filter_map(|(_, look)| look.health()).flat_map(|health| &health.findings);
+    let is_serving = survey.is_led() && reported().all(|finding| finding.code != "not-serving");
+    let (tight, crowded, waits) = if is_serving {
+        let (tight, crowded, deadlocks) = tokio::join!(
+            client.admin().sessions_near_expiry(CHECKED, TIMEOUT),
+            crowded(client),
+            client.admin().deadlocks(TIMEOUT)
+        );
+        let text = |error: Error| error.to_string();
+        (tight.map_err(text), crowded.map_err(text), deadlocks.map(|(_, waits)| waits).map_err(text))
     } else {
         // These calls would only wait for their timeout.
-        let why = "not every shard has a reachable leader";
-        (Err(why.to_owned()), Err(why.to_owned()))
+        let why = if survey.is_led() { "a node serves no clients" } else { "not every shard has a reachable leader" };
+        (Err(why.to_owned()), Err(why.to_owned()), Err(why.to_owned()))
     };
     let clients = survey.looks().next().map(|_| clients);
-    Ok(Observations { survey, clients, progress: progress.ok(), tight, crowded, now: view::wall_now() })
+    Ok(Observations { survey, clients, progress: progress.ok(), tight, crowded, waits, now: view::wall_now() })
 }
 
 async fn crowded(client: &Client) -> Result<Vec<Object>, Error> {

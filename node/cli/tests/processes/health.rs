@@ -139,6 +139,7 @@ fn the_manual_repairs_and_grows_the_cluster_that_it_installed() {
     );
 
     hosts.kill(3);
+    assert_eq!(hosts.run("cluster wait --nodes 3 --timeout 1").0, 1, "the last report of node 3 is still fresh");
     let (status, said) = hosts.run("cluster can-stop 2 -o json");
     let answer: Value = serde_json::from_str(&said).unwrap();
     assert_eq!((status, &answer["canStop"]), (1, &Value::Bool(false)), "{said}");

@@ -11,6 +11,7 @@ use wardlock_client::{Client, Error};
 use wardlock_placement::{GroupId, MoveProgress, NodeId, NodeState, Order, Progress, limits};
 use wardlock_router::http::MovesDoc;
 
+use super::survey::Survey;
 use crate::{
     cli::{args, connect::TIMEOUT},
     common::{
@@ -89,7 +90,7 @@ pub(in crate::cli) enum MembersCommand {
     /// List the replica moves in progress, and what each is waiting for.
     #[command(after_help = "Example:\n  wardlock cluster moves -o json")]
     Moves,
-    /// Wait until all nodes are reachable and no replica needs to move.
+    /// Wait until all nodes are ready and reach each other, and no replica needs to move.
     #[command(after_help = "Example:\n  wardlock cluster wait --nodes 5 --timeout 10m")]
     Wait {
         /// Also wait until the cluster has this many nodes.
@@ -139,7 +140,7 @@ pub(super) async fn run(client: &Client, command: MembersCommand, format: Format
             format,
         );
     }
-    let progress = follow(client, Ok(progress), None, |progress| is_executed(order, progress)).await?;
+    let progress = follow(client, Ok(progress), None, async |progress| is_executed(order, progress)).await?;
     let text = result(client, order, &progress).await?;
     show(&progress, format!("{text} ({:.1} s)", began.elapsed().as_secs_f64()), format)
 }
@@ -150,18 +151,35 @@ async fn wait(
     timeout: Option<Duration>,
     format: Format,
 ) -> Result<ExitCode, Failure> {
-    let is_done = |progress: &Progress| {
+    let is_done = async |progress: &Progress| {
         if let Some((node, _)) = progress.nodes.iter().find(|(_, node)| node.silent.is_some()) {
             return Ok(Some(format!("node {node} is unreachable")));
         }
         Ok(match nodes.filter(|nodes| *nodes != progress.nodes.len()) {
             Some(nodes) => Some(format!("the cluster has {} nodes, not {nodes}", progress.nodes.len())),
-            None => (!progress.is_settled() || progress.aim.is_none()).then(|| "replicas are moving".to_owned()),
+            None if !progress.is_settled() || progress.aim.is_none() => Some("replicas are moving".to_owned()),
+            // The progress rests on reports that are up to a few seconds old.
+            None => obstacle(&Survey::read(client).await.map_err(Failure::error)?, progress),
         })
     };
     let until = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let progress = follow(client, client.admin().membership(TIMEOUT).await, until, is_done).await?;
     show(&progress, format!("{} nodes are reachable, and no moves are in progress", progress.nodes.len()), format)
+}
+
+/// The first reason, by the nodes' own answers, why the cluster is not complete.
+fn obstacle(survey: &Survey, progress: &Progress) -> Option<String> {
+    let of_node = |node: &NodeId| match survey.nodes.get(node).and_then(|look| look.as_ref().ok()?.health.as_ref().ok())
+    {
+        Some(health) => Some(format!("node {node} is not ready: {}", health.as_ref()?.not_ready.as_ref()?)),
+        None => Some(format!("node {node} is unreachable")),
+    };
+    let of_link = |((from, to), why)| format!("node {from} cannot reach node {to}: {why}");
+    let mut replicas =
+        survey.map().groups.iter().flat_map(|(id, group)| group.replicas.iter().map(move |at| (*id, *at)));
+    progress.nodes.keys().find_map(of_node).or_else(|| survey.broken_links().pop_first().map(of_link)).or_else(|| {
+        replicas.find_map(|(id, at)| Some(format!("shard {id}: node {} {}", at.node, survey.state(id, at).problem()?)))
+    })
 }
 
 /// `None` when the order is executed, or else the rest of the work in words.
@@ -221,13 +239,13 @@ async fn follow(
     client: &Client,
     mut answer: Result<Progress, Error>,
     until: Option<Instant>,
-    rest: impl Fn(&Progress) -> Rest,
+    rest: impl AsyncFn(&Progress) -> Rest,
 ) -> Result<Progress, Failure> {
     let (mut shown, mut printed, mut advanced) = (BTreeSet::new(), Instant::now(), Instant::now());
     loop {
         let (summary, lines) = match answer {
             Ok(progress) => {
-                let Some(summary) = rest(&progress)? else { return Ok(progress) };
+                let Some(summary) = rest(&progress).await? else { return Ok(progress) };
                 if !progress.moves.is_empty() || progress.has_more || progress.blocked.is_empty() {
                     advanced = Instant::now();
                 }

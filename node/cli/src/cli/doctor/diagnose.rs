@@ -3,6 +3,7 @@
 mod members;
 mod replicas;
 mod reported;
+mod waits;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,6 +51,7 @@ pub(super) fn diagnose(observed: &Observations) -> Diagnosis {
         leaderships,
         sessions,
         locks,
+        waits::check,
     ];
     found.iter().for_each(|look| look(observed, &mut diagnosis));
     diagnosis

@@ -4,7 +4,11 @@ mod availability;
 
 use std::sync::Arc;
 
-use wardlock_machine::{Grant, Key, LockId, Metadata, Mode, Name, Object, Revision, SessionId, SessionView, Token};
+use wardlock_client::deadlock::WaitSnapshot;
+use wardlock_machine::{
+    Blockers, Grant, Key, Kind, LockId, Metadata, Mode, Name, Object, Revision, SessionId, SessionView, ShardId, Token,
+    Wait,
+};
 use wardlock_placement::{
     Birth, Blocked, Epoch, Group, GroupId, Level, MoveProgress, Node, Progress, Range, Replica, ReplicaId, ShardMap,
 };
@@ -26,6 +30,7 @@ struct Scene {
     clients: Option<Vec<ClientCertificate>>,
     tight: Vec<Tight>,
     crowded: Vec<Object>,
+    waits: WaitSnapshot,
     progress: Progress,
 }
 
@@ -75,6 +80,7 @@ fn healthy() -> Scene {
         clients,
         tight: vec![session(3_500, 100)],
         crowded: Vec::new(),
+        waits: WaitSnapshot::default(),
         progress: Progress::default(),
     }
 }
@@ -123,6 +129,7 @@ impl Scene {
             tight: Ok(self.tight),
             progress: Some(self.progress.clone()),
             crowded: Ok(self.crowded),
+            waits: Ok(self.waits),
             now: NOW,
         })
     }
@@ -136,7 +143,7 @@ impl Scene {
 fn a_healthy_cluster_passes_all_checks() {
     let diagnosis = healthy().diagnosis();
     assert_eq!((diagnosis.findings, diagnosis.unseen), (Vec::new(), Vec::new()));
-    assert_eq!(diagnosis.fine.len(), 11, "{:?}", diagnosis.fine);
+    assert_eq!(diagnosis.fine.len(), 12, "{:?}", diagnosis.fine);
     assert!(
         diagnosis.fine.contains(&"certificates are valid until 2026-12-15 or longer".to_owned()),
         "{:?}",
@@ -371,4 +378,27 @@ fn a_node_that_is_not_ready_for_no_other_reason_is_reported() {
     let mut scene = healthy();
     scene.health(2).not_ready = Some("it has no policy".to_owned());
     assert_eq!(scene.codes(), ["node-not-ready"]);
+}
+
+#[test]
+fn cycles_of_any_sessions_and_long_waits_for_locks_are_reported() {
+    let codes = |kind: Kind, seconds: u64, edges: &[(u128, u128)]| {
+        let wait = |(arrival, (waiter, holder)): (u64, &(u128, u128))| Wait {
+            key: Key { kind, name: Name::new(&format!("of-{holder}")).unwrap() },
+            session: SessionId(*waiter),
+            holder: waiter.to_string(),
+            serial: false,
+            arrival,
+            priority: 0,
+            since: WallMs(NOW.0 - seconds * 1_000),
+            blockers: Blockers::All(vec![(SessionId(*holder), Token(arrival))]),
+        };
+        let mut scene = healthy();
+        scene.waits.add(ShardId(1), (1..).zip(edges).map(wait).collect());
+        scene.codes().join(" ")
+    };
+    assert_eq!(codes(Kind::Lock, 1, &[(1, 2), (2, 3), (3, 1)]), "possible-deadlock");
+    assert_eq!(codes(Kind::Lock, 600, &[(1, 2), (2, 3), (4, 4)]), "");
+    assert_eq!(codes(Kind::Lock, 601, &[(1, 2)]), "queue-stands");
+    assert_eq!(codes(Kind::Election, 601, &[(1, 2), (2, 1)]), "");
 }

@@ -6,7 +6,7 @@ import { h } from "../lib/dom.js";
 import { capitalize, count, duration, number } from "../lib/format.js";
 import { loadHistory, total } from "../lib/load.js";
 import { href } from "../lib/routes.js";
-import { poll, readJson } from "../lib/store.js";
+import { freshness, poll, readJson } from "../lib/store.js";
 import { chart } from "../parts/chart.js";
 import { columns, empty, heading, loaded, panel, sheet, table } from "../parts/layout.js";
 import { bar, link, none, prose, quiet, since, status } from "../parts/text.js";
@@ -31,6 +31,10 @@ function findings() {
     everyMs: 5000,
     load: (path, options) => readJson(path, { ...options, timeoutMs: DOCTOR_TIMEOUT_MS }),
   });
+  // The report is older than the rest of the page, which it must not contradict.
+  const { nodes = [], shards = [] } = members();
+  const isUp = nodes.every((node) => node.reachable) && shards.every((shard) => shard.leader !== null);
+  const isCurrent = isUp && !report.error && freshness() === "live";
   const content = loaded(report, ({ healthy, findings, notes, fine, unknown }) => [
     findings.map((finding) => findingView("bad", finding)),
     notes.map((note) => findingView("quiet", note)),
@@ -40,7 +44,7 @@ function findings() {
       h(
         "summary",
         {},
-        healthy ? status("good", h("strong", {}, "The cluster is healthy")) : null,
+        healthy && isCurrent ? status("good", h("strong", {}, "The cluster is healthy")) : null,
         quiet(
           `${count(fine.length, "check")} passed`,
           unknown.length > 0 && `, ${number(unknown.length)} not possible`,
@@ -78,9 +82,14 @@ function findingView(tone, finding) {
   );
 }
 
-function totals() {
+function members() {
   const nodes = /** @type {Resource<Api.Nodes>} */ (poll("/cluster/nodes")).data?.nodes;
   const shards = /** @type {Resource<Api.Shards>} */ (poll("/cluster/shards")).data?.shards;
+  return { nodes, shards };
+}
+
+function totals() {
+  const { nodes, shards } = members();
   const sample = loadHistory().data?.at(-1);
   /** @param {Parameters<typeof total>[1]} field */
   const counted = (field) => {
