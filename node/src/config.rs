@@ -13,10 +13,12 @@
 
 mod check;
 pub mod duration;
+mod extended;
 mod fields;
 mod peers;
 mod settings;
 
+pub use extended::{NodeFields, NodeSettings};
 pub use fields::Fields;
 pub use peers::Peers;
 pub use settings::{BackupSchedule, Disk, Settings, Timing};
@@ -82,11 +84,15 @@ fn describe_syntax(report: &str) -> String {
 /// # Errors
 /// [`Error::File`] or [`Error::Shape`].
 pub fn layer(file: Option<&Path>, flags: &Fields) -> Result<Fields, Error> {
-    // The file is read here, because `figment` takes a missing one for an empty one.
+    layer_text(read(file)?.as_deref(), flags)
+}
+
+/// The file is read here, because `figment` takes a missing one for an empty one.
+fn read(file: Option<&Path>) -> Result<Option<String>, Error> {
     let read = |path: &Path| {
         std::fs::read_to_string(path).map_err(|why| Error::File { path: path.display().to_string(), why })
     };
-    layer_text(file.map(read).transpose()?.as_deref(), flags)
+    file.map(read).transpose()
 }
 
 /// Combines the flags, the text of a file and the defaults.
@@ -94,10 +100,11 @@ pub fn layer(file: Option<&Path>, flags: &Fields) -> Result<Fields, Error> {
 /// # Errors
 /// [`Error::Shape`].
 pub fn layer_text(text: Option<&str>, flags: &Fields) -> Result<Fields, Error> {
-    let mut layers = Figment::from(Serialized::defaults(Fields::defaults()));
-    if let Some(text) = text {
-        layers = layers.merge(Toml::string(text));
-    }
+    layer_over(Figment::from(Toml::string(text.unwrap_or_default())), flags)
+}
+
+fn layer_over(file: Figment, flags: &Fields) -> Result<Fields, Error> {
+    let layers = Figment::from(Serialized::defaults(Fields::defaults())).merge(file);
     // The flag's list of peers replaces the file's. `figment` would merge the two.
     let mut flags = flags.clone();
     let peers = flags.peers.take();

@@ -1,11 +1,12 @@
 //! The files of a node, and the order in which they become durable.
 //!
-//! A data directory holds five things, each behind one module:
+//! A data directory holds six things, each behind one module:
 //!
 //! - `log.db`, one log for all groups with one writer ([`log`]);
 //! - `snapshots.redb`, one current snapshot for each group ([`snapshots`]), and the node's [`inventory`];
 //! - `identity` and `lock`, which name the directory's node and keep a second process out ([`identity`]);
 //! - `starts`, by which other nodes tell the directory from a copy of it ([`starts`]);
+//! - `running`, the times of the starts since the last clean shutdown ([`crashes`]);
 //! - `reserve`, preallocated space to start on a full disk ([`space`]).
 //!
 //! # Promises
@@ -21,11 +22,13 @@
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 pub mod audit_file;
+pub(crate) mod crashes;
 pub mod identity;
 pub mod inventory;
 pub mod log;
@@ -54,7 +57,9 @@ fn open_file<E: From<redb::Error>>(
 ) -> Result<File, E> {
     let failed = |error: io::Error| E::from(redb::Error::from(error));
     let path = dir.join(name);
-    let open = |path: &Path, new: bool| OpenOptions::new().read(true).write(true).create_new(new).open(path);
+    // The databases hold secrets, and a directory that an operator has created may be open to other users.
+    let open =
+        |path: &Path, new: bool| OpenOptions::new().read(true).write(true).create_new(new).mode(0o600).open(path);
     if fs::metadata(&path).is_ok_and(|file| file.len() > 0) {
         return open(&path, false).map_err(failed);
     }

@@ -9,7 +9,7 @@
 //!
 //! | part | does |
 //! |---|---|
-//! | [`context`] | has the open groups, the shard map and the tasks; [`admission`] checks each call against the policy |
+//! | [`context`] | has the open groups, the shard map and the tasks; [`admission`] checks each call against the policy, and [`restrictions`] against the node's own limits |
 //! | [`succession`] | decides about every transfer of a leadership, and hands all over when the node stops |
 //! | [`address_check`] | checks that other nodes can dial this one |
 //! | [`placement`] | plans moves, takes operators' orders and ends deadlocks, where this node leads the placement group |
@@ -42,6 +42,7 @@ mod policy;
 mod readiness;
 mod replicas;
 mod report;
+mod restrictions;
 mod stale;
 mod status;
 mod succession;
@@ -206,6 +207,10 @@ impl Host {
     /// The findings of this node alone. The nodes of `wardlock dev` share those of [`Findings::process`].
     pub fn findings(&self) -> &Findings {
         &self.cx.findings
+    }
+
+    pub(crate) fn restrictions(&self) -> &restrictions::Restrictions {
+        &self.cx.restrictions
     }
 
     /// The newest shard map that this node knows.

@@ -10,6 +10,7 @@
 
 mod arrival;
 mod listeners;
+mod split_brain;
 
 use std::{
     collections::BTreeSet,
@@ -43,8 +44,10 @@ pub use crate::config::Settings;
 use crate::{
     backup::BackupThread,
     clock::SystemClock,
+    config::NodeSettings,
     disk::{
         self,
+        crashes::Crashes,
         identity::{ClaimError, DataDir},
         inventory::Inventory,
         log::{OpenError, Options, SharedLog},
@@ -73,6 +76,7 @@ pub struct Node {
     addresses: Addresses,
     dns: Option<DnsThread>,
     backups: Option<BackupThread>,
+    crashes: Crashes,
     /// Cancelled when the node begins to drain.
     draining: CancellationToken,
     stop: CancellationToken,
@@ -136,14 +140,15 @@ pub enum StartError {
 impl Node {
     /// Opens the data directory, starts to listen, and recovers every group.
     pub async fn start(settings: Settings) -> Result<Node, StartError> {
-        Node::start_boxed(settings).await
+        Node::start_with(settings.into()).await
     }
 
-    fn start_boxed(settings: Settings) -> BoxFuture<'static, Result<Node, StartError>> {
+    /// Like [`Node::start`], with all settings.
+    pub fn start_with(settings: NodeSettings) -> BoxFuture<'static, Result<Node, StartError>> {
         Box::pin(Node::assemble(settings))
     }
 
-    async fn assemble(settings: Settings) -> Result<Node, StartError> {
+    async fn assemble(NodeSettings { base: settings, max_session_ttl }: NodeSettings) -> Result<Node, StartError> {
         let exporter = metrics::install();
         metrics::start_at_zero();
         wakeups::batch_this_thread();
@@ -224,6 +229,9 @@ impl Node {
             workers: workers.handles().to_vec(),
         })
         .await?;
+        host.restrictions().cap_session_ttl(max_session_ttl);
+        let guard = split_brain::Guard::new(&settings, Arc::clone(&host), Arc::clone(&endpoint));
+        spawn(Box::pin(guard.run(levels.clone())));
         service.open(Arc::clone(&host));
         let gauges = exporter.add_source({
             let (host, endpoint) = (Arc::clone(&host), Arc::clone(&endpoint));
@@ -271,6 +279,7 @@ impl Node {
         });
         let backups =
             backups.transpose().map_err(|source| StartError::Io { what: "the backup thread".to_owned(), source })?;
+        findings.extend(backups.as_ref().map(|backups| backups.report_to(host.findings())));
         let dns = match settings.dns {
             Some(dns) => {
                 let what = format!("DNS cannot be served at {}", dns.listen);
@@ -278,6 +287,7 @@ impl Node {
             }
             None => None,
         };
+        let crashes = Crashes::note_start(&settings.data_dir, SystemClock::shared().wall(), host.findings());
         tracing::info!("node {} of {} listens at {}", settings.node, settings.cluster, settings.listen_quic);
         Ok(Node {
             host,
@@ -288,6 +298,7 @@ impl Node {
             addresses,
             dns,
             backups,
+            crashes,
             draining,
             stop,
             _workers: workers,
@@ -300,6 +311,12 @@ impl Node {
     /// Resolves when the shards exist and every group of this node knows a leader.
     pub async fn ready(&self) {
         self.host.ready().await;
+    }
+
+    /// Whether the node refuses clients because its peers may run another cluster, as it does after a restore until they
+    /// have joined.
+    pub fn is_suspended(&self) -> bool {
+        self.host.restrictions().suspension().is_some()
     }
 
     /// Resolves when the cluster has removed this node.
@@ -330,6 +347,7 @@ impl Node {
     /// Drains the node: the gateway ends its requests, the leaderships go to other nodes, and the log writes its queue.
     pub async fn shutdown(self) {
         self.draining.cancel();
+        self.crashes.note_shutdown();
         drop(self.backups);
         self.fronts.drain().await;
         drop(self.dns);

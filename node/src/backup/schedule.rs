@@ -9,18 +9,18 @@ use std::{
     io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use metrics::counter;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wardlock_client::Client;
 use wardlock_placement::{Lineage, NodeId};
+use wardlock_router::findings::{self, Finding, Findings};
 
 use super::{PartialFile, SaveError, partial, save};
 use crate::{
@@ -35,9 +35,37 @@ const TIME_BYTES: usize = 16;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The longest backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
+/// How long a backup may be missing beyond three intervals, as in the alert `WardlockBackupOld`.
+const GRACE: Duration = Duration::from_secs(600);
+
+/// The results of a schedule so far.
+struct Status {
+    schedule: BackupSchedule,
+    started: SystemTime,
+    /// The time of the newest backup; the Unix epoch if there is none.
+    last_success: SystemTime,
+    /// The error of the last attempt.
+    failure: Option<String>,
+}
+
+impl Status {
+    fn finding(&self, now: SystemTime) -> Option<Finding> {
+        let dir = self.schedule.dir.display();
+        let due = self.started.max(self.last_success + 3 * self.schedule.every) + GRACE;
+        let what = match &self.failure {
+            Some(error) => format!("scheduled backups into {dir} fail: {error}"),
+            None if now > due => format!("the scheduled backup into {dir} is overdue"),
+            None => return None,
+        };
+        let act = "check that `backup_dir` is mounted, writable and not full, and that its storage responds; the node \
+                   retries within five minutes. `wardlock backup save` covers the gap";
+        Some(Finding::new("backup-failing", what, "a restore would lose all changes since the newest backup", act))
+    }
+}
 
 /// Saves backups on a thread of its own, because slow storage must not delay heartbeats. It ends with its handle.
 pub struct BackupThread {
+    status: watch::Receiver<Status>,
     _gauges: Source,
     _stop: DropGuard,
 }
@@ -51,15 +79,21 @@ impl BackupThread {
         client: Client,
         exporter: &Exporter,
     ) -> io::Result<BackupThread> {
-        let last_success = Arc::new(AtomicU64::new(0));
+        let (sender, status) = watch::channel(Status {
+            schedule: schedule.clone(),
+            started: SystemTime::now(),
+            last_success: UNIX_EPOCH,
+            failure: None,
+        });
         let gauges = exporter.add_source({
-            let (last_success, every) = (Arc::clone(&last_success), schedule.every);
+            let (status, every) = (status.clone(), schedule.every);
             move |sample| {
-                sample.max("wardlock_backup_last_success_timestamp_seconds", &[], last_success.load(Relaxed) as f64);
+                let last_success = status.borrow().last_success.duration_since(UNIX_EPOCH).unwrap_or_default();
+                sample.max("wardlock_backup_last_success_timestamp_seconds", &[], last_success.as_secs() as f64);
                 sample.min("wardlock_backup_interval_seconds", &[], every.as_secs_f64());
             }
         });
-        let scheduler = Scheduler { schedule, cluster, node, client, last_success };
+        let scheduler = Scheduler { schedule, cluster, node, client, status: sender };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         // The runtime is made and dropped on its own thread: it must not be dropped on a thread with another one.
@@ -68,7 +102,13 @@ impl BackupThread {
             Err(error) => tracing::error!("scheduled backups cannot start: {error}"),
         };
         std::thread::Builder::new().name("backup".to_owned()).spawn(run)?;
-        Ok(BackupThread { _gauges: gauges, _stop: stop.drop_guard() })
+        Ok(BackupThread { status, _gauges: gauges, _stop: stop.drop_guard() })
+    }
+
+    /// Reports backups that fail or hang, until the result is dropped.
+    pub(crate) fn report_to(&self, findings: &Findings) -> findings::Source {
+        let status = self.status.clone();
+        findings.add_source(move || status.borrow().finding(SystemTime::now()))
     }
 }
 
@@ -77,8 +117,7 @@ struct Scheduler {
     cluster: String,
     node: NodeId,
     client: Client,
-    /// The Unix time of the newest backup; 0 if there is none.
-    last_success: Arc<AtomicU64>,
+    status: watch::Sender<Status>,
 }
 
 impl Scheduler {
@@ -98,6 +137,7 @@ impl Scheduler {
                     sleep_until(began + every).await;
                 }
                 Err(error) => {
+                    self.status.send_modify(|status| status.failure = Some(error.to_string()));
                     counter!("wardlock_backup_failures_total").increment(1);
                     tracing::warn!("scheduled backup into {} failed: {error}", series.dir.display());
                     sleep(backoff.min(every)).await;
@@ -141,7 +181,7 @@ impl Scheduler {
     }
 
     fn note_success(&self, at: SystemTime) {
-        self.last_success.store(at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(), Relaxed);
+        self.status.send_modify(|status| (status.last_success, status.failure) = (at, None));
     }
 }
 
@@ -189,5 +229,20 @@ impl Series {
     fn prune(&self, saved: &Path, keep: usize) -> io::Result<()> {
         let others = self.files()?.into_iter().filter(|path| path != saved);
         others.rev().skip(keep.saturating_sub(1)).try_for_each(fs::remove_file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_that_hangs_becomes_a_finding() {
+        let at = |minutes: u64| UNIX_EPOCH + Duration::from_secs(60 * (1_000_000 + minutes));
+        for (last_success, due) in [(UNIX_EPOCH, 10), (at(5), 195)] {
+            let schedule = BackupSchedule { dir: "backups".into(), every: Duration::from_secs(3_600), keep: 1 };
+            let status = Status { schedule, started: at(0), last_success, failure: None };
+            assert_eq!([due, due + 1].map(|now| status.finding(at(now)).is_some()), [false, true]);
+        }
     }
 }

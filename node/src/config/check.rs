@@ -135,7 +135,7 @@ impl Fields {
         if !(1..=REPLICAS_MAX).contains(&replicas) {
             return wrong("replicas", format!("must be between 1 and {REPLICAS_MAX}, not {replicas}"));
         }
-        if fields.replicas.is_some() && !bootstrap && join.is_empty() && (1..replicas.into()).contains(&peers.len()) {
+        if fields.replicas.is_some() && is_founding && !bootstrap && (1..replicas.into()).contains(&peers.len()) {
             return wrong(
                 "replicas",
                 format!("{replicas} replicas need as many peers, but there are only {}", peers.len()),

@@ -12,7 +12,7 @@ use wardlock_placement::{GroupId, Level, NodeId, PLACEMENT, ReplicaId, ShardMap,
 use wardlock_router::findings::Findings;
 use wardlock_wire::Refusal;
 
-use super::{Parts, Start};
+use super::{Parts, Start, restrictions::Restrictions};
 use crate::{access::Gate, group::Group};
 
 /// A leader counts as gone after a silence of this many times the longest election timeout. So a failover that succeeds
@@ -27,6 +27,7 @@ pub(super) struct Context {
     pub(super) groups: DashMap<GroupId, Group, random::Hashing>,
     pub(super) gate: Arc<Gate>,
     pub(super) findings: Findings,
+    pub(super) restrictions: Restrictions,
     /// Notified when this node has something to report at once.
     pub(super) report_now: Notify,
     operator_calls: Arc<Semaphore>,
@@ -40,6 +41,7 @@ impl Context {
             groups: DashMap::default(),
             gate: Arc::new(Gate::new(parts.node, Arc::clone(&parts.clock))),
             findings: Findings::default(),
+            restrictions: Restrictions::default(),
             report_now: Notify::new(),
             operator_calls: Arc::new(Semaphore::new(OPERATOR_CALLS)),
             tasks: TaskTracker::new(),

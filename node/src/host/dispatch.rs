@@ -158,6 +158,9 @@ impl Host {
         if self.cx.stop.is_cancelled() {
             return reply.send(Err(Refusal::Stopping));
         }
+        if let Err(refusal) = self.cx.restrictions.check(&op) {
+            return reply.send(Err(refusal));
+        }
         let Some(group) = self.cx.groups.get(&id) else {
             return reply.send(Err(self.cx.no_replica()));
         };

@@ -75,7 +75,7 @@ impl Readiness {
     /// Why this node is not ready, for probes. `None` if it is.
     pub(super) fn not_ready(&self) -> Option<String> {
         let map = self.replicas.followed.borrow().clone();
-        if let Some(why) = self.address.address_problem() {
+        if let Some(why) = self.cx.restrictions.suspension().or_else(|| self.address.address_problem()) {
             return Some(why);
         }
         if map.shards().next().is_none() {

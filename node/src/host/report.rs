@@ -27,6 +27,10 @@ pub(super) async fn run(
             () = cx.report_now.notified() => {}
         }
         let Some(disk) = replicas.disk.get().filter(|_| address.address_problem().is_none()) else { continue };
+        // A restored cluster counts this node toward its majority, so no restart may lead the node into another one.
+        if cx.map().incarnation > 1 && !replicas.followed.borrow().is_founded() {
+            continue;
+        }
         let presence = presence(&cx, &succession, *disk);
         for node in cx.placement_nodes() {
             let body = match cx.parts.transport.level(node) {

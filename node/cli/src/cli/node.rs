@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duratio
 
 use clap::{Args, Command};
 use wardlock_node::{
-    config::{self, Fields, Settings},
+    config::{self, NodeFields, NodeSettings},
     node::{Node, StartError},
     notify,
 };
@@ -45,14 +45,14 @@ pub(super) struct NodeArgs {
     pub exit_with_stdin: bool,
 
     #[command(flatten, next_help_heading = "Settings")]
-    pub fields: Fields,
+    pub fields: NodeFields,
 }
 
 impl NodeArgs {
-    fn layered(&self) -> Result<Fields, config::Error> {
+    fn layered(&self) -> Result<NodeFields, config::Error> {
         let names: Vec<String> = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();
         config::check_environment(names.iter().map(String::as_str), &variables())?;
-        config::layer(self.config.as_deref(), &self.fields)
+        self.fields.layer(self.config.as_deref())
     }
 }
 
@@ -67,36 +67,39 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     let usage = |e: config::Error| Failure::new(Code::Usage, chain(&e));
     let fields = args.layered().map_err(usage)?;
     if args.print_config {
-        let text = fields.clone().effective().to_toml();
-        output::print(&text)?;
+        output::print(&fields.effective_toml())?;
         fields.check_start(args.bootstrap).map_err(usage)?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut settings = fields.check_start(args.bootstrap).map_err(usage)?;
-    settings.doctor = Some(super::doctor::report);
+    settings.base.doctor = Some(super::doctor::report);
     if args.exit_with_stdin {
         // No member of such a cluster outlives the process that has started its founders.
-        settings.bootstrap_delay = Duration::ZERO;
+        settings.base.bootstrap_delay = Duration::ZERO;
     }
     runtime::log_to_stderr();
     open_files::raise();
     runtime::block_on(serve(settings, args.exit_with_stdin))
 }
 
-async fn serve(settings: Settings, exit_with_stdin: bool) -> Result<ExitCode, Failure> {
+async fn serve(settings: NodeSettings, exit_with_stdin: bool) -> Result<ExitCode, Failure> {
     let mut signals = Signals::to_stop()?;
     let parent_ended = shutdown::stdin_ended(exit_with_stdin);
-    let id = settings.node;
+    let id = settings.base.node;
     // The status of wrong usage keeps a supervisor from starting the node again and again.
     let code = |error: &StartError| if matches!(error, StartError::Join(_)) { Code::Usage } else { Code::Error };
     tokio::pin!(parent_ended);
     let node = tokio::select! {
-        started = Node::start(settings) => started.map_err(|e| Failure::new(code(&e), chain(&e)))?,
+        started = Node::start_with(settings) => started.map_err(|e| Failure::new(code(&e), chain(&e)))?,
         // The start may wait for other nodes.
         _ = signals.next() => return Ok(ExitCode::SUCCESS),
         () = &mut parent_ended => return Ok(ExitCode::SUCCESS),
     };
     tokio::spawn(notify::alive());
+    if node.is_suspended() {
+        // After a restore, the operator starts the other nodes when `systemctl start` has returned for this one.
+        notify::ready();
+    }
     let mut is_ready = false;
     let failure = loop {
         tokio::select! {

@@ -2,6 +2,8 @@
 
 mod bad_input;
 mod schedule;
+mod split_brain;
+mod wait;
 
 use std::{
     fs,
@@ -34,6 +36,15 @@ fn shell(fleet: &Fleet, line: &str) -> Output {
     shell.args(["-o", "pipefail", "-c", line]).current_dir(fleet.dir.path()).env_clear();
     shell.env("PATH", format!("{}:/usr/bin:/bin", binary.display()));
     shell.env("WARDLOCK_SERVER", fleet.address(1)).env("WARDLOCK_CERTS", "certs").output().unwrap()
+}
+
+/// Waits until `doctor` at this node has a finding, or no longer has it.
+fn await_finding(fleet: &Fleet, node: u16, code: &str, is_present: bool) {
+    wait_until(&format!("the presence of {code} at node {node} is {is_present}"), TIMEOUT, || {
+        let said = fleet.command(&format!("doctor -o json {}", fleet.at(node))).output().unwrap().stdout;
+        let report: Value = serde_json::from_slice(&said).unwrap_or_default();
+        report["findings"].as_array().map(|all| all.iter().any(|finding| finding["code"] == code)) == Some(is_present)
+    });
 }
 
 fn parse(json: &str) -> Value {

@@ -7,7 +7,10 @@ use std::{
 };
 
 use clap::{Args, Command};
-use wardlock::{config::Fields, hooks};
+use wardlock::{
+    config::{Fields, NodeFields},
+    hooks,
+};
 use wardlock_sim::faults;
 
 /// The sources that produce findings and messages for operators.
@@ -52,7 +55,7 @@ fn quoted(source: &str) -> impl Iterator<Item = &str> {
 fn the_configuration_is_listed_with_its_defaults() {
     let mut defaults = serde_json::to_value(Fields::defaults()).unwrap();
     defaults["webhook_retry_s"] = hooks::Settings::default().retry_for.as_secs().into();
-    let fields = Fields::augment_args(Command::new("node"));
+    let fields = NodeFields::augment_args(Command::new("node"));
     let fields = fields.get_arguments().map(|field| {
         let name = field.get_id().to_string();
         let default = defaults.get(&name).map(|value| format!("`{}`", value.to_string().trim_matches('"')));
@@ -108,6 +111,16 @@ fn every_finding_of_the_doctor_has_a_remedy() {
     for code in listed {
         assert!(all.contains(&format!("\"{code}\"")), "no finding has the code {code}");
     }
+}
+
+#[test]
+fn every_alert_names_its_findings() {
+    let alerts = read("deploy/prometheus/alerts.yml");
+    let alerts = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).map(str::to_owned);
+    let listed = rows(&read("deploy/MONITORING.md"), "## Alerts and findings");
+    assert_eq!(code(&listed, 0), alerts.collect());
+    let findings = code(&rows(&read("deploy/RUNBOOKS.md"), "### Findings of `wardlock doctor`"), 0);
+    assert_eq!(code(&listed, 1).difference(&findings).next(), None);
 }
 
 #[test]

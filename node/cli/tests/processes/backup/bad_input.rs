@@ -2,6 +2,8 @@
 
 use std::{fs, process::Stdio};
 
+use rustix::fs::{Mode, OFlags};
+
 use super::{SAMPLE, file, mode, remote, shell};
 use crate::support::{
     Signal,
@@ -59,28 +61,37 @@ fn a_failed_restore_leaves_no_directory_that_starts() {
     assert_fails(&fleet, &format!("{FULL_DISK} wardlock backup restore sample --data-dir new --drill"), 1, "too large");
     assert!(!file(&fleet, "new").exists());
 
-    for signal in [Signal::INT, Signal::KILL] {
+    for signal in [Signal::INT, Signal::TERM, Signal::HUP, Signal::KILL, Signal::KILL] {
         let log = fs::File::create(file(&fleet, "log")).unwrap();
         let mut restore = fleet.command("backup restore sample --data-dir new --stopped-at now");
         let mut restore = restore.stdout(Stdio::null()).stderr(log).spawn().unwrap();
         let names_the_session = || fs::read_to_string(file(&fleet, "log")).unwrap().contains("(nightly-job)");
         wait_until("the restore waits", TIMEOUT, names_the_session);
+        assert_fails(&fleet, "wardlock backup restore sample --data-dir new --drill", 1, "in use");
         send(restore.id(), signal);
+        // The tests may run under `nohup`.
+        send(restore.id(), Signal::TERM);
         assert!(!restore.wait().unwrap().success());
         assert_eq!(file(&fleet, "new").exists(), signal == Signal::KILL);
     }
     let node =
         format!("node --node 1 --cluster sample --certs certs --data-dir new --listen-quic {}", fleet.address(1));
     assert!(fleet.fails(&node).contains("its log is missing"));
+    let again = "wardlock backup restore sample --data-dir new --drill";
+    assert_fails(&fleet, &format!("touch new/new/mine; {again}"), 1, "not empty");
+    assert!(shell(&fleet, &format!("rm new/new/mine; umask 0; {again}")).status.success());
+    assert_eq!(["new/log.db", "new/snapshots.redb"].map(|name| mode(&file(&fleet, name))), [0o600; 2]);
+    assert_fails(&fleet, again, 1, "not empty");
 }
 
 #[test]
 fn a_failed_save_leaves_no_file_and_keeps_the_older_one() {
-    let mut fleet = Fleet::of(1);
+    let fleet = Fleet::of(1);
     // More than a pipe takes without a reader.
     assert!(
         shell(&fleet, "head -c 200000 /dev/zero | wardlock config set large --file - && mkdir out").status.success()
     );
+    fs::write(file(&fleet, "out/.b.abc123.partial"), "of a killed save").unwrap();
     remote(&fleet, "backup save out/b");
     let older = fs::read(file(&fleet, "out/b")).unwrap();
     assert_fails(&fleet, &format!("{FULL_DISK} wardlock backup save out/b"), 1, "cannot write out/b");
@@ -91,11 +102,22 @@ fn a_failed_save_leaves_no_file_and_keeps_the_older_one() {
     assert!(shell(&fleet, "umask 0; wardlock backup save - > redirected").status.success());
     assert_eq!(mode(&file(&fleet, "redirected")), 0o600);
 
-    fleet.kill(1);
-    let mut save = fleet.command(&format!("backup save out/b {}", fleet.at(1))).spawn().unwrap();
-    let files = || fs::read_dir(file(&fleet, "out")).unwrap().count();
-    wait_until("the partial file exists", TIMEOUT, || files() == 2);
-    send(save.id(), Signal::TERM);
-    assert!(!save.wait().unwrap().success());
-    assert_eq!((files(), fs::read(file(&fleet, "out/b")).unwrap()), (1, older));
+    let zipped = "umask 0; wardlock backup save b.gz -- gzip && gzip -dc b.gz | wardlock backup inspect -";
+    assert!(shell(&fleet, zipped).status.success());
+    assert_eq!(mode(&file(&fleet, "b.gz")), 0o600);
+    for filter in ["sh -c 'cat; false'", "sh -c 'cat > /dev/null'", "head -c 1", "./missing"] {
+        assert_fails(&fleet, &format!("wardlock backup save out/b -- {filter}"), 1, "no backup was saved");
+    }
+
+    let out = file(&fleet, "out");
+    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+    let has_unnamed_files = rustix::fs::open(&out, flags, Mode::RUSR).is_ok();
+    for signal in ["INT", "TERM", "HUP", "KILL"] {
+        let filter = format!("sh -c 'cat; kill -{signal} $PPID; false'");
+        assert!(!shell(&fleet, &format!("wardlock backup save out/b -- {filter}")).status.success());
+        let files = if signal == "KILL" && !has_unnamed_files { 2 } else { 1 };
+        assert_eq!((fs::read_dir(&out).unwrap().count(), &fs::read(out.join("b")).unwrap()), (files, &older));
+    }
+    remote(&fleet, "backup save out/b");
+    assert_eq!(fs::read_dir(&out).unwrap().count(), 1);
 }

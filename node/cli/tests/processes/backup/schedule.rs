@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use super::{file, mode};
+use super::{await_finding, file, mode};
 use crate::support::{
     exchange,
     fleet::{Fleet, TIMEOUT},
@@ -24,6 +24,7 @@ fn a_node_keeps_its_newest_backups_and_reports_failures() {
     wait_until("a failure is counted", TIMEOUT, || metric(&fleet, "failures_total") > 0.0);
     fleet.logs(1, "scheduled backup into backups failed");
     assert_eq!((metric(&fleet, "last_success_timestamp_seconds"), metric(&fleet, "interval_seconds")), (0.0, 1.0));
+    await_finding(&fleet, 1, "backup-failing", true);
 
     fs::remove_file(&dir).unwrap();
     fs::create_dir_all(&dir).unwrap();
@@ -39,6 +40,7 @@ fn a_node_keeps_its_newest_backups_and_reports_failures() {
         seen.extend(present.iter().cloned());
         seen.len() > 2 && present.len() == 2
     });
+    await_finding(&fleet, 1, "backup-failing", false);
     fleet.kill(1);
     let kept = names();
     assert!(!kept.contains(seen.first().unwrap()) && dir.join(of_lost_cluster).exists(), "{kept:?} of {seen:?}");

@@ -1,0 +1,93 @@
+//! The whole configuration of a node. [`Fields`] and [`Settings`] are frozen, so further settings go here.
+
+use std::path::Path;
+
+use clap::Args;
+use figment::{
+    Figment,
+    providers::{Format, Serialized, Toml},
+    value::Dict,
+};
+use serde::Deserialize;
+use wardlock_machine::{Millis, limits};
+
+use super::{Error, Fields, Settings, duration, layer_over, read};
+
+const MAX_SESSION_TTL: &str = "max_session_ttl_s";
+
+/// All settings of a node, as the file, the environment and the flags give them.
+#[derive(Args, Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct NodeFields {
+    /// The other settings.
+    #[command(flatten)]
+    pub base: Fields,
+
+    /// Maximum TTL of a new session, and so of a Redis lock. It bounds how long a dead client keeps its locks, and how
+    /// long a restore must wait. Use the same value on each node. [default: 24h]
+    #[arg(long, env = "WARDLOCK_MAX_SESSION_TTL_S", value_name = "DURATION", value_parser = duration::seconds::<u64>)]
+    pub max_session_ttl_s: Option<u64>,
+}
+
+/// The keys of the file that [`Fields`] does not know.
+#[derive(Deserialize)]
+struct Added {
+    #[serde(default, deserialize_with = "duration::deserialize_seconds")]
+    max_session_ttl_s: Option<u64>,
+}
+
+/// All settings of a node, after their checks.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NodeSettings {
+    /// The other settings.
+    pub base: Settings,
+    /// The longest TTL of a new session, in whole seconds.
+    pub max_session_ttl: Millis,
+}
+
+impl From<Settings> for NodeSettings {
+    fn from(base: Settings) -> NodeSettings {
+        NodeSettings { base, max_session_ttl: limits::SESSION_TTL_MAX }
+    }
+}
+
+impl NodeFields {
+    /// Combines these flags with the file and the defaults.
+    ///
+    /// # Errors
+    /// [`Error::File`] or [`Error::Shape`].
+    pub fn layer(&self, file: Option<&Path>) -> Result<NodeFields, Error> {
+        let shape = |error| Error::Shape(Box::new(error));
+        let file = Figment::from(Toml::string(&read(file)?.unwrap_or_default()));
+        let added: Added = file.extract().map_err(shape)?;
+        let mut others: Dict = file.extract().map_err(shape)?;
+        others.remove(MAX_SESSION_TTL);
+        Ok(NodeFields {
+            base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
+            max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
+        })
+    }
+
+    /// The configuration file with these settings, and with the defaults that follow from them.
+    pub fn effective_toml(&self) -> String {
+        let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
+        added.unwrap_or_default() + &self.base.clone().effective().to_toml()
+    }
+
+    /// Checks all settings, as [`Fields::check_start`] does.
+    ///
+    /// # Errors
+    /// [`Error::Field`], for the first field that is wrong.
+    pub fn check_start(self, bootstrap: bool) -> Result<NodeSettings, Error> {
+        let max_session_ttl =
+            self.max_session_ttl_s.map_or(limits::SESSION_TTL_MAX, |seconds| Millis(seconds.saturating_mul(1_000)));
+        if !(limits::SESSION_TTL_MIN..=limits::SESSION_TTL_MAX).contains(&max_session_ttl) {
+            return Err(Error::Field {
+                field: MAX_SESSION_TTL,
+                why: "must be between 1 second and 24 hours".to_owned(),
+            });
+        }
+        Ok(NodeSettings { base: self.base.check_start(bootstrap)?, max_session_ttl })
+    }
+}
