@@ -16,6 +16,8 @@
 #[doc(hidden)]
 pub mod address_shares;
 mod local;
+#[doc(hidden)]
+pub mod log_queue;
 mod log_throttle;
 #[cfg(feature = "memory")]
 pub mod memory;

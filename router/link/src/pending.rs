@@ -15,6 +15,7 @@
 //! 5. A wait ends at its deadline, or later by at most [`GRAIN`] and the granularity of timers.
 
 use std::{
+    cell::OnceCell,
     mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -25,6 +26,7 @@ use std::{
 };
 
 use tokio::{
+    runtime::Handle,
     sync::Notify,
     time::{Instant, timeout_at},
 };
@@ -38,6 +40,16 @@ const SLOT_BITS: u32 = 18;
 /// The longest delay between a deadline and the end of the wait.
 const GRAIN: Duration = Duration::from_millis(10);
 
+thread_local! {
+    static RUNTIME: OnceCell<Handle> = const { OnceCell::new() };
+}
+
+/// Makes the tables that this thread creates check their deadlines on its runtime, which must never end. Other tables use
+/// the runtime of any caller, and that may be blocked while another caller waits.
+pub fn check_deadlines_on_this_runtime() {
+    RUNTIME.with(|runtime| drop(runtime.set(Handle::current())));
+}
+
 /// The table of waiting calls.
 pub struct Pending {
     /// Changes only while the table is locked.
@@ -45,6 +57,7 @@ pub struct Pending {
     table: Mutex<Table>,
     /// Wakes the deadline task for an earlier deadline.
     earlier: Notify,
+    runtime: Option<Handle>,
 }
 
 #[derive(Default)]
@@ -97,7 +110,8 @@ impl Table {
 impl Pending {
     /// Creates an empty table.
     pub fn new() -> Arc<Pending> {
-        Arc::new(Pending { open: AtomicBool::new(true), table: Mutex::default(), earlier: Notify::new() })
+        let runtime = RUNTIME.with(|runtime| runtime.get().cloned());
+        Arc::new(Pending { open: AtomicBool::new(true), table: Mutex::default(), earlier: Notify::new(), runtime })
     }
 
     /// Enters a call.
@@ -196,7 +210,7 @@ impl Pending {
         if !watched {
             // Spawn with the table unlocked: a runtime that is shutting down drops the task at once, and its drop locks
             // the table.
-            tokio::spawn(DeadlineTask(Some(self.clone())).run());
+            self.runtime.clone().unwrap_or_else(Handle::current).spawn(DeadlineTask(Some(self.clone())).run());
         } else if earlier {
             self.earlier.notify_one();
         }

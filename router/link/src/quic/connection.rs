@@ -28,7 +28,8 @@ use super::{
     settings,
 };
 use crate::{
-    CallError, CallHandler, Peer, PendingReply, Replier, address_shares::Place, pending::Pending, wakeups::batched,
+    CallError, CallHandler, Peer, PendingReply, Replier, address_shares::Place, log_queue, pending::Pending,
+    wakeups::batched,
 };
 
 /// The least free space in the buffer for each read.
@@ -251,9 +252,10 @@ async fn run(shared: Arc<Shared>, connection: Arc<Connection>, urgent: RecvStrea
 
 async fn close_with_certificate(connection: Arc<Connection>) {
     let why = connection.certificates.peer.ended().await;
-    // No warning: after a renewal this is normal, and otherwise the next handshake fails with one.
-    tracing::info!(peer = %connection.quic.remote_address(), why, "closing a connection");
+    let peer = connection.quic.remote_address();
     connection.close(CloseCode::Identity, &why);
+    // No warning: after a renewal this is normal, and otherwise the next handshake fails with one.
+    log_queue::emit(move || tracing::info!(%peer, why, "closing a connection"));
 }
 
 /// Reads one lane until it ends.
@@ -263,8 +265,10 @@ async fn read(shared: Arc<Shared>, connection: Arc<Connection>, lane: Lane, stre
         Ok(()) => connection.pending.retire(),
         Err(why) => {
             if let Some(suppressed) = shared.refusals.allow(&why) {
-                let peer = &connection.peer;
-                tracing::warn!(?peer, ?lane, why, suppressed, "closing a connection that breaks the protocol");
+                let (peer, why) = (format!("{:?}", connection.peer), why.clone());
+                log_queue::emit(
+                    move || tracing::warn!(%peer, ?lane, why, suppressed, "closing a connection that breaks the protocol"),
+                );
             }
             connection.close(CloseCode::Protocol, &why);
         }

@@ -14,7 +14,7 @@ use super::{
     tunnel,
 };
 use crate::{
-    Peer,
+    Peer, log_queue,
     log_throttle::LogThrottle,
     race::{NEXT_ADDRESS_DELAY, first_success},
     tls::{SEED_NAME, node_name},
@@ -49,7 +49,8 @@ pub(super) async fn keep(shared: Arc<Shared>, node: NodeId, address: String, cha
         let connected = Instant::now();
         while shared.table.is_connected(node) {
             if let Some(since) = failed_since.take() {
-                tracing::info!(%node, address, "connected again after {:.1} s", since.elapsed().as_secs_f64());
+                let (address, seconds) = (address.clone(), since.elapsed().as_secs_f64());
+                log_queue::emit(move || tracing::info!(%node, address, "connected again after {seconds:.1} s"));
             }
             shared.report_expiry();
             unreachable_since = None;
@@ -72,7 +73,8 @@ pub(super) async fn keep(shared: Arc<Shared>, node: NodeId, address: String, cha
             Err(error) => {
                 if let Some(suppressed) = failures.allow(&error.to_string()) {
                     failed_since.get_or_insert(unreachable_since.unwrap_or_else(Instant::now));
-                    tracing::warn!(%node, address, %error, suppressed, "cannot connect");
+                    let (address, error) = (address.clone(), error.to_string());
+                    log_queue::emit(move || tracing::warn!(%node, address, %error, suppressed, "cannot connect"));
                 }
             }
         }

@@ -16,6 +16,7 @@ use super::{
     dial::{Dial, dial},
 };
 use crate::{
+    log_queue,
     log_throttle::LogThrottle,
     tls::{Identity, PeerCertificate},
 };
@@ -94,7 +95,10 @@ impl Renewal {
             Ok(_) => BACKOFF_MIN,
             Err(error) => {
                 if let Some(suppressed) = self.failures.allow(&error.to_string()) {
-                    tracing::warn!(%node, address, %error, suppressed, "cannot connect with renewed certificates yet");
+                    let address = address.to_owned();
+                    log_queue::emit(
+                        move || tracing::warn!(%node, address, %error, suppressed, "cannot connect with renewed certificates yet"),
+                    );
                 }
                 (2 * self.backoff).min(BACKOFF_MAX)
             }

@@ -28,6 +28,11 @@ use quinn::{
 };
 use tokio::io::{Interest, unix::AsyncFd};
 
+use crate::{LogThrottle, log_queue};
+
+/// The error for a datagram that is too large, which is normal while QUIC probes the MTU.
+const EMSGSIZE: i32 = 90;
+
 /// How long a sender waits for space if no registration is possible.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 
@@ -69,11 +74,21 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let sent = self.state.send(self.io.get_ref().into(), transmit);
-        if sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+        static FAILURES: LogThrottle = LogThrottle::new();
+        // `send` would log a failure on this thread.
+        let Err(error) = self.state.try_send(self.io.get_ref().into(), transmit) else { return Ok(()) };
+        if error.kind() == io::ErrorKind::WouldBlock {
             self.full.store(true, Relaxed);
+            return Err(error);
         }
-        sent
+        if error.raw_os_error() != Some(EMSGSIZE)
+            && let Some(suppressed) = FAILURES.allow(&error.to_string())
+        {
+            let to = transmit.destination;
+            log_queue::emit(move || tracing::warn!(%to, %error, suppressed, "cannot send a datagram"));
+        }
+        // QUIC treats the datagram as lost.
+        Ok(())
     }
 
     fn poll_recv(

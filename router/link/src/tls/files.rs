@@ -18,6 +18,7 @@ use super::{
     pem::read_certificates,
     trust::{self, Authority, time_text},
 };
+use crate::log_queue;
 
 /// The shortest time between two checks.
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
@@ -89,7 +90,8 @@ impl Files {
             && memory.warned.is_none_or(|at| at.elapsed() > REMINDER)
         {
             memory.warned = Some(Instant::now());
-            tracing::warn!(certificate = %self.paths[1].display(), "{}", urgent.notice(None, trust::now()));
+            let (path, notice) = (self.paths[1].clone(), urgent.notice(None, trust::now()));
+            log_queue::emit(move || tracing::warn!(certificate = %path.display(), "{notice}"));
         }
         let now = stamps(&self.paths).ok();
         if now.is_some() && now == memory.seen && self.complaint().is_none() {
@@ -108,19 +110,25 @@ impl Files {
                 *self.complaint() = None;
                 if let Some(renewed) = &renewed {
                     let ends = time_text(renewed.lifetime.ends());
-                    tracing::info!(certificate = %self.paths[1].display(), ends, "took renewed certificates");
+                    let path = self.paths[1].clone();
+                    log_queue::emit(
+                        move || tracing::info!(certificate = %path.display(), ends, "took renewed certificates"),
+                    );
                 }
                 renewed
             }
             Err(error) => {
                 let why = error.to_string();
                 if self.complaint().replace(why.clone()).as_ref() != Some(&why) {
-                    tracing::warn!(
-                        certificate = %self.paths[1].display(),
-                        why,
-                        "renewed certificates cannot be used, and the old ones stay in use: provide a CA file, a \
-                         certificate and a key that belong together"
-                    );
+                    let path = self.paths[1].clone();
+                    log_queue::emit(move || {
+                        tracing::warn!(
+                            certificate = %path.display(),
+                            why,
+                            "renewed certificates cannot be used, and the old ones stay in use: provide a CA file, a \
+                             certificate and a key that belong together"
+                        )
+                    });
                 }
                 None
             }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use super::{Identity, TlsError, credentials::Credentials};
+use crate::log_queue;
 
 type Make<T> = Box<dyn Fn(&Identity) -> Result<T, TlsError> + Send + Sync>;
 
@@ -46,7 +47,7 @@ impl<T: Clone> Fresh<T> {
         if !Arc::ptr_eq(&made.0, &latest) {
             match (self.make)(&Identity::fixed(latest.clone())) {
                 Ok(new) => made.1 = new,
-                Err(error) => tracing::error!(%error, "renewed certificates cannot be used"),
+                Err(error) => log_queue::emit(move || tracing::error!(%error, "renewed certificates cannot be used")),
             }
             made.0 = latest;
         }
