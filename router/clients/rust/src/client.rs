@@ -14,13 +14,14 @@ use wardlock_protocol::Secret;
 use wardlock_wire::access::Credential;
 
 use crate::{
-    BootClock, Clock, Error,
+    BootClock, Clock, Error, background,
     closing::LoseOnDrop,
     lock_set::SingleFlight,
     pool::Pool,
     routing::{
         Dialer, ShardRouter,
         credentials::{Credentials, TokenSource},
+        token_reader,
     },
     session::{SessionDefaults, cleanup::CleanupQueue, keep_alive::KeepAliveLoop},
     txn::CONCURRENT_KIB,
@@ -36,7 +37,8 @@ use crate::{
 /// Each client runs three tasks, however many sessions it has: one keeps the map fresh, one keeps the sessions alive,
 /// and one cleans up after dropped guards. They end with the last handle. Each connection with calls in flight has one
 /// more task, which watches their deadlines. Each session of [`Client::lock`] has one that closes it when it is idle, and
-/// that counts as a handle until then. With a token source, each session has one that sleeps until its deadline.
+/// that counts as a handle until then. In the background or with a token source, each session has one that sleeps
+/// until its deadline.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
@@ -46,6 +48,8 @@ pub(crate) struct Inner {
     router: Arc<ShardRouter>,
     /// The runtime in which the client was created. Sessions run there, because a caller's runtime may end earlier.
     pub(crate) runtime: Handle,
+    /// The runtime that reports the deadlines of sessions, if the client runs in the [`background`].
+    pub(crate) deadlines: Option<Handle>,
     keep_alives: OnceLock<Arc<KeepAliveLoop>>,
     pub(crate) defaults: SessionDefaults,
     pool: OnceLock<Arc<Pool>>,
@@ -68,7 +72,8 @@ impl fmt::Debug for Client {
 
 impl Client {
     /// Creates a client that connects through `dialer`. It reads the shard map from `seeds`, each a `host:port`.
-    /// Returns at once; [`Client::ready`] waits for the map. Must be called within a tokio runtime.
+    /// Returns at once; [`Client::ready`] waits for the map. The client runs on the current tokio runtime, as with
+    /// [`ClientBuilder::on_current_runtime`](crate::ClientBuilder::on_current_runtime).
     pub fn with_dialer(dialer: Arc<dyn Dialer>, seeds: impl IntoIterator<Item = impl Into<String>>) -> Client {
         Client::with_clock(dialer, seeds, Arc::new(BootClock))
     }
@@ -90,6 +95,7 @@ impl Client {
             inner: Arc::new(Inner {
                 router,
                 runtime,
+                deadlines: background::deadlines(),
                 keep_alives,
                 defaults: SessionDefaults::default(),
                 pool: OnceLock::new(),
@@ -115,8 +121,9 @@ impl Client {
     /// is ignored. The client asks it at most once a second, and again when the nodes refuse a token. It then retries the
     /// call with the new one. While `source` fails, panics or returns nothing, the last token stays in use.
     ///
-    /// `source` runs in the client's tasks, so it must return quickly: read a local file, or a value that another task
-    /// keeps fresh. All tokens must have the same identity, because a session obeys only the identity that opened it.
+    /// `source` runs on another thread, and the last token also stays in use while it blocks. Only a client
+    /// [on the current runtime](crate::ClientBuilder::on_current_runtime) calls it in its tasks, where it must not block.
+    /// All tokens must have the same identity, because a session obeys only the identity that opened it.
     ///
     /// ```no_run
     /// # fn example(client: wardlock_client::Client) {
@@ -126,7 +133,14 @@ impl Client {
     pub fn with_token_source(&self, source: impl Fn() -> io::Result<String> + Send + Sync + 'static) -> Client {
         // A panic would end the task that keeps all sessions alive, or the one that releases dropped guards.
         let source = move || catch_unwind(AssertUnwindSafe(&source)).map_err(|_| io::Error::other("it panicked"))?;
-        self.with_credentials(Credentials::Source(TokenSource::new(source)))
+        if self.inner.deadlines.is_none() {
+            return self.with_credentials(Credentials::Source(TokenSource::new(source)));
+        }
+        let source = token_reader::non_blocking(source, self.inner.runtime.clone());
+        let credentials = Credentials::Source(TokenSource::new(source));
+        // The first read is awaited longest, so it must not fall to the thread that sends keep-alives.
+        credentials.current();
+        self.with_credentials(credentials)
     }
 
     /// Returns a client that others see as `client_id`: it is the `holder` of the locks of [`Client::lock`], and the
@@ -152,6 +166,7 @@ impl Client {
         Client {
             inner: Arc::new(Inner {
                 runtime: self.inner.runtime.clone(),
+                deadlines: self.inner.deadlines.clone(),
                 keep_alives: OnceLock::new(),
                 defaults,
                 pool: OnceLock::new(),

@@ -5,7 +5,7 @@ pub(crate) mod discover;
 mod fallback;
 mod gateway;
 
-use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, interval_at};
@@ -17,7 +17,7 @@ use wardlock_link::{
 use wardlock_placement::NodeId;
 use wardlock_wire::ANY_CLUSTER;
 
-use crate::{Client, Error, routing::Dialer};
+use crate::{Client, Error, background::in_background, routing::Dialer};
 
 /// The time between two requests to a gateway while none of the nodes that it names answers.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
@@ -38,6 +38,9 @@ pub enum ConnectError {
     /// No node sent a shard map.
     #[error(transparent)]
     Call(#[from] Error),
+    /// The background thread could not be started.
+    #[error("cannot start the client's thread: {0}; check the limits on threads and open files")]
+    Thread(io::Error),
 }
 
 /// The options of a connection. [`connect`](ClientBuilder::connect) connects.
@@ -48,6 +51,7 @@ pub struct ClientBuilder {
     certs: Option<PathBuf>,
     identity: Option<Identity>,
     timeout: Duration,
+    is_background: bool,
 }
 
 impl Client {
@@ -67,7 +71,13 @@ impl Client {
 
 impl ClientBuilder {
     pub(crate) fn without_environment() -> ClientBuilder {
-        ClientBuilder { cluster: ANY_CLUSTER.to_owned(), certs: None, identity: None, timeout: Duration::from_secs(10) }
+        ClientBuilder {
+            cluster: ANY_CLUSTER.to_owned(),
+            certs: None,
+            identity: None,
+            timeout: Duration::from_secs(10),
+            is_background: true,
+        }
     }
 
     /// Sets the cluster's name; nodes of other clusters refuse the client. The default is `WARDLOCK_CLUSTER`, or else
@@ -95,6 +105,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Runs the connections and keep-alives on the runtime that connects, instead of a background thread. That saves two
+    /// switches of threads for each call. But the locks are lost if that runtime ends, or if its tasks keep blocking it.
+    pub fn on_current_runtime(mut self) -> ClientBuilder {
+        self.is_background = false;
+        self
+    }
+
     /// Fills in the cluster's name and the directory of certificates if they are not set.
     pub(crate) fn or_else(mut self, cluster: Option<String>, certs: Option<PathBuf>) -> ClientBuilder {
         if self.cluster == ANY_CLUSTER {
@@ -114,13 +131,22 @@ impl ClientBuilder {
         }
     }
 
-    /// Connects to the cluster over UDP. Must be called within a tokio runtime, which runs the client's tasks.
+    /// Connects to the cluster over UDP. Must be called within a tokio runtime.
     pub async fn connect(self, seeds: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ConnectError> {
-        let identity = self.load_identity()?;
-        let endpoint = Endpoint::client(&identity, &self.cluster, LinkConfig::default())?;
-        let client = Client::with_dialer(Arc::new(endpoint), seeds);
-        client.connected(self.timeout).await?;
-        Ok(client)
+        let is_background = self.is_background;
+        let connecting = self.connect_here(seeds.into_iter().map(Into::into).collect());
+        if is_background { in_background(connecting).await.map_err(ConnectError::Thread)? } else { connecting.await }
+    }
+
+    /// Connects on the runtime that polls the result.
+    fn connect_here(self, seeds: Vec<String>) -> BoxFuture<'static, Result<Client, ConnectError>> {
+        Box::pin(async move {
+            let identity = self.load_identity()?;
+            let endpoint = Endpoint::client(&identity, &self.cluster, LinkConfig::default())?;
+            let client = Client::with_dialer(Arc::new(endpoint), seeds);
+            client.connected(self.timeout).await?;
+            Ok(client)
+        })
     }
 }
 

@@ -29,7 +29,8 @@
 //! | operate a cluster | [`Client::admin`] |
 //! | send single commands, as a gateway does | [`Client::raw`] |
 //!
-//! The client needs a tokio runtime. The feature `metrics` records the margin of keep-alives through the `metrics` crate.
+//! Calls need a tokio runtime. The connections and keep-alives run on a background thread, so a program that blocks its
+//! runtime keeps its locks. The feature `metrics` records the margin of keep-alives through the `metrics` crate.
 //!
 //! # Guarantees
 //!
@@ -45,6 +46,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admin;
+mod background;
 mod cache;
 mod client;
 mod clock;
@@ -107,6 +109,7 @@ pub use self::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        background::in_background,
         clock::less_drift,
         connect::address::split_host_port,
         election::{

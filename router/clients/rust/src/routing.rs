@@ -13,6 +13,7 @@ mod leader_reach;
 pub(crate) mod request;
 pub(crate) mod retry;
 pub(crate) mod route_table;
+pub(crate) mod token_reader;
 pub(crate) mod unpack;
 
 use std::{
@@ -34,7 +35,7 @@ use tokio::{
     sync::{Notify, watch},
     time::timeout,
 };
-use wardlock_link::{CallError, PendingReply, Rejection, Transport, quic::DialError, random};
+use wardlock_link::{CallError, PendingReply, Rejection, Transport, log_queue, quic::DialError, random};
 use wardlock_placement::{MapVersion, NodeId, ShardMap};
 use wardlock_wire::{Body, Lane, Response};
 
@@ -183,7 +184,9 @@ impl ShardRouter {
         let mut routes = self.routes.write().unwrap_or_else(PoisonError::into_inner);
         let known = routes.map();
         if is_other_cluster(&map, known) {
-            tracing::warn!("the cluster was bootstrapped again: all sessions of the old one are lost");
+            log_queue::emit(move || {
+                tracing::warn!("the cluster was bootstrapped again: all sessions of the old one are lost")
+            });
         } else if (map.incarnation, map.version) <= (known.incarnation, known.version) {
             return;
         }

@@ -137,9 +137,10 @@ impl SessionBuilder {
             return Err(OpenError::TooSlow);
         }
         client.keep_alives().keep(liveness.clone());
-        // A token source is the program's code, which can block the keep-alive task.
-        if client.router().credentials.is_renewable() {
-            client.inner.runtime.spawn(liveness.clone().watch_deadline());
+        // The program's code can block the keep-alive task: a subscriber to debug events, or a token source.
+        let for_token_source = client.router().credentials.is_renewable().then_some(&client.inner.runtime);
+        if let Some(runtime) = client.inner.deadlines.as_ref().or(for_token_source) {
+            runtime.spawn(liveness.clone().watch_deadline());
         }
         let (requests, closed) = (Arc::default(), AtomicBool::new(false));
         let inner = SessionInner { client, liveness, client_id: holder.client_id, requests, closed };

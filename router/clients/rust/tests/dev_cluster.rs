@@ -3,7 +3,8 @@
 use std::{net::TcpStream, time::Duration};
 
 use futures_util::future::join_all;
-use tokio::time::timeout;
+use tokio::{sync::Notify, time::timeout};
+use tracing::{Event, Level, Metadata, Subscriber, span};
 use wardlock_client::{Cache, LockError, testing::DevCluster};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -82,6 +83,55 @@ async fn a_future_that_is_dropped_at_any_moment_leaves_nothing_held() {
     for name in names {
         assert!(client.election(name).campaign(MINUTE).await.unwrap().is_held());
     }
+}
+
+#[tokio::test]
+#[ignore = "needs the wardlock program"]
+async fn a_program_that_blocks_its_runtime_keeps_its_lock() {
+    let cluster = DevCluster::start().unwrap();
+    let guard = cluster.client().await.unwrap().lock("busy").acquire().await.unwrap();
+    // Together these outlast the TTL, and the last one outlasts a silent connection.
+    for seconds in [1, 1, 1, 1, 1, 1, 5] {
+        std::thread::sleep(Duration::from_secs(seconds));
+        tokio::task::yield_now().await;
+    }
+    assert!(guard.is_held());
+    guard.release().await.unwrap();
+}
+
+/// Blocks for ever at each event from `info` up, like a subscriber that writes to a full pipe.
+struct StalledLog;
+
+static STALLED: Notify = Notify::const_new();
+
+impl Subscriber for StalledLog {
+    fn event(&self, _: &Event<'_>) {
+        STALLED.notify_one();
+        loop {
+            std::thread::park();
+        }
+    }
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        *metadata.level() <= Level::INFO
+    }
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+#[tokio::test]
+#[ignore = "needs the wardlock program"]
+async fn a_subscriber_that_blocks_does_not_hide_the_loss() {
+    tracing::subscriber::set_global_default(StalledLog).unwrap();
+    let cluster = DevCluster::start().unwrap();
+    let guard = cluster.client().await.unwrap().lock("a").acquire().await.unwrap();
+    drop(cluster);
+    timeout(MINUTE, STALLED.notified()).await.expect("the client logs that it cannot connect");
+    timeout(MINUTE, guard.lost()).await.expect("the loss is reported");
 }
 
 #[test]

@@ -101,7 +101,14 @@ async fn execute(command: &Value) -> Result<Value, Failure> {
     }
 }
 
+/// Connects on the thread that a program's client has.
 async fn connect(command: &Value) -> Result<Client, Failure> {
+    let command = command.clone();
+    let connecting = Box::pin(async move { connect_through_relays(&command).await });
+    wardlock_client::internal::in_background(connecting).await.expect("a thread")
+}
+
+async fn connect_through_relays(command: &Value) -> Result<Client, Failure> {
     let tls = |error: &dyn std::error::Error| Failure("tls", error.to_string());
     let identity = Identity::from_dir(Path::new(text(command, "certs")), "client").map_err(|error| tls(&error))?;
     let endpoint = Endpoint::client(&identity, ANY_CLUSTER, LinkConfig::default()).map_err(|error| tls(&error))?;

@@ -11,7 +11,7 @@ use wardlock_link::tls::Identity;
 use wardlock_placement::NodeId;
 
 use super::{address::split_host_port, fallback, gateway::Gateway};
-use crate::{Client, ClientBuilder, ConnectError};
+use crate::{Client, ClientBuilder, ConnectError, background::in_background};
 
 /// The reason why no client could be made from an address.
 #[derive(Debug, thiserror::Error)]
@@ -67,8 +67,7 @@ impl Client {
 
 impl ClientBuilder {
     /// Connects to the cluster at `server`: the URL of a gateway, or `host:port,…` of nodes. A gateway fills
-    /// in the cluster's name and the certificates if the builder has none. Must be called within a tokio runtime, which
-    /// runs the client's tasks.
+    /// in the cluster's name and the certificates if the builder has none. Must be called within a tokio runtime.
     ///
     /// If no node answers over UDP, the client reaches the nodes over TCP through the gateway, as long as it lives.
     pub async fn connect_at(self, server: &str) -> Result<Client, DiscoverError> {
@@ -83,7 +82,12 @@ impl ClientBuilder {
         let named = seeds.join(", ");
         // The nodes may move while the client lives, so the gateway stays among the seeds.
         seeds.push(server.to_owned());
-        let connected = Box::pin(fallback::connect(self.or_else(cluster, certs), seeds, &gateway, &nodes)).await;
+        let (is_background, builder) = (self.is_background, self.or_else(cluster, certs));
+        let connecting = Box::pin(async move { fallback::connect(builder, seeds, &gateway, &nodes).await });
+        let connected = match is_background {
+            true => in_background(connecting).await.map_err(ConnectError::Thread).flatten(),
+            false => connecting.await,
+        };
         connected.map_err(|source| DiscoverError::Nodes { seeds: named, source })
     }
 }

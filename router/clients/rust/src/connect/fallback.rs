@@ -18,6 +18,7 @@ use tokio_tungstenite::{
     },
 };
 use wardlock_link::{
+    log_queue,
     quic::{Endpoint, LinkConfig, Tunnel},
     random,
     tls::Identity,
@@ -47,7 +48,7 @@ pub(super) async fn connect(
 ) -> Result<Client, ConnectError> {
     let identity = builder.load_identity()?;
     let builder = builder.identity(identity.clone());
-    let mut direct = pin!(builder.clone().connect(seeds.clone()));
+    let mut direct = pin!(builder.clone().connect_here(seeds.clone()));
     let mut tunneled = pin!(async {
         sleep(HEAD_START).await;
         let began = Instant::now();
@@ -66,10 +67,10 @@ pub(super) async fn connect(
         },
     };
     // The nodes may have been down or slow until now. A client that can do without the gateway must not depend on it.
-    if let Ok(Ok(client)) = timeout(LAST_CHANCE.max(2 * took), builder.clone().connect(seeds)).await {
+    if let Ok(Ok(client)) = timeout(LAST_CHANCE.max(2 * took), builder.clone().connect_here(seeds)).await {
         return Ok(client);
     }
-    tracing::info!("no node answers over UDP: connected over TCP, through the gateway");
+    log_queue::emit(move || tracing::info!("no node answers over UDP: connected over TCP, through the gateway"));
     Ok(client)
 }
 

@@ -11,6 +11,7 @@ use std::{
 };
 
 use tokio::time::Instant;
+use wardlock_link::log_queue;
 use wardlock_protocol::Secret;
 use wardlock_wire::{Body, Refusal, access::Credential};
 
@@ -152,8 +153,11 @@ impl TokenSource {
         match read {
             Ok(new) => (new != tokens.current).then(|| std::mem::replace(&mut tokens.current, new)),
             Err(error) => {
-                if !was_failing {
-                    tracing::warn!(%error, "cannot read the bearer token; the last one stays in use");
+                // A source that is only slow has not failed.
+                if !was_failing && error.kind() != io::ErrorKind::WouldBlock {
+                    log_queue::emit(
+                        move || tracing::warn!(%error, "cannot read the bearer token; the last one stays in use"),
+                    );
                 }
                 None
             }

@@ -15,7 +15,7 @@ use std::{
 
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use wardlock_link::random;
+use wardlock_link::{log_queue, random};
 use wardlock_placement::GroupId;
 use wardlock_protocol::{Acquire, Command, Convert, Key, LockId, Millis, Outcome, RequestId, Reserve, SessionId};
 
@@ -116,7 +116,9 @@ impl CleanupQueue {
         if permit.is_some() {
             self.send(job, done, permit);
         } else if !was_full {
-            tracing::warn!("too many cleanup jobs: dropped locks stay held until their leases or sessions end");
+            log_queue::emit(move || {
+                tracing::warn!("too many cleanup jobs: dropped locks stay held until their leases or sessions end")
+            });
         }
     }
 

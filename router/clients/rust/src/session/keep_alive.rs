@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::sync::Notify;
-use wardlock_link::random;
+use wardlock_link::{log_queue, random};
 use wardlock_protocol::SessionId;
 use wardlock_wire::KeptAlive;
 
@@ -118,7 +118,8 @@ fn next_keep_alive(sent: BootTime, ttl: Duration) -> BootTime {
 
 impl Sessions {
     fn insert(&mut self, liveness: &Arc<Liveness>, now: BootTime) {
-        let send_at = Some(next_keep_alive(now, liveness.ttl));
+        // The task that opened the session may have been blocked for a part of the TTL.
+        let send_at = Some(next_keep_alive(now, liveness.ttl).min(liveness.jeopardy()));
         self.entries.insert(liveness.id, SessionEntry { liveness: Arc::downgrade(liveness), due: now, send_at });
         self.due.insert((now, liveness.id));
     }
@@ -173,14 +174,11 @@ impl Sessions {
             Err(error) if is_final(&error, router) => {
                 let _ = liveness.refusal.set(error.clone());
                 liveness.lose();
-                // A log can block, so the tasks that wait for the loss run first.
-                tokio::spawn(async move {
-                    tokio::task::yield_now().await;
-                    tracing::warn!(session = %id, %error, "a keep-alive was refused, so the session is lost");
-                });
+                log_queue::emit(
+                    move || tracing::warn!(session = %id, %error, "a keep-alive was refused, so the session is lost"),
+                );
                 now
             }
-            // This happens just before the deadline, where a log that blocks would delay the report of the loss.
             Err(_) => now + (liveness.ttl / 20).clamp(Duration::from_millis(50), Duration::from_secs(1)),
         });
         self.due.remove(&(entry.due, id));

@@ -4,7 +4,9 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
+        mpsc,
     },
+    thread,
     time::Duration,
 };
 
@@ -17,6 +19,7 @@ use tracing::{Event, Metadata, Subscriber, span};
 use wardlock_wire::{Op, Refusal};
 
 use super::fake::{Fake, Reply, healthy, map, refuse};
+use crate::{Client, background::in_background};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -72,6 +75,33 @@ async fn a_token_source_that_blocks_does_not_hide_the_loss() {
     assert!(tokio::time::timeout(MINUTE, session.cancelled().cancelled()).await.is_ok());
 }
 
+async fn background_client(fake: Arc<Fake>) -> Client {
+    in_background(Box::pin(async { Client::with_dialer(fake, ["seed:1"]) })).await.expect("a thread")
+}
+
+/// One test, because the second part blocks a thread that clients share.
+#[tokio::test]
+async fn in_the_background_a_blocked_token_source_costs_no_lock_and_a_blocked_thread_hides_no_loss() {
+    let (_unblock, blocked) = mpsc::channel::<()>();
+    let (blocked, was_read) = (std::sync::Mutex::new(blocked), AtomicBool::new(false));
+    let client = background_client(Fake::new(map(1, 1), |_, _, op| healthy(op))).await.with_token_source(move || {
+        if was_read.swap(true, Ordering::Relaxed) {
+            let _ = blocked.lock().expect("one read at a time").recv();
+        }
+        Ok("token".to_owned())
+    });
+    let session = client.session("a").ttl(MINUTE / 15).open().await.expect("open");
+    let first = session.valid_until();
+    while session.valid_until() == first && !session.remaining().is_zero() {
+        thread::sleep(Duration::from_millis(20));
+    }
+    assert!(session.valid_until() > first);
+
+    let (_unblock, blocked) = mpsc::channel::<()>();
+    client.inner.runtime.spawn(async move { blocked.recv() });
+    assert!(tokio::time::timeout(MINUTE, session.cancelled().cancelled()).await.is_ok());
+}
+
 /// Notes that something was logged.
 struct Log(Arc<AtomicBool>);
 
@@ -92,7 +122,7 @@ impl Subscriber for Log {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_is_reported_before_anything_is_logged() {
+async fn nothing_is_logged_on_the_runtime_before_a_loss() {
     for reply in [|| Reply::Never, || refuse(Refusal::NoQuorum), || refuse(Refusal::CredentialExpired)] {
         let has_logged = Arc::new(AtomicBool::new(false));
         let _log = tracing::subscriber::set_default(Log(Arc::clone(&has_logged)));

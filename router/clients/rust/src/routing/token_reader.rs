@@ -1,0 +1,38 @@
+//! Calls a token source on another thread, because it is the program's code and may block.
+
+use std::{
+    io,
+    sync::{Arc, Mutex, PoisonError, mpsc},
+    time::{Duration, Instant},
+};
+
+use tokio::runtime::Handle;
+
+/// How long the first read is awaited. There is no earlier token to use meanwhile.
+const FIRST_WAIT: Duration = Duration::from_millis(250);
+/// How long a later read is awaited. The read of a local file takes less.
+const WAIT: Duration = Duration::from_millis(10);
+/// The age at which the result of a slow read is no longer used.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// Returns a source that fails with `WouldBlock` until `source` has returned. At most one read is in flight.
+pub(crate) fn non_blocking(
+    source: impl Fn() -> io::Result<String> + Send + Sync + 'static,
+    runtime: Handle,
+) -> impl Fn() -> io::Result<String> + Send + Sync + 'static {
+    let source = Arc::new(source);
+    let last_read = Mutex::new(None::<mpsc::Receiver<(io::Result<String>, Instant)>>);
+    move || {
+        let not_yet = || Err(io::ErrorKind::WouldBlock.into());
+        let mut last_read = last_read.lock().unwrap_or_else(PoisonError::into_inner);
+        let wait = match last_read.as_ref().map(mpsc::Receiver::try_recv) {
+            Some(Err(mpsc::TryRecvError::Empty)) => return not_yet(),
+            Some(Ok((token, at))) if at.elapsed() < MAX_AGE => return token,
+            Some(_) => WAIT,
+            None => FIRST_WAIT,
+        };
+        let (source, (sender, read)) = (Arc::clone(&source), mpsc::channel());
+        runtime.spawn_blocking(move || drop(sender.send((source(), Instant::now()))));
+        last_read.insert(read).recv_timeout(wait).map_or_else(|_| not_yet(), |(token, _)| token)
+    }
+}
