@@ -44,6 +44,7 @@ pub type OnFatal = Arc<dyn Fn(&str) + Send + Sync>;
 pub fn abort_process() -> OnFatal {
     Arc::new(|why| {
         tracing::error!("stopping: {why}");
+        wardlock_link::log_queue::flush();
         std::process::abort();
     })
 }

@@ -29,7 +29,7 @@ pub async fn run(gate: Arc<Gate>, dir: PathBuf) {
         let written = tokio::task::spawn_blocking(move || append(&path, &page.lines)).await;
         let why = match written.map_err(io::Error::other).flatten() {
             Err(error) => error.to_string(),
-            Ok(()) if missed > 0 => "the disk is too slow".to_owned(),
+            Ok(()) if missed > 0 => format!("the disk is too slow, so {missed} were dropped"),
             Ok(()) => continue,
         };
         if let Some(suppressed) = failures.allow(&why) {
