@@ -227,7 +227,7 @@ fn a_killed_holders_lock_passes_on_after_its_ttl_and_no_sooner() {
     let dev = Dev::start(&dir.path().join("data"), &["--shards", "4"]);
     let mut passed = Vec::new();
     for round in 0..2 {
-        let name = format!("fragile-{round}");
+        let (name, began) = (format!("fragile-{round}"), SystemTime::now());
         let (mut holder, child) = begin(&dev, dir.path(), &["--ttl", "8"], &name, ON_AND_ON);
         let session = dev.get(&format!("/locks/{name}")).text("sessionId");
         let next = lock(&dev, &["run", "-w", "60", &name, "--", "date", "+%s.%N"])
@@ -242,7 +242,7 @@ fn a_killed_holders_lock_passes_on_after_its_ttl_and_no_sooner() {
         // A new leader has not received a keep-alive yet.
         let heard = dev.get(&format!("/sessions/{session}")).json()["lastHeartbeat"]
             .as_str()
-            .map_or(killed, |heard| humantime::parse_rfc3339(heard).unwrap());
+            .map_or(began, |heard| humantime::parse_rfc3339(heard).unwrap());
         let output = next.wait_with_output().unwrap();
         assert_eq!(output.status.code(), Some(0));
         assert!(!runs(child));
