@@ -47,7 +47,12 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::common::{failure::Failure, reader, runtime::block_on};
+use crate::common::{
+    failure::{Code, Failure},
+    reader,
+    runtime::block_on,
+    stderr,
+};
 
 /// A sharded, strongly consistent lock service.
 #[derive(Parser, Debug)]
@@ -98,7 +103,12 @@ enum Command {
 
 /// Runs the command line and returns the exit status.
 pub fn main() -> ExitCode {
-    supervise::guardian::main().unwrap_or_else(run).unwrap_or_else(|failure| failure.report())
+    let status = supervise::guardian::main().unwrap_or_else(run).unwrap_or_else(|failure| failure.report());
+    // The exit status reports a loss, which must not wait for a reader.
+    if status != Code::Lost.into() || !stderr::is_stalled() {
+        wardlock_link::log_queue::flush();
+    }
+    status
 }
 
 fn run() -> Result<ExitCode, Failure> {

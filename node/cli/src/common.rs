@@ -10,5 +10,6 @@ pub(crate) mod record;
 pub(crate) mod runtime;
 pub mod shutdown;
 pub mod signals;
+pub(crate) mod stderr;
 mod terminal;
 pub(crate) mod wrap;

@@ -19,7 +19,7 @@ pub mod processes;
 pub mod threads;
 
 use std::{
-    io::{IsTerminal, Write},
+    io::IsTerminal,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
     process::ExitCode,
@@ -338,8 +338,10 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
                 text
             }
         };
-        reader::read_or_not(output::print(&ready))?;
-        Err(nodes.failed().await)
+        tokio::select! {
+            failure = reader::announce(move || output::print(&ready)) => Err(failure),
+            failure = nodes.failed() => Err(failure),
+        }
     };
     let ended = tokio::select! {
         served = &mut serving => served.and(Err(Failure::error("the gateway stopped unexpectedly"))),
@@ -432,7 +434,7 @@ async fn connect_client(plan: &Plan) -> Result<Client, Failure> {
     let seeds: Vec<String> = plan.nodes.iter().map(|node| node.quic.to_string()).collect();
     loop {
         // The nodes may not listen yet. The caller limits the time.
-        match Client::builder().cluster(CLUSTER).identity(identity.clone()).connect(&seeds).await {
+        match Client::builder().on_current_runtime().cluster(CLUSTER).identity(identity.clone()).connect(&seeds).await {
             Ok(client) => return Ok(client),
             Err(_) => sleep(POLL_INTERVAL).await,
         }
@@ -452,7 +454,6 @@ async fn wait_until_ready(client: &Client, plan: &Plan) -> Result<(), Failure> {
         if is_terminal {
             let seconds = began.elapsed().as_secs();
             output::complain(&format!("\rbootstrapping: {led} of {shards} shards have a leader ({seconds} s)\x1b[K"));
-            let _ = std::io::stderr().flush();
         }
         if led == known && known == shards && plan.is_known_to(&client.raw().shard_map()) {
             if is_terminal {

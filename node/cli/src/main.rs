@@ -2,6 +2,13 @@
 
 #![forbid(unsafe_code)]
 
+use std::{
+    backtrace::{Backtrace, BacktraceStatus},
+    io::Write,
+};
+
+use wardlock_link::log_queue;
+
 /// Messages of many sizes are allocated and freed, up to hundreds of thousands a second.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -9,9 +16,15 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> std::process::ExitCode {
     // A node must not go on without one of its tasks. The release profile says so, too, but a packaged crate is built
     // without the workspace's profiles.
-    let report = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        report(panic);
+    std::panic::set_hook(Box::new(|panic| {
+        let mut text = format!("thread '{}' {panic}\n", std::thread::current().name().unwrap_or("<unnamed>"));
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            text += &format!("stack backtrace:\n{backtrace}");
+        }
+        // The standard hook would wait for ever for a stalled stderr.
+        log_queue::push(text.len(), Box::new(move || drop(std::io::stderr().write_all(text.as_bytes()))));
+        log_queue::flush();
         std::process::abort();
     }));
     wardlock::cli::main()

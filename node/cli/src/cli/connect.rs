@@ -76,8 +76,8 @@ impl Server {
 
     async fn connect_by_certificate(&self) -> Result<Client, Failure> {
         // The client reports its fallback to TCP. A command logs nothing else, unless `WARDLOCK_LOG` asks for it.
-        runtime::log_with("wardlock_client::connect=info");
-        let mut builder = Client::builder();
+        runtime::log_with("wardlock_client::connect=info,wardlock_link::log_queue=error");
+        let mut builder = Client::builder().on_current_runtime();
         if let Some(cluster) = &self.cluster {
             builder = builder.cluster(cluster);
         }

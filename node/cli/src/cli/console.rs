@@ -27,7 +27,7 @@ use super::{connect::Server, doctor};
 use crate::common::{
     failure::Failure,
     gateway::{self, Router},
-    output,
+    output, reader,
     signals::Signals,
 };
 
@@ -71,7 +71,8 @@ pub(super) async fn run(args: ConsoleArgs) -> Result<ExitCode, Failure> {
     let client = args.server.connect().await?;
     let mut signals = Signals::to_stop()?;
     let url = format!("http://{}/ui/#key={key}", http.address());
-    output::show_line(args.server.output, || json!({ "url": url }), || format!("The console is at {url}"))?;
+    let (format, document, text) = (args.server.output, json!({ "url": url }), format!("The console is at {url}"));
+    let unprinted = reader::announce(move || output::show_line(format, || document, || text));
     let _redirect = default_browser().filter(|_| !args.no_open).and_then(|browser| {
         let complain =
             |error: &_| output::complain(&format!("cannot run {browser}: {error}; open the address yourself\n"));
@@ -83,6 +84,7 @@ pub(super) async fn run(args: ConsoleArgs) -> Result<ExitCode, Failure> {
     let router = Router { listeners, limit, origins: Vec::new(), cluster, certs_hint: None, targets };
     tokio::select! {
         served = router.serve(client, CancellationToken::new()) => served?,
+        failure = unprinted => return Err(failure),
         _ = signals.next() => {}
     }
     Ok(ExitCode::SUCCESS)

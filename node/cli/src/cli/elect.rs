@@ -7,7 +7,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use wardlock_client::{Leader as Leads, LockError};
+use wardlock_client::{Leader as Leads, LockError, SessionState};
 use wardlock_machine::{Command, Key, LockId, Name, Outcome, Revision, SessionId, limits};
 
 use self::candidacy::Candidacy;
@@ -189,19 +189,20 @@ async fn campaign(args: Campaign, server: &Server) -> Result<ExitCode, Failure> 
     let not_elected = |error| refusals::not_acquired(&subject, error);
     let campaign = async { hold::queue(&client, std::slice::from_ref(&key), campaign).await.map_err(not_elected) };
     let leadership = hold::acquire(&session, &mut signals, campaign).await?;
-    let printed = print_leader(server.output, Some(&Leads::from_grant(leadership.grant(), Revision::default())));
+    let (format, leader) = (server.output, Leads::from_grant(leadership.grant(), Revision::default()));
     let reason = || session.refusal().map(|refusal| format!(": {refusal}")).unwrap_or_default();
     let lost = || Some(Failure::new(Code::Lost, format!("{subject} was lost{}", reason())));
-    let failure = match reader::read_or_not(printed) {
-        Err(failure) => Some(failure),
-        Ok(()) => tokio::select! {
-            () = hold::lost(&leadership) => lost(),
-            _ = signals.next() => None,
-        },
+    let failure = tokio::select! {
+        failure = reader::announce(move || print_leader(format, Some(&leader))) => Some(failure),
+        () = hold::lost(&leadership) => lost(),
+        _ = signals.next() => None,
     };
     if let Some(failure) = failure {
         drop(leadership);
-        hold::leave(session, &mut signals).await;
+        // An expired session needs no closing, which would delay the report while the cluster is unreachable.
+        if session.state() != SessionState::Lost || session.refusal().is_some() {
+            hold::leave(session, &mut signals).await;
+        }
         return Err(failure);
     }
     let resigned = shutdown::drain(&mut signals, leadership.resign(), || ()).await;

@@ -19,6 +19,7 @@ use crate::common::{
     failure::{Code, Failure},
     output,
     signals::Signals,
+    stderr,
 };
 
 /// How long a command may take to close its session.
@@ -80,6 +81,7 @@ pub(super) async fn leave(session: Session, signals: &mut Signals) {
 
 /// Waits for `work`, which queues for these keys, and shows on a terminal who holds the first of them that is held.
 pub(super) async fn queue<T>(client: &Client, keys: &[Key], work: impl Future<Output = T>) -> T {
+    stderr::never_block();
     let line = async || {
         for key in keys {
             let Some(object) = remote::object(client, key.clone()).await.ok()? else { continue };

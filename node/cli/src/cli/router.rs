@@ -168,7 +168,7 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     if let Some(address) = args.redis_listen {
         listeners.push(gateway::bind(Front::Redis, address, tls_at(address)?).await?);
     }
-    let connecting = Client::builder().cluster(&args.cluster).identity(identity);
+    let connecting = Client::builder().on_current_runtime().cluster(&args.cluster).identity(identity);
     let seeds = args.seed.join(",");
     let client = tokio::select! {
         connected = connecting.connect_at(&seeds) => connected.map_err(|e| Failure::error(chain(&e)))?,

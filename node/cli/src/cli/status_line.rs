@@ -1,9 +1,6 @@
 //! Shows one line on the terminal during a long wait, and removes it afterwards.
 
-use std::{
-    io::{IsTerminal, Write},
-    time::Duration,
-};
+use std::{io::IsTerminal, time::Duration};
 
 use tokio::time::sleep;
 
@@ -42,8 +39,6 @@ struct Shown(bool);
 impl Shown {
     fn write(&self, text: &str) {
         output::complain(&format!("{text}\x1b[K"));
-        // If the terminal cannot be written, the line does not matter.
-        let _ = std::io::stderr().flush();
     }
 }
 

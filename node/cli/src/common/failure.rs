@@ -4,7 +4,7 @@ use std::{fmt, process::ExitCode};
 
 use rustix::process::Signal;
 
-use super::terminal;
+use super::{stderr, terminal};
 
 pub use wardlock_node::error_chain::chain;
 
@@ -93,7 +93,7 @@ impl Failure {
     /// tools end without one, too.
     pub fn report(&self) -> ExitCode {
         if !matches!(self.code, Code::Unread | Code::Signal(_)) {
-            terminal::complain(&format!("wardlock: {}\n", terminal::printable(&self.message)));
+            stderr::complain(&format!("wardlock: {}\n", terminal::printable(&self.message)));
         }
         self.code.into()
     }

@@ -7,9 +7,13 @@ use std::{
 };
 
 use serde::Serialize;
+use wardlock_link::log_queue;
 
 use super::failure::Failure;
-pub use super::terminal::{complain, printable, word};
+pub use super::{
+    stderr::complain,
+    terminal::{printable, word},
+};
 
 /// The form of the output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -107,6 +111,8 @@ pub fn print(text: &str) -> Result<(), Failure> {
 /// # Errors
 /// As [`print()`].
 pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
+    // Stderr may be the same terminal or file, where earlier lines must come first.
+    log_queue::flush();
     let mut out = io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|e| match e.kind() {
         io::ErrorKind::BrokenPipe => Failure::unread(),

@@ -13,7 +13,10 @@ use nix::{
 };
 use tokio::sync::oneshot;
 
-use super::failure::{Code, Failure};
+use super::{
+    failure::{Code, Failure},
+    signals::without_ttou,
+};
 
 /// Runs a command that prints a stream, and ends it when the reader closes stdout.
 ///
@@ -27,12 +30,16 @@ pub(crate) async fn while_read(stream: impl Future<Output = Result<ExitCode, Fai
     }
 }
 
-/// Ignores a closed stdout, for commands that go on without a reader.
-///
-/// # Errors
-/// If a line could not be written for another reason.
-pub(crate) fn read_or_not(printed: Result<(), Failure>) -> Result<(), Failure> {
-    printed.or_else(|failure| if failure.code == Code::Unread { Ok(()) } else { Err(failure) })
+/// Prints on a thread of its own, for a command that goes on without a reader or with one that has stalled. Completes
+/// only if the write fails for another reason. The write begins with the call.
+pub(crate) fn announce(print: impl FnOnce() -> Result<(), Failure> + Send + 'static) -> impl Future<Output = Failure> {
+    let printing = tokio::task::spawn_blocking(|| without_ttou(print));
+    async {
+        match printing.await {
+            Ok(Ok(Err(failure))) if failure.code != Code::Unread => failure,
+            _ => std::future::pending().await,
+        }
+    }
 }
 
 /// Completes when the other end of a pipe, socket or terminal is closed; never for a file.

@@ -5,11 +5,11 @@
 
 use std::io::{self, Write};
 
-use super::output::printable;
+use super::{output::printable, stderr::Stderr};
 
 /// A writer for `tracing_subscriber`, which passes each record in one piece.
 pub(crate) fn stderr() -> impl Write {
-    Records(io::stderr())
+    Records(Stderr)
 }
 
 /// Writes each piece as one line.

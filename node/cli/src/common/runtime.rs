@@ -5,7 +5,7 @@ use std::{io::IsTerminal, process::ExitCode};
 use clap::builder::RangedU64ValueParser;
 use wardlock_node::threads::{self, gateway_runtime};
 
-use super::{failure::Failure, record};
+use super::{failure::Failure, record, stderr};
 
 /// Runs a command on a runtime with one thread, because it mostly waits for the network.
 pub(crate) fn block_on(command: impl Future<Output = Result<ExitCode, Failure>>) -> Result<ExitCode, Failure> {
@@ -34,6 +34,7 @@ pub(crate) fn thread_count(min: u64) -> RangedU64ValueParser<usize> {
 /// report a normal shutdown as an error. A release build has no level below `info`, because the library's finer traces
 /// cost CPU time even if they are off.
 pub(crate) fn log_to_stderr() {
+    stderr::never_block();
     log_with(wardlock_node::raft::LOG_FILTER);
 }
 

@@ -15,6 +15,7 @@ pub async fn drain<T>(signals: &mut Signals, drain: impl Future<Output = T>, for
         signal = signals.next() => {
             output::complain("wardlock: stopped without draining\n");
             forced();
+            wardlock_link::log_queue::flush();
             process::exit(Code::Signal(signal).status().into());
         }
     }

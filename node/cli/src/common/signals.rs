@@ -17,7 +17,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal as Blockable};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::failure::Failure;
+use super::{failure::Failure, stderr};
 
 /// The signals that stop a server or a candidate.
 const STOP: [Signal; 2] = [Signal::INT, Signal::TERM];
@@ -68,6 +68,8 @@ impl Signals {
     }
 
     fn catch(kinds: impl IntoIterator<Item = Signal>) -> Result<Signals, Failure> {
+        // These signals can no longer end a process that is stuck in a write.
+        stderr::never_block();
         let catch = |kind: Signal| match signal(SignalKind::from_raw(kind.as_raw())) {
             Ok(stream) => Ok((kind, stream)),
             Err(e) => Err(Failure::error(format!("cannot catch {kind:?}: {e}"))),

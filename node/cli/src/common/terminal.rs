@@ -1,6 +1,4 @@
-//! Makes text safe to show on a terminal or to paste into a shell, and writes to stderr.
-
-use std::io::{self, Write};
+//! Makes text safe to show on a terminal or to paste into a shell.
 
 /// The text with all characters escaped that a reader would not see but that change what the reader sees.
 pub fn printable(text: &str) -> String {
@@ -23,11 +21,6 @@ pub fn word(text: &str) -> String {
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
     }
-}
-
-/// Writes to stderr. Unlike the standard macros it ignores a closed stderr, which is no reason to end.
-pub fn complain(text: &str) {
-    let _ = io::stderr().lock().write_all(text.as_bytes());
 }
 
 #[cfg(test)]

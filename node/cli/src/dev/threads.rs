@@ -65,10 +65,13 @@ impl Threads {
 
 fn run(settings: Settings, stop: &CancellationToken) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
-    block_on(&runtime, async {
+    let ended = block_on(&runtime, async {
         let node = Node::start(settings).await.map_err(|e| chain(&e))?;
         stop.cancelled().await;
         node.shutdown().await;
         Ok(())
-    })
+    });
+    // A write to the audit log may hang.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(5));
+    ended
 }

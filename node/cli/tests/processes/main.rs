@@ -33,6 +33,7 @@ mod renewal;
 mod restart;
 mod services;
 mod socket;
+mod stalled_output;
 mod support;
 mod threads;
 mod trail;

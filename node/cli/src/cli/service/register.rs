@@ -198,17 +198,12 @@ impl Instance {
         }
     }
 
-    fn print(&self, output: Format, registration: &Registration) -> Result<(), Failure> {
-        let (service, id) = (self.service.as_str(), self.id.as_str());
-        let document = || {
-            let session = registration.session().id().to_string();
-            json!({ "success": true, "service": service, "instanceId": id, "sessionId": session })
-        };
-        let text = || {
-            let at = view::endpoint(&self.spec.address, self.spec.port);
-            format!("registered {} of {} at {at}", output::printable(id), output::printable(service))
-        };
-        output::show_line(output, document, text)
+    fn announce(&self, output: Format, registration: &Registration) -> impl Future<Output = Failure> + use<> {
+        let (service, id, session) = (self.service.as_str(), self.id.as_str(), registration.session().id().to_string());
+        let document = json!({ "success": true, "service": service, "instanceId": id, "sessionId": session });
+        let at = view::endpoint(&self.spec.address, self.spec.port);
+        let text = format!("registered {} of {} at {at}", output::printable(id), output::printable(service));
+        reader::announce(move || output::show_line(output, || document, || text))
     }
 }
 
@@ -223,14 +218,10 @@ pub(super) async fn run(args: Register, server: &Server) -> Result<ExitCode, Fai
     };
     let (client, mut registration) = signals.interrupt(opening).await?;
     let code = match args.command.is_empty() {
-        true => match reader::read_or_not(instance.print(server.output, &registration)) {
-            Ok(()) => {
-                tokio::select! {
-                    failure = instance.keep(&client, &mut registration, false) => Err(failure),
-                    _ = signals.next() => Ok(0),
-                }
-            }
-            Err(failure) => Err(failure),
+        true => tokio::select! {
+            failure = instance.announce(server.output, &registration) => Err(failure),
+            failure = instance.keep(&client, &mut registration, false) => Err(failure),
+            _ = signals.next() => Ok(0),
         },
         false => {
             let environment =

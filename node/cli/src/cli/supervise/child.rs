@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, waitpid};
 
 use super::{
     guardian::{GUARDIAN, KILL_INTERVAL, own_binary},
-    notice::{last_words, say},
+    notice::say,
     process_tree::{Process, adopt_orphans, descendants},
     protocol::{Channel, Report, Request, Start},
     supervisor::Order,
@@ -116,7 +116,7 @@ impl Running {
         loop {
             let orphans = descendants(&self.inherited);
             if orphans.is_empty() {
-                last_words("the command's guardian has exited, so the command was killed").await;
+                drop(say("the command's guardian has exited, so the command was killed"));
                 return Exit { code: Code::Signal(Signal::KILL).status(), lost: false };
             }
             for orphan in orphans {

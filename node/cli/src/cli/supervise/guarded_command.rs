@@ -11,7 +11,6 @@ use wardlock_machine::{Key, WallMs};
 pub use super::notice::say;
 use super::{
     child::{Exit, Running},
-    notice::last_words,
     protocol::{Request, Start},
 };
 use crate::{
@@ -154,11 +153,11 @@ pub async fn release(
             Err(LockError::Expired | LockError::SessionLost) => held = false,
             // The revocation of an identity also ends its sessions.
             Err(LockError::Call(e @ Error::Unauthenticated(_))) => (held, refusal) = (false, Some(e)),
-            Err(e) => last_words(format!("could not release the {called}, so it expires with its session: {e}")).await,
+            Err(e) => drop(say(format!("could not release the {called}, so it expires with its session: {e}"))),
         }
         let closed = session.close().await;
         if let Some(refusal) = refusal.or(closed.err().filter(|e| !held && e.is_access_error())) {
-            last_words(format!("the {called} is lost: {refusal}")).await;
+            drop(say(format!("the {called} is lost: {refusal}")));
         }
     };
     let interrupted = tokio::select! {

@@ -74,6 +74,8 @@ fn launch(mut arguments: impl Iterator<Item = OsString>) -> Failure {
         true => Command::new(&program).args(arguments).exec(),
         false => io::Error::other("its guardian has ended"),
     };
+    // The lock is held until this process ends.
+    crate::common::stderr::never_block();
     let code = if error.kind() == io::ErrorKind::NotFound { Code::NotFound } else { Code::CannotRun };
     Failure::new(code, format!("cannot run {}: {error}", program.to_string_lossy()))
 }

@@ -1,27 +1,15 @@
 //! Messages on stderr that cannot block the supervision of a command.
 
-use std::{io::Write, time::Duration};
+use wardlock_link::log_queue;
 
-/// How long a last message on stderr may take.
-const LAST_WORDS: Duration = Duration::from_millis(200);
+use crate::common::stderr;
 
-/// Prints a line on stderr from a thread of its own, so that a full or closed pipe delays nothing. Completes when it
-/// is printed.
+/// Queues a line for stderr, so that a full or closed pipe delays nothing. Completes when it is printed or dropped.
 pub fn say(line: impl Into<String>) -> impl Future<Output = ()> {
-    let line = line.into();
-    let (sender, printed) = tokio::sync::oneshot::channel();
-    let thread = std::thread::Builder::new().spawn(move || {
-        let _ = writeln!(std::io::stderr(), "wardlock: {line}");
-        let _ = sender.send(());
-    });
-    async move {
-        if thread.is_ok() {
-            let _ = printed.await;
-        }
+    stderr::queue(format!("wardlock: {}\n", line.into()));
+    async {
+        let (sender, printed) = tokio::sync::oneshot::channel::<()>();
+        log_queue::push(0, Box::new(move || drop(sender)));
+        let _ = printed.await;
     }
-}
-
-/// Like [`say`], for a line just before this process ends.
-pub(super) async fn last_words(line: impl Into<String>) {
-    let _ = tokio::time::timeout(LAST_WORDS, say(line)).await;
 }
