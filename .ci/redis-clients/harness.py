@@ -1,6 +1,7 @@
 """The checks and measurements of `.ci/redis`, which prepares the programs and describes the arguments."""
 
 import os
+import shlex
 import signal
 import statistics
 import subprocess
@@ -12,12 +13,15 @@ from pathlib import Path
 
 import redis
 
+import commands
 import faults
 import lockers
 from servers import HOST, Redis, RedisServer, Wardlock, connect, free_port
 
 RATE_ROUNDS = 3
 PIPELINES = (1, 16)
+# These start fast, and are enough to show that the check finds two holders on Redis.
+LIGHT = ("redis-py", "redsync")
 
 
 def run_redis_py_tests(built: Path, place: Path, server: Redis | Wardlock) -> None:
@@ -44,20 +48,23 @@ def run_redis_py_tests(built: Path, place: Path, server: Redis | Wardlock) -> No
         assert result.returncode == 0, result.stdout
 
 
-def check(binary: str, built: Path, place: Path, only_faults: bool, seconds: float) -> None:
+def check(binary: str, built: Path, place: Path, is_long: bool, seconds: float) -> None:
     totals: dict[str, dict[str, faults.Totals]] = {}
     with ExitStack() as stack:
         baseline, wardlock = Redis(stack, place), Wardlock(stack, place, binary)
+        commands.compare(baseline.primary.port, wardlock.ports[0])
         # Libraries remember what a server supports, so each server gets its own programs.
         programs = {}
         for server in (baseline, wardlock):
-            started = lockers.start_all(stack, built, server.front.port)
-            if not only_faults:
+            is_whole = is_long or server is wardlock
+            chosen = {name: words for name, words in lockers.programs(built).items() if is_whole or name in LIGHT}
+            started = lockers.start_all(stack, chosen, server.front.port)
+            if is_whole:
                 run_redis_py_tests(built, place, server)
                 for locker in started:
                     lockers.check(locker, connect(server.front.port))
                 print(f"{server.name}, programs that pass: {', '.join(locker.name for locker in started)}")
-            programs[server.name] = [locker for locker in started if locker.name != lockers.CARELESS]
+            programs[server.name] = [locker for locker in started if locker.name not in lockers.CARELESS]
         totals[wardlock.name] = faults.run(wardlock.faults, programs[wardlock.name], 1, seconds)
         repeats = max(total.rounds for total in totals[wardlock.name].values())
         totals[baseline.name] = faults.run(baseline.faults, programs[baseline.name], repeats, 0)
@@ -96,7 +103,15 @@ def measure_rates(binary: str, built: Path, place: Path, seconds: float) -> None
         print(f"| {name} | {depth if depth > 1 else 'none'} | {rate} | {statistics.median(p99s):.1f} ms |")
 
 
+def exec_chaos(binary: str, built: Path, seconds: str) -> None:
+    careful = {name: words for name, words in lockers.programs(built).items() if name not in lockers.CARELESS}
+    options = [f"--redis={name}={shlex.join(words)}" for name, words in careful.items()]
+    os.execl(".ci/clients", ".ci/clients", binary, "chaos", f"--duration={seconds}s", *options)
+
+
 def main(binary: str, built: str, part: str, seconds: str = "0") -> None:
+    if part == "chaos":
+        return exec_chaos(binary, Path(built), seconds)
     # The servers are killed as the stack unwinds.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with tempfile.TemporaryDirectory(prefix="wardlock-redis-") as directory:

@@ -1,6 +1,6 @@
-"""The programs that take locks with the libraries, and the check that each one passes on both servers.
+"""The programs that take locks with the libraries, and the check that each one passes.
 
-A program gets the server's port as its first argument. It reads lines `lock|extend|unlock KEY MILLISECONDS`, calls its
+A program gets the server's port as its last argument. It reads lines `lock|extend|unlock KEY MILLISECONDS`, calls its
 library once for each, and prints `yes`, or `no` and a reason. It holds one lock at a time.
 """
 
@@ -15,8 +15,9 @@ import redis
 SOURCES = Path(__file__).resolve().parent
 # The Java libraries build their keys from this prefix.
 PREFIX = "ci:lock:"
-# Its unlock is a plain DEL and its extension a SET XX, so it ends or overwrites another client's lock on Redis, too.
-CARELESS = "ShedLock"
+OLD_SHEDLOCKS = ("5.16.0", "6.3.0")
+# Their unlock is a plain DEL and their extension a SET XX, so they end or overwrite a rival's lock on Redis, too.
+CARELESS = {"ShedLock", *(f"ShedLock {version}" for version in OLD_SHEDLOCKS)}
 
 
 class Locker:
@@ -42,22 +43,33 @@ class Locker:
         assert self.call(verb, key) == done, f"{self.name}: {verb} {key}: {self.answer}"
 
 
-def start_all(stack: ExitStack, built: Path, port: int) -> list[Locker]:
-    node = ["node", f"{SOURCES}/node/locker.js", str(port)]
-    classpath = f"{built}:{(built / 'classpath').read_text().strip()}"
-    quick = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-    quiet = ["-Dslf4j.internal.verbosity=ERROR", "-Djava.util.logging.config.file=/dev/null"]
-    java = ["java", *quick, *quiet, "-cp", classpath, "Locker", str(port)]
-    commands = {
-        "redis-py": [sys.executable, f"{SOURCES}/python/locker.py", str(port)],
-        "redsync": [f"{built}/locker", str(port)],
-        "node-redlock 4": [*node, "4"],
-        "node-redlock 5": [*node, "5"],
-        "Spring": [*java, "spring"],
-        "ShedLock with safeUpdate": [*java, "shedlock-safe"],
-        CARELESS: [*java, "shedlock"],
-    }
-    lockers = [Locker(stack, name, command) for name, command in commands.items()]
+def programs(built: Path) -> dict[str, list[str]]:
+    """The command of each program, without the port."""
+
+    def java(library: str, *first: Path) -> list[str]:
+        classpath = ":".join(map(str, [*first, built, (built / "classpath").read_text().strip()]))
+        quick = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dio.lettuce.core.jfr=false"]
+        quiet = ["-Dslf4j.internal.verbosity=ERROR", "-Djava.util.logging.config.file=/dev/null"]
+        return ["java", *quick, *quiet, "-cp", classpath, "Locker", library]
+
+    def old_shedlock(version: str) -> list[str]:
+        core, provider = built.glob(f"shedlock-*-{version}.jar")
+        return java("shedlock", core, provider)
+
+    return {
+        "redis-py": [sys.executable, f"{SOURCES}/python/locker.py"],
+        "redsync": [f"{built}/locker"],
+        "node-redlock 4": ["node", f"{SOURCES}/node/locker.js", "4"],
+        "node-redlock 5": ["node", f"{SOURCES}/node/locker.js", "5"],
+        "redis-semaphore": ["node", f"{SOURCES}/node/semaphore.js"],
+        "Spring": java("spring"),
+        "ShedLock with safeUpdate": java("shedlock-safe"),
+        "ShedLock": java("shedlock"),
+    } | {f"ShedLock {version}": old_shedlock(version) for version in OLD_SHEDLOCKS}
+
+
+def start_all(stack: ExitStack, commands: dict[str, list[str]], port: int) -> list[Locker]:
+    lockers = [Locker(stack, name, [*command, str(port)]) for name, command in commands.items()]
     with ThreadPoolExecutor(len(lockers)) as pool:
         list(pool.map(Locker.warm_up, lockers))
     return lockers
@@ -75,7 +87,12 @@ def check(locker: Locker, rival: redis.Redis) -> None:
     assert rival.set(key, "rival", nx=True), f"{locker.name}: the lock is not released"
     locker.expect(False, "lock", key)
     assert rival.delete(key)
-    if locker.name == CARELESS:
+    if locker.name.startswith("ShedLock"):
+        assert locker.call("lock-at-least-half", key, 600_000), f"{locker.name}: {locker.answer}"
+        locker.expect(True, "unlock", key)
+        assert 0 < rival.pttl(key) <= 300_000, f"{locker.name}: the lock does not stay for lockAtLeastFor"
+        assert rival.delete(key)
+    if locker.name in CARELESS:
         return
     for extends in (True, False):
         locker.expect(True, "lock", key)

@@ -25,18 +25,18 @@ public final class Locker {
         provider = (safeUpdate ? builder.safeUpdate(true) : builder).build();
     }
 
-    /** Takes the port, and {@code spring}, {@code shedlock} or {@code shedlock-safe}. */
+    /** Takes {@code spring}, {@code shedlock} or {@code shedlock-safe}, and the port. */
     public static void main(String[] args) throws IOException, InterruptedException {
-        var redis = new LettuceConnectionFactory("127.0.0.1", Integer.parseInt(args[0]));
+        var redis = new LettuceConnectionFactory("127.0.0.1", Integer.parseInt(args[1]));
         redis.start();
-        var locker = new Locker(redis, "shedlock-safe".equals(args[1]));
+        var locker = new Locker(redis, "shedlock-safe".equals(args[0]));
         var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             String[] words = line.split(" ");
             String name = words[1].substring("ci:lock:".length());
             Duration expiry = Duration.ofMillis(Long.parseLong(words[2]));
             try {
-                boolean done = "spring".equals(args[1])
+                boolean done = "spring".equals(args[0])
                         ? locker.spring(words[0], name, expiry)
                         : locker.shedLock(words[0], name, expiry);
                 System.out.println(done ? "yes" : "no");
@@ -61,6 +61,8 @@ public final class Locker {
     private boolean shedLock(String verb, String name, Duration expiry) {
         switch (verb) {
             case "lock" -> held = provider.lock(new LockConfiguration(Instant.now(), name, expiry, Duration.ZERO));
+            case "lock-at-least-half" ->
+                held = provider.lock(new LockConfiguration(Instant.now(), name, expiry, expiry.dividedBy(2)));
             case "extend" -> held = held.orElseThrow().extend(expiry, Duration.ZERO);
             default -> held.orElseThrow().unlock();
         }

@@ -21,4 +21,36 @@
       <version>7.9.0.RELEASE</version>
     </dependency>
   </dependencies>
+  <build>
+    <plugins>
+      <plugin>
+        <!-- Older versions, which a program puts at the front of its class path. -->
+        <artifactId>maven-dependency-plugin</artifactId>
+        <configuration>
+          <artifactItems>
+            <artifactItem>
+              <groupId>net.javacrumbs.shedlock</groupId>
+              <artifactId>shedlock-core</artifactId>
+              <version>5.16.0</version>
+            </artifactItem>
+            <artifactItem>
+              <groupId>net.javacrumbs.shedlock</groupId>
+              <artifactId>shedlock-provider-redis-spring</artifactId>
+              <version>5.16.0</version>
+            </artifactItem>
+            <artifactItem>
+              <groupId>net.javacrumbs.shedlock</groupId>
+              <artifactId>shedlock-core</artifactId>
+              <version>6.3.0</version>
+            </artifactItem>
+            <artifactItem>
+              <groupId>net.javacrumbs.shedlock</groupId>
+              <artifactId>shedlock-provider-redis-spring</artifactId>
+              <version>6.3.0</version>
+            </artifactItem>
+          </artifactItems>
+        </configuration>
+      </plugin>
+    </plugins>
+  </build>
 </project>

@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { Redis } from "ioredis";
 
-const [port, version] = process.argv.slice(2);
+const [version, port] = process.argv.slice(2);
 const loaded = createRequire(import.meta.url)(version === "5" ? "redlock5" : "redlock");
 /** @type {typeof import("redlock")} Versions 4 and 5 agree in the calls that are used here. */
 const Redlock = loaded.default ?? loaded;

@@ -9,8 +9,11 @@
 //!    once and in order, and its cache must end with the last values.
 //! 4. **Each change is made once.** A value has one writer, whose `put` must raise the version by one.
 //! 5. **Nothing fails.** An outage is much shorter than the TTL, so no guard is lost. A call may only be `unavailable`.
+//!
+//! [Redis libraries](redis) can contend for the same locks. Their calls may fail, but their grants are checked alike.
 
 mod participant;
+mod redis;
 
 use std::{cell::Cell, path::Path, time::Duration};
 
@@ -19,7 +22,10 @@ use futures_util::future::try_join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use self::participant::{History, Participant};
+use self::{
+    participant::{History, Participant},
+    redis::Library,
+};
 use crate::{api, client::Client, cluster::Cluster, mistakes::Mistake, process::retry};
 
 const SHARDS: usize = 3;
@@ -34,6 +40,9 @@ pub(crate) struct Options {
     /// Plant the clients' mistake for this rule, to see the checks fail
     #[arg(long, value_name = "RULE", value_parser = clap::value_parser!(u8).range(1..=9))]
     mistake: Option<u8>,
+    /// Add a program that locks with a Redis library. `.ci/redis BINARY chaos` passes one for each library
+    #[arg(long, value_name = "NAME=COMMAND")]
+    redis: Vec<String>,
 }
 
 pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) -> Result<()> {
@@ -52,6 +61,10 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
     let cluster = Cluster::start(binary, 3, SHARDS as u64).await?.with_routers().await?;
     let since = api::get(cluster.api, "/config", &json!({})).await?["token"].take();
     let participants = try_join_all(clients.iter().map(|client| Participant::join(client, &cluster, &since))).await?;
+    let mut libraries = Vec::new();
+    for program in &options.redis {
+        libraries.push(Library::start(program, &cluster).await?);
+    }
 
     let (history, is_over) = (History::default(), Cell::new(false));
     let faults = async {
@@ -60,7 +73,8 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
         kills
     };
     let work = try_join_all(participants.iter().map(|it| it.work(&history, &is_over)));
-    let ((routers, leaders), _) = tokio::try_join!(faults, work)?;
+    let redis_work = try_join_all(libraries.into_iter().map(|it| it.work(&history, &is_over)));
+    let ((routers, leaders), _, summaries) = tokio::try_join!(faults, work, redis_work)?;
 
     retry(SETTLE, async || {
         let left = api::get(cluster.api, "/locks", &json!({"prefix": participant::PREFIX})).await?["locks"].take();
@@ -71,6 +85,7 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
     for participant in &participants {
         println!("{}", retry(SETTLE, async || participant.verify(&history).await).await?);
     }
+    summaries.iter().for_each(|summary| println!("{summary}"));
     let duration = humantime::format_duration(options.duration);
     println!("all checks hold after {duration} with {routers} routers and {leaders} leaders killed");
     Ok(())

@@ -40,6 +40,8 @@ pub(crate) struct Cluster {
     /// The gateway of `wardlock dev`, which is never killed.
     pub(crate) api: SocketAddr,
     pub(crate) gateways: Gateways,
+    /// The routers' addresses for Redis clients, once they are started.
+    pub(crate) redis: Gateways,
     /// The QUIC addresses of the nodes.
     pub(crate) nodes: Vec<SocketAddr>,
     routers: Mutex<[Option<Process>; 2]>,
@@ -74,6 +76,7 @@ impl Cluster {
             binary: binary.to_owned(),
             api,
             gateways: Arc::new(Mutex::new([api; 2])),
+            redis: Arc::new(Mutex::new([api; 2])),
             nodes: nodes().map(|node| api::text(&node["quic"]).parse()).collect::<Result<_, _>>()?,
             routers: Mutex::default(),
             node_pids: Mutex::new(nodes().filter_map(pid).collect()),
@@ -107,11 +110,12 @@ impl Cluster {
         let log = self.path(&format!("router-{index}.log"));
         // Another process can take the port first, and then the router ends.
         for _ in 0..3 {
-            let address = process::free_address()?;
+            let (address, redis) = (process::free_address()?, process::free_address()?);
             let mut command = process::command(&self.binary);
             command.args(["router", "--cluster=dev", "--certs"]).arg(self.certs_directory());
             command
                 .arg(format!("--listen-http={address}"))
+                .arg(format!("--redis-listen={redis}"))
                 .args(self.nodes.iter().map(|node| format!("--join={node}")));
             let mut router = spawn_logged(&mut command, &log)?;
             tokio::select! {
@@ -119,6 +123,7 @@ impl Cluster {
                 _ = router.child.wait() => continue,
             }
             self.gateways.lock().unwrap()[index] = address;
+            self.redis.lock().unwrap()[index] = redis;
             self.routers.lock().unwrap()[index] = Some(router);
             return Ok(());
         }

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::pause;
 use crate::{
@@ -25,14 +25,14 @@ use crate::{
     },
 };
 
-/// Begins the names of all contended locks and all values.
-pub(super) const PREFIX: &str = "chaos/";
+/// Begins the names of all contended locks and all values. The Redis libraries for Java need this one.
+pub(super) const PREFIX: &str = "ci:lock:";
 const LOCKS: u32 = 4;
 /// The number of tasks of each client that take locks.
 const TASKS: usize = 3;
 const TTL: Duration = Duration::from_secs(30);
 /// The time after which a call counts as stuck.
-const STUCK: Duration = Duration::from_secs(60);
+pub(super) const STUCK: Duration = Duration::from_secs(60);
 
 /// Records the grants and versions that the clients receive, so that the runner can check them against each other.
 #[derive(Default)]
@@ -41,8 +41,50 @@ pub(super) struct History {
     tokens: RefCell<BTreeMap<String, Vec<u64>>>,
     /// The guard of each lock whose release has not been requested yet.
     holders: RefCell<BTreeMap<String, (Rc<Driver>, Handle)>>,
+    /// The Redis library that relies on each lock, and until when.
+    leases: RefCell<BTreeMap<String, (String, Instant)>>,
     /// The last version of each value.
     versions: RefCell<BTreeMap<String, u64>>,
+}
+
+impl History {
+    pub(super) fn add_token(&self, name: &str, token: u64) -> Result<()> {
+        let last = self.tokens.borrow().get(name).and_then(|tokens| tokens.last().copied());
+        self.tokens.borrow_mut().entry(name.to_owned()).or_default().push(token);
+        ensure!(last < Some(token), "check 1: token {token} of {name} came after {last:?}");
+        Ok(())
+    }
+
+    pub(super) async fn begin_lease(&self, name: &str, library: &str, until: Instant) -> Result<()> {
+        self.ensure_no_lease(name)?;
+        self.leases.borrow_mut().insert(name.to_owned(), (library.to_owned(), until));
+        let guard = self.holders.borrow().get(name).cloned();
+        ensure_lost(name, guard).await
+    }
+
+    pub(super) fn end_lease(&self, name: &str) {
+        self.leases.borrow_mut().remove(name);
+    }
+
+    fn ensure_no_lease(&self, name: &str) -> Result<()> {
+        match self.leases.borrow().get(name) {
+            Some((library, until)) if Instant::now() < *until => bail!("check 1: {library} still relies on {name}"),
+            _ => Ok(()),
+        }
+    }
+}
+
+async fn ensure_lost(name: &str, earlier: Option<(Rc<Driver>, Handle)>) -> Result<()> {
+    if let Some((driver, guard)) = earlier {
+        let state = timeout(STUCK, driver.call("state", guard, json!({}))).await??;
+        ensure!(state.body["state"] == "lost", "check 1: {name} has two holders; the earlier one says {state}");
+    }
+    Ok(())
+}
+
+/// Picks a lock. With the probability `quiet` it is one that seldom has a queue, because Redis clients get only those.
+pub(super) fn lock_name(quiet: f64) -> String {
+    format!("{PREFIX}{}", if rand::random_bool(quiet) { LOCKS } else { rand::random_range(0..LOCKS) })
 }
 
 pub(super) struct Participant<'a> {
@@ -120,7 +162,7 @@ impl<'a> Participant<'a> {
     }
 
     async fn lock(&self, history: &History) -> Result<()> {
-        let name = format!("{PREFIX}{}", rand::random_range(0..LOCKS));
+        let name = lock_name(0.05);
         let guard = self.driver.send("lock", Some(self.client), json!({"name": name}));
         let is_cancelled = rand::random_ratio(1, 4);
         if is_cancelled {
@@ -138,13 +180,9 @@ impl<'a> Participant<'a> {
         self.grants.update(|count| count + 1);
 
         let previous = history.holders.borrow_mut().insert(name.clone(), (self.driver.clone(), guard));
-        let last = history.tokens.borrow().get(&name).and_then(|tokens| tokens.last().copied());
-        history.tokens.borrow_mut().entry(name.clone()).or_default().push(token);
-        ensure!(last < Some(token), "check 1: token {token} of {name} came after {last:?}");
-        if let Some((driver, other)) = previous {
-            let state = timeout(STUCK, driver.call("state", other, json!({}))).await??;
-            ensure!(state.body["state"] == "lost", "check 1: {name} has two holders; the earlier one says {state}");
-        }
+        history.add_token(&name, token)?;
+        history.ensure_no_lease(&name)?;
+        ensure_lost(&name, previous).await?;
 
         pause(0..60).await;
         self.ensure_held(guard, &name).await?;
@@ -263,6 +301,14 @@ mod tests {
 
     fn events(field: &str, events: &[(&str, u64)]) -> Vec<Outcome> {
         events.iter().map(|(kind, number)| Outcome::new(kind, json!({"name": "a", field: number}))).collect()
+    }
+
+    #[tokio::test]
+    async fn a_grant_during_the_lease_of_a_redis_library_is_found() {
+        let history = History::default();
+        history.begin_lease("a", "expired", Instant::now()).await.unwrap();
+        history.begin_lease("a", "first", Instant::now() + 60 * STUCK).await.unwrap();
+        assert!(history.begin_lease("a", "second", Instant::now()).await.is_err());
     }
 
     #[test]
