@@ -19,6 +19,7 @@ use crate::{
     cluster::Cluster,
     driver::{Driver, Handle},
     outcome::Outcome,
+    process::START_TIMEOUT,
     proxy::{
         Proxy,
         network::{Action, Direction, Fault},
@@ -106,10 +107,17 @@ impl<'a> Participant<'a> {
     pub(super) async fn join(client: &'a Client, cluster: &Cluster, since: &Value) -> Result<Participant<'a>> {
         let (name, driver) = (client.name.as_str(), Rc::new(Driver::start(client)?));
         let proxy = Proxy::start(cluster, client.transport, &["up".to_owned(), "up".to_owned()]).await?;
-        let create = async |op, of, fields| {
-            let handle = driver.send(op, of, fields);
-            let created = timeout(STUCK, driver.response(handle)).await??.into_body();
-            created.map(|_| handle).with_context(|| format!("{name}: {op}"))
+        let create = async |op, of, fields: Value| {
+            // While all drivers start, a busy machine can leave the cluster unavailable.
+            let deadline = Instant::now() + START_TIMEOUT;
+            loop {
+                let handle = driver.send(op, of, fields.clone());
+                let created = timeout(STUCK, driver.response(handle)).await??;
+                if created.code != "unavailable" || Instant::now() >= deadline {
+                    return created.into_body().map(|_| handle).with_context(|| format!("{name}: {op}"));
+                }
+                pause(100..300).await;
+            }
         };
         let mut settings = proxy.settings.clone();
         settings["clientId"] = name.into();
