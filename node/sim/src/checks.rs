@@ -5,11 +5,13 @@ mod attachments;
 mod bank_total;
 mod configuration;
 mod deadlocks;
+mod documented;
 mod durable;
 mod early_end;
 mod expiry;
 mod fairness;
 mod leaders;
+mod leftovers;
 mod lock_delay;
 mod members;
 mod one_holder;
@@ -123,5 +125,7 @@ pub fn all() -> Vec<Box<dyn Check>> {
         Box::<stale::Stale>::default(),
         Box::<deadlocks::Deadlocks>::default(),
         Box::<bank_total::BankTotal>::default(),
+        Box::<leftovers::Leftovers>::default(),
+        Box::<documented::Documented>::default(),
     ]
 }

@@ -1,7 +1,7 @@
 //! The events of a run, as its clients and its operator see them. The checks get them, and the trace has a line for
 //! each.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use wardlock_machine::{EndReason, Health, LockId, Mode, SessionId, Token};
 
@@ -57,6 +57,21 @@ pub enum Delivered {
     Registered { instance: String, session: SessionId },
     Deregistered { instance: String, reason: EndReason },
     Health { instance: String, health: Health },
+}
+
+/// The facts about a failed call through a gateway that can explain its error.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Circumstances {
+    /// The time since the call was first sent.
+    pub took: Duration,
+    /// The `wait` of an acquire.
+    pub wait: Option<Duration>,
+    /// Whether the session's deadline has passed.
+    pub session_is_over: bool,
+    /// Whether the lease may have ended.
+    pub lease_is_over: bool,
+    /// Whether the session has made so many later calls that a shard may have forgotten the result.
+    pub may_be_forgotten: bool,
 }
 
 /// An event. A `name` is that of a lock or an election, a `path` is one of the configuration. `early` is the time by
@@ -329,6 +344,33 @@ pub enum Event {
         moved: i64,
         how: String,
     },
+    /// A client of a gateway leads an election, or has a Redis key.
+    Holds {
+        client: u32,
+        op: Op,
+        name: String,
+        believes: Believes,
+    },
+    /// A gateway has told a client that its acquire is cancelled, released or refused.
+    Settled {
+        op: Op,
+        /// Whether it must be gone now. Otherwise the gateway may clean up in the background.
+        at_once: bool,
+    },
+    /// The acquires of the gateways' clients that hold a name or wait for it, as a read shows them.
+    Inspected {
+        name: String,
+        began: Duration,
+        holders: Vec<Op>,
+        waiters: Vec<Op>,
+    },
+    /// A call through a gateway has failed, with a code of the API.
+    Failed {
+        client: u32,
+        call: String,
+        code: String,
+        circumstances: Circumstances,
+    },
     Fault {
         what: String,
     },
@@ -389,6 +431,10 @@ impl Event {
             Event::NotBackedUp { .. } => "backups failed",
             Event::Transferred { how, .. } if how == "done" => "transfers",
             Event::Transferred { .. } => "transfers not made",
+            Event::Holds { .. } => "keys and leaderships",
+            Event::Settled { .. } => "acquires settled",
+            Event::Inspected { .. } => "names inspected",
+            Event::Failed { .. } => "calls failed",
             Event::Fault { .. } => "faults",
             Event::Healed => "healed",
             Event::Healthy => "healthy",

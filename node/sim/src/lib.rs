@@ -6,6 +6,9 @@
 //! ([`clock`]), time, and randomness. A seed always gives the same run ([`run`]), with the same trace. The promises
 //! are [`checks`]. Each gets all events that the clients ([`clients`]) and the operator see.
 //!
+//! A second kind of run puts real gateways ([`gateways`]) in front of the nodes. Its clients ([`gateway_clients`]) speak
+//! the socket's protocol and that of Redis.
+//!
 //! The log has tests of its own ([`crash`]): a crash after every call to its disk, with all kinds of torn and lost
 //! writes; a failure of every call; and a flipped bit in every kind of page.
 
@@ -20,6 +23,8 @@ pub mod crash;
 pub mod disk;
 pub mod event;
 pub mod faults;
+mod gateway_clients;
+mod gateways;
 pub mod operator;
 pub mod restore;
 pub mod run;

@@ -27,7 +27,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
     name = "wardlock-sim",
     version,
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  wardlock-sim --seeds 300\n  wardlock-sim --seed 42 --trace\n  wardlock-sim crash --images 100000"
+    after_help = "Examples:\n  wardlock-sim --seeds 300\n  wardlock-sim --seeds 1000 --gateways\n  wardlock-sim --seed 42 --trace\n  wardlock-sim crash --images 100000"
 )]
 struct Args {
     #[command(subcommand)]
@@ -59,9 +59,12 @@ struct Args {
     /// Change the rules and the mode of access control during the faults.
     #[arg(long)]
     access: bool,
-    /// How long faults are injected, in simulated seconds.
-    #[arg(long, default_value_t = 30)]
-    faults_for: u64,
+    /// Run socket and Redis clients through gateways that fail, instead of Rust clients.
+    #[arg(long, conflicts_with_all = ["elastic", "access"])]
+    gateways: bool,
+    /// How long faults are injected, in simulated seconds. [default: 30, or 12 with --gateways]
+    #[arg(long)]
+    faults_for: Option<u64>,
     /// Number of seeds that run at the same time. [default: the number of cores]
     #[arg(long)]
     jobs: Option<usize>,
@@ -91,7 +94,8 @@ fn main() -> ExitCode {
         nodes: args.nodes,
         is_elastic: args.elastic,
         has_access: args.access,
-        faults_for: Duration::from_secs(args.faults_for),
+        has_gateways: args.gateways,
+        faults_for: Duration::from_secs(args.faults_for.unwrap_or(if args.gateways { 12 } else { 30 })),
         traced: args.trace,
     };
     let (first, count) = match (args.seed, args.from) {

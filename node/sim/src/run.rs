@@ -1,6 +1,8 @@
 //! One run from one seed: a cluster and its clients, a time of faults, and then the cluster must become healthy
 //! within a limit.
 
+mod with_gateways;
+
 use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
@@ -17,7 +19,7 @@ use wardlock_placement::NodeId;
 
 use crate::{
     access,
-    checks::FinalState,
+    checks::{FinalState, Verdict},
     clients::{self, ClientContext, Phase, backups, diners, hasty, observers, stale, tellers, watchers},
     cluster::{Cluster, Shape},
     event::Event,
@@ -51,6 +53,8 @@ pub struct Settings {
     pub is_elastic: Option<bool>,
     /// Whether the policy of access control changes meanwhile.
     pub has_access: bool,
+    /// Whether the clients go through gateways. The members and the policy do not change then.
+    pub has_gateways: bool,
     /// How long faults are injected.
     pub faults_for: Duration,
     /// Whether the trace is kept.
@@ -66,7 +70,10 @@ pub fn run(seed: u64, settings: &Settings) -> (Record, Duration) {
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).rng_seed(chance).build();
     runtime.expect("a runtime without I/O").block_on(async {
         let begun = Instant::now();
-        let record = simulate(&mut random, settings).await;
+        let record = match settings.has_gateways {
+            true => with_gateways::simulate(&mut random, settings).await,
+            false => simulate(&mut random, settings).await,
+        };
         (record, begun.elapsed())
     })
 }
@@ -83,17 +90,11 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     run_log.note(&format!("{shape:?} {mix:?}"));
     let mut cluster = Cluster::new(shape, Arc::clone(&run_log), random);
     let mut injector = Injector::new(&cluster, Operator::new(&cluster, Arc::clone(&run_log), random.random_bool(0.25)));
-    cluster.network.set_seed(random.random());
-    for node in 1..=nodes {
-        cluster.start(NodeId(node)).await;
-    }
     let operator = injector.operator.client.clone();
-    if !becomes_healthy(&cluster, true).await || operator.ready(HEALTHY_WITHIN).await.is_err() {
-        run_log.violation(format!("the cluster does not start: {}", describe(&cluster)));
+    if let Err(why) = start(&mut cluster, &operator, &run_log, random).await {
+        run_log.violation(why);
         return run_log.finish(&FinalState::default());
     }
-    run_log.record(Event::Healthy);
-    cluster.watch();
     let replicas = cluster.map.next_replica.0;
 
     let phase = watch::Sender::new(Phase::Busy);
@@ -217,6 +218,20 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
         restore::twice(&file, &cluster, &run_log, random).await;
     }
     run_log.finish(&end)
+}
+
+/// Starts the nodes, and waits until they serve the operator.
+async fn start(cluster: &mut Cluster, operator: &Client, run_log: &RunLog, random: &mut StdRng) -> Verdict {
+    cluster.network.set_seed(random.random());
+    for node in 1..=cluster.shape.nodes {
+        cluster.start(NodeId(node)).await;
+    }
+    if !becomes_healthy(cluster, true).await || operator.ready(HEALTHY_WITHIN).await.is_err() {
+        return Err(format!("the cluster does not start: {}", describe(cluster)));
+    }
+    run_log.record(Event::Healthy);
+    cluster.watch();
+    Ok(())
 }
 
 /// Random timing. Heartbeats and election timeouts may be close together or far apart. An old leader that is cut off

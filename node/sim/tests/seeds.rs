@@ -1,9 +1,12 @@
-//! One short run of the simulated cluster, made twice, as a first check. CI runs hundreds of seeds with the release build:
+//! Short runs of the simulated cluster, each made twice, as a first check. CI runs hundreds of seeds with the release build:
 //! `cargo run --release -p wardlock-sim -- --seeds 300`.
 
 use std::time::Duration;
 
-use wardlock_sim::run::{Settings, run};
+use wardlock_sim::{
+    run::{Settings, run},
+    run_log::Record,
+};
 
 #[test]
 fn a_seed_always_gives_the_same_run_which_keeps_every_promise() {
@@ -11,12 +14,38 @@ fn a_seed_always_gives_the_same_run_which_keeps_every_promise() {
         nodes: Some(3),
         is_elastic: Some(true),
         has_access: true,
+        has_gateways: false,
         faults_for: Duration::from_secs(6),
         traced: true,
     };
+    let record = run_twice(&settings);
+    let count = |kind| record.counts.get(kind).copied().unwrap_or_default();
+    assert!(count("changes of the policy") > 0, "{:?}", record.counts);
+    assert!(count("backups") > 1 && count("restores") == 2, "{:?}", record.counts);
+    assert!(count("granted") > 20 && count("faults") > 0, "little happened: {:?}", record.counts);
+}
+
+#[test]
+fn clients_of_failing_gateways_get_the_same_run_which_keeps_every_promise() {
+    let settings = Settings {
+        nodes: Some(1),
+        is_elastic: None,
+        has_access: false,
+        has_gateways: true,
+        faults_for: Duration::from_secs(12),
+        traced: true,
+    };
+    let record = run_twice(&settings);
+    for kind in ["granted", "sets taken", "redis: keys set", "socket: retries", "socket: cancels", "faults"] {
+        assert!(record.counts.contains_key(kind), "no {kind}: {:?}", record.counts);
+    }
+}
+
+/// Checks that both runs are the same, and have no violation.
+fn run_twice(settings: &Settings) -> Record {
     let (first, second) = std::thread::scope(|scope| {
-        let second = scope.spawn(|| run(1, &settings));
-        (run(1, &settings), second.join().unwrap())
+        let second = scope.spawn(|| run(1, settings));
+        (run(1, settings), second.join().unwrap())
     });
     let difference = first.0.trace.iter().zip(&second.0.trace).find(|(a, b)| a != b);
     assert_eq!(difference, None);
@@ -24,8 +53,5 @@ fn a_seed_always_gives_the_same_run_which_keeps_every_promise() {
 
     let (record, _) = first;
     assert_eq!(record.violations, Vec::<String>::new());
-    let count = |kind| record.counts.get(kind).copied().unwrap_or_default();
-    assert!(count("changes of the policy") > 0, "{:?}", record.counts);
-    assert!(count("backups") > 1 && count("restores") == 2, "{:?}", record.counts);
-    assert!(count("granted") > 20 && count("faults") > 0, "little happened: {:?}", record.counts);
+    record
 }

@@ -10,7 +10,7 @@ use crate::event::{Believes, Event};
 struct Holding {
     client: u32,
     mode: Mode,
-    token: Token,
+    token: Option<Token>,
     believes: Believes,
 }
 
@@ -29,6 +29,32 @@ fn needs(name: &str, mode: TreeMode, at: &str) -> Option<TreeMode> {
 }
 
 impl OneHolder {
+    fn add(&mut self, name: &str, new: Holding) -> Verdict {
+        let holdings = self.0.entry(name.to_owned()).or_default();
+        holdings.retain(|holding| holding.believes.now());
+        // The lease may have ended before the answer arrived.
+        if !new.believes.now() {
+            return Ok(());
+        }
+        let beside = holdings.iter().map(|h| (h.mode, h.client, h.token)).collect::<Vec<_>>();
+        let Holding { client, mode, token, .. } = new;
+        holdings.push(new);
+        let excluded = match mode {
+            Mode::Exclusive => !beside.is_empty(),
+            Mode::Shared => beside.iter().any(|(mode, ..)| *mode != Mode::Shared),
+            Mode::Semaphore { permits } => {
+                beside.len() >= permits as usize || beside.iter().any(|(other, ..)| *other != mode)
+            }
+            Mode::Tree(mode) => return self.in_tree(name, client, mode),
+        };
+        if excluded {
+            return Err(format!(
+                "{name} is granted to client {client} as {mode:?}, token {token:?}, beside {beside:?}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks that no other client believes in a conflicting grant of the same lock, one above it or one below it.
     fn in_tree(&mut self, name: &str, client: u32, mode: TreeMode) -> Verdict {
         for (other, holdings) in &mut self.0 {
@@ -57,31 +83,20 @@ impl Check for OneHolder {
     fn event(&mut self, _: At, event: &Event) -> Verdict {
         match event {
             Event::Granted { client, name, mode, token, believes, .. } => {
-                let holdings = self.0.entry(name.clone()).or_default();
-                holdings.retain(|holding| holding.believes.now());
-                // The lease may have ended before the answer arrived.
-                if !believes.now() {
-                    return Ok(());
-                }
-                let beside = holdings.iter().map(|h| (h.mode, h.client, h.token)).collect::<Vec<_>>();
-                holdings.push(Holding { client: *client, mode: *mode, token: *token, believes: believes.clone() });
-                let excluded = match mode {
-                    Mode::Exclusive => !beside.is_empty(),
-                    Mode::Shared => beside.iter().any(|(mode, ..)| *mode != Mode::Shared),
-                    Mode::Semaphore { permits } => {
-                        beside.len() >= *permits as usize || beside.iter().any(|(other, ..)| other != mode)
-                    }
-                    Mode::Tree(mode) => return self.in_tree(name, *client, *mode),
-                };
-                if excluded {
-                    return Err(format!(
-                        "{name} is granted to client {client} as {mode:?}, token {token}, beside {beside:?}"
-                    ));
-                }
+                return self.add(
+                    name,
+                    Holding { client: *client, mode: *mode, token: Some(*token), believes: believes.clone() },
+                );
+            }
+            Event::Holds { client, name, believes, .. } => {
+                return self.add(
+                    name,
+                    Holding { client: *client, mode: Mode::Exclusive, token: None, believes: believes.clone() },
+                );
             }
             Event::Releasing { name, token, .. } | Event::Lost { name, token, .. } => {
                 if let Some(holdings) = self.0.get_mut(name) {
-                    holdings.retain(|holding| holding.token != *token);
+                    holdings.retain(|holding| holding.token != Some(*token));
                 }
             }
             _ => {}
