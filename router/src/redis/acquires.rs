@@ -208,14 +208,22 @@ impl<B: Backend> Drop for Pending<'_, B> {
 /// Keeps the acquire from running if it has not yet, and releases its grant unless that is confirmed.
 async fn withdraw(backend: &impl Backend, acquire: &Acquire, release: RequestId) -> Result<(), Error> {
     let (session, key) = (acquire.session, || acquire.key.clone());
-    backend.finish(Command::Withdraw { session, request: acquire.request, key: key() }, TIMEOUT).await?;
+    let forbid = || backend.finish(Command::Withdraw { session, request: acquire.request, key: key() }, TIMEOUT);
+    let is_attached = forbid().await? != Outcome::NotAttached;
     // The repeat fetches the outcome. It runs only if the session is new to the shard, and no client may take its grant.
     let metadata = Metadata::from([(VALUE.into(), "wardlock:withdrawn".into())]);
     let repeat = Acquire { lease: Some(limits::LEASE_MIN), metadata, ..acquire.clone() };
-    let grant = match backend.finish(Command::Acquire(repeat), TIMEOUT).await {
+    // A leader that has seen the acquire refuses the repeat for its other terms.
+    let repeated = backend.finish(Command::Acquire(repeat.clone()), TIMEOUT).await;
+    if repeated == Ok(Outcome::KeyReused) && !is_attached {
+        // The acquire may still wait for the shard to admit its session, so another request waits for that, too.
+        let request = RequestId::Keyed { key: backend.random_key() };
+        backend.finish(Command::Acquire(Acquire { request, ..repeat }), TIMEOUT).await?;
+        forbid().await?;
+    }
+    let grant = match repeated {
         Ok(Outcome::Granted(grant)) => Some(grant),
-        Ok(_) => None,
-        Err(Error::OverQuota(_) | Error::DiskFull) => {
+        Ok(Outcome::KeyReused) | Err(Error::OverQuota(_) | Error::DiskFull) => {
             let Answer::Object(Some(lock)) = backend.read(Query::Object { key: key() }, TIMEOUT).await? else {
                 return Ok(());
             };
@@ -223,6 +231,7 @@ async fn withdraw(backend: &impl Backend, acquire: &Acquire, release: RequestId)
                 .into_iter()
                 .find(|it| it.lock_id.session == session && withdrawal_of(it, None) == Some(release))
         }
+        Ok(_) => None,
         Err(error) => return Err(error),
     };
     if let Some(Grant { lock_id, .. }) = grant {
