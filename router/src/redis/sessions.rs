@@ -58,7 +58,7 @@ struct State<B> {
     in_flight: BTreeSet<u64>,
 }
 
-/// A numbered request, which reserves the next number, too. Once it is dropped, the next request tells the shard to
+/// A numbered request, which reserves a second number, too. Once it is dropped, the next request tells the shard to
 /// refuse both.
 pub(super) struct Request<B> {
     session: Arc<Session<B>>,
@@ -155,8 +155,8 @@ impl<B: Backend> Session<B> {
 
     pub(super) fn begin_request(self: &Arc<Self>) -> Request<B> {
         let mut state = self.state();
-        state.last_seq += 2;
-        let seq = state.last_seq - 1;
+        state.last_seq += 3;
+        let seq = state.last_seq - 2;
         state.in_flight.insert(seq);
         Request { session: Arc::clone(self), seq, low: state.in_flight.first().copied().unwrap_or(seq) }
     }
@@ -171,8 +171,10 @@ impl<B> Request<B> {
         RequestId::Native { seq: self.seq, low: self.low }
     }
 
+    /// It follows a number that is never used. A leader refuses to use up the number that follows an evicted outcome,
+    /// although a release could still run with it.
     pub(super) fn reserved_seq(&self) -> u64 {
-        self.seq + 1
+        self.seq + 2
     }
 
     pub(super) fn identity(&self) -> Option<&Name> {

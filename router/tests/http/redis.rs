@@ -101,8 +101,8 @@ async fn an_unknown_outcome_is_an_error_that_invites_no_retry_and_the_acquire_is
         panic!("{:?}", fake.asked())
     };
     assert_eq!(first.lease, Some(limits::LEASE_MIN));
-    assert_eq!(*request, RequestId::Native { seq: 2, low: 0 });
-    assert_eq!(second.request, RequestId::Native { seq: 3, low: 3 }, "a late copy of the first is refused");
+    assert_eq!(*request, RequestId::Native { seq: 3, low: 0 });
+    assert_eq!(second.request, RequestId::Native { seq: 4, low: 4 }, "a late copy of the first is refused");
 }
 
 #[tokio::test(start_paused = true)]
