@@ -11,8 +11,8 @@ use std::{process::ExitCode, time::Duration};
 use clap::Args;
 use futures_util::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
-use wardlock_client::{Client, Error, deadlock};
-use wardlock_machine::{Key, Object, limits};
+use wardlock_client::{Client, Error};
+use wardlock_machine::{Key, Kind, Object, Query, limits};
 use wardlock_wire::{Finding, Heat};
 
 use self::{
@@ -35,6 +35,8 @@ const STATUS: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(1);
 /// How many sessions and locks are checked.
 const CHECKED: u32 = 100;
+/// Maximum number of pages of locks with waiters that are read.
+const PAGES: usize = 10;
 
 /// Check the cluster for problems, and explain how to fix them.
 ///
@@ -78,8 +80,8 @@ async fn examine(client: &Client) -> Result<Diagnosis, Error> {
     }
     tokio::time::sleep(AGAIN).await;
     let mut after = look(client).await?;
-    if let Ok(earlier) = &before.waits {
-        after.waits = after.waits.map(|waits| deadlock::common_waits(earlier, waits));
+    if let (Ok(earlier), Ok(later)) = (&before.awaited, &mut after.awaited) {
+        diagnose::keep_lasting_waits(earlier, later);
     }
     Ok(diagnose::diagnose(&after))
 }
@@ -92,21 +94,18 @@ async fn look(client: &Client) -> Result<Observations, Error> {
     let clients = clients.into_iter().flatten().flatten().collect();
     let reported = || survey.looks().filter_map(|(_, look)| look.health()).flat_map(|health| &health.findings);
     let is_serving = survey.is_led() && reported().all(|finding| finding.code != "not-serving");
-    let (tight, crowded, waits) = if is_serving {
-        let (tight, crowded, deadlocks) = tokio::join!(
-            client.admin().sessions_near_expiry(CHECKED, TIMEOUT),
-            crowded(client),
-            client.admin().deadlocks(TIMEOUT)
-        );
+    let (tight, crowded, awaited) = if is_serving {
+        let (tight, crowded, awaited) =
+            tokio::join!(client.admin().sessions_near_expiry(CHECKED, TIMEOUT), crowded(client), awaited(client));
         let text = |error: Error| error.to_string();
-        (tight.map_err(text), crowded.map_err(text), deadlocks.map(|(_, waits)| waits).map_err(text))
+        (tight.map_err(text), crowded.map_err(text), awaited.map_err(text))
     } else {
         // These calls would only wait for their timeout.
         let why = if survey.is_led() { "a node serves no clients" } else { "not every shard has a reachable leader" };
         (Err(why.to_owned()), Err(why.to_owned()), Err(why.to_owned()))
     };
     let clients = survey.looks().next().map(|_| clients);
-    Ok(Observations { survey, clients, progress: progress.ok(), tight, crowded, waits, now: view::wall_now() })
+    Ok(Observations { survey, clients, progress: progress.ok(), tight, crowded, awaited, now: view::wall_now() })
 }
 
 async fn crowded(client: &Client) -> Result<Vec<Object>, Error> {
@@ -114,6 +113,23 @@ async fn crowded(client: &Client) -> Result<Vec<Object>, Error> {
     let crowded = hottest.locks.into_iter().filter(|lock| lock.waiters >= MANY);
     let held = crowded.map(|lock| client.object(Key::lock(lock.name), TIMEOUT));
     join_all(held).await.into_iter().filter_map(Result::transpose).collect()
+}
+
+/// The cluster's own search for deadlocks would not do, because it sees only serial sessions.
+async fn awaited(client: &Client) -> Result<Vec<Object>, Error> {
+    let mut locks: Vec<Object> = Vec::new();
+    for _ in 0..PAGES {
+        let (after, limit) = (locks.last().map(|lock| lock.key.name.to_string()), limits::PAGE as u32);
+        let query =
+            Query::List { kind: Kind::Lock, prefix: String::new(), held: Some(false), session: None, after, limit };
+        let page = client.raw().list(query, TIMEOUT).await?;
+        let is_last = page.len() < limits::PAGE;
+        locks.extend(page);
+        if is_last {
+            break;
+        }
+    }
+    Ok(locks)
 }
 
 fn document(diagnosis: &Diagnosis) -> Value {

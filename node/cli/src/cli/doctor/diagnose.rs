@@ -14,6 +14,7 @@ use wardlock_machine::{Millis, SessionId, WallMs};
 use wardlock_placement::NodeId;
 use wardlock_wire::Tight;
 
+pub(super) use self::waits::keep_lasting_waits;
 use super::diagnosis::{Diagnosis, NAMED, Observations, list};
 use crate::{
     cli::{cluster::survey::Look, view},

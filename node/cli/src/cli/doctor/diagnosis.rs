@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use wardlock_client::deadlock::WaitSnapshot;
 use wardlock_machine::{Object, WallMs};
 use wardlock_placement::{NodeId, Progress};
 use wardlock_wire::{ClientCertificate, Finding, Tight};
@@ -23,8 +22,8 @@ pub(super) struct Observations {
     pub(super) tight: Result<Vec<Tight>, String>,
     /// The locks with many waiters.
     pub(super) crowded: Result<Vec<Object>, String>,
-    /// The requests that wait in all shards.
-    pub(super) waits: Result<WaitSnapshot, String>,
+    /// The locks with waiters, each with the front of its queue.
+    pub(super) awaited: Result<Vec<Object>, String>,
     pub(super) now: WallMs,
 }
 

@@ -4,10 +4,8 @@ mod availability;
 
 use std::sync::Arc;
 
-use wardlock_client::deadlock::WaitSnapshot;
 use wardlock_machine::{
-    Blockers, Grant, Key, Kind, LockId, Metadata, Mode, Name, Object, Revision, SessionId, SessionView, ShardId, Token,
-    Wait,
+    Grant, Key, LockId, Metadata, Mode, Name, Object, Revision, SessionId, SessionView, Token, Waiting,
 };
 use wardlock_placement::{
     Birth, Blocked, Epoch, Group, GroupId, Level, MoveProgress, Node, Progress, Range, Replica, ReplicaId, ShardMap,
@@ -30,7 +28,7 @@ struct Scene {
     clients: Option<Vec<ClientCertificate>>,
     tight: Vec<Tight>,
     crowded: Vec<Object>,
-    waits: WaitSnapshot,
+    awaited: Vec<Object>,
     progress: Progress,
 }
 
@@ -80,7 +78,7 @@ fn healthy() -> Scene {
         clients,
         tight: vec![session(3_500, 100)],
         crowded: Vec::new(),
-        waits: WaitSnapshot::default(),
+        awaited: Vec::new(),
         progress: Progress::default(),
     }
 }
@@ -129,7 +127,7 @@ impl Scene {
             tight: Ok(self.tight),
             progress: Some(self.progress.clone()),
             crowded: Ok(self.crowded),
-            waits: Ok(self.waits),
+            awaited: Ok(self.awaited),
             now: NOW,
         })
     }
@@ -289,7 +287,7 @@ fn a_client_whose_certificate_expires_is_reported_once() {
     assert!(finding.what.ends_with("in 3 days: 10.0.0.1:4242"), "{finding:?}");
     let mut scene = healthy();
     scene.clients = None;
-    assert_eq!(scene.diagnosis().fine.len(), 10, "nodes of an older version do not support the call");
+    assert_eq!(scene.diagnosis().fine.len(), 11, "nodes of an older version do not support the call");
 }
 
 #[test]
@@ -310,11 +308,10 @@ fn a_short_ttl_is_reported_with_a_better_one() {
     assert_eq!(scene.codes().last().unwrap(), "ttls-too-tight");
 }
 
-#[test]
-fn a_crowded_lock_with_a_silent_holder_is_reported() {
-    let key = Key::lock(Name::new("orders/42").unwrap());
+fn held_by(session: SessionId) -> Object {
+    let key = Key::lock(Name::new(&format!("orders/{session}")).unwrap());
     let grant = Grant {
-        lock_id: LockId::new(SESSION, Token(1), &key),
+        lock_id: LockId::new(session, Token(1), &key),
         holder: "worker-7".to_owned(),
         mode: Mode::Exclusive,
         lease: None,
@@ -326,7 +323,7 @@ fn a_crowded_lock_with_a_silent_holder_is_reported() {
         metadata: Metadata::new(),
         revision: Revision(1),
     };
-    let lock = Object {
+    Object {
         intents: None,
         key,
         holders: vec![grant],
@@ -335,7 +332,12 @@ fn a_crowded_lock_with_a_silent_holder_is_reported() {
         queue_count: MANY,
         lock_delay_until: None,
         revision: Revision(1),
-    };
+    }
+}
+
+#[test]
+fn a_crowded_lock_with_a_silent_holder_is_reported() {
+    let lock = held_by(SESSION);
     let with = |tight| {
         let mut scene = healthy();
         (scene.tight, scene.crowded) = (vec![tight], vec![lock.clone()]);
@@ -382,23 +384,26 @@ fn a_node_that_is_not_ready_for_no_other_reason_is_reported() {
 
 #[test]
 fn cycles_of_any_sessions_and_long_waits_for_locks_are_reported() {
-    let codes = |kind: Kind, seconds: u64, edges: &[(u128, u128)]| {
-        let wait = |(arrival, (waiter, holder)): (u64, &(u128, u128))| Wait {
-            key: Key { kind, name: Name::new(&format!("of-{holder}")).unwrap() },
-            session: SessionId(*waiter),
-            holder: waiter.to_string(),
-            serial: false,
-            arrival,
+    let locks = |seconds: u64, edges: &[(u128, u128)]| -> Vec<Object> {
+        let waiter = |session: u128| Waiting {
+            session: SessionId(session),
+            holder: session.to_string(),
+            mode: Mode::Exclusive,
             priority: 0,
             since: WallMs(NOW.0 - seconds * 1_000),
-            blockers: Blockers::All(vec![(SessionId(*holder), Token(arrival))]),
+            metadata: Metadata::new(),
+            value: None,
+            reserved: false,
         };
-        let mut scene = healthy();
-        scene.waits.add(ShardId(1), (1..).zip(edges).map(wait).collect());
-        scene.codes().join(" ")
+        edges.iter().map(|(from, to)| Object { queue: vec![waiter(*from)], ..held_by(SessionId(*to)) }).collect()
     };
-    assert_eq!(codes(Kind::Lock, 1, &[(1, 2), (2, 3), (3, 1)]), "possible-deadlock");
-    assert_eq!(codes(Kind::Lock, 600, &[(1, 2), (2, 3), (4, 4)]), "");
-    assert_eq!(codes(Kind::Lock, 601, &[(1, 2)]), "queue-stands");
-    assert_eq!(codes(Kind::Election, 601, &[(1, 2), (2, 1)]), "");
+    let codes = |awaited| Scene { awaited, ..healthy() }.codes().join(" ");
+    let cycle = [(1, 2), (2, 3), (3, 4), (3, 9), (4, 2)];
+    for (seconds, expected) in [(5, "possible-deadlock"), (1, "")] {
+        let mut later = locks(seconds, &cycle);
+        keep_lasting_waits(&locks(5, &cycle), &mut later);
+        assert_eq!(codes(later), expected);
+    }
+    assert_eq!(codes(locks(600, &[(1, 2), (2, 3), (4, 4)])), "");
+    assert_eq!(codes(locks(601, &[(1, 2)])), "queue-stands");
 }

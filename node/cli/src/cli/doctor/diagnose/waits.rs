@@ -1,44 +1,55 @@
 //! Finds deadlocks, and queues that do not move.
 
-use wardlock_client::deadlock::{self, Deadlock, WaitSnapshot};
-use wardlock_machine::{Kind, Wait};
+use std::collections::{BTreeMap, BTreeSet};
+
+use wardlock_machine::{Circle, CircleStep, Mode, Object, SessionId, Waiting, limits};
 
 use crate::{
-    cli::doctor::diagnosis::{Diagnosis, NAMED, Observations},
+    cli::doctor::diagnosis::{Diagnosis, Observations},
     common::output,
 };
 
 /// A longer wait is reported, as by the alert `WardlockQueueStands`.
 const LONG_WAIT_MS: u64 = 600_000;
 
+/// A request, and the lock that it waits for.
+type Wait<'a> = (&'a Object, &'a Waiting);
+
+fn waits(locks: &[Object]) -> impl Iterator<Item = Wait<'_>> {
+    locks.iter().flat_map(|lock| lock.queue.iter().filter(|waiter| !waiter.reserved).map(move |waiter| (lock, waiter)))
+}
+
+/// Drops the waiters that the earlier look did not have. Tasks that share sessions form brief cycles all the time.
+pub(in crate::cli::doctor) fn keep_lasting_waits(earlier: &[Object], later: &mut [Object]) {
+    let known: BTreeSet<_> =
+        waits(earlier).map(|(lock, waiter)| (lock.key.name.clone(), waiter.session, waiter.since)).collect();
+    for lock in later {
+        lock.queue.retain(|waiter| known.contains(&(lock.key.name.clone(), waiter.session, waiter.since)));
+    }
+}
+
 pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
-    let waits = match &observed.waits {
-        Ok(waits) => waits,
+    let locks = match &observed.awaited {
+        Ok(locks) => locks,
         Err(why) => return diagnosis.unseen.push(format!("deadlocks could not be checked: {why}")),
     };
     let before = diagnosis.findings.len();
-    // Candidates of elections are meant to wait.
-    let waits = waits.0.iter().filter(|(_, wait)| wait.key.kind == Kind::Lock);
-    // The cluster breaks only the cycles of serial sessions. The others stay, so they count here.
-    let waits = WaitSnapshot(waits.map(|(id, wait)| (*id, Wait { serial: true, ..wait.clone() })).collect());
-    // Tasks that share a session often wait for each other.
-    let spans_sessions =
-        |found: &Deadlock| found.circle.steps.windows(2).any(|pair| pair[0].session != pair[1].session);
-    for found in deadlock::find(&waits).into_iter().filter(spans_sessions).take(NAMED) {
+    if let Some(cycle) = cycle(locks) {
         diagnosis.wrong(
             "possible-deadlock",
-            format!("possible deadlock: {}", found.circle),
+            format!("possible deadlock: {cycle}"),
             "these clients wait for each other until one of them releases a lock or gives up",
             format!(
                 "stop one of them, or run `wardlock lock break {} --reason …`; to prevent it, acquire locks in one order \
                  or as a set",
-                output::word(waits.0[&found.victim].key.name.as_str())
+                output::word(cycle.steps[0].key.name.as_str())
             ),
         );
     }
-    let age = |wait: &Wait| observed.now.0.saturating_sub(wait.since.0);
-    if let Some(wait) = waits.0.values().max_by_key(|wait| age(wait)).filter(|wait| age(wait) > LONG_WAIT_MS) {
-        let name = &wait.key.name;
+    let age = |wait: &Waiting| observed.now.0.saturating_sub(wait.since.0);
+    let oldest = waits(locks).max_by_key(|(_, wait)| age(wait));
+    if let Some((lock, wait)) = oldest.filter(|(_, wait)| age(wait) > LONG_WAIT_MS) {
+        let name = &lock.key.name;
         diagnosis.wrong(
             "queue-stands",
             format!("{} has waited for lock \"{name}\" for {} minutes", wait.holder, age(wait) / 60_000),
@@ -47,4 +58,38 @@ pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
         );
     }
     diagnosis.fine_since(before, "no deadlock and no stuck queue".to_owned());
+}
+
+/// Returns one cycle of sessions, each of which waits for a lock of the next.
+fn cycle(locks: &[Object]) -> Option<Circle> {
+    let mut stuck: Vec<Wait<'_>> = waits(locks).collect();
+    // In the end each wait that is left has a blocker with such a wait, so any path leads into a cycle.
+    let waiting = loop {
+        let waiting: BTreeMap<SessionId, Wait<'_>> = stuck.iter().map(|wait| (wait.1.session, *wait)).collect();
+        let before = stuck.len();
+        stuck.retain(|wait| blocker(*wait, &waiting).is_some());
+        if stuck.len() == before {
+            break waiting;
+        }
+    };
+    let (mut session, mut path) = (*waiting.keys().next()?, Vec::<CircleStep>::new());
+    loop {
+        if let Some(start) = path.iter().position(|step| step.session == session) {
+            let length = (path.len() - start) as u32;
+            return Some(Circle { steps: path.into_iter().skip(start).take(limits::CIRCLE).collect(), length });
+        }
+        let (lock, waiter) = waiting[&session];
+        path.push(CircleStep { session, holder: waiter.holder.clone(), key: lock.key.clone() });
+        session = blocker((lock, waiter), &waiting)?;
+    }
+}
+
+/// Another session that holds up this wait, and is `waiting` itself.
+fn blocker((lock, waiter): Wait<'_>, waiting: &BTreeMap<SessionId, Wait<'_>>) -> Option<SessionId> {
+    let holders = || lock.holders.iter().map(|grant| grant.lock_id.session);
+    // Any one holder of a semaphore can make room.
+    if matches!(waiter.mode, Mode::Semaphore { .. }) && !holders().all(|holder| waiting.contains_key(&holder)) {
+        return None;
+    }
+    holders().find(|holder| *holder != waiter.session && waiting.contains_key(holder))
 }
