@@ -359,7 +359,11 @@ impl RetryState {
                     false => (last, RetryAction::Other),
                 }
             }
-            Refusal::Overloaded => (Error::Overloaded, RetryAction::Same),
+            Refusal::Overloaded => {
+                // A node slows down readers of large answers in this way, so a read keeps its whole timeout.
+                self.unserved_since.take_if(|_| !request.is_write());
+                (Error::Overloaded, RetryAction::Same)
+            }
             refusal @ Refusal::Stopping => (Error::unavailable(refusal.to_string()), RetryAction::Other),
             Refusal::TooStale => (Error::TooStale, RetryAction::Other),
             // The node already waited for the transaction, or will wait now.
