@@ -41,6 +41,10 @@ const SHOWN: HeaderValue = HeaderValue::from_static("Allow, ETag, Location, Retr
 /// The seconds for which a browser may remember a permission.
 const PREFLIGHT_AGE: HeaderValue = HeaderValue::from_static("600");
 
+/// Some WebSocket libraries send `Origin` as a browser does.
+const NO_ORIGIN: &str = ". If this is not a browser, send no Origin header: with Python's websocket-client, pass \
+    suppress_origin=True";
+
 /// The pages that may call through one listener.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sites {
@@ -62,10 +66,11 @@ impl Sites {
             return Ok(());
         }
         let host = headers.get(HOST);
+        let advice = if headers.contains_key(ORIGIN) && !headers.contains_key(FETCH_SITE) { NO_ORIGIN } else { "" };
         if let Some(host) = host.filter(|host| !self.is_own(host)) {
             let detail = format!(
                 "a browser asked for {}, which is not a name of this gateway: use its IP address or localhost, or add \
-                 the origin that browsers see to http_origins",
+                 the origin that browsers see to http_origins{advice}",
                 brief(host)
             );
             return Err(Code::UnknownHost.because(detail));
@@ -84,8 +89,9 @@ impl Sites {
             return Ok(());
         }
         let of = origin.map_or_else(|| "another site".to_owned(), brief);
-        let detail =
-            format!("a browser sent this for a page of {of}: to allow such pages, add their origin to http_origins");
+        let detail = format!(
+            "a browser sent this for a page of {of}: to allow such pages, add their origin to http_origins{advice}"
+        );
         Err(Code::CrossSite.because(detail))
     }
 
