@@ -22,6 +22,7 @@
 //! - [`compaction`] takes snapshots, one at a time, and purges the logs.
 //! - [`report`] tells the placement group's nodes which groups this node leads.
 //! - [`trouble`] logs failures between the replicas.
+//! - [`large_answers`] sends large answers, with pauses between them.
 //! - [`map_sync`] fetches the shard map from other nodes.
 //! - [`moves`] changes the members of the groups that this node leads.
 
@@ -35,6 +36,7 @@ mod founding;
 mod gauges;
 mod health;
 mod heartbeat;
+mod large_answers;
 mod map_sync;
 mod moves;
 mod placement;
@@ -131,6 +133,7 @@ pub struct Host {
     readiness: Arc<Readiness>,
     health: Arc<HealthReport>,
     stale: Arc<StaleReads>,
+    large_answers: Arc<large_answers::LargeAnswers>,
     map_waits: Arc<Semaphore>,
 }
 
@@ -176,6 +179,8 @@ impl Host {
         let readiness = Arc::new(Readiness::new(cx.clone(), replicas.clone(), address.clone()));
         let health = Arc::new(HealthReport::new(cx.clone(), readiness.clone()));
         let stale = Arc::new(StaleReads::new(cx.clone()));
+        let large_answers = Arc::<large_answers::LargeAnswers>::default();
+        cx.spawn(Arc::clone(&large_answers).run());
         cx.spawn(heartbeat::run(cx.clone(), succession.clone()));
         cx.spawn(compaction::run(cx.clone()));
         cx.spawn(address_check::run(address.clone()));
@@ -195,6 +200,7 @@ impl Host {
             readiness,
             health,
             stale,
+            large_answers,
             map_waits,
         }))
     }

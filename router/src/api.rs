@@ -38,6 +38,7 @@ pub(crate) mod outcome;
 pub mod path;
 mod precondition;
 mod problem;
+pub(crate) mod read_window;
 pub(crate) mod reply;
 mod table;
 pub(crate) mod types;
@@ -66,6 +67,7 @@ use self::{
     capacity::Capacity,
     durations::Durations,
     handlers::watch,
+    read_window::ReadWindows,
     write_window::{WriteSlot, WriteWindow},
 };
 use crate::{
@@ -126,6 +128,8 @@ struct Shared<B> {
     values: Semaphore,
     /// Limits the large values that are written at once.
     writes: WriteWindow,
+    /// Limits the large answers that are fetched and held at once.
+    reads: ReadWindows,
     /// Permits for watches.
     watches: Arc<Capacity>,
     /// The connections of all fronts.
@@ -145,6 +149,7 @@ impl<B: Backend> Api<B> {
             durations: Durations::default(),
             values: Semaphore::new(VALUES),
             writes: WriteWindow::default(),
+            reads: ReadWindows::default(),
             watches: Capacity::new(watch::WATCHES),
             connections: Connections::new("http_connections"),
             targets,

@@ -15,7 +15,7 @@ use wardlock_wire::{
     raft::{RaftReply, RaftRequest},
 };
 
-use super::{Host, admission::only_nodes, heartbeat};
+use super::{Host, admission::only_nodes, heartbeat, large_answers::may_be_large};
 use crate::{
     access::{Caller, rules::Origin},
     barrier::stands,
@@ -154,7 +154,7 @@ impl Host {
         self.cx.groups.get(&id).filter(|group| group.replica_id == replica).map(|group| group.raft.clone())
     }
 
-    fn shard(&self, id: GroupId, timeout_ms: u32, op: Op, reply: Replier) {
+    fn shard(&self, id: GroupId, timeout_ms: u32, op: Op, mut reply: Replier) {
         if self.cx.stop.is_cancelled() {
             return reply.send(Err(Refusal::Stopping));
         }
@@ -164,6 +164,9 @@ impl Host {
         let Some(group) = self.cx.groups.get(&id) else {
             return reply.send(Err(self.cx.no_replica()));
         };
+        if may_be_large(&op) {
+            reply.set_pacer(self.large_answers.clone());
+        }
         let timeout = Duration::from_millis(u64::from(timeout_ms));
         if let Op::Stale { query, max_age_ms } = op {
             return self.stale.answer(&group, query, max_age_ms, timeout, reply);

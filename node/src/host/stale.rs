@@ -90,6 +90,9 @@ impl StaleReads {
         let answered = age.map_err(|TooStale| Refusal::TooStale).and_then(|age_ms| {
             let map = self.cx.map();
             let answer = group.replica.machine(|machine| {
+                if machine.query_cost(&read.query) > 0 && read.reply.is_congested() {
+                    return Err(Refusal::Overloaded);
+                }
                 let elsewhere = range_check::check_query(machine.range(), machine.epoch(), &map, &read.query);
                 let undecided = machine.query_blocked_by(&read.query).is_some();
                 elsewhere

@@ -8,6 +8,7 @@ mod dns;
 mod health;
 mod hibernation;
 mod idempotency;
+mod large_answers;
 mod load;
 #[path = "../log/support.rs"]
 mod log_support;

@@ -148,6 +148,20 @@ pub trait CallHandler: Send + Sync + 'static {
 pub trait ReplySink: Send + Sync + 'static {
     /// Queues the reply to the call `id`. Never blocks.
     fn reply(&self, id: u64, result: Result<Response, Refusal>);
+
+    /// Whether the receiver is so far behind that it should get no further large reply.
+    fn is_congested(&self) -> bool {
+        false
+    }
+}
+
+/// Decides when a response is sent.
+pub trait ReplyPacer: Send + Sync + 'static {
+    /// Sends the response now or later, or a refusal in its place. Never blocks.
+    fn send(&self, reply: Replier, response: Response);
+
+    /// Whether a large response for this connection would be refused now.
+    fn is_full(&self, connection: u64) -> bool;
 }
 
 /// The obligation to answer one call. If it is dropped, it answers [`Refusal::OutcomeUnknown`], which is always true.
@@ -156,12 +170,13 @@ pub struct Replier {
     id: u64,
     connection: u64,
     audience: Option<Arc<dyn Audience>>,
+    pacer: Option<Arc<dyn ReplyPacer>>,
 }
 
 impl Replier {
     /// Creates the obligation to answer the call `id` of `connection` through `sink`.
     pub fn new(sink: Arc<dyn ReplySink>, id: u64, connection: u64) -> Replier {
-        Replier { sink: Some(sink), id, connection, audience: None }
+        Replier { sink: Some(sink), id, connection, audience: None, pacer: None }
     }
 
     /// Sets the caller, by whose rights the answer is made.
@@ -174,6 +189,17 @@ impl Replier {
         self.audience.as_deref()
     }
 
+    /// Lets the pacer decide when the response is sent.
+    pub fn set_pacer(&mut self, pacer: Arc<dyn ReplyPacer>) {
+        self.pacer = Some(pacer);
+    }
+
+    /// Returns whether there is no room for a large response now.
+    pub fn is_congested(&self) -> bool {
+        self.sink.as_ref().is_some_and(|sink| sink.is_congested())
+            || self.pacer.as_ref().is_some_and(|pacer| pacer.is_full(self.connection))
+    }
+
     /// Returns the connection of the call.
     pub fn connection(&self) -> u64 {
         self.connection
@@ -181,11 +207,16 @@ impl Replier {
 
     /// Sends the answer.
     pub fn send(mut self, mut result: Result<Response, Refusal>) {
-        if let (Some(audience), Ok(response)) = (&self.audience, &mut result) {
+        if let (Some(audience), Ok(response)) = (self.audience.take(), &mut result) {
             audience.redact(response);
         }
-        if let Some(sink) = self.sink.take() {
-            sink.reply(self.id, result);
+        match (self.pacer.take(), result) {
+            (Some(pacer), Ok(response)) => pacer.send(self, response),
+            (_, result) => {
+                if let Some(sink) = self.sink.take() {
+                    sink.reply(self.id, result);
+                }
+            }
         }
     }
 }

@@ -10,6 +10,7 @@ use wardlock_protocol::{Command, KEY_RECORD, Key, Millis, Name, Outcome, Request
 
 use super::{
     Api, Backend, Code, FULL, Problem, input, outcome,
+    read_window::SocketWindows,
     types::{self, Optional},
 };
 use crate::{Error, client::SetId};
@@ -35,6 +36,8 @@ pub struct Call<'a> {
     pub(super) is_json: bool,
     /// The time that the call may take beyond its `wait`.
     pub(super) timeout: Duration,
+    /// Whether the caller has set the timeout.
+    pub(super) has_own_timeout: bool,
     /// The time of arrival.
     pub(super) began: Instant,
     key: Option<&'a [u8]>,
@@ -50,6 +53,8 @@ pub struct Call<'a> {
     pub(crate) is_handshake: bool,
     /// Whether the call has arrived on a socket, where each answer is one JSON document.
     pub(crate) on_socket: bool,
+    /// The limits for the large answers of the call's socket.
+    pub(crate) socket_windows: Option<&'a SocketWindows>,
     /// The index in a batch, so that its calls get different request ids from one key.
     index: u32,
 }
@@ -64,6 +69,7 @@ impl<'a> Call<'a> {
             headers: &NO_HEADERS,
             is_json: true,
             timeout: TIMEOUT,
+            has_own_timeout: false,
             began: Instant::now(),
             key: None,
             seq: None,
@@ -72,13 +78,14 @@ impl<'a> Call<'a> {
             in_reserve: false,
             is_handshake: false,
             on_socket: false,
+            socket_windows: None,
             index: 0,
         }
     }
 
     /// Sets the time that the call may take beyond its `wait`.
     pub fn with_timeout(self, timeout: Duration) -> Call<'a> {
-        Call { timeout, ..self }
+        Call { timeout, has_own_timeout: true, ..self }
     }
 
     /// Sets the idempotency key.
@@ -104,7 +111,7 @@ impl<'a> Call<'a> {
     pub(crate) fn read_headers(mut self) -> Result<Call<'a>, Problem> {
         if let Some(value) = self.headers.get("x-wardlock-timeout") {
             let types::Timeout(timeout) = input::header("X-Wardlock-Timeout", value.to_str().unwrap_or_default())?;
-            self.timeout = Duration::from_millis(timeout.0);
+            self = self.with_timeout(Duration::from_millis(timeout.0));
         }
         self.headers.get("idempotency-key").map_or(Ok(self), |key| self.with_key(key.as_bytes()))
     }

@@ -92,6 +92,10 @@ impl<B: Backend> Api<B> {
         if let Some(limit) = route.body_limit().filter(|limit| !call.on_socket && call.body.len() > *limit) {
             return Err(Problem::too_large("body", limit));
         }
+        let mut read = self.shared.reads.begin(&route, &call);
+        if let Some(room) = read.wait(&mut call) {
+            room.await?;
+        }
         let _permit = self.admit(&route, &mut call).await?;
         let body = match route.body_limit() {
             Some(limit) => read_body(limit).await?,
@@ -99,7 +103,7 @@ impl<B: Backend> Api<B> {
         };
         let call = call.with_body(body.as_deref().unwrap_or(call.body));
         let handler = self.dispatch(route, &call)?;
-        handler.await
+        read.finish(handler.await)
     }
 
     /// Refuses a request whose call is not known.

@@ -6,7 +6,7 @@ use http::StatusCode;
 use serde::Serialize;
 use wardlock_protocol::{Name, Version};
 
-use super::{Problem, consistency::Age};
+use super::{Problem, consistency::Age, read_window::Unsent};
 
 /// The type of a body.
 pub(crate) enum Content {
@@ -28,6 +28,8 @@ pub struct Reply {
     pub(crate) etag: Option<Version>,
     /// The maximum age of the data.
     pub(crate) age: Age,
+    /// The charge for a large body.
+    pub(crate) unsent: Option<Box<Unsent>>,
 }
 
 impl Reply {
@@ -70,7 +72,7 @@ impl Reply {
     }
 
     fn new(status: StatusCode, content: Content, body: Vec<u8>) -> Reply {
-        Reply { status, body, content, location: None, etag: None, age: Age::Current }
+        Reply { status, body, content, location: None, etag: None, age: Age::Current, unsent: None }
     }
 
     /// 200 with a document.

@@ -7,11 +7,23 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
-use crate::api::{Problem, Reply, media_type, reply::Content};
+use crate::api::{Problem, Reply, media_type, read_window::Unsent, reply::Content};
+
+/// Keeps a body charged until the connection has written or dropped it.
+struct LargeBody {
+    body: Vec<u8>,
+    _unsent: Box<Unsent>,
+}
+
+impl AsRef<[u8]> for LargeBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
 
 impl From<Reply> for Response {
     fn from(reply: Reply) -> Response {
-        let Reply { status, mut body, content, location, etag, age } = reply;
+        let Reply { status, mut body, content, location, etag, age, unsent } = reply;
         let mut response = Response::new(());
         *response.status_mut() = status;
         let headers = response.headers_mut();
@@ -45,7 +57,10 @@ impl From<Reply> for Response {
         if let Some(location) = location.and_then(|path| HeaderValue::try_from(path).ok()) {
             headers.insert(header::LOCATION, location);
         }
-        let body = Bytes::from(body);
+        let body = match unsent {
+            Some(unsent) => Bytes::from_owner(LargeBody { body, _unsent: unsent }),
+            None => Bytes::from(body),
+        };
         response.map(|()| match events {
             None => Body::from(body),
             Some(rest) => Body::from_stream(stream::once(ready(body)).chain(rest).map(Ok::<_, Infallible>)),

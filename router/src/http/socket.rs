@@ -6,7 +6,8 @@
 //!
 //! # Guarantees
 //! 1. A call has the effect and the answer that it has over HTTP with the credential of the upgrade.
-//! 2. Each call gets one answer, unless it is abandoned or the socket closes. Both drop it, as HTTP does when its
+//! 2. Each call gets one answer, unless it is abandoned or the socket closes. A change that has arrived before the
+//!    socket's end still runs, because it may be a release. Requests for locks are dropped, as HTTP drops them when its
 //!    connection closes.
 //! 3. Memory is reserved before it is used: see `budget`.
 //! 4. Calls go on while the client does not read, so they never keep a permit that other clients need.
@@ -27,7 +28,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, join},
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Interval, MissedTickBehavior, Sleep},
@@ -45,6 +49,8 @@ const PING_TICKS: u32 = 2;
 const SILENT_TICKS: u32 = 6;
 /// The time that calls in flight get when the gateway closes a socket for no fault of theirs.
 const GRACE: Duration = Duration::from_secs(1);
+/// The time that changes get after their socket has closed.
+const LAST_CHANGES: Duration = Duration::from_secs(10);
 /// The number of messages and calls after which a socket lets other tasks run.
 const TURN: usize = 1_024;
 
@@ -148,6 +154,7 @@ where
         silent_ticks: 0,
         credential_check: None,
         closing: None,
+        can_answer: true,
     };
     drop(early);
     let Err(end) = poll_fn(|cx| {
@@ -159,10 +166,9 @@ where
     .await;
     tracing::debug!(?end, "closing a socket");
     counted.0 = end;
-    // The calls are dropped first, so that their waits are withdrawn at once.
     let Socket { frames, calls, .. } = socket;
-    drop(calls);
-    frames.close(end).await;
+    let limit = if end == End::Shutdown { Duration::ZERO } else { LAST_CHANGES };
+    let _ = join(tokio::time::timeout(limit, calls.finish_changes()), frames.close(end)).await;
 }
 
 struct Socket<B, S> {
@@ -175,13 +181,27 @@ struct Socket<B, S> {
     credential_check: Option<BoxFuture<'static, bool>>,
     /// The reason to close, and the end of the grace period.
     closing: Option<(End, Pin<Box<Sleep>>)>,
+    /// False after a close frame or a failed write. After a mere end of its input, the client may still read.
+    can_answer: bool,
 }
 
 impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
     /// Takes one turn.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<std::convert::Infallible, End>> {
-        let is_paused = self.read(cx)?;
+        let read = self.read(cx);
         self.calls.poll(cx);
+        let is_paused = match read {
+            Err(end @ (End::Closed | End::Broken)) => {
+                self.can_answer &= end != End::Closed;
+                self.calls.abandon_waits(cx);
+                self.close_soon(end);
+                false
+            }
+            read => read?,
+        };
+        if !self.can_answer && self.closing.is_none() && !(is_paused && self.frames.has_room()) {
+            return Poll::Ready(Err(End::Broken));
+        }
         self.check_client(cx)?;
         if self.calls.is_unauthenticated() {
             self.close_soon(End::Credential);
@@ -220,7 +240,19 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
     /// Writes until no answer is left. Answers that become ready during a write go into the next message.
     fn write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
         loop {
-            ready!(self.frames.poll_flush(cx))?;
+            if !self.can_answer {
+                self.calls.drop_answers();
+                return Poll::Ready(Ok(()));
+            }
+            match ready!(self.frames.poll_flush(cx)) {
+                // The client's last calls may still be unread.
+                Err(End::Broken) => {
+                    self.can_answer = false;
+                    cx.waker().wake_by_ref();
+                    continue;
+                }
+                flushed => flushed?,
+            }
             match self.calls.next_message() {
                 Some(message) => self.frames.send(Data::Text, &message),
                 None => return Poll::Ready(Ok(())),

@@ -14,7 +14,7 @@ fn done(version: u64) -> Outcome {
     Outcome::Configured(Configured { version: Version(version), revision: Revision(9), updated })
 }
 
-fn view(content_type: &str, value: &[u8]) -> ConfigView {
+pub(crate) fn view(content_type: &str, value: &[u8]) -> ConfigView {
     ConfigView {
         path: name("app/db"),
         version: Version(3),
@@ -404,4 +404,22 @@ async fn a_batch_writes_values_and_reads_none() {
     let (status, answer) = send(&fake.gateway(), "POST", "/api/v1/batch", batch.to_string()).await;
     let statuses: Vec<&Value> = answer["responses"].as_array().unwrap().iter().map(|one| &one["status"]).collect();
     assert_eq!((status, statuses), (200, vec![&json!(201), &json!(422)]), "{answer}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unread_responses_are_limited_and_small_ones_still_pass() {
+    let (fake, large) = (Fake::new(), view("text/plain", &vec![b'x'; 1 << 20]));
+    let gateway = fake.gateway();
+    let read = async |value: &ConfigView| {
+        fake.answers(Answer::Config(Some(value.clone())));
+        gateway.handle(request("GET", &format!("{PATH}?raw=true"), Vec::new())).await
+    };
+    let mut unread = Vec::new();
+    for _ in 0..260 {
+        unread.push(read(&large).await);
+    }
+    assert_eq!(unread.iter().filter(|response| response.status() == 200).count(), 256);
+    assert_eq!(read(&view("text/plain", b"small")).await.status(), 200);
+    unread.clear();
+    assert_eq!(read(&large).await.status(), 200);
 }

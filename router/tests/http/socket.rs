@@ -371,3 +371,77 @@ async fn sockets_keep_their_slots_and_close_at_shutdown() {
     served.await.unwrap().unwrap();
     assert_eq!(fake.cancelled.lock().unwrap().len(), 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_arrive_with_the_end_of_the_socket_are_run() {
+    const CALLS: usize = 1_500;
+    for end in ["close frame", "half-close", "drop", "bad frame"] {
+        let fake = Fake::new();
+        let (client, server) = tokio::io::duplex(1 << 20);
+        let gateway = fake.gateway();
+        let served = tokio::spawn(async move { serve_stream(server, gateway, &ServerConfig::default()).await });
+        let mut socket = Socket(client_async(URL, client).await.unwrap().0);
+        let body = json!({"lockId": LockId::new(SESSION, Token(1), &Key::lock(name("a"))).to_string()});
+        for id in 0..CALLS {
+            fake.will(Outcome::Released);
+            let release = json!([{"id": id, "method": "POST", "path": "/locks/a/release", "body": body}]);
+            socket.0.feed(Message::text(release.to_string())).await.unwrap();
+        }
+        socket.0.flush().await.unwrap();
+        match end {
+            "close frame" => socket.0.close(None).await.unwrap(),
+            "half-close" => {
+                socket.0.get_mut().shutdown().await.unwrap();
+                let mut answered = 0;
+                while answered < CALLS {
+                    answered += socket.answers().await.len();
+                }
+            }
+            "drop" => drop(socket),
+            _ => socket.0.get_mut().write_all(&[0xff; 16]).await.unwrap(),
+        }
+        served.await.unwrap();
+        assert_eq!(fake.asked().len(), CALLS, "{end}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_outlives_its_socket() {
+    let fake = Fake::new();
+    let (client, served) = connect(fake.gateway());
+    let mut socket = Socket(client_async(URL, client).await.unwrap().0);
+    socket.send(json!([{"id": 1, "method": "DELETE", "path": format!("/sessions/{SID}")}])).await;
+    drop(socket);
+    let began = Instant::now();
+    served.await.unwrap();
+    assert_eq!((fake.asked().len(), began.elapsed().as_secs()), (1, 11), "the fake cluster never answers");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_that_sends_an_origin_is_told_to_leave_it_out() {
+    for url in [URL, "ws://locks.example/api/v1/socket"] {
+        let mut request = url.into_client_request().unwrap();
+        request.headers_mut().insert("origin", "http://locks.example".parse().unwrap());
+        let refused = client_async(request, connect(Fake::new().gateway()).0).await;
+        let Err(tungstenite::Error::Http(response)) = refused else { panic!("{url} is not refused") };
+        let body = String::from_utf8(response.into_body().unwrap()).unwrap();
+        assert!(body.contains("suppress_origin=True") && body.contains("http_origins"), "{body}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_reads_wait_until_their_client_has_read_earlier_answers() {
+    const READS: usize = 100;
+    let (fake, value) = (Fake::new(), crate::config::view("text/plain", &vec![b'x'; 200_000]));
+    fake.answers.lock().unwrap().extend(vec![Ok(Answer::Config(Some(value))); READS]);
+    let mut socket = open(&fake).await;
+    socket.send(Value::from_iter((0..READS).map(|id| json!({"id": id, "method": "GET", "path": "/config/a"})))).await;
+    sleep(Duration::from_secs(1)).await;
+    assert!((1..60).contains(&fake.queries.lock().unwrap().len()));
+    let mut statuses = Vec::new();
+    while statuses.len() < READS {
+        statuses.extend(socket.answers().await.iter().map(|answer| brief(answer).1));
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(statuses, [200; READS]);
+}

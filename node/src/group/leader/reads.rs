@@ -131,6 +131,10 @@ impl Leader {
         if let Some(by) = read.query().and_then(|query| machine.query_blocked_by(query)) {
             return self.txn_waiters.hold(by, BlockedRequest::Read(read), since, now);
         }
+        // An expensive answer is not built only to be refused. The search for deadlocks must go on under any load.
+        if read.cost(machine) > 0 && read.reply().is_congested() && !matches!(read.query(), Some(Query::Waits { .. })) {
+            return read.into_reply().send(Err(Refusal::Overloaded));
+        }
         match read {
             Read::Query(query, reply) => {
                 let answer = machine.query_for(&query, Caller::viewer(&reply));

@@ -30,6 +30,9 @@ const KEEP_BYTES: usize = 256 << 10;
 /// The size above which a reply counts as large.
 const LARGE_BYTES: usize = 64 << 10;
 
+/// The number of unsent bytes from which a lane counts as congested.
+const CONGESTED_BYTES: usize = 2 << 20;
+
 /// The limit for the queued calls of a lane. A single frame always fits into an empty queue.
 const fn call_limit(lane: Lane) -> usize {
     match lane {
@@ -176,6 +179,11 @@ impl Outgoing {
 }
 
 impl ReplySink for Outgoing {
+    fn is_congested(&self) -> bool {
+        let queue = self.lock();
+        queue.bytes.len() + queue.writing >= CONGESTED_BYTES
+    }
+
     fn reply(&self, id: u64, result: Result<Response, Refusal>) {
         let result = if self.level == Level::FIRST { result.and_then(Response::at_first_level) } else { result };
         let result = if self.level < Level::ACCESS { result.map_err(Refusal::below_access_level) } else { result };

@@ -75,7 +75,7 @@ impl<B: Backend> Api<B> {
         let answers = join_all((0..).zip(&items).map(|(index, item)| self.answer_item(call, index, item))).await;
         let mut body = Vec::with_capacity(64 + answers.iter().map(|a| a.body.len() + 32).sum::<usize>());
         body.extend_from_slice(br#"{"responses":["#);
-        for (index, answer) in answers.iter().enumerate() {
+        for (index, answer) in answers.into_iter().enumerate() {
             if index > 0 {
                 body.push(b',');
             }
@@ -97,7 +97,14 @@ impl<B: Backend> Api<B> {
             return self.refuse(Problem::field("path", why));
         }
         let op = Op::of(&route, started);
-        let call = batch.item(index, query, item.body.as_ref().map_or(&[], |body| body.0.get().as_bytes()));
-        self.counted(op, async { self.dispatch(route, &call)?.await }.await).unwrap_or_else(Reply::from)
+        let mut call = batch.item(index, query, item.body.as_ref().map_or(&[], |body| body.0.get().as_bytes()));
+        let answered = async {
+            let mut read = self.shared.reads.begin(&route, &call);
+            if let Some(room) = read.wait(&mut call) {
+                room.await?;
+            }
+            read.finish(self.dispatch(route, &call)?.await)
+        };
+        self.counted(op, answered.await).unwrap_or_else(Reply::from)
     }
 }

@@ -38,6 +38,9 @@ pub(crate) mod stream;
 pub(crate) const WATCHES: usize = 10_000;
 /// Maximum number of events in one chunk.
 const CHUNK_EVENTS: usize = 64;
+/// The sizes from which a chunk of a stream and a page take no further event.
+const CHUNK_BYTES: usize = 64 << 10;
+const PAGE_BYTES: usize = 1 << 20;
 /// The longest token that is parsed.
 pub(crate) const TOKEN_BYTES: usize = 1 << 16;
 
@@ -222,12 +225,13 @@ async fn poll(mut events: impl EventSource, wait: Duration, limit: usize) -> Cal
         Ok(Err(error)) => return Err(gap(error)),
         Err(_) => {}
     }
-    let mut next = events.token();
+    let (mut next, mut bytes) = (events.token(), 0);
     // Events that are there already go into the same page, up to the limit.
-    while (1..limit).contains(&page.len())
+    while (1..limit).contains(&page.len()) && bytes < PAGE_BYTES
         // The next poll gets a gap, because its token is before the gap.
         && let Some(Ok(watched)) = events.next().now_or_never()
     {
+        bytes += postcard::experimental::serialized_size(&watched.event).unwrap_or_default();
         page.push(watched);
         next = events.token();
     }
@@ -302,6 +306,7 @@ impl<B: Backend> StreamSource for EventStream<B> {
         let mut count = 1;
         // An event is only taken if it fits, because it must be written at once.
         while count < CHUNK_EVENTS
+            && chunk.len() < CHUNK_BYTES
             && !self.ended
             && let Some(next) = self.events.next().now_or_never()
         {

@@ -21,7 +21,7 @@ use super::{
     message::{self, Item, Request},
 };
 use crate::{
-    api::{Backend, Caller, Code, Problem, Reply, Route},
+    api::{Backend, Caller, Code, Problem, Reply, Route, read_window::SocketWindows},
     random,
 };
 
@@ -39,6 +39,7 @@ const OVERLOADED: &str =
 pub(super) struct Calls<B> {
     caller: Arc<Caller<B>>,
     account: Account,
+    windows: Arc<SocketWindows>,
     running: FuturesUnordered<Abortable<BoxFuture<'static, (u64, Reply)>>>,
     in_flight: random::Map<u64, InFlight>,
     answers: VecDeque<Answer>,
@@ -53,11 +54,14 @@ struct InFlight {
     kind: Kind,
 }
 
-/// Decides what happens to an answer for which there is no memory.
+/// Decides what happens to an answer for which there is no memory, and to a call whose client has left.
 #[derive(Clone, Copy)]
 enum Kind {
     Read,
     Transaction,
+    /// A request for locks, or a page of a watch. It may take long, and is of no use without its client.
+    Acquire,
+    Watch,
     /// The answer to any other change is small.
     Change,
 }
@@ -73,6 +77,7 @@ impl<B: Backend> Calls<B> {
         Calls {
             caller,
             account: Account::new(budget),
+            windows: Arc::default(),
             running: FuturesUnordered::new(),
             in_flight: random::Map::default(),
             answers: VecDeque::new(),
@@ -122,16 +127,23 @@ impl<B: Backend> Calls<B> {
         else {
             return self.refuse(Some(id), Code::Overloaded.because(OVERLOADED));
         };
-        let Request { route, input } = request.into_owned();
-        let kind = match route {
+        let kind = match request.route {
+            Route::Acquire(_) | Route::AcquireSet | Route::Convert(_) | Route::Elect(_) if !request.is_urgent() => {
+                Kind::Acquire
+            }
+            Route::Watch => Kind::Watch,
             Route::Txn => Kind::Transaction,
-            _ if route.method().is_safe() => Kind::Read,
+            _ if request.route.method().is_safe() => Kind::Read,
             _ => Kind::Change,
         };
-        let caller = Arc::clone(&self.caller);
+        let Request { route, input } = request.into_owned();
+        let (caller, windows) = (Arc::clone(&self.caller), Arc::clone(&self.windows));
         let run = async move {
             match input.call() {
-                Ok(call) => (id, caller.call(route, call).await),
+                Ok(mut call) => {
+                    call.socket_windows = Some(&windows);
+                    (id, caller.call(route, call).await)
+                }
                 Err(problem) => (id, caller.gateway().refuse(problem)),
             }
         };
@@ -145,6 +157,36 @@ impl<B: Backend> Calls<B> {
             call.abort.abort();
             self.account.refund(call.charge);
         }
+    }
+
+    /// Abandons the requests for locks and the watches, because their client has left.
+    pub(super) fn abandon_waits(&mut self, cx: &mut Context<'_>) {
+        self.abandon_where(|kind| matches!(kind, Kind::Acquire | Kind::Watch));
+        self.poll(cx);
+    }
+
+    /// Runs the changes in flight to their end, without answers, and abandons all other calls.
+    pub(super) async fn finish_changes(mut self) {
+        self.abandon_where(|kind| !matches!(kind, Kind::Change | Kind::Transaction));
+        poll_fn(|cx| {
+            self.poll(cx);
+            self.drop_answers();
+            if self.is_idle() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    fn abandon_where(&mut self, is_chosen: fn(Kind) -> bool) {
+        let chosen = self.in_flight.iter().filter(|(_, call)| is_chosen(call.kind));
+        for id in chosen.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.abandon(id);
+        }
+    }
+
+    /// Drops the answers that are ready.
+    pub(super) fn drop_answers(&mut self) {
+        self.account.refund(std::mem::take(&mut self.writing));
+        self.answers.drain(..).for_each(|answer| self.account.refund(answer.charge));
     }
 
     fn refuse(&mut self, id: Option<u64>, problem: Problem) {
@@ -180,8 +222,8 @@ impl<B: Backend> Calls<B> {
         if bytes > SMALL_ANSWER_BYTES {
             match (self.account.charge(bytes), kind) {
                 (Some(more), _) => charge += more,
-                (None, Kind::Change) => charge += self.account.force(bytes),
-                (None, Kind::Read) => reply = Code::Overloaded.because(OVERLOADED).into(),
+                (None, Kind::Change | Kind::Acquire) => charge += self.account.force(bytes),
+                (None, Kind::Read | Kind::Watch) => reply = Code::Overloaded.because(OVERLOADED).into(),
                 (None, Kind::Transaction) => {
                     let detail = "there was no memory for the answer; retry with the same key";
                     reply = Problem::outcome_unknown(detail).into();

@@ -150,8 +150,12 @@ impl Request<&str> {
         use Route::{Acquire, AcquireSet, CloseSession, Convert, Elect, KeepAlive, Release, ReleaseSet, Resign};
         match self.route {
             KeepAlive(_) | CloseSession(_) | Release(_) | ReleaseSet | Resign(_) => true,
-            Acquire(_) | AcquireSet | Convert(_) | Elect(_) => Object::json(self.input.body.as_bytes())
-                .is_ok_and(|mut body| take_json(&mut body, "cancel") == Some("true")),
+            // The search saves nearly every acquire a second parse.
+            Acquire(_) | AcquireSet | Convert(_) | Elect(_) => {
+                self.input.body.contains("true")
+                    && Object::json(self.input.body.as_bytes())
+                        .is_ok_and(|mut body| take_json(&mut body, "cancel") == Some("true"))
+            }
             _ => false,
         }
     }
