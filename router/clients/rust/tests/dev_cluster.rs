@@ -90,8 +90,8 @@ async fn a_future_that_is_dropped_at_any_moment_leaves_nothing_held() {
 async fn a_program_that_blocks_its_runtime_keeps_its_lock() {
     let cluster = DevCluster::start().unwrap();
     let guard = cluster.client().await.unwrap().lock("busy").acquire().await.unwrap();
-    // Together these outlast the TTL, and the last one outlasts a silent connection.
-    for seconds in [1, 1, 1, 1, 1, 1, 5] {
+    // The last block outlasts the TTL, so no lucky order of tasks on this runtime can keep the lock.
+    for seconds in [1, 1, 1, 11] {
         std::thread::sleep(Duration::from_secs(seconds));
         tokio::task::yield_now().await;
     }
