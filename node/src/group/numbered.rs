@@ -118,7 +118,10 @@ impl NumberedRequests {
         if latest.0 < seq {
             *latest = (seq, lease);
         }
-        let later = latest.1.filter(|_| latest.0 > seq).or_else(|| machine.lease_renewed_after(lock_id, seq));
+        // A renewal without a lease confirms the present one, which may have any length.
+        let later = (latest.0 > seq)
+            .then_some(latest.1.unwrap_or(Millis(u64::MAX)))
+            .or_else(|| machine.lease_renewed_after(lock_id, seq));
         lease.zip(later).is_some_and(|(own, later)| own < later && !machine.has_outcome(lock_id.session, seq))
     }
 }

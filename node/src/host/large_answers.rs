@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use wardlock_link::{Replier, ReplyPacer};
-use wardlock_machine::Command;
+use wardlock_machine::{Command, Query};
 use wardlock_wire::{Op, Refusal, Response};
 
 /// An answer of up to this size is sent at once.
@@ -52,6 +52,8 @@ struct Queue {
 /// Whether the answer to an operation counts against the budget.
 pub(super) fn may_be_large(op: &Op) -> bool {
     match op {
+        // The search for deadlocks must go on under any load.
+        Op::Read(Query::Waits { .. }) => false,
         Op::Read(_) | Op::Marked(_) | Op::Stale { .. } | Op::Watch { .. } | Op::Recall(_) => true,
         Op::Write(command) => matches!(command, Command::Transact(_) | Command::BeginTxn(_) | Command::PrepareTxn(_)),
         // A backup asks for one page at a time.

@@ -178,6 +178,10 @@ impl Read<'_> {
 
     /// Notes the size of the answer, and charges a large one until it is dropped.
     pub(super) fn finish(self, result: CallResult) -> CallResult {
+        // A failure of the cluster says nothing about the size of answers.
+        if result.as_ref().is_err_and(|problem| problem.status().is_server_error()) {
+            return result;
+        }
         let bytes = result.as_ref().map_or(0, |reply| reply.body.len());
         if bytes <= SMALL_BYTES {
             if let Some(reads) = self.reads.filter(|reads| reads.is_large()) {

@@ -242,7 +242,10 @@ impl<B: Backend> Api<B> {
 
     /// Takes an acquire out of the queue, or releases its grant. If it has not arrived yet, it will never be granted.
     pub(crate) async fn cancel_acquire(&self, acquire: Acquire, timeout: Duration) -> CallResult {
+        let is_numbered = matches!(acquire.request, RequestId::Native { .. });
         match self.backend().cancel_acquire_now(acquire, timeout).await? {
+            // The cancel has other fields than its request, and the leader forgot it between its two steps. A retry works.
+            Outcome::KeyReused if is_numbered => Err(Error::OutcomeUnknown.into()),
             refused @ (Outcome::KeyReused | Outcome::Closing | Outcome::Ended | Outcome::UnknownSession) => {
                 Err(outcome::refusal(refused))
             }
