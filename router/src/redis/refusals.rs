@@ -36,7 +36,8 @@ const KEYLESS: &str = "acl auth client cluster command config debug echo functio
 /// A command as a report names it.
 pub(super) struct Subject {
     command: String,
-    sha: Option<String>,
+    /// A script's source or SHA-1. Most commands are never reported, so nothing is hashed yet.
+    script: Option<Vec<u8>>,
 }
 
 pub(super) struct Refusals {
@@ -48,12 +49,12 @@ pub(super) struct Refusals {
 
 impl Subject {
     pub(super) fn of(name: &str, arguments: &[&[u8]]) -> Subject {
-        let sha = match (name, arguments) {
-            ("eval" | "eval_ro", [source, ..]) => Some(sha1(source)),
-            ("evalsha" | "evalsha_ro", [sha, ..]) => Some(lowercase(sha)),
-            _ => None,
-        };
-        Subject { command: name.to_ascii_uppercase(), sha }
+        let script = arguments.first().filter(|_| name.starts_with("eval")).map(|script| script.to_vec());
+        Subject { command: name.to_ascii_uppercase(), script }
+    }
+
+    fn sha(&self) -> Option<String> {
+        self.script.as_deref().map(if self.command.starts_with("EVALSHA") { lowercase } else { sha1 })
     }
 }
 
@@ -89,7 +90,7 @@ impl Refusals {
         error: &str,
         scripts: &Arc<Scripts>,
     ) {
-        let Some(sha) = subject.sha.clone().filter(|_| error.starts_with("NOSCRIPT")) else {
+        let Some(sha) = subject.sha().filter(|_| error.starts_with("NOSCRIPT")) else {
             return self.record(&subject, &key, client, error);
         };
         // A new spelling of a known script gets this error, too. The `SCRIPT LOAD` that tells them apart names no key.
@@ -104,11 +105,11 @@ impl Refusals {
         });
     }
 
-    fn record(&self, Subject { command, sha }: &Subject, key: &Name, client: &str, error: &str) {
+    fn record(&self, subject: &Subject, key: &Name, client: &str, error: &str) {
         metrics::counter!(COUNTER).increment(1);
-        let refused = match sha {
+        let refused = match subject.sha() {
             Some(sha) => format!("script {}", sha.escape_debug()),
-            None => format!("command {}", command.escape_debug()),
+            None => format!("command {}", subject.command.escape_debug()),
         };
         // Without the port, the connections of one program make one finding.
         let program = client.rsplit_once(':').map_or(client, |(program, _)| program);
