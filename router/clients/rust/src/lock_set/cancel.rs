@@ -27,7 +27,7 @@ const ROUNDS: u32 = (SetId::NUMBERS / 2) as u32;
 const NUMBERED_ROUNDS: u32 = 128;
 /// The marker of a cancel. Even numbers above it are the markers of rounds.
 const CANCELLED: u32 = ROUNDS;
-/// The request that attaches the session to the first shard, which stores nothing for it otherwise.
+/// The request that attaches the session to a shard, which stores nothing for it otherwise.
 const ATTACH: u32 = ROUNDS + 1;
 
 /// One attempt to reserve all parts.
@@ -145,7 +145,22 @@ impl Client {
         }
     }
 
+    /// Makes the part's shard store the withdrawals, so that a late request reserves nothing there.
+    async fn ensure_attached(&self, mut part: Part) -> Result<(), Error> {
+        if self.raw().finish(withdraw(&part), TIMEOUT).await? != Outcome::NotAttached {
+            return Ok(());
+        }
+        part.command.continue_call();
+        match self.attach(part).await {
+            // These must not stop a cancel. Without its first part, the set is never claimed.
+            Err(AcquireSetError::Call(Error::OverQuota(_) | Error::DiskFull)) => Ok(()),
+            Err(AcquireSetError::Call(error)) if !error.is_access_error() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     async fn withdraw_rounds(&self, request: &LockSetRequest, ids: &SetRequestIds) -> Result<(), Error> {
+        try_join_all(divide(self, request, ids, ATTACH)?.into_iter().map(|part| self.ensure_attached(part))).await?;
         self.withdraw_round(request, ids, 0, true).await?;
         for round in (2..ROUNDS).step_by(2) {
             match self.marker(&first_part(self, request, ids, CANCELLED + round)?).await? {
