@@ -147,3 +147,9 @@ async fn an_acquire_of_a_set_times_out() {
     assert_eq!((status, &problem["code"]), (504, &json!("outcome-unknown")));
     assert!(began.elapsed() > Duration::from_secs(5));
 }
+
+#[test]
+fn a_set_that_loses_a_reservation_may_be_retried() {
+    let problem = wardlock_router::api::Problem::from(wardlock_router::client::AcquireSetError::Gone);
+    assert_eq!((problem.status().as_u16(), problem.code()), (503, "unavailable"));
+}

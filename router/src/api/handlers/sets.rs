@@ -12,7 +12,7 @@ use super::locks::lock_mode;
 use crate::{
     Error,
     api::{
-        Api, Backend, Call, CallResult, Problem, Reply,
+        Api, Backend, Call, CallResult, Code, Problem, Reply,
         documents::{
             common::{CANCELLED, SUCCESS},
             sets::GrantedSet,
@@ -164,7 +164,7 @@ impl From<AcquireSetError> for Problem {
     fn from(error: AcquireSetError) -> Problem {
         match error {
             AcquireSetError::Refused(other) => outcome::refusal(other),
-            AcquireSetError::Gone => outcome::refusal(Outcome::Expired),
+            AcquireSetError::Gone => outcome::refused(Code::Unavailable, error.to_string()),
             AcquireSetError::Call(error) => error.into(),
         }
     }
