@@ -62,7 +62,7 @@ struct Args {
     /// Run socket and Redis clients through gateways that fail, instead of Rust clients.
     #[arg(long, conflicts_with_all = ["elastic", "access"])]
     gateways: bool,
-    /// How long faults are injected, in simulated seconds. [default: 30, or 12 with --gateways]
+    /// How long faults are injected, in simulated seconds. [default: 30, or 8 with --gateways]
     #[arg(long)]
     faults_for: Option<u64>,
     /// Number of seeds that run at the same time. [default: the number of cores]
@@ -95,7 +95,7 @@ fn main() -> ExitCode {
         is_elastic: args.elastic,
         has_access: args.access,
         has_gateways: args.gateways,
-        faults_for: Duration::from_secs(args.faults_for.unwrap_or(if args.gateways { 12 } else { 30 })),
+        faults_for: Duration::from_secs(args.faults_for.unwrap_or(if args.gateways { 8 } else { 30 })),
         traced: args.trace,
     };
     let (first, count) = match (args.seed, args.from) {

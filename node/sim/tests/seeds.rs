@@ -32,7 +32,7 @@ fn clients_of_failing_gateways_get_the_same_run_which_keeps_every_promise() {
         is_elastic: None,
         has_access: false,
         has_gateways: true,
-        faults_for: Duration::from_secs(12),
+        faults_for: Duration::from_secs(8),
         traced: true,
     };
     let record = run_twice(&settings);

@@ -2,6 +2,7 @@
 //! The clients make no mistakes, so any other code is a violation.
 
 use wardlock_client::internal::less_drift;
+use wardlock_node::group::waiters::GRACE;
 
 use super::{At, Check, Verdict};
 use crate::event::{Circumstances, Event};
@@ -21,6 +22,8 @@ impl Documented {
             "wait-timeout" => wait.is_some_and(|wait| !wait.is_zero() && took >= less_drift(wait)),
             "session-ended" | "unknown-session" => session_is_over,
             "expired" => session_is_over || lease_is_over,
+            // No gateway has asked for the wait for so long that it has lost its place.
+            "cancelled" => met_fault && wait.is_some_and(|wait| !wait.is_zero()) && took >= less_drift(GRACE),
             // Only a retry comes too late, and only a fault causes one.
             "request-too-old" => may_be_forgotten && met_fault,
             "unavailable" | "outcome-unknown" => met_fault,

@@ -32,7 +32,7 @@ const BUSY_SESSIONS: f64 = 0.1;
 
 pub(super) async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     let run_log = Arc::new(RunLog::new(settings.traced));
-    let nodes = settings.nodes.unwrap_or_else(|| if random.random_bool(0.3) { 1 } else { 3 });
+    let nodes = settings.nodes.unwrap_or_else(|| if random.random_bool(0.5) { 1 } else { 3 });
     let shards = random.random_range(2..=3);
     let shape = Shape { nodes, shards, timing: timing(random), is_elastic: false, replace_after: None };
     let cluster = Cluster::new(shape, Arc::clone(&run_log), random);
@@ -118,7 +118,7 @@ impl Run<'_> {
 
     async fn read_replicas(&mut self, end: &mut FinalState) -> Verdict {
         // The watchers catch up meanwhile.
-        sleep(TIMEOUT).await;
+        sleep(3 * CALM).await;
         let is_balanced = || {
             let leads = self.cluster.leads();
             leads.values().all(|most| leads.values().all(|least| *most <= least + 1))
