@@ -283,6 +283,11 @@ impl SetCoordinator<'_> {
         self.has_final_ids = true;
         let sent = client.router().clock.now();
         let claimed = join_all(self.parts.iter_mut().map(|part| part.claim(client))).await;
+        // One lease has ended, and the other parts may be held. A caller that has got the set from another call may
+        // rely on them, so only its cancel can release them.
+        if self.retriable && claimed.contains(&Err(AcquireSetError::Refused(Outcome::Expired))) {
+            return Err(Error::OutcomeUnknown.into());
+        }
         // Promise 1.
         claimed.into_iter().collect::<Result<(), AcquireSetError>>()?;
         Ok(self.hand_over(|grant| sent + less_drift(lease(grant))))
