@@ -93,7 +93,10 @@ impl Client {
             // Another call has begun the round, at an unknown time.
             next.after = last.after;
         }
-        self.check_cancelled(request, ids).await?;
+        // The call may be over, and the other shards would still reserve their parts for a new round.
+        if self.check_cancelled(request, ids).await? == Marker::Forgotten {
+            return Ok(Round { number: self.find_round(request, ids, last.number).await?, ..last });
+        }
         Ok(next)
     }
 
@@ -122,16 +125,19 @@ impl Client {
         }
     }
 
-    async fn check_cancelled(&self, request: &LockSetRequest, ids: &SetRequestIds) -> Result<(), AcquireSetError> {
+    /// Fails if the set is cancelled. Otherwise returns whether the marker is unset or forgotten.
+    async fn check_cancelled(&self, request: &LockSetRequest, ids: &SetRequestIds) -> Result<Marker, AcquireSetError> {
         let mut part = first_part(self, request, ids, CANCELLED)?;
         let mut marker = self.marker(&part).await?;
         if marker == Marker::Forgotten
             && let Some(fallback) = ids.fallback(CANCELLED)
         {
             part.command.request = fallback;
-            marker = self.marker(&part).await?;
+            if self.marker(&part).await? == Marker::Set {
+                marker = Marker::Set;
+            }
         }
-        if marker == Marker::Set { Err(AcquireSetError::Refused(Outcome::Cancelled)) } else { Ok(()) }
+        if marker == Marker::Set { Err(AcquireSetError::Refused(Outcome::Cancelled)) } else { Ok(marker) }
     }
 
     /// Reserves a part and withdraws it again. It is never claimed.
