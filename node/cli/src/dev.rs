@@ -15,6 +15,7 @@ mod description;
 pub mod greeting;
 pub mod observe;
 pub mod plan;
+mod ports;
 pub mod processes;
 pub mod threads;
 
@@ -279,7 +280,7 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
             Ok(started) => started,
             Err(_) => Err(Failure::error(format!("the cluster was not ready within {} s", READY_TIMEOUT.as_secs()))),
         },
-        failure = nodes.failed_at_start() => Err(failure),
+        failure = nodes.failed_at_start(&plan) => Err(failure),
         () = async { tokio::select! { _ = signals.next() => {}, () = &mut parent_ended => {} } } => {
             shutdown::drain(&mut signals, nodes.shutdown(), || directory.remove()).await;
             return Ok(ExitCode::SUCCESS);
@@ -387,10 +388,14 @@ enum Nodes {
 
 impl Nodes {
     /// Completes when a node cannot start.
-    async fn failed_at_start(&mut self) -> Failure {
+    async fn failed_at_start(&mut self, plan: &Plan) -> Failure {
         match self {
             Nodes::Threads(threads) => threads.failed().await,
-            Nodes::Processes(processes) => Failure::error(processes.ended().await.1),
+            Nodes::Processes(processes) => {
+                let (node, how) = processes.ended().await;
+                let reason = processes::last_line(&plan.log(node)).map(|line| format!(", which ends with: {line}"));
+                Failure::error(how + &reason.unwrap_or_default())
+            }
         }
     }
 

@@ -12,6 +12,7 @@ use wardlock_node::{
 };
 use wardlock_placement::{NodeId, ShardMap};
 
+use super::ports;
 use crate::common::failure::{Failure, chain};
 
 /// The cluster's name.
@@ -185,19 +186,15 @@ fn check_size(before: &Fields, now: &Fields) -> Result<(), String> {
 /// # Errors
 /// If a port is taken, or there are not enough ports.
 pub fn addresses(http: SocketAddr, nodes: u32) -> Result<Vec<SocketAddr>, Failure> {
-    let wanted: Vec<SocketAddr> = if http.port() == 0 {
-        vec![SocketAddr::new(http.ip(), 0); nodes as usize]
-    } else {
-        let port = |n: u32| u32::from(http.port()).checked_add(n).and_then(|port| u16::try_from(port).ok());
-        let all: Option<Vec<u16>> = (1..=nodes).map(port).collect();
-        let all = all.ok_or_else(|| {
-            Failure::usage(format!("--listen-http: there are fewer than {nodes} ports after {}", http.port()))
-        })?;
-        all.into_iter().map(|port| SocketAddr::new(http.ip(), port)).collect()
-    };
-    // All sockets stay open until each has its port, so that no port is chosen twice. Then the nodes bind them.
-    let held: Vec<UdpSocket> = wanted.into_iter().map(probe).collect::<Result<_, _>>()?;
-    held.iter().map(UdpSocket::local_addr).collect::<Result<_, _>>().map_err(Failure::error)
+    if http.port() == 0 {
+        return (0..nodes).map(|_| ports::reserve(http.ip())).collect();
+    }
+    let port = |n: u32| u32::from(http.port()).checked_add(n).and_then(|port| u16::try_from(port).ok());
+    let all: Option<Vec<u16>> = (1..=nodes).map(port).collect();
+    let all = all.ok_or_else(|| {
+        Failure::usage(format!("--listen-http: there are fewer than {nodes} ports after {}", http.port()))
+    })?;
+    all.into_iter().map(|port| probe(SocketAddr::new(http.ip(), port))).collect()
 }
 
 /// A TCP address for each offset from the gateway's port. It is any free one if that port is taken or the gateway's is 0.
@@ -205,16 +202,15 @@ pub fn addresses(http: SocketAddr, nodes: u32) -> Result<Vec<SocketAddr>, Failur
 /// # Errors
 /// If no port is free.
 pub fn tcp_addresses(http: SocketAddr, offsets: impl IntoIterator<Item = u16>) -> Result<Vec<SocketAddr>, Failure> {
-    let bind = |offset| {
-        let port = http.port().checked_add(offset).filter(|_| http.port() != 0).unwrap_or(0);
-        TcpListener::bind((http.ip(), port)).or_else(|_| TcpListener::bind((http.ip(), 0)))
+    let choose = |offset| match http.port().checked_add(offset).map(|port| SocketAddr::new(http.ip(), port)) {
+        Some(wanted) if http.port() != 0 && TcpListener::bind(wanted).is_ok() => Ok(wanted),
+        _ => ports::reserve(http.ip()),
     };
-    let held: Vec<TcpListener> = offsets.into_iter().map(bind).collect::<Result<_, _>>().map_err(Failure::error)?;
-    held.iter().map(TcpListener::local_addr).collect::<Result<_, _>>().map_err(Failure::error)
+    offsets.into_iter().map(choose).collect()
 }
 
-fn probe(at: SocketAddr) -> Result<UdpSocket, Failure> {
-    UdpSocket::bind(at).map_err(|e| {
+fn probe(at: SocketAddr) -> Result<SocketAddr, Failure> {
+    UdpSocket::bind(at).map(|_| at).map_err(|e| {
         let ip: IpAddr = at.ip();
         Failure::error(format!(
             "UDP port {} on {ip} cannot be used: {e}; with --listen-http IP:PORT the nodes use the ports after PORT, \

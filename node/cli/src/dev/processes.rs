@@ -4,7 +4,13 @@
 //! pipe closes and the nodes stop. A node that a user restarts belongs to the user's shell, and stays. This process
 //! never restarts a node.
 
-use std::{fs::File, path::Path, process::Stdio, time::Duration};
+use std::{
+    fs::File,
+    io::{BufRead, BufReader},
+    path::Path,
+    process::Stdio,
+    time::Duration,
+};
 
 use tokio::{
     process::{Child, Command},
@@ -94,6 +100,11 @@ impl Processes {
             while self.tasks.join_next().await.is_some() {}
         }
     }
+}
+
+/// The last line of a log, in which a node that cannot start gives the reason.
+pub(super) fn last_line(log: &Path) -> Option<String> {
+    BufReader::new(File::open(log).ok()?).lines().map_while(Result::ok).last()
 }
 
 /// An order for all children.
