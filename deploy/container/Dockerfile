@@ -2,7 +2,7 @@
 FROM docker.io/library/rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --profile dist && deploy/container/root target/dist/wardlock /image
+RUN RUSTFLAGS='' cargo build --locked --profile dist && deploy/container/root target/dist/wardlock /image
 
 FROM scratch
 COPY --from=build /image /

@@ -25,6 +25,7 @@ mod verify;
 use std::process::ExitCode;
 
 use clap::Parser;
+use wardlock_allocator as _;
 
 #[cfg(feature = "peers")]
 use self::cluster::peers;
@@ -37,10 +38,6 @@ use self::{
         webhooks,
     },
 };
-
-/// The generator allocates for hundreds of thousands of requests and answers a second.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const EXAMPLES: &str = "\
 Examples, beside `wardlock dev --processes`:

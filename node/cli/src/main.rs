@@ -7,11 +7,8 @@ use std::{
     io::Write,
 };
 
+use wardlock_allocator as _;
 use wardlock_link::log_queue;
-
-/// Messages of many sizes are allocated and freed, up to hundreds of thousands a second.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
     // A node must not go on without one of its tasks. The release profile says so, too, but a packaged crate is built
