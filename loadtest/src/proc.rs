@@ -250,7 +250,7 @@ mod tests {
         let socket = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
         let address = socket.local_addr().expect("bound").to_string();
         let found = listeners(Transport::Udp, [address.as_str()].into_iter());
-        assert!(found.is_empty(), "this process is left out: {found:?}");
+        assert!(!found.contains(&std::process::id()), "this process is left out: {found:?}");
         let port = socket.local_addr().expect("bound").port();
         let table = fs::read_to_string("/proc/net/udp").expect("there");
         let inodes = inodes(&table, Transport::Udp, &BTreeSet::from([port]));

@@ -9,6 +9,13 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Waits until fewer than three other tests run. More clusters under load would starve each other on a small machine.
+fn turn() -> SemaphorePermit<'static> {
+    static TURNS: Semaphore = Semaphore::const_new(3);
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(TURNS.acquire()).unwrap()
+}
 
 /// The `wardlock` binary. Cargo builds it for the CLI's tests, which have the same target name as these so that
 /// `--workspace --test processes` never runs a stale one.
@@ -62,6 +69,7 @@ fn nothing_stays(dir: &Path) {
 
 #[test]
 fn faults_measures_the_outage_of_a_killed_node() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let load = ["--shards", "2", "--rate", "100", "--names", "100", "--warmup", "500ms"];
     let mut command = loadtest(dir.path(), &["faults", "--kills", "1", "--every", "4s"]);
@@ -85,6 +93,7 @@ fn faults_measures_the_outage_of_a_killed_node() {
 
 #[test]
 fn a_fleet_with_more_connections_than_the_soft_limit_of_files_is_served() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let mut command = loadtest(dir.path(), &["fleet", "--clients", "200", "--open-files", "128", "--addresses", "7"]);
     let output = command.args(["--shards", "2", "--duration", "1s"]).output().unwrap();
@@ -99,6 +108,7 @@ fn a_fleet_with_more_connections_than_the_soft_limit_of_files_is_served() {
 
 #[test]
 fn a_cluster_recovers_from_chaos_without_a_violation() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let mut command = loadtest(dir.path(), &["chaos", "--faults", "kill,pause,one-way,mute,loss", "--seed", "5"]);
     let load = ["--shards", "4", "--clients", "40", "--rate", "300", "--min-rate", "20", "--names", "8"];
@@ -128,6 +138,7 @@ fn a_cluster_recovers_from_chaos_without_a_violation() {
 
 #[test]
 fn a_run_that_proves_too_little_fails_and_keeps_its_logs() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let load = ["--shards", "1", "--clients", "2", "--rate", "10", "--names", "1", "--min-rate", "100000"];
     let mut command =
@@ -144,6 +155,7 @@ fn a_run_that_proves_too_little_fails_and_keeps_its_logs() {
 
 #[test]
 fn a_watch_delivers_everything_through_a_failover_and_a_reconnect() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let asked = ["watch-through", "--changes", "1500", "--failovers", "1", "--reconnects", "1", "--paths", "40"];
     let output = loadtest(dir.path(), &asked).args(["--shards", "3"]).output().unwrap();
@@ -160,6 +172,7 @@ fn a_watch_delivers_everything_through_a_failover_and_a_reconnect() {
 
 #[test]
 fn a_restarted_node_recovers_values_and_their_history() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let asked = ["config", "--clients", "4", "--paths", "20", "--duration", "500ms", "--shards", "2", "--fill", "40"];
     let output = loadtest(dir.path(), &asked).args(["--versions", "3"]).output().unwrap();
@@ -174,6 +187,7 @@ fn a_restarted_node_recovers_values_and_their_history() {
 
 #[test]
 fn the_next_candidate_follows_a_leader_that_is_killed_or_resigns() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let asked =
         ["elections", "--elections", "6", "--clients", "3", "--candidates", "2", "--shards", "2", "--ttl", "3s"];
@@ -193,6 +207,7 @@ fn the_next_candidate_follows_a_leader_that_is_killed_or_resigns() {
 
 #[test]
 fn an_interrupted_sweep_leaves_no_process_and_can_be_resumed() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let sweep = ["sweep", "--shards", "1,2", "--clients", "4", "--reads", "50", "--warmup", "0"];
     let cells = |dir: &Path| json(dir).and_then(|sweep| Some(sweep["cells"].as_array()?.len())).unwrap_or(0);
@@ -234,6 +249,7 @@ fn an_interrupted_sweep_leaves_no_process_and_can_be_resumed() {
 
 #[test]
 fn a_sweep_measures_the_gateway_apart_from_the_nodes() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let sweep = ["sweep", "--shards", "1", "--clients", "20", "--reads", "80", "--warmup", "0", "--duration", "1s"];
     let output = loadtest(dir.path(), &sweep).arg("--gateways").output().unwrap();
@@ -248,6 +264,7 @@ fn a_sweep_measures_the_gateway_apart_from_the_nodes() {
 
 #[test]
 fn a_ramp_ends_at_its_highest_rate_and_soaks() {
+    let _turn = turn();
     let dir = tempfile::tempdir().unwrap();
     let mut command = loadtest(dir.path(), &["ramp", "--cluster", "--shards", "1", "--clients", "50"]);
     // Even a busy machine can serve such a low rate.

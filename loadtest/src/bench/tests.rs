@@ -35,7 +35,7 @@ async fn a_correct_service_has_no_violation() {
         "--workload handoff",
     ] {
         let fake = Fake::slow(1);
-        let (report, locks, sessions) = measure(fake, arguments).await;
+        let (report, locks, sessions) = measure(fake, &format!("{arguments} --duration 900ms")).await;
         assert_eq!(report.safety_violations, 0, "{arguments}: {:?}", report.safety_examples);
         assert_eq!((report.errors, report.lost_locks), (0, 0), "{arguments}: {:?}", report.errors_by_kind);
         assert_eq!((locks, sessions), (0, 0), "promise 3: {arguments}");
@@ -60,7 +60,7 @@ async fn every_bug_of_the_fake_is_found() {
         (Bug::StaleReads, "--closed-loop --names 5"),
         (Bug::ForgetsSessions, "--workload keepalive --rate 1000"),
     ] {
-        let (report, ..) = measure(Fake::slow(1).with(bug), arguments).await;
+        let (report, ..) = measure(Fake::slow(1).with(bug), &format!("{arguments} --duration 900ms")).await;
         assert!(report.safety_violations > 0, "{bug:?}");
         assert!(!report.safety_examples.is_empty(), "{bug:?}");
     }

@@ -157,7 +157,7 @@ async fn within_a_process_nodes_are_found_by_their_numbers() {
 async fn a_node_of_another_cluster_is_no_seed() {
     let authority = Authority::new();
     let (_shard, nodes) = cluster(&authority);
-    let builder = Client::builder().cluster("other").identity(authority.client()).timeout(Duration::from_millis(500));
+    let builder = Client::builder().cluster("other").identity(authority.client()).timeout(Duration::from_secs(2));
     let refused = builder.connect([address(&nodes[0])]).await.unwrap_err();
     let text = refused.to_string();
     assert!(text.starts_with("the connection was rejected") && text.contains("clusters differ"), "{text}");

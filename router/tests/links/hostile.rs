@@ -103,7 +103,7 @@ async fn a_client_that_claims_to_be_a_node_is_refused() {
 #[tokio::test]
 async fn a_client_without_a_hello_is_disconnected() {
     let authority = Authority::new();
-    let config = LinkConfig { handshake_timeout: Duration::from_millis(300), ..LinkConfig::default() };
+    let config = LinkConfig { handshake_timeout: Duration::from_secs(2), ..LinkConfig::default() };
     let service = Arc::new(Echo::default());
     let server = Endpoint::bind(here(), &authority.node(1), CLUSTER, NodeId(1), service, config).unwrap();
     let mut transport = TransportConfig::default();

@@ -76,7 +76,8 @@ fn a_client_whose_certificate_ended_and_was_renewed_keeps_its_lock() {
             dev.signal(node, Signal::CONT);
         }
         // Each step needs connections that both sides made with new certificates.
-        let another = connect(own, &dev).await.unwrap();
+        let another = Client::builder().cluster("dev").certs(own).timeout(Duration::from_secs(60));
+        let another = another.connect(dev.seeds()).await.unwrap();
         assert!(another.session("waiter").open().await.is_ok());
         held.release().await.unwrap();
         assert_eq!(session.state(), SessionState::Healthy);

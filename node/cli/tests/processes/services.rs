@@ -4,11 +4,12 @@ use std::{
     collections::BTreeSet,
     io::{BufRead, BufReader},
     process::{Child, Command, Stdio},
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
+    sync::atomic::{AtomicUsize, Ordering},
     time::{Duration, Instant},
 };
 
 use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
 
 use crate::support::{Dev, Signal, place, wait_until};
 
@@ -60,9 +61,9 @@ impl Drop for Registered {
 
 /// Registers ten instances and keeps the first five alive until `over`. A keep-alive may fail while there is no leader,
 /// but it must never find its instance gone.
-fn keep_half(dev: &Dev, service: &str, registered: &AtomicUsize, over: &AtomicBool) {
+fn keep_half(dev: &Dev, service: &str, registered: &AtomicUsize, over: &CancellationToken) {
     let mut ids = 0..10;
-    while !over.load(Ordering::Relaxed) {
+    while !over.is_cancelled() {
         match ids.next() {
             Some(id) => {
                 let put = put(dev, service, &id.to_string(), &json!({"ttl": KEPT.as_secs()}));
@@ -86,8 +87,10 @@ fn dead_instances_expire_and_live_ones_survive_the_loss_of_a_node() {
     let services = ["web-0", "web-1", "web-2", "web-3"];
     let stays = Registered::start(&dev, "web-0", "stays", "10", &[]);
     let mut dies = Registered::start(&dev, "web-0", "dies", "2", &[]);
-    let (registered, over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let (registered, over) = (AtomicUsize::new(0), CancellationToken::new());
     std::thread::scope(|scope| {
+        // A failed assertion ends the threads, too.
+        let _over = over.drop_guard_ref();
         let keepers: Vec<_> =
             services.iter().map(|service| scope.spawn(|| keep_half(&dev, service, &registered, &over))).collect();
         for service in services {
@@ -100,12 +103,12 @@ fn dead_instances_expire_and_live_ones_survive_the_loss_of_a_node() {
         let killed = Instant::now();
         dies.child.kill().unwrap();
         let gone = loop {
-            let there = ids(&dev, "web-0").unwrap();
+            assert!(killed.elapsed() < Duration::from_secs(30), "the killed instance stays");
+            let Some(there) = ids(&dev, "web-0") else { continue };
             assert!(["stays", "bound", "0"].iter().all(|id| there.contains(*id)), "{there:?}");
             if !there.contains("dies") {
                 break killed.elapsed();
             }
-            assert!(killed.elapsed() < Duration::from_secs(30), "{there:?}");
             std::thread::sleep(Duration::from_millis(20));
         };
         println!("gone {gone:?} after it was killed");
@@ -128,7 +131,7 @@ fn dead_instances_expire_and_live_ones_survive_the_loss_of_a_node() {
             std::thread::sleep(Duration::from_millis(100));
         }
         assert!(ids(&dev, "web-0").is_some_and(|there| there.contains("stays")));
-        over.store(true, Ordering::Relaxed);
+        over.cancel();
         keepers.into_iter().for_each(|keeper| keeper.join().unwrap());
     });
     dev.close(&session);

@@ -200,8 +200,6 @@ impl Dev {
     /// Asks a node to stop, and waits until it has.
     pub fn drain(&mut self, node: u32) {
         self.end(node, Signal::TERM);
-        let pid = self.nodes[&node].0;
-        wait_until("the node stops", TIMEOUT, || !runs(pid));
     }
 
     fn end(&mut self, node: u32, signal: Signal) {
@@ -211,6 +209,8 @@ impl Dev {
         if let Some(at) = self.restarted.iter().position(|child| child.id() == pid) {
             self.restarted.swap_remove(at).wait().unwrap();
         }
+        // Until the process is reaped, one of its threads may still hold the lock on the data directory.
+        wait_until("the node stops", TIMEOUT, || !Path::new(&format!("/proc/{pid}")).exists());
     }
 
     /// Restarts a node with the printed command.

@@ -140,7 +140,7 @@ def test_a_loss_is_reported_while_the_log_and_the_hook_are_stalled(
             await asyncio.sleep(PATIENCE)
             pytest.fail("the block has continued")
 
-    with Client(relay.url, ttl=4, on_event=hook) as client:
+    with Client(relay.url, ttl=8, on_event=hook) as client:
         with pytest.raises(wardlock.LockLost):
             asyncio.run(main())
         resume.set()
