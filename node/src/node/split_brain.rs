@@ -8,6 +8,8 @@
 //!    at most one gets there, whatever the network does. It also waits while several peers run with other data, because
 //!    in a large cluster a minority of the nodes can be the majority of a shard.
 //! 2. No node serves while it sees a majority of its `peers` in other clusters.
+//! 3. A cluster that has replaced its peers with as many other nodes is exempt from rule 1, but only while it sees no
+//!    peer in another cluster.
 //!
 //! The first rule reads only the shard map, so it also holds for the directories that earlier releases have written.
 
@@ -112,13 +114,18 @@ impl Rules {
     /// The reason why the node must not serve.
     fn suspension(&mut self, map: &ShardMap, foreign: &BTreeSet<NodeId>) -> Option<Finding> {
         let foreign = self.peers.intersection(foreign).count();
-        let lacks_members = map.incarnation > 1 && !self.has_enough_members(map);
+        let joined: BTreeSet<NodeId> = map.nodes.keys().chain(&map.roster.removed).copied().collect();
+        let lacks_majority = map.incarnation > 1 && !self.has_majority(&joined);
+        // A cluster that has reached its size with other nodes has replaced the lost peers.
+        let lacks_members = lacks_majority && joined.len() < self.peers.len().max(2);
         self.is_waiting = match self.is_waiting {
             None => map.is_founded().then_some(lacks_members),
             Some(was_waiting) => Some(was_waiting && (lacks_members || foreign > 1)),
         };
         let is_waiting = self.is_waiting == Some(true);
-        let (what, act) = if 2 * foreign > self.peers.len() || is_waiting && foreign > 1 {
+        let is_outnumbered =
+            2 * foreign > self.peers.len() || if is_waiting { foreign > 1 } else { lacks_majority && foreign > 0 };
+        let (what, act) = if is_outnumbered {
             (
                 format!(
                     "no client is served, because {foreign} of the {} peers belong to other clusters",
@@ -139,13 +146,11 @@ impl Rules {
         Some(Finding::new("not-serving", what, "the other nodes may run a cluster that grants the same locks", act))
     }
 
-    fn has_enough_members(&self, map: &ShardMap) -> bool {
-        let joined: BTreeSet<NodeId> = map.nodes.keys().chain(&map.roster.removed).copied().collect();
+    fn has_majority(&self, joined: &BTreeSet<NodeId>) -> bool {
         if self.peers.len() < 2 {
             return !self.has_seeds || joined.len() > 1;
         }
-        // A cluster that has reached its size with other nodes only has an outdated list.
-        2 * self.peers.intersection(&joined).count() > self.peers.len() || joined.len() >= self.peers.len()
+        2 * self.peers.intersection(joined).count() > self.peers.len()
     }
 }
 
@@ -191,6 +196,7 @@ mod tests {
         assert!(serves(&mut rules(0, false), 2, &[1], &[]) && serves(&mut rules(1, false), 2, &[1], &[]));
         assert!(!serves(&mut rules(0, true), 2, &[2], &[]) && serves(&mut rules(0, true), 2, &[2, 3], &[]));
         assert!(!serves(&mut rules(3, true), 2, &[1, 4], &[]) && serves(&mut rules(3, true), 2, &[1, 4, 5], &[]));
+        assert!(!serves(&mut rules(3, true), 2, &[1, 4, 5], &[2]));
     }
 
     #[test]
