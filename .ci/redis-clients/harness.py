@@ -20,8 +20,6 @@ from servers import HOST, Redis, RedisServer, Wardlock, connect, free_port
 
 RATE_ROUNDS = 3
 PIPELINES = (1, 16)
-# These start fast, and are enough to show that the check finds two holders on Redis.
-LIGHT = ("redis-py", "redsync")
 
 
 def run_redis_py_tests(built: Path, place: Path, server: Redis | Wardlock) -> None:
@@ -48,7 +46,7 @@ def run_redis_py_tests(built: Path, place: Path, server: Redis | Wardlock) -> No
         assert result.returncode == 0, result.stdout
 
 
-def check(binary: str, built: Path, place: Path, is_long: bool, seconds: float) -> None:
+def check(binary: str, built: Path, place: Path, only_faults: bool, seconds: float) -> None:
     totals: dict[str, dict[str, faults.Totals]] = {}
     with ExitStack() as stack:
         baseline, wardlock = Redis(stack, place), Wardlock(stack, place, binary)
@@ -56,10 +54,8 @@ def check(binary: str, built: Path, place: Path, is_long: bool, seconds: float) 
         # Libraries remember what a server supports, so each server gets its own programs.
         programs = {}
         for server in (baseline, wardlock):
-            is_whole = is_long or server is wardlock
-            chosen = {name: words for name, words in lockers.programs(built).items() if is_whole or name in LIGHT}
-            started = lockers.start_all(stack, chosen, server.front.port)
-            if is_whole:
+            started = lockers.start_all(stack, lockers.programs(built), server.front.port)
+            if not only_faults:
                 run_redis_py_tests(built, place, server)
                 for locker in started:
                     lockers.check(locker, connect(server.front.port))
