@@ -34,6 +34,9 @@ const DELAY: Duration = Duration::from_secs(1);
 const DELAY_STEP: Duration = Duration::from_millis(10);
 /// The longest wait in a queue that keeps moving.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The longest wait while no answer is large. The reads in the window may be waiting for a shard without a leader, which
+/// must not stop the reads of other shards.
+const SMALL_WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// Reads whose answers are alike.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -161,6 +164,14 @@ impl Read<'_> {
         let (unsent, room, socket) = (self.unsent, &mut self.room, call.socket_windows);
         let waiting = async move {
             let (arrived, mut entered) = (call.began, pin!(reads.enter(socket, unsent)));
+            match timeout(SMALL_WAIT_MAX.min(call.left_to_begin()), &mut entered).await {
+                Ok(entered) => {
+                    *room = Some(Box::new(entered));
+                    return Ok(());
+                }
+                Err(_) if !reads.is_large() && unsent.load(Relaxed) == 0 => return Ok(()),
+                Err(_) => {}
+            }
             loop {
                 let answered = reads.answered.load(Relaxed);
                 if let Ok(entered) = timeout(call.left_to_begin(), &mut entered).await {
