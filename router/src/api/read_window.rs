@@ -261,3 +261,24 @@ fn overloaded() -> Problem {
     Code::Overloaded
         .because("too many reads are in flight, or their answers are unread; retry later, or use another gateway")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn unanswered_reads_stop_others_only_while_answers_are_large() {
+        let (windows, mut unanswered) = (ReadWindows::default(), Vec::new());
+        let enter = async || {
+            let mut call = Call::new("", &[]);
+            let mut read = windows.begin(&Route::Locks, &call);
+            let entered = read.wait(&mut call).unwrap().await;
+            entered.ok().map(|()| read)
+        };
+        for _ in 0..100 {
+            unanswered.push(enter().await.unwrap());
+        }
+        unanswered[0].reads.unwrap().recent.store(1 << 20, Relaxed);
+        assert!(enter().await.is_none());
+    }
+}
