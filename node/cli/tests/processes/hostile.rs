@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{Dev, most_places, runs};
+use crate::support::{Dev, all_places, runs};
 use bystanders::Bystanders;
 use serde_json::json;
 use wardlock_client::Client;
@@ -64,7 +64,7 @@ fn check(dev: &mut Dev, dir: &Path, what: &str) {
 
 #[test]
 fn bad_input_stops_no_node_and_no_other_client() {
-    let _places = most_places();
+    let _places = all_places();
     let dir = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(dir.path(), &["--processes", "--shards", "4"]);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();

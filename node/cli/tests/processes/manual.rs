@@ -144,7 +144,11 @@ fn the_checks_and_faults_of_the_simulator_and_of_chaos_are_listed() {
     let listed = rows(&page, "## Faults");
     let simulated = faults::ALL.iter().chain(&faults::ELASTIC).map(|kind| kind.name()).chain([faults::WIPE_MAJORITY]);
     let simulated = simulated.map(|name| name.trim_start_matches("fault: ").to_owned());
-    assert_eq!(code(&listed, 1), simulated.collect());
+    let gateways = ["gateways", "gateways/connection", "gateway_clients/worker"]
+        .map(|file| read(&format!("node/sim/src/{file}.rs")))
+        .concat();
+    let of_gateways = gateways.split('"').filter_map(|text| text.strip_prefix("fault: ")).map(str::to_owned);
+    assert_eq!(code(&listed, 1), simulated.chain(of_gateways).collect());
     let source = read("loadtest/src/cluster/fault.rs");
     let chaos = source.lines().filter(|line| line.contains("Kind::")).filter_map(|line| line.split_once("=> \""));
     assert_eq!(code(&listed, 2), chaos.map(|(_, name)| name.trim_end_matches("\",").to_owned()).collect());

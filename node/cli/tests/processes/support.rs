@@ -49,9 +49,14 @@ pub fn place() -> Place {
     take(1)
 }
 
-/// Waits until at most two other clusters run, for tests that measure or that take much CPU time.
+/// Waits until at most two other clusters run, for tests that take much CPU time.
 pub fn most_places() -> Place {
     take(MAX_CLUSTERS - 2)
+}
+
+/// Waits until no other cluster runs, for a test that compares latencies.
+pub fn all_places() -> Place {
+    take(MAX_CLUSTERS)
 }
 
 impl Drop for Place {
