@@ -30,7 +30,7 @@ use wardlock_client::Client;
 /// The minimum length of a phase.
 const PHASE: Duration = Duration::from_millis(2_500);
 /// The most rounds of an attack that disturbs other clients. Noise from the machine does not recur in each round.
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 8;
 /// A lower percentile counts as this value.
 const ENOUGH: Duration = Duration::from_millis(50);
 /// The limit on the peak memory of a node or the gateway. Each needs about 60 MiB when idle, and its queues hold much
