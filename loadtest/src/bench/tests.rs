@@ -68,8 +68,8 @@ async fn every_bug_of_the_fake_is_found() {
 
 #[tokio::test]
 async fn a_stall_counts_for_all_operations_that_were_due_meanwhile() {
-    let fake = Fake::slow(1).stalled_for(Duration::from_millis(1_000));
-    let (report, ..) = measure(fake, "--clients 1 --rate 40 --warmup 0 --duration 1500ms").await;
+    let fake = Fake::slow(1).stalled_for(Duration::from_millis(600));
+    let (report, ..) = measure(fake, "--clients 1 --rate 70 --warmup 0 --duration 900ms").await;
     let (latency, service) = (&report.latency_ms.all, &report.service_ms.all);
     // One operation stalled, and forty became due in that time.
     assert!(latency.p50.is_some_and(|p50| p50 > 30.0), "{latency:?}");
