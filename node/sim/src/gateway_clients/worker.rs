@@ -94,7 +94,11 @@ pub(crate) async fn wait_in_busy_session(ctx: Arc<Context>, client: u32) -> Opti
     let one_of = |names: &[String], second: f64| vec![names[usize::from(chance(second))].clone()];
     let wait = Duration::from_secs(5);
     let busy = Acquire::new(Target::Lock, wait).run(pool.claim(one_of(&ctx.spare_names, 0.75)).await).await?;
-    let in_the_way = Acquire::new(Target::Lock, wait).run(rival.claim(one_of(&ctx.names, 0.25)).await).await?;
+    let in_the_way = Acquire::new(Target::Lock, wait).run(rival.claim(one_of(&ctx.names, 0.25)).await).await;
+    let Some(in_the_way) = in_the_way else {
+        busy.release().await;
+        return Some([pool, rival]);
+    };
     let set = Acquire::new(Target::Set, wait).run(pool.claim(ctx.names[..2].to_vec()).await);
     let calls = async {
         for _ in 0..=limits::ANSWERS_PER_SESSION / BURST {

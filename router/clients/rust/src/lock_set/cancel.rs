@@ -29,6 +29,9 @@ const NUMBERED_ROUNDS: u32 = 128;
 const CANCELLED: u32 = ROUNDS;
 /// The request that attaches the session to a shard, which stores nothing for it otherwise.
 const ATTACH: u32 = ROUNDS + 1;
+/// The marker of a refusal. A shard forgets a request once its client has the answer, and also after thousands of other
+/// calls. Without this marker, a late copy of a refused set would take the former for the latter, and acquire the locks.
+const REFUSED: u32 = ROUNDS + 3;
 
 /// One attempt to reserve all parts.
 #[derive(Clone, Copy, Default)]
@@ -98,6 +101,21 @@ impl Client {
             return Ok(Round { number: self.find_round(request, ids, last.number).await?, ..last });
         }
         Ok(next)
+    }
+
+    /// Keeps all copies of a refused set from going on with fallback ids. `first` is its first part in this round.
+    pub(super) async fn mark_refused(
+        &self,
+        request: &LockSetRequest,
+        ids: &SetRequestIds,
+        first: &Part,
+    ) -> Result<(), Error> {
+        let marker = first_part(self, request, ids, REFUSED)?;
+        try_join_all([&marker, first].map(|part| self.raw().finish(withdraw(part), TIMEOUT))).await.map(drop)
+    }
+
+    pub(super) async fn was_refused(&self, request: &LockSetRequest, ids: &SetRequestIds) -> Result<bool, Error> {
+        Ok(self.marker(&first_part(self, request, ids, REFUSED)?).await? == Marker::Set)
     }
 
     /// Finds the round in which a set has gone on after the forgotten round `last`.

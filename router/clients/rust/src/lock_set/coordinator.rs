@@ -132,7 +132,7 @@ impl Client {
                     return Ok(AcquiredSet { locks, waited: set.waited });
                 }
                 Err(why) => {
-                    let why = set.release(why).await;
+                    let why = set.release(request, why).await;
                     // The reservation ended for another reason than a held lock, or the wait ended with a token that
                     // has been replaced, so begin again.
                     let is_replaced = why == AcquireSetError::Refused(Outcome::Cancelled)
@@ -143,6 +143,9 @@ impl Client {
                     }
                     if why != AcquireSetError::Gone && !is_replaced {
                         return Err(why);
+                    }
+                    if set.is_overtaken && self.was_refused(request, ids).await? {
+                        return Err(TOO_OLD);
                     }
                     round = self.next_round(request, ids, round, began).await?;
                     if Instant::now() >= until.max(began + GIVE_UP) {
@@ -346,7 +349,7 @@ impl SetCoordinator<'_> {
 
     /// Releases what can be released quickly, and leaves the rest to the cleanup task. Returns the error for the
     /// caller.
-    async fn release(&mut self, mut why: AcquireSetError) -> AcquireSetError {
+    async fn release(&mut self, request: &LockSetRequest, mut why: AcquireSetError) -> AcquireSetError {
         let client = self.client;
         if self.retriable {
             if why == AcquireSetError::Gone {
@@ -358,6 +361,11 @@ impl SetCoordinator<'_> {
                 // The parts belong to the request that had this id first.
                 AcquireSetError::Refused(Outcome::KeyReused) => self.parts.clear(),
                 AcquireSetError::Refused(refusal) if is_final(refusal) => {
+                    let may_fall_back =
+                        self.parts.len() > 1 && !request.wait.is_zero() && self.ids.fallback(0).is_some();
+                    if may_fall_back && client.mark_refused(request, self.ids, &self.parts[0]).await.is_err() {
+                        return Error::OutcomeUnknown.into();
+                    }
                     // Claimed parts were claimed when no other part was refused; the shard no longer has that refusal.
                     self.parts.retain(|part| !matches!(part.state, PartState::Claimed(_)));
                 }
