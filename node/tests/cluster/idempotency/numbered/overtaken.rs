@@ -93,6 +93,23 @@ fn a_late_copy_of_the_set_that_was_forgotten_last_takes_no_lock() {
 }
 
 #[test]
+fn a_late_copy_of_a_refused_set_takes_no_lock() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (caller, client) = (Caller::new(&cluster).await, cluster.client().await);
+        let ([a, b, _], own) = (spread(&client), caller.session("own").await);
+        let grant = acquire(&b, &caller.session("rival").await).ok(&caller).await;
+        let set = acquire_set(&[&a, &b], &own).with("wait", 1).with("seq", 1).with("low", 1);
+        assert_eq!(set.code(&caller).await, "wait-timeout");
+        // Only the second shard learns that the client has its answer.
+        assert_eq!(acquire(&b, &own).with("seq", 2).with("low", 2).code(&caller).await, "held");
+        release(&b, &grant).ok(&caller).await;
+        assert_eq!(set.code(&caller).await, "request-too-old");
+        assert_has_nothing(&caller, &own).await;
+    });
+}
+
+#[test]
 fn the_retry_of_an_overtaken_wait_gets_its_result() {
     paused(async {
         let cluster = Cluster::start().await;
