@@ -9,7 +9,7 @@ OpenAPI cannot express that two valid parameters exclude each other. The hooks d
 The gateway accepts a number in quotes, a duration with a unit, and 0 or 1 for a flag. The description names only one
 form of each, so that generated clients use it. The other forms are not invalid, so the hooks skip requests that use them.
 
-An Idempotency-Key belongs to one request. The hooks make each key unique, including the description's example.
+An Idempotency-Key or a `seq` belongs to one request. The hooks make each unique, including the description's example.
 
 If the variable ANSWERS names a file, each answer is appended to it as a line of JSON. TARGET is the URL for all webhooks.
 """
@@ -130,6 +130,8 @@ def before_call(ctx, case, kwargs):
         case.path_parameters["lockName"] = "{hierarchy}/part"
     if isinstance(case.body, dict):
         fit_to_seq(case.body)
+        fresh_seq = next(FRESH)
+        case.body.update({name: fresh_seq for name in ("seq", "low") if is_seq(case.body.get(name))})
     if "TARGET" in os.environ and isinstance(case.body, dict) and "url" in case.body:
         case.body["url"] = os.environ["TARGET"]
     if case.query:
