@@ -1,4 +1,4 @@
-//! What the state says about a numbered request. A leader looks before it proposes one; `apply` compares only numbers.
+//! Looks up numbered requests for the leader, which checks their terms because `apply` compares only their numbers.
 
 use wardlock_protocol::*;
 

@@ -34,7 +34,7 @@ impl Check for Leftovers {
                     if due.is_some_and(|due| due < *began) {
                         let does = if holders.contains(op) { "holds" } else { "waits for" };
                         return Err(format!(
-                            "request {op} {does} {name}, and its client was told at {settled:?} that it is over"
+                            "request {op} {does} {name}, although a gateway confirmed its end at {settled:?}"
                         ));
                     }
                 }

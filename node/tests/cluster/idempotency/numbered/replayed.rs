@@ -1,4 +1,4 @@
-//! What a repeated `seq` is answered with: never a longer lease than there is, and never another request's result.
+//! The answer to a repeated `seq` never overstates the lease, and never carries another request's result.
 
 use tokio::time::Instant;
 use wardlock_placement::{GroupId, NodeId};
