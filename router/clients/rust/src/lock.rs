@@ -207,7 +207,7 @@ impl<'a> Lock<'a> {
             match Box::pin(self.clone().request(session, claim)).await {
                 // A shard cancels the waits of a revoked token. This one has been replaced, so the wait goes on.
                 Err(LockError::Cancelled) if credential != credentials.current() => {
-                    self.wait = until.saturating_duration_since(Instant::now());
+                    self.wait = rest_of_wait(until);
                 }
                 result => return result,
             }
@@ -349,6 +349,11 @@ impl Drop for PendingAcquire<'_> {
             self.session.clean_up(CleanupJob::CancelAcquire { acquire: Box::new(acquire), open: Some(open) });
         }
     }
+}
+
+/// Returns the rest of a wait. It is never zero, because a shard would then report `Held` instead of a timeout.
+pub(crate) fn rest_of_wait(until: Instant) -> Duration {
+    until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
 }
 
 /// Converts a duration to whole milliseconds.

@@ -27,13 +27,13 @@ use wardlock_protocol::{Grant, Key, Member, MemberFailure, Metadata, Millis, Out
 use super::{
     AcquireSetError,
     cancel::{Round, withdraw},
-    part::{Part, PartState, REPEAT, SetId, SetRequestIds, TOO_OLD, keep_reserved, left},
+    part::{Part, PartState, REPEAT, SetId, SetRequestIds, TOO_OLD, keep_reserved},
 };
 use crate::{
     Client, Error, Raw,
     clock::{BootTime, less_drift},
     guard::TIMEOUT,
-    lock::{ASK_AGAIN, to_duration, to_millis},
+    lock::{ASK_AGAIN, rest_of_wait, to_duration, to_millis},
     routing::{request::FOREVER, retry::GIVE_UP, route_table::Target},
     session::cleanup::CleanupJob,
 };
@@ -188,7 +188,11 @@ impl SetCoordinator<'_> {
         self.waited = after;
         if let [part] = self.parts.as_mut_slice() {
             let sent = client.router().clock.now();
-            part.reserve(client, left(until)).await?;
+            if request.wait.is_zero() {
+                part.reserve(client, Duration::ZERO).await?;
+            } else {
+                part.reserve(client, rest_of_wait(until)).await.map_err(error_after_wait)?;
+            }
             self.waited += part.waited().ok_or(Error::OutcomeUnknown)?;
             return Ok(
                 self.hand_over(|grant| sent + less_drift(to_duration(grant.waited).saturating_add(lease(grant))))
@@ -258,7 +262,7 @@ impl SetCoordinator<'_> {
                 (behind[0].command.request, behind[0].open) = self.ids.next(behind[0].shard, 0);
             }
             let reserved = async {
-                let wait = left(until).max(Duration::from_millis(1));
+                let wait = rest_of_wait(until);
                 let reserved = behind[0].reserve(client, wait).await;
                 self.is_overtaken |= reserved == Err(TOO_OLD);
                 match before.first().zip(self.ids.fallback(round)) {
@@ -268,12 +272,7 @@ impl SetCoordinator<'_> {
             };
             tokio::select! {
                 biased;
-                reserved = reserved => match reserved {
-                    // A request that waits gets `Held` only if a retry with the same key has asked without waiting: the
-                    // shard repeats that answer.
-                    Err(why) if is_held(&why) => return Err(AcquireSetError::Gone),
-                    reserved => reserved?,
-                },
+                reserved = reserved => reserved.map_err(error_after_wait)?,
                 gone = keep_reserved(client, before, &mut due) => return Err(gone),
             }
         }
@@ -447,6 +446,12 @@ fn is_final(refusal: &Outcome) -> bool {
 /// Whether a part goes on to its request that waits. If the first one is forgotten, that one may already be queued.
 fn may_wait(why: &AcquireSetError) -> bool {
     is_held(why) || *why == TOO_OLD
+}
+
+/// A request that waits gets `Held` only if a retry with the same key has asked without waiting: the shard repeats that
+/// answer, so the set needs another round.
+fn error_after_wait(why: AcquireSetError) -> AcquireSetError {
+    if is_held(&why) { AcquireSetError::Gone } else { why }
 }
 
 /// Whether the lock is held, so that waiting may help.

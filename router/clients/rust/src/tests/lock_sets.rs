@@ -9,7 +9,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 use wardlock_placement::GroupId;
 use wardlock_protocol::*;
-use wardlock_wire::Op;
+use wardlock_wire::{Op, Response};
 
 use super::fake::{Fake, Reply, grant, healthy, map, outcome};
 use crate::{LockError, Session};
@@ -130,4 +130,23 @@ async fn a_waiting_set_has_no_reservation_behind_the_lock_that_it_waits_for() {
     waiting.abort();
     sleep(SECOND).await;
     assert!(is_empty(&had), "an aborted call leaves nothing: {had:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_that_begins_again_after_its_wait_reports_a_timeout() {
+    let (fake, _) = shards(|_, command| {
+        let Command::Reserve(ask) = command else { return None };
+        let blocked = Blocked { holders: Vec::new(), holder_count: 1, waiters: 0, lock_delay_until: None };
+        let why = match ask.wait {
+            Millis(0) => MemberFailure::Held(blocked),
+            Millis(1) => MemberFailure::WaitTimeout(blocked),
+            _ => return Some(Reply::After(2 * SECOND, Ok(Response::Outcome(Outcome::Lapsed)))),
+        };
+        Some(outcome(Outcome::Hindered(FailedMember { key: ask.members[0].key.clone(), why })))
+    });
+    let session = session(&fake).await;
+    for names in [&NAMES[..1], &NAMES] {
+        let error = session.locks(names.iter().copied()).wait(SECOND).acquire().await.expect_err("the locks are held");
+        assert!(matches!(error.why, LockError::WaitTimeout(_)), "{names:?}: {error}");
+    }
 }
