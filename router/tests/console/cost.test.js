@@ -112,7 +112,16 @@ test("100,000 locks cost a page what 100 do", async (t) => {
   await page.getByRole("link", { name: "Next page" }).click();
   await sees(page, nameOf(199));
   assert.equal(await page.locator("tbody tr").count(), 100);
-  await page.getByLabel("Filter by prefix").fill("{1999}");
+  await page.getByLabel("Filter by name").fill("^{1999}");
   await sees(page, nameOf(LOCKS - 1));
   assert.equal(await page.locator("tbody tr").count(), 50);
+
+  // A search gives up in so long a list, says so, and still finds the names that start with the text.
+  await page.getByLabel("Filter by name").fill("{1998}");
+  await sees(page, nameOf(LOCKS - 51));
+  await sees(page, "Searched only 20,000 locks");
+  await page.getByLabel("Filter by name").fill("}/20001");
+  await page.locator("tbody").waitFor({ state: "detached" });
+  await page.getByRole("link", { name: "Next page" }).click();
+  await sees(page, nameOf(20_001));
 });

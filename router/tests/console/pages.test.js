@@ -117,6 +117,7 @@ test("names and values stay text, and each has an address that can be pasted", a
     await sees(page, `Held by ${markup}`);
     titles.push(await page.locator("h1").textContent());
     await page.goto(address.replace("#/locks", "#/config"));
+    await button(page, "Show the value").click();
     await sees(page.getByRole("group", { name: "Value" }), markup);
     assert.equal(await page.locator("main img").count(), 0);
   }
@@ -152,7 +153,7 @@ test("the keyboard alone finds a lock and breaks it, and Enter alone does not", 
 
 test("a refresh keeps the focus and the text of a filter", async () => {
   const page = await browser.open(gateway.page("locks"));
-  await page.getByLabel("Filter by prefix").pressSequentially("fresh/");
+  await page.getByLabel("Filter by name").pressSequentially("^fresh/");
   await sees(page, "No locks start with “fresh/”");
   await gateway.acquire(await gateway.openSession("newcomer"), "fresh/1");
   await sees(page, "fresh/1");

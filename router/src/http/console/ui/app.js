@@ -17,11 +17,17 @@ import { currentRoute, href } from "./lib/routes.js";
 import { draw, poll, start } from "./lib/store.js";
 import { searchPage } from "./pages/search.js";
 import { empty, heading, pending, sheet } from "./parts/layout.js";
+import { hideSecrets } from "./parts/secrets.js";
 
 const root = document.querySelector("#app") ?? document.body;
 
+let drawnPage = "";
+
 function render() {
   const route = currentRoute();
+  const pageKey = href(route.section, route.name);
+  if (pageKey !== drawnPage) hideSecrets();
+  drawnPage = pageKey;
   const section = SECTIONS.find(({ id }) => id === route.section);
   const identity = caller();
   const needsToken = identity.error?.status === 401 || identity.data?.rules?.length === 0;
@@ -29,7 +35,7 @@ function render() {
   const cluster = needsToken ? {} : poll("/cluster", { everyMs: 10_000 });
   // The page comes first, because the frame reports the state of its resources.
   const content = needsToken ? signInPage(identity) : page(route);
-  const main = h("main", { "data-key": href(route.section, route.name) }, content);
+  const main = h("main", { "data-key": pageKey }, content);
   patch(root, [
     sidebar(route, cluster.data),
     h("div", { class: "content" }, topBar(route), banner(cluster.data), main),

@@ -62,14 +62,12 @@ declare namespace Api {
     candidateCount: number;
   };
   type ListedElection = Election & { electionName: string };
-  type Elections = Page & { elections: ListedElection[] };
 
   type Version = { version: number; updatedAt: string; contentType?: string; size: number; deleted?: boolean };
   type Versions = { versions: Version[] };
   type Configs = Page & { configs: (Version & { path: string })[] };
 
   type Service = { service: string; total: number; healthy: number };
-  type Services = Page & { services: Service[] };
   type Instance = {
     instanceId: string;
     address: string;
@@ -144,6 +142,9 @@ type Tone = "good" | "warn" | "bad" | "quiet";
 
 /** The part of the address behind `#`: `/section/name?params`. */
 type Route = { section: string; name: string | null; params: URLSearchParams };
+
+/** Rows of a list, and where it goes on. A scan that stopped early has the number of rows that it looked at. */
+type Rows<Row> = Api.Page & { rows: Row[]; gaveUpAfter?: number };
 
 /** The state of a read that is kept up to date. After an error, `data` is the last good document. */
 type Resource<T> = { data?: T; error?: import("./lib/api.js").Problem; stale?: boolean };

@@ -16,6 +16,16 @@ fn shard(id: &GroupId) -> String {
     if *id == PLACEMENT { "the placement group".to_owned() } else { format!("shard {id}") }
 }
 
+/// `shard 3 has`, or `the placement group and 3 shards (1, 2, 3) have`.
+fn groups_have(groups: &[&GroupId]) -> String {
+    match groups {
+        [only] => format!("{} has", shard(only)),
+        [first, second] => format!("{} and {} have", shard(first), shard(second)),
+        [first, shards @ ..] if **first == PLACEMENT => format!("{} and {}", shard(first), groups_have(shards)),
+        shards => format!("{} shards ({}) have", shards.len(), list(shards)),
+    }
+}
+
 /// The groups that cannot elect a leader even if all nodes run, each with the nodes that lack their replica.
 pub(super) fn lost_majorities(survey: &Survey) -> BTreeMap<GroupId, Vec<NodeId>> {
     let leaderless = survey.map().groups.iter().filter(|(id, _)| survey.cluster.leader(**id).is_none());
@@ -72,7 +82,7 @@ pub(super) fn leaders(Observations { survey, .. }: &Observations, diagnosis: &mu
     };
     diagnosis.wrong(
         "no-leader",
-        format!("{} without a leader: {}", leaderless.len(), list(leaderless.into_iter().map(shard))),
+        format!("{} no leader", groups_have(&leaderless)),
         "they are unavailable until a majority of their replicas elects a leader",
         act,
     );

@@ -78,9 +78,14 @@ export function rollBack(path, version, seenVersion) {
           h(
             "p",
             {},
-            `That makes version ${latest.version + 1}. Every client that reads or watches it gets this change:`,
+            `That makes version ${latest.version + 1}. Every client that reads or watches it gets the change.`,
           ),
-          h("div", { class: "panel" }, diffView(latest.text, earlier.data.text)),
+          h(
+            "details",
+            {},
+            h("summary", {}, "Show the difference"),
+            h("div", { class: "panel" }, diffView(latest.text, earlier.data.text)),
+          ),
         ],
         state: String(latest.version),
         answer: {

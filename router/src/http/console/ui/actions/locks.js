@@ -3,13 +3,12 @@
 import { call, pathOf, post, readCurrent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { ELECTIONS, LOCKS, readRows } from "../lib/scan.js";
 import { confirmChange } from "../parts/dialog.js";
 import { name, since } from "../parts/text.js";
 
 /** The number of locks and elections that a dialog names. */
 const NAMED = 5;
-/** The longest page of a list. */
-const PAGE = 1000;
 
 /**
  * Ends one grant. The call carries its `lockId`, so it cannot hit a later holder.
@@ -57,21 +56,21 @@ export function breakLock(lockName, lockId) {
  */
 export function endSession(sessionId, readable) {
   const path = pathOf("sessions", sessionId);
-  const own = `?session=${sessionId}&limit=${PAGE}`;
+  const own = { session: sessionId };
   confirmChange({
     expected: "open",
     changed: "The session has ended by itself.",
     async ask() {
-      /** @type {[Api.Session | null, Api.Locks | null, Api.Elections | null]} */
+      /** @type {[Api.Session | null, Rows<Api.Lock> | null, Rows<Api.ListedElection> | null]} */
       const [session, locks, elections] = await Promise.all([
         readCurrent(path),
-        readable.locks ? readCurrent(`/locks${own}`) : null,
-        readable.elections ? readCurrent(`/leader${own}`) : null,
+        readable.locks ? readRows(LOCKS, own, readCurrent) : null,
+        readable.elections ? readRows(ELECTIONS, own, readCurrent) : null,
       ]);
       if (session?.state !== "open") return { title: "The session has ended", body: null, state: "ended" };
       const clientId = () => name(session.clientId);
-      const held = (locks?.locks ?? []).filter((lock) => !lock.queue.some((waiter) => waiter.sessionId === sessionId));
-      const led = (elections?.elections ?? []).filter((election) => election.sessionId === sessionId);
+      const held = (locks?.rows ?? []).filter((lock) => !lock.queue.some((waiter) => waiter.sessionId === sessionId));
+      const led = (elections?.rows ?? []).filter((election) => election.sessionId === sessionId);
       return {
         title: ["End the session of ", clientId(), "?"],
         body: [
@@ -79,10 +78,12 @@ export function endSession(sessionId, readable) {
           loss(
             "lock",
             held.map((lock) => lock.lockName),
+            locks?.next != null,
           ),
           loss(
             "election",
             led.map((election) => election.electionName),
+            elections?.next != null,
           ),
           h("p", {}, "The client may keep working until it notices."),
         ],
@@ -101,10 +102,11 @@ export function endSession(sessionId, readable) {
  * `2 locks: a, b`.
  * @param {string} noun
  * @param {string[]} names
+ * @param {boolean} mayBeMore
  */
-function loss(noun, names) {
+function loss(noun, names, mayBeMore) {
   if (names.length === 0) return null;
-  const amount = `${names.length >= PAGE ? "At least " : ""}${count(names.length, noun)}: `;
+  const amount = `${mayBeMore ? "At least " : ""}${count(names.length, noun)}: `;
   const named = names.slice(0, NAMED).map((text, index) => [index > 0 && ", ", name(text)]);
   return h("p", {}, h("strong", {}, amount), named, names.length > NAMED && ", …");
 }

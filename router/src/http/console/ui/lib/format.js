@@ -23,6 +23,16 @@ export function count(amount, noun) {
 }
 
 /**
+ * `3 locks`, `100 of 151 locks`, or `100 of at least 20,000 locks`.
+ * @param {number} shown
+ * @param {number} total
+ * @param {string} noun
+ */
+export function portion(shown, total, noun, mayBeMore = false) {
+  return `${shown < total ? `${number(shown)} of ` : ""}${mayBeMore ? "at least " : ""}${count(total, noun)}`;
+}
+
+/**
  * `node 1`, or `nodes 1, 2, 3 and 4 more`.
  * @param {string} noun
  * @param {number[]} ids

@@ -6,7 +6,7 @@
 
 import { Problem, read } from "./api.js";
 
-const REFRESH_MS = 1000;
+export const REFRESH_MS = 1000;
 /** Responses that arrive within this time are drawn together. */
 const REDRAW_MS = 50;
 
@@ -87,17 +87,26 @@ export function live(key, run) {
 }
 
 /**
+ * @template T
+ * @callback Load
+ * @param {string} path
+ * @param {{maxAgeMs: number, signal: AbortSignal}} options
+ * @returns {Promise<Resource<T> & {everyMs?: number}>} A load that was costly can ask for a longer interval.
+ */
+
+/**
  * A resource that is read at intervals. By default it is the JSON document at `path`.
  * @template T
  * @param {string} path
- * @param {{everyMs?: number, load?: (path: string, options: {maxAgeMs: number}) => Promise<Resource<T>>}} [options]
+ * @param {{everyMs?: number, load?: Load<T>}} [options]
  *   The gateway shares a response for `everyMs`, too. With `Infinity`, the resource is read until that succeeds.
  * @returns {Resource<T>}
  */
 export function poll(path, { everyMs = REFRESH_MS, load = readJson } = {}) {
   return live(path, async (/** @type {Resource<T>} */ resource, signal) => {
     while (!signal.aborted) {
-      const result = await load(path, { maxAgeMs: everyMs }).catch((cause) => {
+      /** @type {Awaited<ReturnType<Load<T>>>} */
+      const result = await load(path, { maxAgeMs: everyMs, signal }).catch((cause) => {
         const error = Problem.from(cause);
         return error.isTemporary ? { error } : { error, data: undefined, stale: false };
       });
@@ -105,7 +114,7 @@ export function poll(path, { everyMs = REFRESH_MS, load = readJson } = {}) {
       Object.assign(resource, { error: undefined }, result);
       redraw();
       if (everyMs === Infinity && !resource.error) return;
-      await sleep(resource.error?.isTemporary || everyMs === Infinity ? REFRESH_MS : everyMs);
+      await sleep(resource.error?.isTemporary || everyMs === Infinity ? REFRESH_MS : (result.everyMs ?? everyMs));
     }
   });
 }

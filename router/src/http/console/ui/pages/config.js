@@ -5,22 +5,24 @@ import { may } from "../lib/access.js";
 import { pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { size } from "../lib/format.js";
-import { href, query } from "../lib/routes.js";
+import { href } from "../lib/routes.js";
+import { CONFIGS, list } from "../lib/scan.js";
 import { poll } from "../lib/store.js";
 import { readValue, versionPath } from "../lib/values.js";
 import { action, empty, heading, loaded, panel, pending, sheet, table } from "../parts/layout.js";
-import { emptyList, filter, pager } from "../parts/lists.js";
+import { listParams, listSheet, nameFilter } from "../parts/lists.js";
+import { isRevealed, revealButton } from "../parts/secrets.js";
 import { link, name, quiet, relative, status } from "../parts/text.js";
 import { diffView, valueView } from "../parts/value.js";
 
-/** @param {Route} route */
-export function configsPage({ params }) {
-  /** @type {Resource<Api.Configs>} */
-  const list = poll(`/config${query({ prefix: params.get("prefix"), after: params.get("after") })}`);
-  const nothing = () => emptyList("paths", "wardlock config set limits/web 100");
+/** One button shows all versions of a path. */
+const VALUES = "values";
+
+export function configsPage() {
+  const command = "wardlock config set limits/web 100";
   return [
-    heading("Configuration", null, filter("prefix", "Filter by prefix")),
-    sheet(loaded(list, (page) => [page.configs.length > 0 ? configsTable(page.configs) : nothing(), pager(page)])),
+    heading("Configuration", null, nameFilter()),
+    listSheet(list(CONFIGS, listParams()), configsTable, "path", command),
   ];
 }
 
@@ -83,15 +85,19 @@ export function configPage(path, { params }) {
 function versionPanels(path, shown, versions, mayWrite) {
   const latest = versions[0] ?? shown;
   const previous = versions[versions.indexOf(shown) + 1];
-  const value = valueAt(path, shown);
   const canRollBack = mayWrite && shown !== latest && !shown.deleted;
   const aside = [
     name(shown.contentType ?? ""),
+    revealButton(VALUES, "the value"),
     canRollBack && action("Roll back to it", () => rollBack(path, shown.version, latest.version)),
   ];
-  const content = shown.deleted ? empty("This version is a deletion.") : loaded(value, ({ text }) => valueView(text));
+  const title = `Version ${shown.version}${shown === latest ? " (current)" : ""}`;
+  const deletion = shown.deleted && empty("This version is a deletion.");
+  if (!isRevealed(VALUES))
+    return panel(title, deletion || empty("The value is hidden, because it may be a secret."), aside);
+  const value = valueAt(path, shown);
   return [
-    panel(`Version ${shown.version}${shown === latest ? " (current)" : ""}`, content, aside),
+    panel(title, deletion || loaded(value, ({ text }) => valueView(text)), aside),
     previous &&
       panel(
         `Difference from version ${previous.version}`,

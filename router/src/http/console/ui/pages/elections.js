@@ -1,24 +1,20 @@
 // The list of elections, and one election with its candidates and its earlier leaders.
 
 import { pathOf } from "../lib/api.js";
-import { number } from "../lib/format.js";
-import { query } from "../lib/routes.js";
+import { count } from "../lib/format.js";
+import { ELECTIONS, list } from "../lib/scan.js";
 import { poll } from "../lib/store.js";
 import { historyView, queueTable } from "../parts/holders.js";
 import { facts, heading, loaded, panel, pending, sheet, table } from "../parts/layout.js";
-import { emptyList, filter, pager } from "../parts/lists.js";
-import { client, link, metadata, name, none, since, status, tally, timeOfDay } from "../parts/text.js";
+import { listParams, listSheet, nameFilter } from "../parts/lists.js";
+import { metadata } from "../parts/secrets.js";
+import { client, link, name, none, since, status, tally, timeOfDay } from "../parts/text.js";
 
-/** @param {Route} route */
-export function electionsPage({ params }) {
-  /** @type {Resource<Api.Elections>} */
-  const list = poll(`/leader${query({ prefix: params.get("prefix"), after: params.get("after") })}`);
-  const nothing = () => emptyList("elections", "wardlock elect run scheduler -- sleep 60");
+export function electionsPage() {
+  const command = "wardlock elect run scheduler -- sleep 60";
   return [
-    heading("Elections", null, filter("prefix", "Filter by prefix")),
-    sheet(
-      loaded(list, (page) => [page.elections.length > 0 ? electionsTable(page.elections) : nothing(), pager(page)]),
-    ),
+    heading("Elections", null, nameFilter()),
+    listSheet(list(ELECTIONS, listParams()), electionsTable, "election", command),
   ];
 }
 
@@ -63,7 +59,7 @@ export function electionPage(electionName) {
     panel(
       "Candidates",
       queueTable(candidates, candidateCount),
-      candidateCount > 0 && `${number(candidateCount)} waiting`,
+      candidateCount > 0 && count(candidateCount, "candidate"),
     ),
     historyPanel,
   ];

@@ -5,10 +5,11 @@ import { Problem } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { readStream } from "../lib/event-stream.js";
 import { capitalize } from "../lib/format.js";
+import { contains } from "../lib/scan.js";
 import { live, redraw, refresh, sleep } from "../lib/store.js";
 import { ending } from "../parts/holders.js";
 import { empty, footnote, heading, loaded, sheet, table } from "../parts/layout.js";
-import { choice, filter } from "../parts/lists.js";
+import { choice, nameFilter } from "../parts/lists.js";
 import { client, link, name, quiet, status, timeOfDay } from "../parts/text.js";
 
 const ROWS = 200;
@@ -45,11 +46,12 @@ export function eventsPage({ params }) {
   const chosen = kinds.filter((kind) => kind === params.get("kind"));
   const filters = (chosen.length > 0 ? chosen : kinds).map((kind) => `&kind=${kind}`).join("");
   const path = `/watch?prefix=${encodeURIComponent(params.get("prefix") ?? "")}${filters}`;
+  const text = params.get("q") ?? "";
   /** @type {Resource<Feed>} */
-  const feed = live(path, (resource, signal) => follow(path, resource, signal));
+  const feed = live(`${path} ${text}`, (resource, signal) => follow(path, text, resource, signal));
   const tools = [
     choice("kind", [["", "All"], ...kinds.map((kind) => /** @type {[string, string]} */ ([kind, KINDS[kind].title]))]),
-    filter("prefix", "Filter by prefix"),
+    nameFilter(),
     feed.data && pauseButton(feed.data),
   ];
   return [heading("Events", feed.data && summary(feed.data), tools), sheet(loaded(feed, eventsTable))];
@@ -58,10 +60,11 @@ export function eventsPage({ params }) {
 /**
  * Keeps a feed up to date. After a broken connection it continues with the next event.
  * @param {string} path
+ * @param {string} text A part of the names to keep. The server filters by prefix only.
  * @param {Resource<Feed>} resource
  * @param {AbortSignal} signal
  */
-async function follow(path, resource, signal) {
+async function follow(path, text, resource, signal) {
   /** @type {Feed} */
   const feed = resource.data ?? { events: [], state: "running", hasGap: false };
   // Events are counted by their own time, so that catching up after a pause of the tab is no flood.
@@ -75,7 +78,7 @@ async function follow(path, resource, signal) {
     /** @type {Api.Event | null} */
     const happened = data ? JSON.parse(data) : null;
     if (happened?.kind) {
-      feed.events = [happened, ...feed.events.slice(0, ROWS - 1)];
+      if (contains(happened.name, text)) feed.events = [happened, ...feed.events.slice(0, ROWS - 1)];
       const at = happened.at.slice(0, "2026-01-01T10:00:00".length);
       second = { at, events: at === second.at ? second.events + 1 : 1 };
       if (second.events > MAX_RATE) setState(feed, "flooded");
@@ -115,8 +118,10 @@ function pauseButton(feed) {
 /** @param {Feed} feed */
 function summary({ state }) {
   if (state === "flooded")
-    return status("warn", `Stopped at more than ${MAX_RATE} events a second. Narrow the filter.`);
-  return state === "paused" ? status("quiet", "Paused") : status("good", `Showing the newest ${ROWS} as they happen`);
+    return status("warn", `Stopped at more than ${MAX_RATE} events a second. Filter by a prefix, such as ^orders/.`);
+  return state === "paused"
+    ? status("quiet", "Paused")
+    : status("good", `Showing the newest ${ROWS} events as they happen`);
 }
 
 /** @param {Feed} feed */

@@ -3,13 +3,14 @@
 import { breakLock } from "../actions/locks.js";
 import { may } from "../lib/access.js";
 import { pathOf } from "../lib/api.js";
-import { count, duration, number } from "../lib/format.js";
-import { query } from "../lib/routes.js";
+import { count, duration, portion } from "../lib/format.js";
+import { LOCKS, list } from "../lib/scan.js";
 import { poll } from "../lib/store.js";
 import { historyView, queueTable } from "../parts/holders.js";
 import { action, empty, facts, footnote, heading, loaded, panel, pending, sheet, table } from "../parts/layout.js";
-import { choice, emptyList, filter, pager } from "../parts/lists.js";
-import { client, expected, link, metadata, name, none, quiet, relative, since, status, tally } from "../parts/text.js";
+import { choice, listParams, listSheet, nameFilter } from "../parts/lists.js";
+import { metadata } from "../parts/secrets.js";
+import { client, expected, link, name, none, quiet, relative, since, status, tally } from "../parts/text.js";
 
 /** Maximum number of holders that are listed. */
 const HOLDER_ROWS = 100;
@@ -17,21 +18,19 @@ const HOLDER_ROWS = 100;
 /** @param {Route} route */
 export function locksPage({ params }) {
   const onlyContended = params.get("show") === "contended";
-  const filters = { prefix: params.get("prefix"), after: params.get("after"), held: onlyContended ? "false" : null };
-  /** @type {Resource<Api.Locks>} */
-  const list = poll(`/locks${query(filters)}`);
-  const nothing = () =>
-    onlyContended ? emptyList("locks with waiters") : emptyList("locks", "wardlock lock run orders/42 -- sleep 60");
+  const locks = list(LOCKS, { ...listParams(), held: onlyContended ? "false" : null });
   const tools = [
     choice("show", [
       ["", "All"],
       ["contended", "With waiters"],
     ]),
-    filter("prefix", "Filter by prefix"),
+    nameFilter(),
   ];
   return [
     heading("Locks", null, tools),
-    sheet(loaded(list, (page) => [page.locks.length > 0 ? locksTable(page.locks) : nothing(), pager(page)])),
+    onlyContended
+      ? listSheet(locks, locksTable, "contended lock")
+      : listSheet(locks, locksTable, "lock", "wardlock lock run orders/42 -- sleep 60"),
   ];
 }
 
@@ -45,7 +44,7 @@ export function locksTable(locks) {
     { title: "Mode", kind: "minor", cell: ofHolder((holder) => quiet(mode(holder))) },
     { title: "Held for", kind: "number minor", cell: ofHolder((holder) => since(holder.acquiredAt)) },
     { title: "Expires", kind: "number minor", cell: ofHolder(expiry) },
-    { title: "Waiting", kind: "number", cell: (lock) => tally(lock.queueLength) },
+    { title: "Waiters", kind: "number", cell: (lock) => tally(lock.queueLength) },
   ]);
 }
 
@@ -54,7 +53,7 @@ export function locksTable(locks) {
  * @param {Api.Lock} lock
  */
 export function holderOf({ holders: [first], holderCount }) {
-  return first ? [client(first), holderCount > 1 && quiet(` +${number(holderCount - 1)}`)] : none();
+  return first ? [client(first), holderCount > 1 && quiet(` and ${count(holderCount - 1, "other")}`)] : none();
 }
 
 /** @param {string} lockName */
@@ -81,9 +80,14 @@ export function lockPage(lockName) {
       only && mayBreak && action("Break the lock", () => breakLock(lockName, only.lockId), "b"),
     ),
     loaded(lock, (data) => only && sheet(holderFacts(only, data))),
-    holderCount > 1 && panel("Holders", holdersTable(lock.data, mayBreak), number(holderCount)),
-    intents && panel("Held below it", intentsTable(intents), count(intents.shared + intents.exclusive, "lock")),
-    panel("Queue", queueTable(queue, queueLength), queueLength > 0 && `${number(queueLength)} waiting`),
+    holderCount > 1 && panel("Holders", holdersTable(lock.data, mayBreak), count(holderCount, "holder")),
+    intents &&
+      panel(
+        "Held below it",
+        intentsTable(intents),
+        portion(intents.first?.length ?? 0, intents.shared + intents.exclusive, "lock"),
+      ),
+    panel("Queue", queueTable(queue, queueLength), queueLength > 0 && count(queueLength, "waiter")),
     historyPanel(),
   ];
 }
@@ -137,7 +141,7 @@ function holdersTable({ lockName, holders, holderCount }, mayBreak) {
         cell: (it) => action("Break", () => breakLock(lockName, it.lockId)),
       },
     ]),
-    holderCount > shown.length && footnote(`${number(holderCount - shown.length)} more hold it.`),
+    holderCount > shown.length && footnote(`Showing ${portion(shown.length, holderCount, "holder")}.`),
   ];
 }
 
@@ -153,7 +157,7 @@ function intentsTable({ first = [] }) {
 
 /** @param {Api.Holder} holder */
 function mode({ mode, permits }) {
-  return permits === undefined ? mode : `${mode} of ${number(permits)}`;
+  return permits === undefined ? mode : `${mode}, ${count(permits, "permit")}`;
 }
 
 /** @param {Api.Holder} holder */

@@ -41,7 +41,7 @@ function nodesTable(nodes) {
       cell: (node) => name(node.domain ?? ""),
     },
     { title: "Version", kind: "minor", cell: (node) => node.version ?? none() },
-    { title: "Leads", kind: "number", cell: (node) => node.leads ?? none() },
+    { title: "Shards led", kind: "number", cell: (node) => node.leads ?? none() },
     { title: "Replicas", kind: "number minor", cell: (node) => node.replicas },
     { title: "Free disk", kind: "number minor", cell: freeDisk },
     {

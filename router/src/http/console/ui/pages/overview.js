@@ -6,6 +6,7 @@ import { h } from "../lib/dom.js";
 import { capitalize, count, duration, number } from "../lib/format.js";
 import { loadHistory, total } from "../lib/load.js";
 import { href } from "../lib/routes.js";
+import { LOCKS, scan } from "../lib/scan.js";
 import { freshness, poll, readJson } from "../lib/store.js";
 import { chart } from "../parts/chart.js";
 import { columns, empty, heading, loaded, panel, sheet, table } from "../parts/layout.js";
@@ -47,7 +48,7 @@ function findings() {
         healthy && isCurrent ? status("good", h("strong", {}, "The cluster is healthy")) : null,
         quiet(
           `${count(fine.length, "check")} passed`,
-          unknown.length > 0 && `, ${number(unknown.length)} not possible`,
+          unknown.length > 0 && `, ${count(unknown.length, "check")} not possible`,
         ),
       ),
       h(
@@ -167,7 +168,7 @@ function contendedLocks() {
         kind: "number minor",
         cell: ({ lock }) => (lock?.holders[0] ? since(lock.holders[0].acquiredAt) : none()),
       },
-      { title: "Waiting", kind: "number", cell: (row) => [number(row.waiters), bar(row.waiters / most)] },
+      { title: "Waiters", kind: "number", cell: (row) => [number(row.waiters), bar(row.waiters / most)] },
     ]);
   });
   return panel("Most contended locks", content, h("a", { href: href("waits") }, "Wait graph"));
@@ -184,9 +185,8 @@ function mostContended() {
     return { ...top, data: waitedFor?.map((hot) => ({ ...hot, lock: details(hot.lockName).data })) };
   }
   // Only leaders rank their locks, but any replica can list those with a queue.
-  /** @type {Resource<Api.Locks>} */
-  const list = poll("/locks?held=false");
-  const rows = list.data?.locks.map((lock) => ({ lockName: lock.lockName, waiters: lock.queueLength, lock }));
+  const list = scan(LOCKS, { held: "false" });
+  const rows = list.data?.rows.map((lock) => ({ lockName: lock.lockName, waiters: lock.queueLength, lock }));
   return { ...list, data: rows?.sort((a, b) => b.waiters - a.waiters).slice(0, ROWS) };
 }
 

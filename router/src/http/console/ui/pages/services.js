@@ -4,22 +4,21 @@ import { pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { capitalize, count, number } from "../lib/format.js";
 import { query } from "../lib/routes.js";
+import { list, SERVICES } from "../lib/scan.js";
 import { poll } from "../lib/store.js";
 import { empty, heading, loaded, sheet, table } from "../parts/layout.js";
-import { emptyList, filter, pager } from "../parts/lists.js";
-import { link, metadata, name, since, status } from "../parts/text.js";
+import { listParams, listSheet, nameFilter, pager } from "../parts/lists.js";
+import { metadata } from "../parts/secrets.js";
+import { link, name, since, status } from "../parts/text.js";
 
 /** @type {Record<Api.Instance["health"], Tone>} */
 const HEALTH = { passing: "good", warning: "warn", critical: "bad" };
 
-/** @param {Route} route */
-export function servicesPage({ params }) {
-  /** @type {Resource<Api.Services>} */
-  const list = poll(`/services${query({ prefix: params.get("prefix"), after: params.get("after") })}`);
-  const nothing = () => emptyList("services", "wardlock service register api --address 10.0.0.7 --port 8080");
+export function servicesPage() {
+  const command = "wardlock service register api --address 10.0.0.7 --port 8080";
   return [
-    heading("Services", null, filter("prefix", "Filter by prefix")),
-    sheet(loaded(list, (page) => [page.services.length > 0 ? servicesTable(page.services) : nothing(), pager(page)])),
+    heading("Services", null, nameFilter()),
+    listSheet(list(SERVICES, listParams()), servicesTable, "service", command),
   ];
 }
 

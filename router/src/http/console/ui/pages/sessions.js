@@ -4,69 +4,49 @@ import { endSession } from "../actions/locks.js";
 import { may, mayEndSession } from "../lib/access.js";
 import { pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { duration, number } from "../lib/format.js";
-import { query } from "../lib/routes.js";
-import { poll, readJson } from "../lib/store.js";
+import { duration, portion } from "../lib/format.js";
+import { contains, ELECTIONS, LOCKS, list, parseFilter, ROWS, SESSIONS, scan } from "../lib/scan.js";
+import { poll } from "../lib/store.js";
 import { action, empty, facts, heading, loaded, panel, pending, sheet, table } from "../parts/layout.js";
-import { emptyList, filter, pager } from "../parts/lists.js";
-import { link, metadata, name, none, quiet, relative, since, status } from "../parts/text.js";
+import { filter, listSheet, pager } from "../parts/lists.js";
+import { metadata } from "../parts/secrets.js";
+import { link, name, none, quiet, relative, since, status } from "../parts/text.js";
 import { electionsTable } from "./elections.js";
 import { locksTable } from "./locks.js";
 
-const ROWS = 100;
-/** No index has the sessions by client, so a search reads pages of this size, and at most this many at a time. */
-const SEARCH = { pageSize: 1000, pages: 20 };
+/** A shorter text matches only the start of a session id, because it is somewhere in many ids by chance. */
+const MIN_ID_PART = 6;
 
 /** @param {Route} route */
 export function sessionsPage({ params }) {
   const [text, after] = [params.get("client"), params.get("after")];
-  /** @type {Resource<Api.Sessions>} */
-  const list = text ? searchSessions(text, after) : poll(`/sessions${query({ after })}`);
-  /** @param {Api.Sessions} page */
-  const nothing = ({ next }) => {
-    if (!text) return emptyList("sessions", "wardlock lock run orders/42 -- sleep 60");
-    return empty(
-      next ? `None of these ${number(SEARCH.pageSize * SEARCH.pages)} sessions matches.` : "No session matches.",
-    );
-  };
+  const sessions = text ? searchSessions(text, after) : list(SESSIONS, { after });
   return [
-    heading("Sessions", null, filter("client", "Filter by client or session id")),
-    sheet(
-      loaded(list, (page) => [page.sessions.length > 0 ? sessionsTable(page.sessions) : nothing(page), pager(page)]),
+    heading(
+      "Sessions",
+      null,
+      filter("Filter by client or session id", text ?? "", (client) => ({ client })),
     ),
+    listSheet(sessions, sessionsTable, "session", "wardlock lock run orders/42 -- sleep 60"),
   ];
 }
 
 /**
- * The sessions whose client id contains the text, or whose own id starts with it.
+ * The sessions whose client id or own id matches the text.
  * @param {string} text
- * @param {string | null} start
- * @returns {Resource<Api.Sessions>}
+ * @param {string | null} after
  */
-export function searchSessions(text, start) {
-  const wanted = text.toLowerCase();
+export function searchSessions(text, after) {
+  const { prefix } = parseFilter(text);
   /** @param {Api.Session} session */
-  const matches = ({ clientId, sessionId }) => clientId.toLowerCase().includes(wanted) || sessionId.startsWith(wanted);
-
-  /**
-   * @param {string} _key
-   * @param {{maxAgeMs: number}} options
-   */
-  async function load(_key, options) {
-    /** @type {Api.Session[]} */
-    const found = [];
-    let [next, stale] = [start, false];
-    for (let pages = 0; pages < SEARCH.pages && found.length <= ROWS; pages++) {
-      /** @type {{data: Api.Sessions, stale: boolean}} */
-      const page = await readJson(`/sessions${query({ after: next, limit: SEARCH.pageSize })}`, options);
-      found.push(...page.data.sessions.filter(matches));
-      [next, stale] = [page.data.next, stale || page.stale];
-      if (next === null) break;
-    }
-    const sessions = found.slice(0, ROWS);
-    return { data: { sessions, next: found.length > ROWS ? (sessions.at(-1)?.sessionId ?? null) : next }, stale };
-  }
-  return poll(`search${query({ text, start })}`, { everyMs: 10_000, load });
+  const matches = ({ clientId, sessionId }) => {
+    if (prefix !== null) return clientId.startsWith(prefix) || sessionId.startsWith(prefix);
+    return (
+      contains(clientId, text) ||
+      contains(text.length < MIN_ID_PART ? sessionId.slice(0, text.length) : sessionId, text)
+    );
+  };
+  return scan(SESSIONS, { after }, { text, matches, limit: ROWS });
 }
 
 /** @param {Api.Session[]} sessions */
@@ -130,19 +110,21 @@ function sessionFacts({ sessionId, createdAt, lastHeartbeat, longestSilence, ttl
  * @param {string | null} after
  */
 function lockPanels(session, after) {
-  /** @type {Resource<Api.Locks>} */
-  const list = poll(`/locks${query({ session, after })}`);
-  if (!list.data?.locks.length)
-    return panel(
-      "Locks",
-      loaded(list, () => empty("It neither holds nor waits for a lock.")),
-    );
-  const groups = Map.groupBy(list.data.locks, (lock) => relation(lock, session));
-  const panels = ["Holds", "Waits for", "Holds or waits for"].map((title) => {
-    const locks = groups.get(title);
-    return locks && panel(title, locksTable(locks), number(locks.length));
+  const [page, all] = [list(LOCKS, { session, after }), scan(LOCKS, { session })];
+  if (!page.data || !all.data) return panel("Locks", pending(page.data ? all : page));
+  // A long scan is older than the page, which must not contradict its totals.
+  const whole = after === null && page.data.next === null ? page.data : all.data;
+  if (whole.rows.length === 0) return panel("Locks", empty("It neither holds nor waits for a lock."));
+  const byRelation = (/** @type {Api.Lock[]} */ locks) => Map.groupBy(locks, (lock) => relation(lock, session));
+  const [onPage, totals] = [byRelation(page.data.rows), byRelation(whole.rows)];
+  const panels = ["Waits for", "Holds", "Holds or waits for"].map((title) => {
+    const total = totals.get(title) ?? [];
+    // One wait must not get lost behind pages of held locks.
+    const shown = onPage.get(title) ?? total.slice(0, ROWS);
+    const amount = portion(shown.length, Math.max(shown.length, total.length), "lock", whole.next !== null);
+    return shown.length > 0 && panel(title, locksTable(shown), amount);
   });
-  return [panels, pager(list.data)];
+  return loaded(page, (data) => [panels, pager(data)]);
 }
 
 /**
@@ -160,7 +142,8 @@ function relation({ holders, holderCount, queue, queueLength }, session) {
 
 /** @param {string} session */
 function electionPanel(session) {
-  /** @type {Resource<Api.Elections>} */
-  const list = poll(`/leader${query({ session })}`);
-  return list.data?.elections.length ? panel("Elections", electionsTable(list.data.elections)) : null;
+  const { rows = [], next = null } = scan(ELECTIONS, { session }).data ?? {};
+  const shown = rows.slice(0, ROWS);
+  const amount = portion(shown.length, rows.length, "election", next !== null);
+  return rows.length > 0 && panel("Elections", electionsTable(shown), amount);
 }

@@ -1,34 +1,33 @@
 // The graph of who waits for whom.
 
 import { h } from "../lib/dom.js";
-import { count, number } from "../lib/format.js";
-import { href, query } from "../lib/routes.js";
-import { poll } from "../lib/store.js";
+import { count } from "../lib/format.js";
+import { href } from "../lib/routes.js";
+import { LOCKS, list } from "../lib/scan.js";
 import { hasCycle, waitTrees } from "../lib/wait-graph.js";
-import { empty, footnote, heading, loaded, scrollable, sheet } from "../parts/layout.js";
-import { filter } from "../parts/lists.js";
+import { footnote, heading, loaded, scrollable, sheet } from "../parts/layout.js";
+import { emptyList, listParams, nameFilter, searchLimit } from "../parts/lists.js";
 import { client, link, quiet, since, status } from "../parts/text.js";
 
 /** @typedef {import("../lib/wait-graph.js").Vertex} Vertex */
 
 /** Maximum number of locks that are read. */
-const LOCKS = 500;
+const MAX_LOCKS = 500;
 /** Maximum number of trees that are drawn. */
 const TREES = 30;
 /** Maximum number of waiters of one lock that are drawn although nobody waits for them. */
 const LEAVES = 3;
 
-/** @param {Route} route */
-export function waitsPage({ params }) {
-  /** @type {Resource<Api.Locks>} */
-  const list = poll(`/locks${query({ held: "false", prefix: params.get("prefix"), limit: LOCKS })}`);
+export function waitsPage() {
+  const locks = list(LOCKS, { held: "false", ...listParams(), limit: MAX_LOCKS });
   const summary = quiet("Each client waits for the lock before it, and holds the locks after it.");
-  return [heading("Wait graph", summary, filter("prefix", "Filter locks by prefix")), sheet(loaded(list, graph))];
+  return [heading("Wait graph", summary, nameFilter()), sheet(loaded(locks, graph))];
 }
 
-/** @param {Api.Locks} page */
-function graph({ locks, next }) {
-  if (locks.length === 0) return empty("Nobody is waiting for a lock.");
+/** @param {Rows<Api.Lock>} page */
+function graph(page) {
+  const { rows: locks, next } = page;
+  if (locks.length === 0) return searchLimit(page, "contended lock") || emptyList("contended locks");
   const trees = waitTrees(locks);
   const cycle = "Possible deadlock: these clients wait for each other until one of them releases or gives up.";
   const drawings = trees
@@ -44,7 +43,8 @@ function graph({ locks, next }) {
   return [
     scrollable("Wait graph", drawings),
     trees.length > TREES && footnote(`${count(trees.length - TREES, "smaller tree")} not shown. Filter to see more.`),
-    next !== null && footnote(`The graph has only the first ${LOCKS} locks with waiters. Filter to see others.`),
+    next !== null &&
+      footnote(`The graph has only the first ${count(locks.length, "lock")} with waiters. Filter to see others.`),
   ];
 }
 
@@ -59,7 +59,7 @@ function branch(vertex) {
   );
   const hidden = lock && !isRepeat ? lock.queueLength - shown.length : 0;
   const more =
-    lock && hidden > 0 && h("a", { class: "more", href: href("locks", lock.lockName) }, `${number(hidden)} more`);
+    lock && hidden > 0 && h("a", { class: "more", href: href("locks", lock.lockName) }, count(hidden, "more waiter"));
   const kinds = ["vertex", lock ? "lock" : "session", isRepeat && "repeat", inCycle && "cycle"];
   return h(
     "li",

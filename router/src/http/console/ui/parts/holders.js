@@ -2,9 +2,10 @@
 
 import { now } from "../lib/api.js";
 import { h, svg } from "../lib/dom.js";
-import { clock, duration, number } from "../lib/format.js";
+import { clock, duration, portion } from "../lib/format.js";
 import { empty, footnote, table } from "./layout.js";
-import { client, expected, metadata, name, none, quiet, since, status, timeOfDay } from "./text.js";
+import { metadata } from "./secrets.js";
+import { client, expected, name, none, quiet, since, status, timeOfDay } from "./text.js";
 
 /** Maximum number of waiters that are listed. */
 const QUEUE_ROWS = 100;
@@ -43,7 +44,7 @@ export function queueTable(waiters, length) {
         cell: ({ expectedAt }) => (expectedAt ? expected(expectedAt) : none()),
       },
     ]),
-    length > shown.length && footnote(`${number(length - shown.length)} more are waiting.`),
+    length > shown.length && footnote(`Showing ${portion(shown.length, length, "waiter")}.`),
   ];
 }
 
@@ -91,8 +92,9 @@ function timeline(holders, history) {
   const end = Math.max(start + 1, ...grants.map((grant) => grant.to));
   const percent = (/** @type {number} */ ms) => (ms / (end - start)) * 100;
 
-  const byClient = [...Map.groupBy(grants, (grant) => grant.candidateId ?? grant.holder)].slice(0, LANES);
+  const byClient = [...Map.groupBy(grants, (grant) => grant.candidateId ?? grant.holder)];
   const lanes = byClient
+    .slice(0, LANES)
     .sort(([a], [b]) => a.localeCompare(b, "en", { numeric: true }))
     .map(([holder, own]) => {
       const bars = own.map(({ from, to, tone, words }) => {
@@ -103,5 +105,13 @@ function timeline(holders, history) {
       return [name(holder, 24), svg("svg", {}, bars)];
     });
   const axis = h("div", { class: "x-axis" }, h("span", {}, clock(start)), h("span", {}, clock(end)));
-  return h("div", { class: "timeline", role: "img", "aria-label": "Timeline of the holders below" }, lanes, axis);
+  const omitted =
+    byClient.length > LANES && h("p", { class: "x-axis" }, `Showing ${portion(LANES, byClient.length, "client")}.`);
+  return h(
+    "div",
+    { class: "timeline", role: "img", "aria-label": "Timeline of the holders below" },
+    lanes,
+    axis,
+    omitted,
+  );
 }

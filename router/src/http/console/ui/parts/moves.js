@@ -19,7 +19,7 @@ export function movesPanel({ hideIfEmpty = false } = {}) {
         { title: "Shard", cell: (move) => shardLink(move.shard) },
         { title: "From", cell: (move) => nodes(move.from) },
         { title: "To", cell: (move) => nodes(move.to) },
-        { title: "Waits for", cell: (move) => prose(move.waitsFor) },
+        { title: "Waits for", kind: "wide", cell: (move) => prose(move.waitsFor) },
         { title: "Running for", kind: "number", cell: (move) => duration(move.age) },
       ]),
     blocked.map(({ shards, why }) =>

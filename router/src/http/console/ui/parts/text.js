@@ -8,6 +8,9 @@ import { href } from "../lib/routes.js";
 
 /** A longer name is cut in the middle, because names mostly differ at their start or their end. */
 const NAME_LENGTH = 48;
+/** A name of more bytes may wrap. Bytes are a better measure of width than characters, because wide ones have several. */
+const UNBROKEN_BYTES = 14;
+const UTF8 = new TextEncoder();
 
 /**
  * A name that a user chose. It is isolated, so that right-to-left text cannot reorder the words around it.
@@ -17,9 +20,14 @@ const NAME_LENGTH = 48;
 export function name(text, maxLength = NAME_LENGTH) {
   const whole = escapeHidden(text).replaceAll("\n", "\\n").replaceAll("\t", "\\t");
   const characters = [...whole];
-  if (characters.length <= maxLength) return h("bdi", {}, whole);
+  if (characters.length <= maxLength)
+    return h("bdi", { class: UTF8.encode(whole).length > UNBROKEN_BYTES && "long" }, whole);
   const half = maxLength / 2;
-  return h("bdi", { title: whole }, `${characters.slice(0, half).join("")}…${characters.slice(1 - half).join("")}`);
+  return h(
+    "bdi",
+    { class: "long", title: whole },
+    `${characters.slice(0, half).join("")}…${characters.slice(1 - half).join("")}`,
+  );
 }
 
 /**
@@ -99,18 +107,6 @@ export function expected(time) {
  */
 export function timeOfDay(time) {
   return moment(time, clock(time));
-}
-
-/**
- * Metadata as a row of keys and values.
- * @param {Api.Metadata} entries
- * @param {number} [maxLength] The length at which a value is cut.
- */
-export function metadata(entries, maxLength) {
-  const pairs = Object.entries(entries).map(([key, value]) =>
-    h("span", {}, quiet(name(key.replace(/^wardlock\//, ""))), " ", name(value, maxLength)),
-  );
-  return pairs.length > 0 ? h("span", { class: "pairs" }, pairs) : none();
 }
 
 /**
