@@ -15,11 +15,13 @@ mod check;
 pub mod duration;
 mod extended;
 mod fields;
+mod log_format;
 mod peers;
 mod settings;
 
 pub use extended::{NodeFields, NodeSettings};
 pub use fields::Fields;
+pub use log_format::LogFormat;
 pub use peers::Peers;
 pub use settings::{BackupSchedule, Disk, Settings, Timing};
 

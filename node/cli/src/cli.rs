@@ -25,6 +25,7 @@ mod help;
 mod history;
 mod hold;
 mod lock;
+mod log_format;
 mod man;
 mod node;
 mod refusals;
@@ -35,6 +36,7 @@ mod session;
 mod stale;
 mod status_line;
 pub mod supervise;
+mod support_bundle;
 mod text_file;
 mod txn;
 mod view;
@@ -49,7 +51,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::common::{
     failure::{Code, Failure},
-    reader,
+    log, reader,
     runtime::block_on,
     stderr,
 };
@@ -96,6 +98,7 @@ enum Command {
     Access(access::AccessArgs),
     Audit(audit::AuditArgs),
     Doctor(doctor::DoctorArgs),
+    SupportBundle(support_bundle::SupportBundleArgs),
     Console(console::ConsoleArgs),
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
@@ -112,7 +115,14 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> Result<ExitCode, Failure> {
-    let mut matches = help::grouped(Cli::command()).get_matches();
+    log::set_format(log_format::requested().unwrap_or_default());
+    let mut matches = match help::grouped(Cli::command()).try_get_matches() {
+        Err(error) if error.use_stderr() && log::is_json() => {
+            stderr::complain(&error.to_string());
+            return Ok(Code::Usage.into());
+        }
+        matches => matches.unwrap_or_else(|error| error.exit()),
+    };
     let cli = Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit());
     match cli.command {
         Command::Dev(args) => crate::dev::run(&args, doctor::report),
@@ -132,6 +142,7 @@ fn run() -> Result<ExitCode, Failure> {
         Command::Access(args) => block_on(access::run(args)),
         Command::Audit(args) => block_on(reader::while_read(audit::run(args))),
         Command::Doctor(args) => block_on(doctor::run(args)),
+        Command::SupportBundle(args) => block_on(support_bundle::run(args)),
         Command::Console(args) => block_on(console::run(args)),
         Command::Completions(args) => completions::run(&args, Cli::command()),
         Command::Man(args) => man::run(&args, Cli::command()),

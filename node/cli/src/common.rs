@@ -4,6 +4,7 @@ pub(crate) mod certs;
 pub(crate) mod cluster_view;
 pub mod failure;
 pub mod gateway;
+pub(crate) mod log;
 pub mod output;
 pub(crate) mod reader;
 pub(crate) mod record;

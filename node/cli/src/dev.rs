@@ -63,6 +63,7 @@ use crate::common::{
     cluster_view::Cluster,
     failure::{Failure, chain},
     gateway::{self, Router},
+    log,
     output::{self, Format},
     reader, runtime, shutdown,
     signals::Signals,
@@ -229,7 +230,7 @@ pub fn run(args: &DevArgs, doctor: Doctor) -> Result<ExitCode, Failure> {
 /// Logs only errors of our own code, because the lines on stdout matter here, and the consensus library reports a
 /// normal shutdown as an error. `WARDLOCK_LOG` overrides this.
 fn log_quietly() {
-    runtime::log_with("error,openraft=off");
+    log::start("error,openraft=off");
 }
 
 async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> Result<ExitCode, Failure> {

@@ -9,3 +9,9 @@ mod common;
 pub mod dev;
 
 pub use wardlock_node::*;
+
+/// For the binary and its tests. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::common::log::{abort_on_panic, set_format as set_log_format};
+}

@@ -11,8 +11,9 @@ use figment::{
 use serde::Deserialize;
 use wardlock_machine::{Millis, limits};
 
-use super::{Error, Fields, Settings, duration, layer_over, read};
+use super::{Error, Fields, LogFormat, Settings, duration, layer_over, read};
 
+const LOG_FORMAT: &str = "log_format";
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
 
 /// All settings of a node, as the file, the environment and the flags give them.
@@ -23,6 +24,10 @@ pub struct NodeFields {
     #[command(flatten)]
     pub base: Fields,
 
+    /// Format of the log on stderr. [default: text]
+    #[arg(long, env = "WARDLOCK_LOG_FORMAT", value_name = "FORMAT", ignore_case = true)]
+    pub log_format: Option<LogFormat>,
+
     /// Maximum TTL of a new session, and so of a Redis lock. It bounds how long a dead client keeps its locks, and how
     /// long a restore must wait. Use the same value on each node. [default: 24h]
     #[arg(long, env = "WARDLOCK_MAX_SESSION_TTL_S", value_name = "DURATION", value_parser = duration::seconds::<u64>)]
@@ -32,6 +37,7 @@ pub struct NodeFields {
 /// The keys of the file that [`Fields`] does not know.
 #[derive(Deserialize)]
 struct Added {
+    log_format: Option<LogFormat>,
     #[serde(default, deserialize_with = "duration::deserialize_seconds")]
     max_session_ttl_s: Option<u64>,
 }
@@ -62,9 +68,11 @@ impl NodeFields {
         let file = Figment::from(Toml::string(&read(file)?.unwrap_or_default()));
         let added: Added = file.extract().map_err(shape)?;
         let mut others: Dict = file.extract().map_err(shape)?;
+        others.remove(LOG_FORMAT);
         others.remove(MAX_SESSION_TTL);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
+            log_format: self.log_format.or(added.log_format),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
         })
     }
@@ -72,7 +80,8 @@ impl NodeFields {
     /// The configuration file with these settings, and with the defaults that follow from them.
     pub fn effective_toml(&self) -> String {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
-        added.unwrap_or_default() + &self.base.clone().effective().to_toml()
+        let format = self.log_format.map(|format| format!("{LOG_FORMAT} = {}\n", serde_json::json!(format)));
+        format.unwrap_or_default() + &added.unwrap_or_default() + &self.base.clone().effective().to_toml()
     }
 
     /// Checks all settings, as [`Fields::check_start`] does.

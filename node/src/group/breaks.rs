@@ -31,8 +31,8 @@ pub(super) fn log(breaks: &[Break], outcomes: &[Outcome]) {
         let holders: Vec<&str> = grants.iter().take(limits::SHOWN).map(|grant| grant.holder.as_str()).collect();
         tracing::warn!(
             kind = key.kind.name(),
-            name = ?key.name.as_str(),
-            ?reason,
+            name = key.name.as_str(),
+            reason = reason.as_str(),
             ?holders,
             grants = grants.len(),
             lock_id = %first.lock_id,

@@ -8,7 +8,8 @@ use std::{
 };
 
 use clap::Args;
-use wardlock_client::{Client, ConnectError, DiscoverError};
+use wardlock_client::{Client, ConnectError, DiscoverError, internal};
+use wardlock_link::tls::Identity;
 use wardlock_machine::{Metadata, limits};
 use wardlock_router::link::unix::Console;
 use wardlock_wire::access::BEARER_BYTES;
@@ -16,8 +17,8 @@ use wardlock_wire::access::BEARER_BYTES;
 use super::{status_line::with_status_line, text_file};
 use crate::common::{
     failure::{Failure, chain},
+    log,
     output::Format,
-    runtime,
 };
 
 /// How long one call to the cluster may take.
@@ -74,9 +75,23 @@ impl Server {
         self.cluster.clone().unwrap_or_else(|| self.server.trim_start_matches("http://").to_owned())
     }
 
+    /// The URL of the gateway, if the server is one.
+    pub(super) fn gateway(&self) -> Option<&str> {
+        self.server.contains("://").then(|| self.server.trim_end_matches('/'))
+    }
+
+    /// Reads a path from any gateway or probes listener of the cluster, with the credentials of this command.
+    pub(super) async fn fetch(&self, origin: &str, path: &str) -> Result<String, String> {
+        let identity = self.certs.as_deref().and_then(|dir| Identity::from_dir(dir, "client").ok());
+        // `connect` has used up a pipe.
+        let token_file = self.token_file.as_deref().filter(|path| path.is_file());
+        let token = token_file.and_then(|path| text_file::read(path, BEARER_BYTES).ok());
+        internal::fetch(origin, path, identity.as_ref(), token.as_deref().map(str::trim)).await
+    }
+
     async fn connect_by_certificate(&self) -> Result<Client, Failure> {
         // The client reports its fallback to TCP. A command logs nothing else, unless `WARDLOCK_LOG` asks for it.
-        runtime::log_with("wardlock_client::connect=info,wardlock_link::log_queue=error");
+        log::start("wardlock_client::connect=info,wardlock_link::log_queue=error");
         let mut builder = Client::builder().on_current_runtime();
         if let Some(cluster) = &self.cluster {
             builder = builder.cluster(cluster);
@@ -114,7 +129,7 @@ fn token_source(path: &Path) -> Result<impl Fn() -> io::Result<String> + use<>, 
     })
 }
 
-async fn admin_socket(dir: &str) -> Result<Client, Failure> {
+pub(super) async fn admin_socket(dir: &str) -> Result<Client, Failure> {
     let console = Console::open(dir.as_ref()).await.map_err(|error| {
         Failure::error(format!(
             "cannot open the admin socket in {dir}: {error}; the node must be running with an access policy, and you \

@@ -14,14 +14,14 @@ const GROUPS: [(&str, &[&str]); 5] = [
         &["lock", "elect", "session", "config", "txn", "service", "watch", "webhook"],
     ),
     ("Deploy a cluster", &["certs", "node", "router"]),
-    ("Operate a cluster", &["doctor", "console", "cluster", "backup", "access", "audit"]),
+    ("Operate a cluster", &["doctor", "console", "cluster", "backup", "access", "audit", "support-bundle"]),
     ("Get help", &["help", "man", "completions"]),
 ];
 
 /// clap adds its `help` command only when it parses.
 const ABOUT_HELP: &str = "Print this message, or the help of a command";
 /// The width of the column of names, with the gap after it.
-const NAME_COLUMNS: usize = 13;
+const NAME_COLUMNS: usize = 16;
 
 /// Gives the root command its grouped help.
 pub(super) fn grouped(root: Command) -> Command {

@@ -11,9 +11,10 @@ use wardlock_node::{
 use wardlock_placement::Rejected;
 use wardlock_router::open_files;
 
+use super::support_bundle::settings::LastStart;
 use crate::common::{
     failure::{Code, Failure, chain},
-    output, runtime, shutdown,
+    log, output, runtime, shutdown,
     signals::Signals,
 };
 
@@ -66,26 +67,29 @@ fn variables() -> BTreeSet<String> {
 pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     let usage = |e: config::Error| Failure::new(Code::Usage, chain(&e));
     let fields = args.layered().map_err(usage)?;
+    log::set_format(fields.log_format.unwrap_or_default());
     if args.print_config {
         output::print(&fields.effective_toml())?;
         fields.check_start(args.bootstrap).map_err(usage)?;
         return Ok(ExitCode::SUCCESS);
     }
+    let last_start = LastStart::of(&fields);
     let mut settings = fields.check_start(args.bootstrap).map_err(usage)?;
     settings.base.doctor = Some(super::doctor::report);
     if args.exit_with_stdin {
         // No member of such a cluster outlives the process that has started its founders.
         settings.base.bootstrap_delay = Duration::ZERO;
     }
-    runtime::log_to_stderr();
+    log::recent::collect();
+    log::start_for_server();
     open_files::raise();
-    runtime::block_on(serve(settings, args.exit_with_stdin))
+    runtime::block_on(serve(settings, last_start, args.exit_with_stdin))
 }
 
-async fn serve(settings: NodeSettings, exit_with_stdin: bool) -> Result<ExitCode, Failure> {
+async fn serve(settings: NodeSettings, last_start: LastStart, exit_with_stdin: bool) -> Result<ExitCode, Failure> {
     let mut signals = Signals::to_stop()?;
     let parent_ended = shutdown::stdin_ended(exit_with_stdin);
-    let id = settings.base.node;
+    let (id, data_dir) = (settings.base.node, settings.base.data_dir.clone());
     // The status of wrong usage keeps a supervisor from starting the node again and again.
     let code = |error: &StartError| if matches!(error, StartError::Join(_)) { Code::Usage } else { Code::Error };
     tokio::pin!(parent_ended);
@@ -95,6 +99,8 @@ async fn serve(settings: NodeSettings, exit_with_stdin: bool) -> Result<ExitCode
         _ = signals.next() => return Ok(ExitCode::SUCCESS),
         () = &mut parent_ended => return Ok(ExitCode::SUCCESS),
     };
+    log::recent::write_to(&data_dir);
+    tokio::task::spawn_blocking(move || last_start.save(&data_dir));
     tokio::spawn(notify::alive());
     if node.is_suspended() {
         // After a restore, the operator starts the other nodes when `systemctl start` has returned for this one.

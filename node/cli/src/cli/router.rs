@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use wardlock_client::{Client, internal::split_host_port};
 use wardlock_link::tls::Identity;
 use wardlock_node::{
-    config::duration,
+    config::{LogFormat, duration},
     connections::{self, ConnectionLimit},
     dns::{self, DnsThread, ZONE},
     notify, threads,
@@ -28,7 +28,7 @@ use wardlock_router::{
 use crate::common::{
     failure::{Failure, chain},
     gateway::{self, Router},
-    runtime, shutdown,
+    log, runtime, shutdown,
     signals::Signals,
 };
 
@@ -84,6 +84,10 @@ pub(super) struct RouterArgs {
     )]
     http_origin: Vec<Origin>,
 
+    /// Format of the log on stderr.
+    #[arg(long, env = "WARDLOCK_LOG_FORMAT", value_name = "FORMAT", value_enum, default_value_t, ignore_case = true)]
+    log_format: LogFormat,
+
     /// Cluster name.
     #[arg(long, env = "WARDLOCK_CLUSTER", value_name = "NAME", default_value = "wardlock")]
     cluster: String,
@@ -133,7 +137,8 @@ fn seed(text: &str) -> Result<String, String> {
 
 /// Runs the command.
 pub(super) fn run(args: RouterArgs) -> Result<ExitCode, Failure> {
-    runtime::log_to_stderr();
+    log::set_format(args.log_format);
+    log::start_for_server();
     open_files::raise();
     let threads = args.http_threads.unwrap_or_else(|| threads::default_for_router(threads::cores()));
     runtime::block_on_threads(threads, serve(args))
@@ -183,6 +188,9 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
         Router { listeners, limit, origins: args.http_origin, cluster: args.cluster, certs_hint: None, targets };
     let serving = router.serve(client, stopping.clone());
     tokio::pin!(serving);
+    // A router has no files, so its log is where a bug report finds these.
+    let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.display().to_string()).collect();
+    tracing::info!("wardlock {} runs as: {}", env!("CARGO_PKG_VERSION"), words.join(" "));
     tracing::info!(http = %address, "ready");
     notify::ready();
     tokio::select! {

@@ -10,7 +10,7 @@ use std::{
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use wardlock_link::log_queue;
 
-use super::signals::without_ttou;
+use super::{log, signals::without_ttou};
 
 static IS_QUEUED: AtomicBool = AtomicBool::new(false);
 
@@ -21,16 +21,28 @@ pub(crate) fn never_block() {
 
 /// Writes to stderr. Unlike the standard macros it ignores a closed stderr, which is no reason to end.
 pub fn complain(text: &str) {
+    write(log::error_line("wardlock", text));
+}
+
+/// Writes text that already has the format of the log.
+pub(super) fn write(text: String) {
     match IS_QUEUED.load(Ordering::Relaxed) {
-        true => queue(text.to_owned()),
+        true => queue(text),
         false => drop(io::stderr().write_all(text.as_bytes())),
     }
 }
 
 /// Queues text for stderr.
 pub(crate) fn queue(text: String) {
-    // A terminal with `tostop` would stop the whole process for a write from the background.
-    log_queue::push(text.len(), Box::new(move || drop(without_ttou(|| io::stderr().write_all(text.as_bytes())))));
+    let (bytes, wait_for_copy) = (text.len(), log::recent::copy(&text));
+    let write = move || {
+        // A terminal with `tostop` would stop the whole process for a write from the background.
+        let _ = without_ttou(|| io::stderr().write_all(text.as_bytes()));
+        if let Some(wait) = wait_for_copy {
+            wait();
+        }
+    };
+    log_queue::push(bytes, Box::new(write));
 }
 
 /// Whether a write would block now.
@@ -38,12 +50,12 @@ pub(crate) fn is_stalled() -> bool {
     poll(&mut [PollFd::new(io::stderr().as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
 }
 
-/// A writer that passes each piece to [`complain`].
+/// A writer that passes each piece to [`write()`].
 pub(super) struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        complain(&String::from_utf8_lossy(bytes));
+        write(String::from_utf8_lossy(bytes).into_owned());
         Ok(bytes.len())
     }
 

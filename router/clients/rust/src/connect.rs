@@ -3,7 +3,7 @@
 pub(crate) mod address;
 pub(crate) mod discover;
 mod fallback;
-mod gateway;
+pub(crate) mod gateway;
 
 use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 

@@ -111,7 +111,7 @@ pub mod internal {
     pub use crate::{
         background::in_background,
         clock::less_drift,
-        connect::address::split_host_port,
+        connect::{address::split_host_port, gateway::fetch},
         election::{
             LeaderChange, LeaderTracker,
             source::{ElectionSource, EventSource},

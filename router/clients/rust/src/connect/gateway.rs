@@ -22,12 +22,16 @@ use super::address::split_host_port;
 
 /// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The advice for a newcomer whose connection fails.
+const NOT_RUNNING: &str = " (is it running? `wardlock dev` starts a cluster)";
 /// The path that names the nodes.
 const CLUSTER: &str = "/api/v1/cluster";
 /// The path that relays datagrams to the nodes.
 const TUNNEL: &str = "/api/v1/tunnel";
 /// The maximum size in bytes of a document that is read.
 const DOCUMENT_BYTES: usize = 1 << 20;
+/// The maximum size in bytes of a text that is fetched, such as the metrics of many shards.
+const TEXT_BYTES: usize = 32 << 20;
 
 /// The address of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +106,7 @@ impl Gateway {
     ) -> Result<Response<Incoming>, String> {
         let request = request.header(header::HOST, &self.authority).body(Empty::new()).map_err(|e| e.to_string())?;
         let stream = connect((self.host.as_str(), self.port)).await;
-        let stream = stream.map_err(|e| format!("{e} (is it running? `wardlock dev` starts a cluster)"))?;
+        let stream = stream.map_err(|e| format!("{e}{NOT_RUNNING}"))?;
         stream.set_nodelay(true).map_err(|e| e.to_string())?;
         let Some(identity) = identity.filter(|_| self.is_tls) else { return exchange(stream, request).await };
         let config = identity.client_config(&[b"http/1.1"]).map_err(|e| e.to_string())?;
@@ -110,6 +114,27 @@ impl Gateway {
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         exchange(stream.map_err(|error| handshake_failure(&error))?, request).await
     }
+}
+
+/// Reads the text at a path of a gateway. The bearer token is sent only over TLS or loopback.
+pub async fn fetch(url: &str, path: &str, identity: Option<&Identity>, bearer: Option<&str>) -> Result<String, String> {
+    let gateway = Gateway::parse(url)?.ok_or("it is not a URL")?;
+    if gateway.is_tls && identity.is_none() {
+        return Err("HTTPS needs a client certificate".to_owned());
+    }
+    let mut request = Request::get(path);
+    if let Some(bearer) = bearer.filter(|_| gateway.is_tls || gateway.is_loopback()) {
+        request = request.header(header::AUTHORIZATION, format!("Bearer {bearer}"));
+    }
+    let read = async {
+        let response = gateway.send(request, identity).await.map_err(|why| why.replace(NOT_RUNNING, ""))?;
+        if !response.status().is_success() {
+            return Err(refusal(path, response).await);
+        }
+        let body = Limited::new(response.into_body(), TEXT_BYTES).collect().await.map_err(|e| e.to_string())?;
+        Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
+    };
+    within_timeout(read).await
 }
 
 /// Connects to the first address of a host that answers.
