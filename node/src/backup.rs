@@ -8,8 +8,13 @@
 //! |---|---|
 //! | [`save`](mod@save) | reads a backup from the leaders, by the protocol of [`wardlock_wire::backup`] |
 //! | [`file`](mod@file) | the format |
+//! | [`pack`], [`unpack`], [`keys`] | compression and encryption |
+//! | [`transfer`] | uploads and downloads |
 //! | [`partial`] | gives a file its name once it is complete |
-//! | [`schedule`] | saves backups from within a node, and deletes old ones |
+//! | [`series`] | names successive backups, and deletes old ones |
+//! | [`schedule`] | saves backups from within a node |
+//! | [`inspect`] | checks a backup as a stream |
+//! | [`spread`] | finds the number of shards that it needs |
 //! | [`restore`] | distributes a backup over any number of shards |
 //! | [`floor`] | the number above which a new cluster issues fencing tokens, versions and revisions |
 //! | [`new_cluster`] | writes the data directory of a new cluster, also for [`crate::recover`] |
@@ -18,12 +23,33 @@
 mod draft;
 mod file;
 pub(crate) mod floor;
+mod inspect;
+mod keys;
 pub(crate) mod new_cluster;
+mod pack;
 mod partial;
 mod restore;
 mod save;
 mod schedule;
+mod series;
+mod spread;
+mod transfer;
+mod unpack;
 
+/// For the CLI and the fuzz target. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::{
+        inspect::{Inspection, inspect},
+        keys::{Identity, Recipient},
+        pack::Packing,
+        series::Series,
+        transfer::{Transfer, memory_file},
+        unpack::Unpacked,
+    };
+}
+
+pub(crate) use self::schedule::ScheduleOptions;
 pub use self::{
     draft::Draft,
     file::{Counts, FileError, Header, Summary, read},

@@ -11,6 +11,7 @@
 //!    HTTP gateway has it unless its address is a loopback one. There are two exceptions, both off by default: DNS,
 //!    which cannot have it, and the separate listener for probes and metrics.
 
+mod backup;
 mod check;
 pub mod duration;
 mod extended;
@@ -18,6 +19,7 @@ mod fields;
 mod peers;
 mod settings;
 
+pub use backup::BackupFields;
 pub use extended::{NodeFields, NodeSettings};
 pub use fields::Fields;
 pub use peers::Peers;

@@ -148,7 +148,9 @@ impl Node {
         Box::pin(Node::assemble(settings))
     }
 
-    async fn assemble(NodeSettings { base: settings, max_session_ttl }: NodeSettings) -> Result<Node, StartError> {
+    async fn assemble(
+        NodeSettings { base: settings, backup, max_session_ttl }: NodeSettings,
+    ) -> Result<Node, StartError> {
         let exporter = metrics::install();
         metrics::start_at_zero();
         wakeups::batch_this_thread();
@@ -275,7 +277,14 @@ impl Node {
         findings.push(host.findings().add_source(move || identity.findings()));
         let (fronts, addresses) = listeners::start(&settings, gateway, host.findings())?;
         let backups = settings.backup.clone().map(|schedule| {
-            BackupThread::start(schedule, settings.cluster.clone(), settings.node, client.clone(), exporter)
+            BackupThread::start_with(
+                schedule,
+                backup,
+                settings.cluster.clone(),
+                settings.node,
+                client.clone(),
+                exporter,
+            )
         });
         let backups =
             backups.transpose().map_err(|source| StartError::Io { what: "the backup thread".to_owned(), source })?;

@@ -1,7 +1,7 @@
 //! Backup files, which come from storage that others may write.
 
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
-use wardlock_node::backup::Backup;
+use wardlock_node::backup::{Backup, internal::inspect};
 
 use crate::within;
 
@@ -16,7 +16,8 @@ const HEAD: usize = 8;
 pub fn files(data: &[u8]) {
     let file = sealed(data);
     if let Ok(backup) = within((1 << 20) + 200 * file.len(), "reading a backup", || Backup::read(&file[..])) {
-        drop(backup.check());
+        let streamed = inspect(&mut &file[..]).expect("the file was read before");
+        assert_eq!(streamed.min_shards.is_ok(), backup.check().is_ok(), "`inspect` predicts the restore");
     }
 }
 

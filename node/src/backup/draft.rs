@@ -54,6 +54,11 @@ impl Draft {
         }
     }
 
+    /// Whether the directory has a node's data: a restore has completed it, or a node has run on it.
+    pub fn is_complete(path: &Path) -> bool {
+        path.join(log::FILE).exists()
+    }
+
     pub(super) fn claim(path: &Path, cluster: &str, node: NodeId, level: Level) -> Result<Draft, RestoreError> {
         Draft::check_empty(path)?;
         let created = path.ancestors().take_while(|dir| !dir.exists()).count();

@@ -24,14 +24,12 @@ const FORMAT: u32 = 1;
 /// Maximum size of a record's body. The largest value, webhook or policy takes less than half of it.
 const RECORD_BYTES: usize = 4 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
+pub(super) const GZIP: &[u8] = b"\x1f\x8b";
+pub(super) const AGE: &[u8] = b"age-encryption";
+pub(super) const AGE_ARMOR: &[u8] = b"-----BEGIN AGE";
 /// The first bytes of the formats that people wrap backups in.
-const WRAPPERS: [(&[u8], &str); 5] = [
-    (b"\x1f\x8b", "gzip"),
-    (b"\x28\xb5\x2f\xfd", "zstd"),
-    (b"\xfd7zXZ", "xz"),
-    (b"age-encryption", "age"),
-    (b"-----BEGIN AGE", "age"),
-];
+const WRAPPERS: [(&[u8], &str); 5] =
+    [(GZIP, "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (AGE, "age"), (AGE_ARMOR, "age")];
 
 /// The cluster that a backup comes from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

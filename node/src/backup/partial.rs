@@ -50,6 +50,11 @@ impl PartialFile {
         self.file.try_clone()
     }
 
+    /// Changes the name that the file gets in its directory.
+    pub fn set_name(&mut self, name: &str) {
+        self.path.set_file_name(name);
+    }
+
     /// Syncs and checks the file, and then gives it its name. It replaces a file of that name.
     pub fn publish(mut self) -> Result<(), SaveError> {
         self.file.sync_all()?;
@@ -58,7 +63,7 @@ impl PartialFile {
         Ok(self.publish_unchecked()?)
     }
 
-    /// Like [`PartialFile::publish`], for a backup that is compressed or encrypted.
+    /// Like [`PartialFile::publish`], for a backup that is already checked, or that another process has written.
     pub fn publish_unchecked(self) -> io::Result<()> {
         self.file.sync_all()?;
         let link = |at: &Path| Ok(rustix::fs::linkat(CWD, proc_path(&self.file), CWD, at, AtFlags::SYMLINK_FOLLOW)?);

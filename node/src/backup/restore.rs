@@ -11,7 +11,7 @@ use wardlock_link::random;
 use wardlock_machine::{Footprint, Incarnation, Machine, Name, RangeEpoch, Saved, SavedHook, SavedValue, WallMs};
 use wardlock_placement::{
     Epoch, Group, GroupId, HashKey, MapVersion, Node, NodeId, PLACEMENT, Range, ReplicaId, Roster, ShardMap,
-    equal_ranges, hash_name, limits,
+    equal_ranges, hash_name,
 };
 use wardlock_wire::raft::LogPos;
 
@@ -19,6 +19,7 @@ use super::{
     Draft, FileError, RestoreError, Summary,
     floor::{check_clock, floor},
     new_cluster::{JUMP, NewCluster, next_incarnation},
+    spread::Spread,
 };
 use crate::disk::{
     log::{LogWriter, SharedLog},
@@ -27,8 +28,6 @@ use crate::disk::{
 
 /// The number of hash keys that a restore tries. With nearly full shards, only some keys spread the names well enough.
 const KEYS: usize = 64;
-/// The number of hash keys by which a number of shards is judged. Half of them must fit, so a restore finds one.
-const SAMPLED_KEYS: usize = 8;
 /// The node's address until it starts and registers its own. Nothing can be dialed there.
 const NO_ADDRESS: &str = "0.0.0.0:0";
 /// The end of the name of a drill's cluster.
@@ -62,11 +61,14 @@ impl Backup {
         Ok(Backup { summary, values, hooks })
     }
 
+    /// A backup whose [check](Backup::check) concerns only the header.
+    pub(super) fn without_records(summary: Summary) -> Backup {
+        Backup { summary, values: Vec::new(), hooks: Vec::new() }
+    }
+
     /// The smallest number of shards that a restore can rely on.
     pub fn min_shards(&self) -> u32 {
-        let mut total = Footprint::default();
-        self.footprints().for_each(|(_, footprint)| total += footprint);
-        self.enough_shards(total.shards())
+        self.enough_shards(1)
     }
 
     /// Builds all shards in memory, as a restore would. This finds records that are intact but impossible.
@@ -78,15 +80,10 @@ impl Backup {
         restore.cluster.map.shards().try_for_each(|(id, ..)| restore.shards.build(&restore.cluster.map, id).map(drop))
     }
 
-    /// The first number of shards from `from` on that most hash keys fit.
-    fn enough_shards(&self, from: usize) -> u32 {
-        let is_enough = |shards: &usize| {
-            let ranges = equal_ranges(*shards);
-            let fitting = (0..SAMPLED_KEYS).filter(|_| self.fits(&HashKey(random::any()), &ranges));
-            fitting.take(SAMPLED_KEYS / 2).count() == SAMPLED_KEYS / 2
-        };
-        let candidates = std::iter::successors(Some(from), |shards| Some(shards + 1 + shards / 16));
-        candidates.take_while(|shards| *shards < limits::SHARDS).find(is_enough).unwrap_or(limits::SHARDS) as u32
+    fn enough_shards(&self, from: u32) -> u32 {
+        let mut spread = Spread::new();
+        self.footprints().for_each(|(name, footprint)| spread.add(name, footprint));
+        spread.enough_shards(from)
     }
 
     fn fits(&self, key: &HashKey, ranges: &[Range]) -> bool {
@@ -110,7 +107,7 @@ fn shard_of(name: &Name, key: &HashKey, ranges: &[Range]) -> usize {
 /// The choices of an operator who restores a backup.
 #[derive(Clone, Debug)]
 pub struct RestoreOptions {
-    /// The number of shards, from 1 to [`limits::SHARDS`]. The default is that of the old cluster.
+    /// The number of shards, from 1 to [`wardlock_placement::limits::SHARDS`]. The default is that of the old cluster.
     pub shards: Option<u32>,
     /// The number of the new cluster's first node. The default is 1.
     pub node: NodeId,
@@ -153,7 +150,7 @@ impl Restore {
         let shards = options.shards.unwrap_or(header.shards);
         let ranges = equal_ranges(shards as usize);
         let Some(hash_key) = (0..KEYS).map(|_| HashKey(random::any())).find(|key| backup.fits(key, &ranges)) else {
-            let needed = backup.enough_shards(backup.min_shards().max(shards + 1) as usize);
+            let needed = backup.enough_shards(shards + 1);
             return Err(RestoreError::TooFewShards { shards, needed });
         };
 

@@ -1,14 +1,12 @@
-//! Saves backups from within a node, and deletes old ones.
+//! Saves backups from within a node, uploads them, and deletes old ones.
 //!
-//! A file is named `CLUSTER-ID-nodeN-TIME.backup`. A node deletes only files with its own number and its cluster's id,
-//! and only after it has saved a newer one. The id changes when a cluster is bootstrapped again, restored or recovered,
-//! so the backups of a new and perhaps empty cluster never push out those of the lost one.
+//! A node deletes only files of its own [`Series`], and only after it has saved a newer one. With an upload command, a
+//! backup counts as a success once it is uploaded. A failed upload is retried with the same file until the next one is
+//! due, so an outage of the remote storage neither stops the local backups nor pushes them out any faster.
 
 use std::{
-    fs::{self, DirBuilder},
+    fs::{self, File},
     io,
-    os::unix::fs::DirBuilderExt,
-    path::{Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -19,24 +17,30 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wardlock_client::Client;
-use wardlock_placement::{Lineage, NodeId};
+use wardlock_placement::NodeId;
 use wardlock_router::findings::{self, Finding, Findings};
 
-use super::{PartialFile, SaveError, partial, save};
+use super::{PartialFile, SaveError, pack::Packing, series::Series, transfer::Transfer};
 use crate::{
     config::BackupSchedule,
     metrics::{Exporter, Source},
 };
 
-const EXTENSION: &str = ".backup";
-/// The length of the time in a name, such as `20260101T100000Z`.
-const TIME_BYTES: usize = 16;
 /// The backoff after the first failure, which is common while a cluster starts. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The longest backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// How long a backup may be missing beyond three intervals, as in the alert `WardlockBackupOld`.
 const GRACE: Duration = Duration::from_secs(600);
+/// An upload may take one interval, but at least this long.
+const UPLOAD_TIMEOUT_MIN: Duration = Duration::from_secs(600);
+
+/// The settings of a schedule that the frozen [`BackupSchedule`] lacks.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ScheduleOptions {
+    pub(crate) packing: Packing,
+    pub(crate) upload: Option<Transfer>,
+}
 
 /// The results of a schedule so far.
 struct Status {
@@ -57,8 +61,8 @@ impl Status {
             None if now > due => format!("the scheduled backup into {dir} is overdue"),
             None => return None,
         };
-        let act = "check that `backup_dir` is mounted, writable and not full, and that its storage responds; the node \
-                   retries within five minutes. `wardlock backup save` covers the gap";
+        let act = "check that `backup_dir` is mounted, writable and not full, that its storage responds, and that any \
+                   `backup_upload` works; the node retries within five minutes. `wardlock backup save` covers the gap";
         Some(Finding::new("backup-failing", what, "a restore would lose all changes since the newest backup", act))
     }
 }
@@ -79,6 +83,17 @@ impl BackupThread {
         client: Client,
         exporter: &Exporter,
     ) -> io::Result<BackupThread> {
+        BackupThread::start_with(schedule, ScheduleOptions::default(), cluster, node, client, exporter)
+    }
+
+    pub(crate) fn start_with(
+        schedule: BackupSchedule,
+        options: ScheduleOptions,
+        cluster: String,
+        node: NodeId,
+        client: Client,
+        exporter: &Exporter,
+    ) -> io::Result<BackupThread> {
         let (sender, status) = watch::channel(Status {
             schedule: schedule.clone(),
             started: SystemTime::now(),
@@ -93,7 +108,7 @@ impl BackupThread {
                 sample.min("wardlock_backup_interval_seconds", &[], every.as_secs_f64());
             }
         });
-        let scheduler = Scheduler { schedule, cluster, node, client, status: sender };
+        let scheduler = Scheduler { schedule, options, cluster, node, client, status: sender };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         // The runtime is made and dropped on its own thread: it must not be dropped on a thread with another one.
@@ -114,33 +129,45 @@ impl BackupThread {
 
 struct Scheduler {
     schedule: BackupSchedule,
+    options: ScheduleOptions,
     cluster: String,
     node: NodeId,
     client: Client,
     status: watch::Sender<Status>,
 }
 
+/// The newest backup in the directory.
+struct Newest {
+    name: String,
+    written: SystemTime,
+    next_due: Instant,
+}
+
 impl Scheduler {
     async fn run(self) {
-        let (every, series) = (self.schedule.every, self.series().await);
+        let (BackupSchedule { dir, every, .. }, series) = (&self.schedule, self.series().await);
         // The schedule continues over a restart, so that a node that keeps restarting does not push out older files.
-        if let Some(newest) = series.newest() {
-            self.note_success(newest);
-            sleep(every.saturating_sub(newest.elapsed().unwrap_or_default())).await;
+        let mut newest = series.newest(dir).map(|(name, written)| {
+            let next_due = Instant::now() + every.saturating_sub(written.elapsed().unwrap_or_default());
+            Newest { name, written, next_due }
+        });
+        if let Some(newest) = newest.as_ref().filter(|newest| self.pending_upload(&series, newest).is_none()) {
+            self.note_success(newest.written);
         }
         let mut backoff = BACKOFF_MIN;
         loop {
-            let began = Instant::now();
-            match self.save(&series).await {
-                Ok(()) => {
+            match self.catch_up(&series, &mut newest).await {
+                Ok(next_due) => {
                     backoff = BACKOFF_MIN;
-                    sleep_until(began + every).await;
+                    sleep_until(next_due).await;
                 }
                 Err(error) => {
                     self.status.send_modify(|status| status.failure = Some(error.to_string()));
                     counter!("wardlock_backup_failures_total").increment(1);
-                    tracing::warn!("scheduled backup into {} failed: {error}", series.dir.display());
-                    sleep(backoff.min(every)).await;
+                    tracing::warn!("scheduled backup into {} failed: {error}", dir.display());
+                    let until_due =
+                        newest.as_ref().and_then(|newest| newest.next_due.checked_duration_since(Instant::now()));
+                    sleep(backoff.min(until_due.unwrap_or(*every))).await;
                     backoff = (backoff * 2).min(BACKOFF_MAX);
                 }
             }
@@ -151,84 +178,55 @@ impl Scheduler {
     async fn series(&self) -> Series {
         loop {
             let map = self.client.raw().shard_map();
-            if let Some(Lineage { founding, incarnation }) = map.lineage().filter(|_| map.shards().next().is_some()) {
-                let id = (founding as u32).wrapping_add(incarnation.into());
-                let prefix = format!("{}-{id:08x}-node{}-", self.cluster, self.node);
-                return Series { dir: self.schedule.dir.clone(), prefix };
+            if let Some(lineage) = map.lineage().filter(|_| map.shards().next().is_some()) {
+                return Series::new(&self.cluster, lineage, Some(self.node), &self.options.packing);
             }
             sleep(BACKOFF_MIN).await;
         }
     }
 
-    async fn save(&self, series: &Series) -> Result<(), SaveError> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&series.dir)?;
-        series.delete_partial_files()?;
-        let path = series.path(SystemTime::now());
-        let mut file = PartialFile::create(&path)?;
-        let summary = save(&self.client, &mut file, drop).await?;
-        file.publish()?;
-        self.note_success(SystemTime::now());
-        tracing::info!(
-            "saved a backup of {} values, {} bytes: {}",
-            summary.counts.values,
-            summary.bytes,
-            path.display()
-        );
-        if let Err(error) = series.prune(&path, self.schedule.keep) {
-            tracing::warn!("old backups in {} cannot be deleted: {error}", series.dir.display());
+    /// Saves a backup if one is due, and uploads the newest unless that is done. Returns when the next one is due.
+    async fn catch_up(&self, series: &Series, newest: &mut Option<Newest>) -> Result<Instant, SaveError> {
+        let BackupSchedule { dir, every, .. } = &self.schedule;
+        let newest = match newest {
+            Some(newest) if Instant::now() < newest.next_due => newest,
+            _ => newest.insert(self.save(series).await?),
+        };
+        if let Some(command) = self.pending_upload(series, newest) {
+            let file = File::open(dir.join(&newest.name))?;
+            command.upload_within(UPLOAD_TIMEOUT_MIN.max(*every), &file, &newest.name).await?;
+            fs::write(series.upload_marker(dir), &newest.name)?;
+            tracing::info!("uploaded the backup {}", newest.name);
         }
-        Ok(())
+        self.note_success(newest.written);
+        Ok(newest.next_due)
+    }
+
+    fn pending_upload(&self, series: &Series, newest: &Newest) -> Option<&Transfer> {
+        let marker = series.upload_marker(&self.schedule.dir);
+        self.options.upload.as_ref().filter(|_| !fs::read_to_string(marker).is_ok_and(|name| name == newest.name))
+    }
+
+    async fn save(&self, series: &Series) -> Result<Newest, SaveError> {
+        let BackupSchedule { dir, every, keep } = &self.schedule;
+        let (name, next_due) = (series.name(SystemTime::now()), Instant::now() + *every);
+        Series::create_dir(dir)?;
+        series.delete_partial_files(dir)?;
+        let path = dir.join(&name);
+        let partial = PartialFile::create(&path)?;
+        let file = partial.handle()?;
+        let values = self.options.packing.save(&self.client, &file, &drop).await?.counts.values;
+        let bytes = file.metadata()?.len();
+        partial.publish_unchecked()?;
+        tracing::info!("saved a backup of {values} values, {bytes} bytes: {}", path.display());
+        if let Err(error) = series.prune(dir, &name, *keep) {
+            tracing::warn!("old backups in {} cannot be deleted: {error}", dir.display());
+        }
+        Ok(Newest { name, written: SystemTime::now(), next_due })
     }
 
     fn note_success(&self, at: SystemTime) {
         self.status.send_modify(|status| (status.last_success, status.failure) = (at, None));
-    }
-}
-
-/// The files of one node of one cluster.
-struct Series {
-    dir: PathBuf,
-    prefix: String,
-}
-
-impl Series {
-    fn path(&self, at: SystemTime) -> PathBuf {
-        let time = humantime::format_rfc3339_seconds(at).to_string().replace(['-', ':'], "");
-        self.dir.join(format!("{}{time}{EXTENSION}", self.prefix))
-    }
-
-    /// The complete files, oldest first. A file that an operator has renamed is not among them.
-    fn files(&self) -> io::Result<Vec<PathBuf>> {
-        self.matching(|name| {
-            let time = name.strip_prefix(&self.prefix).and_then(|rest| rest.strip_suffix(EXTENSION));
-            time.is_some_and(|time| time.len() == TIME_BYTES)
-        })
-    }
-
-    fn matching(&self, matches: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
-        let entries =
-            fs::read_dir(&self.dir)?.flatten().filter(|entry| entry.file_name().to_str().is_some_and(&matches));
-        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-        paths.sort_unstable();
-        Ok(paths)
-    }
-
-    /// The time at which the newest file was written.
-    fn newest(&self) -> Option<SystemTime> {
-        self.files().ok()?.last()?.metadata().ok()?.modified().ok()
-    }
-
-    /// Deletes the files that a killed node has left.
-    fn delete_partial_files(&self) -> io::Result<()> {
-        let start = format!(".{}", self.prefix);
-        let partial = self.matching(|name| name.starts_with(&start) && name.ends_with(partial::SUFFIX))?;
-        partial.into_iter().try_for_each(fs::remove_file)
-    }
-
-    /// Deletes the oldest files until `keep` are left. The file just `saved` stays even if the clock went back.
-    fn prune(&self, saved: &Path, keep: usize) -> io::Result<()> {
-        let others = self.files()?.into_iter().filter(|path| path != saved);
-        others.rev().skip(keep.saturating_sub(1)).try_for_each(fs::remove_file)
     }
 }
 

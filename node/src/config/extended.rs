@@ -11,7 +11,8 @@ use figment::{
 use serde::Deserialize;
 use wardlock_machine::{Millis, limits};
 
-use super::{Error, Fields, Settings, duration, layer_over, read};
+use super::{BackupFields, Error, Fields, Settings, duration, fields::to_toml, layer_over, read};
+use crate::backup::ScheduleOptions;
 
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
 
@@ -22,6 +23,10 @@ pub struct NodeFields {
     /// The other settings.
     #[command(flatten)]
     pub base: Fields,
+
+    /// Compression, encryption and upload of scheduled backups.
+    #[command(flatten)]
+    pub backup: BackupFields,
 
     /// Maximum TTL of a new session, and so of a Redis lock. It bounds how long a dead client keeps its locks, and how
     /// long a restore must wait. Use the same value on each node. [default: 24h]
@@ -42,13 +47,14 @@ struct Added {
 pub struct NodeSettings {
     /// The other settings.
     pub base: Settings,
+    pub(crate) backup: ScheduleOptions,
     /// The longest TTL of a new session, in whole seconds.
     pub max_session_ttl: Millis,
 }
 
 impl From<Settings> for NodeSettings {
     fn from(base: Settings) -> NodeSettings {
-        NodeSettings { base, max_session_ttl: limits::SESSION_TTL_MAX }
+        NodeSettings { base, backup: ScheduleOptions::default(), max_session_ttl: limits::SESSION_TTL_MAX }
     }
 }
 
@@ -62,9 +68,11 @@ impl NodeFields {
         let file = Figment::from(Toml::string(&read(file)?.unwrap_or_default()));
         let added: Added = file.extract().map_err(shape)?;
         let mut others: Dict = file.extract().map_err(shape)?;
+        others.retain(|key, _| !BackupFields::KEYS.contains(&key.as_str()));
         others.remove(MAX_SESSION_TTL);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
+            backup: self.backup.clone().or(file.extract().map_err(shape)?),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
         })
     }
@@ -72,7 +80,7 @@ impl NodeFields {
     /// The configuration file with these settings, and with the defaults that follow from them.
     pub fn effective_toml(&self) -> String {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
-        added.unwrap_or_default() + &self.base.clone().effective().to_toml()
+        added.unwrap_or_default() + &to_toml(&self.backup) + &self.base.clone().effective().to_toml()
     }
 
     /// Checks all settings, as [`Fields::check_start`] does.
@@ -88,6 +96,7 @@ impl NodeFields {
                 why: "must be between 1 second and 24 hours".to_owned(),
             });
         }
-        Ok(NodeSettings { base: self.base.check_start(bootstrap)?, max_session_ttl })
+        let backup = self.backup.check(self.base.backup_dir.is_some())?;
+        Ok(NodeSettings { base: self.base.check_start(bootstrap)?, backup, max_session_ttl })
     }
 }

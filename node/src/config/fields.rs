@@ -291,25 +291,29 @@ impl Fields {
 
     /// The configuration file with the same settings.
     pub fn to_toml(&self) -> String {
-        // JSON's strings and numbers are valid TOML, with one exception: the control character that JSON does not
-        // escape. Tables differ.
-        let plain = |value: &serde_json::Value| value.to_string().replace('\u{7f}', "\\u007F");
-        let mut lines = String::new();
-        let mut tables = String::new();
-        let all = serde_json::to_value(self).unwrap_or_default();
-        for (field, value) in all.as_object().into_iter().flatten() {
-            match value {
-                serde_json::Value::Object(table) => {
-                    tables.push_str(&format!("\n[{field}]\n"));
-                    for (key, value) in table {
-                        tables.push_str(&format!("{key} = {}\n", plain(value)));
-                    }
-                }
-                value => lines.push_str(&format!("{field} = {}\n", plain(value))),
-            }
-        }
-        lines + &tables
+        to_toml(self)
     }
+}
+
+pub(super) fn to_toml(fields: &impl Serialize) -> String {
+    // JSON's strings and numbers are valid TOML, with one exception: the control character that JSON does not
+    // escape. Tables differ.
+    let plain = |value: &serde_json::Value| value.to_string().replace('\u{7f}', "\\u007F");
+    let mut lines = String::new();
+    let mut tables = String::new();
+    let all = serde_json::to_value(fields).unwrap_or_default();
+    for (field, value) in all.as_object().into_iter().flatten() {
+        match value {
+            serde_json::Value::Object(table) => {
+                tables.push_str(&format!("\n[{field}]\n"));
+                for (key, value) in table {
+                    tables.push_str(&format!("{key} = {}\n", plain(value)));
+                }
+            }
+            value => lines.push_str(&format!("{field} = {}\n", plain(value))),
+        }
+    }
+    lines + &tables
 }
 
 /// The number of the only node whose key is in the directory.

@@ -15,7 +15,10 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use wardlock_node::backup::Header;
+use wardlock_node::backup::{
+    Header,
+    internal::{Identity, Transfer, Unpacked},
+};
 
 use super::connect::Server;
 use crate::common::failure::Failure;
@@ -54,24 +57,43 @@ pub(super) async fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
 /// The backup that a command reads.
 #[derive(Args, Debug)]
 struct Input {
-    /// The backup, or - for stdin.
-    file: PathBuf,
+    /// The backup, or - for stdin. It may be compressed with gzip and encrypted with age.
+    #[arg(required_unless_present = "download")]
+    file: Option<PathBuf>,
+
+    /// Read the backup from the stdout of a command, such as 'rclone cat s3:bucket/NAME'. It runs without a shell.
+    #[arg(long, value_name = "COMMAND", conflicts_with = "file")]
+    download: Option<Transfer>,
+
+    /// A file with the private key of an encrypted backup, as `age-keygen` writes it. Can be given several times.
+    #[arg(long, value_name = "FILE")]
+    identity: Vec<PathBuf>,
 }
 
 impl Input {
-    fn open(&self) -> Result<Box<dyn Read>, Failure> {
-        match is_dash(&self.file) {
-            true if io::stdin().is_terminal() => {
-                Err(Failure::usage("stdin is a terminal: pipe a backup in, or name a file"))
-            }
-            true => Ok(Box::new(io::stdin())),
-            false => Ok(Box::new(File::open(&self.file).map_err(|error| self.failure(error))?)),
+    fn open(&self) -> Result<Unpacked<'static>, Failure> {
+        let mut identities = Vec::new();
+        for path in &self.identity {
+            identities.extend(Identity::read_file(path).map_err(|why| Failure::usage(format!("--identity: {why}")))?);
         }
+        let input: Box<dyn Read> = match (&self.download, &self.file) {
+            (Some(command), _) => command.download().map_err(|error| self.failure(error))?,
+            (_, Some(file)) if !is_dash(file) => Box::new(File::open(file).map_err(|error| self.failure(error))?),
+            _ if io::stdin().is_terminal() => {
+                return Err(Failure::usage("stdin is a terminal: pipe a backup in, or name a file"));
+            }
+            _ => Box::new(io::stdin()),
+        };
+        Unpacked::open(input, &identities).map_err(|error| self.failure(error))
     }
 
     /// A failure that names the file.
     fn failure(&self, why: impl Display) -> Failure {
-        let name = if is_dash(&self.file) { Path::new("stdin") } else { &self.file };
+        let name = match &self.file {
+            Some(file) if is_dash(file) => Path::new("stdin"),
+            Some(file) => file,
+            None => Path::new("--download"),
+        };
         Failure::error(format!("{}: {why}", name.display()))
     }
 

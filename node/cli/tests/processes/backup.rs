@@ -1,6 +1,7 @@
 //! `wardlock backup` as an operator uses it.
 
 mod bad_input;
+mod offsite;
 mod schedule;
 mod split_brain;
 mod wait;
@@ -38,6 +39,13 @@ fn shell(fleet: &Fleet, line: &str) -> Output {
     shell.env("WARDLOCK_SERVER", fleet.address(1)).env("WARDLOCK_CERTS", "certs").output().unwrap()
 }
 
+#[track_caller]
+fn assert_fails(fleet: &Fleet, line: &str, status: i32, says: &str) {
+    let output = shell(fleet, line);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(status) && said.contains(says), "{line}: {}: {said}", output.status);
+}
+
 /// Waits until `doctor` at this node has a finding, or no longer has it.
 fn await_finding(fleet: &Fleet, node: u16, code: &str, is_present: bool) {
     wait_until(&format!("the presence of {code} at node {node} is {is_present}"), TIMEOUT, || {
@@ -53,6 +61,14 @@ fn parse(json: &str) -> Value {
 
 fn file(fleet: &Fleet, name: &str) -> PathBuf {
     fleet.dir.path().join(name)
+}
+
+/// The sorted names of a directory's files.
+fn names(fleet: &Fleet, dir: &str) -> Vec<String> {
+    let entries = fs::read_dir(file(fleet, dir)).unwrap();
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
 }
 
 fn mode(path: &Path) -> u32 {

@@ -74,7 +74,7 @@ pub(super) struct ApplyArgs {
 
 pub(super) async fn run(args: &ApplyArgs, server: &Server) -> Result<ExitCode, Failure> {
     let (input, mut saved) = (&args.input, BTreeMap::new());
-    let read = backup::read(input.open()?, |record| {
+    let read = backup::read(input.open()?.content, |record| {
         if let Saved::Value(SavedValue { path, content: Some(content), is_current: true, .. }) = record
             && path.as_str().starts_with(&args.prefix)
         {

@@ -5,7 +5,10 @@ use std::{process::ExitCode, time::Duration};
 use clap::Args;
 use serde_json::{Value, json};
 use wardlock_machine::HolderTimes;
-use wardlock_node::backup::{Backup, Summary};
+use wardlock_node::backup::{
+    Summary,
+    internal::{Inspection, Unpacked, inspect},
+};
 
 use super::{Input, count, length, size};
 use crate::{
@@ -21,11 +24,13 @@ const MIN_WAIT: Duration = Duration::from_secs(60);
 
 /// Check a backup, and show what it holds.
 ///
-/// Works offline. It verifies all checksums and builds the shards in memory, as a restore would.
+/// Works offline. It verifies all checksums, and that a restore would accept each record. Its memory does not grow
+/// with the number of values.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
   wardlock backup inspect production.backup
+  wardlock backup inspect production.backup.gz.age --identity key.txt
   zstd -dc production.backup.zst | wardlock backup inspect - -o json")]
 pub(super) struct InspectArgs {
     #[command(flatten)]
@@ -33,16 +38,20 @@ pub(super) struct InspectArgs {
 }
 
 pub(super) fn run(InspectArgs { input }: &InspectArgs, server: &Server) -> Result<ExitCode, Failure> {
-    let backup = Backup::read(input.open()?).map_err(|error| input.failure(error))?;
-    let (summary, min_shards) = (backup.summary.clone(), backup.min_shards());
+    let Unpacked { mut content, is_compressed, is_encrypted } = input.open()?;
+    let Inspection { summary, min_shards } = inspect(&mut content).map_err(|error| input.failure(error))?;
     input.check_cluster(&summary.header, server)?;
-    backup.check().map_err(|error| input.failure(error))?;
+    let min_shards = min_shards.map_err(|error| input.failure(error))?;
     let json = || {
         let mut document = document(&summary);
         document["minShards"] = min_shards.into();
+        document["compressed"] = is_compressed.into();
+        document["encrypted"] = is_encrypted.into();
         document
     };
-    output::show(server.output, json, || text(&summary, min_shards))
+    let layers =
+        [if is_compressed { " before compression" } else { "" }, if is_encrypted { ", encrypted" } else { "" }];
+    output::show(server.output, json, || text(&summary, min_shards, &layers.concat()))
 }
 
 /// The description of a backup as JSON. It has no secret.
@@ -60,10 +69,10 @@ pub(super) fn document(Summary { header, counts, holders, bytes }: &Summary) -> 
     })
 }
 
-fn text(Summary { header, counts, holders, bytes }: &Summary, min_shards: u32) -> String {
+fn text(Summary { header, counts, holders, bytes }: &Summary, min_shards: u32, layers: &str) -> String {
     let policy = header.policy().map(|policy| format!("version {}, mode {}", policy.version, policy.mode.name()));
     let rows = [
-        ("backup", format!("intact, {}, written by Wardlock {}", size(*bytes), header.written_by)),
+        ("backup", format!("intact, {}{layers}, written by Wardlock {}", size(*bytes), header.written_by)),
         ("cluster", format!("{}, incarnation {}", header.cluster, header.lineage.incarnation)),
         ("taken", format!("{}, {} ago", view::time(header.taken), view::age(header.taken))),
         (

@@ -39,6 +39,8 @@ Example:
   wardlock backup restore production.backup --data-dir /var/lib/wardlock --stopped-at now
   wardlock backup restore production.backup --data-dir new --shards 64 \\
     --stopped-at 2026-01-01T10:00:00Z
+  wardlock backup restore --download 'rclone cat s3:backups/production.backup.gz.age' \\
+    --identity key.txt --data-dir /var/lib/wardlock --stopped-at now
   wardlock backup restore production.backup --data-dir drill --drill")]
 pub(super) struct RestoreArgs {
     #[command(flatten)]
@@ -47,6 +49,10 @@ pub(super) struct RestoreArgs {
     /// The directory to write. It must be empty or new.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
+
+    /// Do nothing, and succeed, if the directory already has a node's data. This suits jobs that may run twice.
+    #[arg(long)]
+    if_empty: bool,
 
     /// The number of shards. [default: as in the backup]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=limits::SHARDS as i64))]
@@ -102,8 +108,13 @@ fn stop_time(text: &str) -> Result<WallMs, String> {
 
 pub(super) async fn run(args: &RestoreArgs, server: &Server) -> Result<ExitCode, Failure> {
     let input = &args.input;
+    if args.if_empty && Draft::is_complete(&args.data_dir) {
+        let text =
+            || printable(&format!("Nothing was restored: {} already has a node's data.", args.data_dir.display()));
+        return output::show(server.output, || json!({"written": null}), text);
+    }
     Draft::check_empty(&args.data_dir).map_err(Failure::error)?;
-    let backup = Backup::read(input.open()?).map_err(|error| input.failure(error))?;
+    let backup = Backup::read(input.open()?.content).map_err(|error| input.failure(error))?;
     let summary = backup.summary.clone();
     input.check_cluster(&summary.header, server)?;
     let options = RestoreOptions {

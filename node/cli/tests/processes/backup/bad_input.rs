@@ -4,7 +4,7 @@ use std::{fs, process::Stdio};
 
 use rustix::fs::{Mode, OFlags};
 
-use super::{SAMPLE, file, mode, remote, shell};
+use super::{SAMPLE, assert_fails, file, mode, remote, shell};
 use crate::support::{
     Signal,
     fleet::{Fleet, TIMEOUT},
@@ -14,13 +14,6 @@ use crate::support::{
 /// Lets writes beyond the first KiB of a file fail, as a full disk does.
 const FULL_DISK: &str = "trap '' XFSZ; ulimit -f 1;";
 
-#[track_caller]
-fn assert_fails(fleet: &Fleet, line: &str, status: i32, says: &str) {
-    let output = shell(fleet, line);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(status) && said.contains(says), "{line}: {}: {said}", output.status);
-}
-
 #[test]
 fn a_bad_file_is_refused_by_every_command() {
     let (fleet, sample) = (Fleet::unstarted(), fs::read(SAMPLE).unwrap());
@@ -29,7 +22,9 @@ fn a_bad_file_is_refused_by_every_command() {
     for (bytes, says) in [
         (Vec::new(), "it is empty"),
         (b"node = 1\n".to_vec(), "not a Wardlock backup"),
-        (b"\x1f\x8b\x08".to_vec(), "gzip -d"),
+        (b"\x1f\x8b\x08".to_vec(), "truncated or damaged"),
+        (b"age-encryption.org/v1\n".to_vec(), "truncated or damaged"),
+        (b"\x28\xb5\x2f\xfd".to_vec(), "zstd -d"),
         (sample[..sample.len() - 1].to_vec(), "truncated"),
         (changed(100), "damaged at byte 20"),
         (changed(sample.len() - 1), "SHA-256"),

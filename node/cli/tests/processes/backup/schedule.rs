@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use super::{await_finding, file, mode};
+use super::{await_finding, file, mode, offsite::keygen};
 use crate::support::{
     exchange,
     fleet::{Fleet, TIMEOUT},
@@ -51,4 +51,33 @@ fn a_node_keeps_its_newest_backups_and_reports_failures() {
     fleet.start(1, "--data-dir d1 --backup-dir backups --backup-every-s 1h");
     wait_until("the metric has the newest file", TIMEOUT, || metric(&fleet, "last_success_timestamp_seconds") > 1e9);
     assert_eq!(names(), kept, "a restart does not begin the schedule again");
+}
+
+#[test]
+fn a_failed_upload_is_retried_with_the_same_file_also_after_a_restart() {
+    let mut fleet = Fleet::unstarted();
+    let settings = format!(
+        "data_dir = 'd1'\nbackup_dir = 'local'\nbackup_compress = true\nbackup_recipients = ['{}']\n\
+         backup_upload = 'dd of=remote/{{name}} conv=excl'",
+        keygen(&fleet, "key")
+    );
+    fs::write(file(&fleet, "node.toml"), settings).unwrap();
+    fleet.start(1, "--bootstrap --config node.toml");
+    fleet.logs(1, "the backup command failed (exit status: 1): dd: ");
+    await_finding(&fleet, 1, "backup-failing", true);
+    fleet.kill(1);
+    fleet.start(1, "--config node.toml");
+    fleet.logs(1, "the backup command failed");
+    assert_eq!(metric(&fleet, "last_success_timestamp_seconds"), 0.0);
+    let [name] = &super::names(&fleet, "local")[..] else { panic!("a retry has saved another file") };
+    assert!(name.ends_with("Z.backup.gz.age"), "{name}");
+
+    fs::create_dir(file(&fleet, "remote")).unwrap();
+    // With `conv=excl`, a second upload after the restart would fail.
+    for _ in 0..2 {
+        wait_until("the backup counts", TIMEOUT, || metric(&fleet, "last_success_timestamp_seconds") > 1e9);
+        fleet.kill(1);
+        fleet.start(1, "--config node.toml");
+    }
+    fleet.ok(&format!("backup inspect remote/{name} --identity key"));
 }

@@ -1,0 +1,48 @@
+//! Checks a backup as a stream. It keeps no record in memory, except for the names of the webhooks.
+
+use std::{collections::BTreeSet, io::Read};
+
+use wardlock_machine::{Incarnation, Machine, Name, RangeEpoch, Saved, fields};
+
+use super::{Backup, FileError, RestoreError, Summary, spread::Spread};
+
+/// The result of reading an intact backup.
+#[derive(Debug)]
+pub struct Inspection {
+    /// The backup's description.
+    pub summary: Summary,
+    /// The smallest number of shards that a restore can rely on, or the reason why none would succeed.
+    pub min_shards: Result<u32, RestoreError>,
+}
+
+/// Reads a backup to its end. It refuses the same records as [`Backup::check`], which the fuzz target verifies.
+pub fn inspect(input: &mut dyn Read) -> Result<Inspection, FileError> {
+    let (mut spread, mut hooks, mut verdict) = (Spread::new(), BTreeSet::new(), Ok(()));
+    let summary = super::read(input, |saved| {
+        if verdict.is_ok() {
+            verdict = check(saved, &mut spread, &mut hooks);
+        }
+    })?;
+    let verdict = verdict.map_err(|why| RestoreError::Invalid(why.to_owned()));
+    let verdict = verdict.and_then(|()| Backup::without_records(summary.clone()).check());
+    Ok(Inspection { summary, min_shards: verdict.map(|()| spread.enough_shards(1)) })
+}
+
+fn check(saved: Saved, spread: &mut Spread, hooks: &mut BTreeSet<Name>) -> Result<(), &'static str> {
+    match saved {
+        Saved::Value(value) if !value.content.as_ref().is_none_or(fields::content) => {
+            return Err("a value is too large");
+        }
+        Saved::Value(value) if value.is_current => spread.add(&value.path, value.footprint()),
+        Saved::Value(_) => {}
+        Saved::Hook(hook) => {
+            if !hooks.insert(hook.name.clone()) {
+                return Err("it has a webhook twice");
+            }
+            spread.add(&hook.name, hook.footprint());
+            Machine::from_backup((0, u64::MAX), RangeEpoch(1), Incarnation(1), 0, Vec::new(), vec![*hook])
+                .map_err(|_| "a webhook is outside the limits")?;
+        }
+    }
+    if spread.overflows() { Err("no cluster can hold that much") } else { Ok(()) }
+}

@@ -1,0 +1,98 @@
+//! The age keys of backups, as `age-keygen` writes them.
+//!
+//! No error quotes its input, because that may be a private key.
+
+use std::{fs::File, io::Read, path::Path};
+
+use age::x25519;
+
+const PRIVATE_PREFIX: &str = "AGE-SECRET-KEY-";
+/// Maximum size of a file of keys.
+const FILE_BYTES: usize = 1 << 20;
+/// The kinds of keys that only the `age` tool supports, by their first letters.
+const OTHER_KINDS: [&str; 7] =
+    ["SSH-", "AGE1PQ1", "AGE1TAG1", "AGE1YUBIKEY1", "AGE-PLUGIN-", "AGE-SECRET-KEY-PQ-", "-----BEGIN"];
+
+/// A public key that backups are encrypted to.
+#[derive(Clone, Debug)]
+pub struct Recipient(pub(super) x25519::Recipient);
+
+/// A private key that decrypts backups.
+pub struct Identity(pub(super) x25519::Identity);
+
+impl Recipient {
+    /// Parses keys of the form `age1…`.
+    pub fn parse_all(texts: &[String]) -> Result<Vec<Recipient>, String> {
+        let parse = |(number, text): (usize, &String)| {
+            Recipient::parse(text)
+                .map_err(|why| if texts.len() == 1 { why.to_owned() } else { format!("key {number}: {why}") })
+        };
+        (1..).zip(texts).map(parse).collect()
+    }
+
+    fn parse(text: &str) -> Result<Recipient, &'static str> {
+        text.trim().parse().map(Recipient).map_err(|_| match text {
+            _ if starts_with(text, PRIVATE_PREFIX) => {
+                "this is a private key: give its public key, which `age-keygen -y` prints"
+            }
+            _ if is_of_other_kind(text) => {
+                "only X25519 keys are supported: for this one, use `wardlock backup save FILE -- age -r KEY`"
+            }
+            _ if starts_with(text, "AGE1") => "the public key is mistyped or incomplete",
+            _ => "not an age public key, which starts with age1: `age-keygen` creates one",
+        })
+    }
+
+    /// Reads a file with one public key on each line.
+    pub fn read_file(path: &Path) -> Result<Vec<Recipient>, String> {
+        read_keys(path, Recipient::parse)
+    }
+}
+
+impl Identity {
+    fn parse(text: &str) -> Result<Identity, &'static str> {
+        text.parse().map(Identity).map_err(|_| match text {
+            _ if starts_with(text, "AGE1") => "this is a public key: give the file that `age-keygen` wrote",
+            _ if is_of_other_kind(text) || starts_with(text, "AGE-ENCRYPTION") => {
+                "only unencrypted X25519 keys are supported: pipe the backup through `age -d`, and give - as the file"
+            }
+            _ if starts_with(text, PRIVATE_PREFIX) => "the private key is mistyped or incomplete",
+            _ => "not an age private key, which starts with AGE-SECRET-KEY-1",
+        })
+    }
+
+    /// Reads a file with one private key on each line.
+    pub fn read_file(path: &Path) -> Result<Vec<Identity>, String> {
+        read_keys(path, Identity::parse)
+    }
+}
+
+fn starts_with(text: &str, prefix: &str) -> bool {
+    text.trim().get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+}
+
+fn is_of_other_kind(text: &str) -> bool {
+    OTHER_KINDS.iter().any(|kind| starts_with(text, kind))
+}
+
+fn read_keys<K>(path: &Path, parse: fn(&str) -> Result<K, &'static str>) -> Result<Vec<K>, String> {
+    let (name, mut bytes) = (path.display().to_string(), Vec::new());
+    if name.contains(PRIVATE_PREFIX) && !path.exists() {
+        return Err("give the name of a file, not the key itself".to_owned());
+    }
+    File::open(path)
+        .and_then(|file| file.take(FILE_BYTES as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| format!("{name}: {error}"))?;
+    if bytes.len() > FILE_BYTES {
+        return Err(format!("{name} is too large for a file of keys"));
+    }
+    if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return Err(format!("{name} is encoded in UTF-16: save it as UTF-8"));
+    }
+    let keys: Vec<K> = (1..)
+        .zip(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').lines().map(str::trim))
+        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+        .map(|(number, line)| parse(line).map_err(|why| format!("{name}, line {number}: {why}")))
+        .collect::<Result<_, _>>()?;
+    if keys.is_empty() { Err(format!("{name} has no key")) } else { Ok(keys) }
+}
