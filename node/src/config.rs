@@ -11,6 +11,7 @@
 //!    HTTP gateway has it unless its address is a loopback one. There are two exceptions, both off by default: DNS,
 //!    which cannot have it, and the separate listener for probes and metrics.
 
+mod backup;
 mod check;
 pub mod duration;
 mod extended;
@@ -19,6 +20,7 @@ mod log_format;
 mod peers;
 mod settings;
 
+pub use backup::BackupFields;
 pub use extended::{NodeFields, NodeSettings};
 pub use fields::Fields;
 pub use log_format::LogFormat;

@@ -11,7 +11,8 @@ use figment::{
 use serde::Deserialize;
 use wardlock_machine::{Millis, limits};
 
-use super::{Error, Fields, LogFormat, Settings, duration, layer_over, read};
+use super::{BackupFields, Error, Fields, LogFormat, Settings, duration, fields::to_toml, layer_over, read};
+use crate::backup::ScheduleOptions;
 
 const LOG_FORMAT: &str = "log_format";
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
@@ -23,6 +24,10 @@ pub struct NodeFields {
     /// The other settings.
     #[command(flatten)]
     pub base: Fields,
+
+    /// Compression, encryption and upload of scheduled backups.
+    #[command(flatten)]
+    pub backup: BackupFields,
 
     /// Format of the log on stderr. [default: text]
     #[arg(long, env = "WARDLOCK_LOG_FORMAT", value_name = "FORMAT", ignore_case = true)]
@@ -48,13 +53,14 @@ struct Added {
 pub struct NodeSettings {
     /// The other settings.
     pub base: Settings,
+    pub(crate) backup: ScheduleOptions,
     /// The longest TTL of a new session, in whole seconds.
     pub max_session_ttl: Millis,
 }
 
 impl From<Settings> for NodeSettings {
     fn from(base: Settings) -> NodeSettings {
-        NodeSettings { base, max_session_ttl: limits::SESSION_TTL_MAX }
+        NodeSettings { base, backup: ScheduleOptions::default(), max_session_ttl: limits::SESSION_TTL_MAX }
     }
 }
 
@@ -69,9 +75,11 @@ impl NodeFields {
         let added: Added = file.extract().map_err(shape)?;
         let mut others: Dict = file.extract().map_err(shape)?;
         others.remove(LOG_FORMAT);
+        others.retain(|key, _| !BackupFields::KEYS.contains(&key.as_str()));
         others.remove(MAX_SESSION_TTL);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
+            backup: self.backup.clone().or(file.extract().map_err(shape)?),
             log_format: self.log_format.or(added.log_format),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
         })
@@ -81,7 +89,10 @@ impl NodeFields {
     pub fn effective_toml(&self) -> String {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
         let format = self.log_format.map(|format| format!("{LOG_FORMAT} = {}\n", serde_json::json!(format)));
-        format.unwrap_or_default() + &added.unwrap_or_default() + &self.base.clone().effective().to_toml()
+        format.unwrap_or_default()
+            + &added.unwrap_or_default()
+            + &to_toml(&self.backup)
+            + &self.base.clone().effective().to_toml()
     }
 
     /// Checks all settings, as [`Fields::check_start`] does.
@@ -97,6 +108,7 @@ impl NodeFields {
                 why: "must be between 1 second and 24 hours".to_owned(),
             });
         }
-        Ok(NodeSettings { base: self.base.check_start(bootstrap)?, max_session_ttl })
+        let backup = self.backup.check(self.base.backup_dir.is_some())?;
+        Ok(NodeSettings { base: self.base.check_start(bootstrap)?, backup, max_session_ttl })
     }
 }
