@@ -4,7 +4,7 @@ import itertools
 import socket
 from collections.abc import Iterator
 
-from servers import HOST, PATIENCE
+from fronts.processes import HOST, PATIENCE
 
 CONNECTION = [
     "AUTH x",

@@ -2,22 +2,24 @@
 
 import os
 import shlex
-import signal
 import statistics
 import subprocess
 import sys
 import tarfile
-import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
 import redis
+from fronts import faults
+from fronts.cluster import Wardlock
+from fronts.locker import start_all
+from fronts.processes import HOST, free_port, workplace
 
 import commands
-import faults
 import lockers
-from servers import HOST, Redis, RedisServer, Wardlock, connect, free_port
+from servers import Redis, RedisServer, connect
 
+LISTEN = "--redis-listen"
 RATE_ROUNDS = 3
 PIPELINES = (1, 16)
 
@@ -49,29 +51,26 @@ def run_redis_py_tests(built: Path, place: Path, server: Redis | Wardlock) -> No
 def check(binary: str, built: Path, place: Path, only_faults: bool, seconds: float) -> None:
     totals: dict[str, dict[str, faults.Totals]] = {}
     with ExitStack() as stack:
-        baseline, wardlock = Redis(stack, place), Wardlock(stack, place, binary)
+        baseline, wardlock = Redis(stack, place), Wardlock(stack, place, binary, LISTEN)
         commands.compare(baseline.primary.port, wardlock.ports[0])
         # Libraries remember what a server supports, so each server gets its own programs.
         programs = {}
         for server in (baseline, wardlock):
-            started = lockers.start_all(stack, lockers.programs(built), server.front.port)
+            started = start_all(stack, lockers.programs(built), server.front.port, lockers.PREFIX)
             if not only_faults:
                 run_redis_py_tests(built, place, server)
                 for locker in started:
                     lockers.check(locker, connect(server.front.port))
                 print(f"{server.name}, programs that pass: {', '.join(locker.name for locker in started)}")
             programs[server.name] = [locker for locker in started if locker.name not in lockers.CARELESS]
-        totals[wardlock.name] = faults.run(wardlock.faults, programs[wardlock.name], 1, seconds)
+        rounds = faults.by_turns(lockers.PREFIX, programs[wardlock.name], wardlock.native_locker(stack))
+        totals[wardlock.name] = faults.run(wardlock.faults, rounds, 1, seconds)
         repeats = max(total.rounds for total in totals[wardlock.name].values())
-        totals[baseline.name] = faults.run(baseline.faults, programs[baseline.name], repeats, 0)
+        rounds = faults.by_turns(lockers.PREFIX, programs[baseline.name])
+        totals[baseline.name] = faults.run(baseline.faults, rounds, repeats, 0)
 
-    print("\n| Server | Fault | Rounds | Grants | Rounds with two holders | Rounds with a lost lock |")
-    print("|---|---|---|---|---|---|")
-    for name, by_fault in totals.items():
-        for fault, total in by_fault.items():
-            print(f"| {name} | {fault} | {total.rounds} | {total.holds} | {len(total.overlaps)} | {total.lost} |")
-    for fault, total in totals[wardlock.name].items():
-        assert not total.overlaps and not total.lost, f"Wardlock, {fault}: {total}"
+    faults.print_table(totals)
+    faults.assert_safe(totals[wardlock.name])
     overlaps = [overlap for total in totals[baseline.name].values() for overlap in total.overlaps]
     assert overlaps, "a replica without the lock was promoted, so the check must find two holders on Redis"
     print(f"\nOn Redis, {overlaps[0]}.")
@@ -82,7 +81,7 @@ def measure_rates(binary: str, built: Path, place: Path, seconds: float) -> None
     with ExitStack() as stack:
         durable = ["--appendonly", "yes", "--appendfsync", "always"]
         ports = {
-            "Wardlock: three nodes with fsync, and a router": Wardlock(stack, place, binary).ports[0],
+            "Wardlock: three nodes with fsync, and a router": Wardlock(stack, place, binary, LISTEN).ports[0],
             "Redis: one server with fsync": RedisServer(stack, place, free_port(), *durable).port,
             "Redis: one server, in memory": RedisServer(stack, place, free_port()).port,
         }
@@ -108,19 +107,11 @@ def exec_chaos(binary: str, built: Path, seconds: str) -> None:
 def main(binary: str, built: str, part: str, seconds: str = "0") -> None:
     if part == "chaos":
         return exec_chaos(binary, Path(built), seconds)
-    # The servers are killed as the stack unwinds.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    with tempfile.TemporaryDirectory(prefix="wardlock-redis-") as directory:
-        place = Path(directory)
-        try:
-            if part == "rates":
-                measure_rates(binary, Path(built), place, float(seconds) or 2)
-            else:
-                check(binary, Path(built), place, part == "faults", float(seconds))
-        except Exception:
-            for log in sorted(place.glob("*.log")):
-                print(f"== {log.name}", *log.read_text().splitlines()[-10:], sep="\n", file=sys.stderr)
-            raise
+    with workplace() as place:
+        if part == "rates":
+            measure_rates(binary, Path(built), place, float(seconds) or 2)
+        else:
+            check(binary, Path(built), place, part == "faults", float(seconds))
 
 
 if __name__ == "__main__":

@@ -1,16 +1,13 @@
 """The programs that take locks with the libraries, and the check that each one passes.
 
-A program gets the server's port as its last argument. It reads lines `lock|extend|unlock KEY MILLISECONDS`, calls its
-library once for each, and prints `yes`, or `no` and a reason. It holds one lock at a time.
+They speak the protocol of ../fronts/locker.py, and hold one lock at a time.
 """
 
-import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from pathlib import Path
 
 import redis
+from fronts.locker import Locker
 
 SOURCES = Path(__file__).resolve().parent
 # The Java libraries build their keys from this prefix.
@@ -18,29 +15,6 @@ PREFIX = "ci:lock:"
 OLD_SHEDLOCKS = ("5.16.0", "6.3.0")
 # Their unlock is a plain DEL and their extension a SET XX, so they end or overwrite a rival's lock on Redis, too.
 CARELESS = {"ShedLock", *(f"ShedLock {version}" for version in OLD_SHEDLOCKS)}
-
-
-class Locker:
-    def __init__(self, stack: ExitStack, name: str, command: list[str]) -> None:
-        self.name, self.answer = name, ""
-        self.child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        stack.callback(self.child.wait)
-        stack.callback(self.child.kill)
-
-    def call(self, verb: str, key: str, millis: int = 60_000) -> bool:
-        assert self.child.stdin and self.child.stdout
-        print(verb, key, millis, file=self.child.stdin, flush=True)
-        self.answer = self.child.stdout.readline().strip()
-        assert self.answer.startswith(("yes", "no")), f"{self.name} has ended, or printed {self.answer!r}"
-        return self.answer == "yes"
-
-    def warm_up(self) -> None:
-        """Starting takes so much CPU that commands may time out meanwhile, so the results do not count."""
-        for verb in ("lock", "unlock"):
-            self.call(verb, f"{PREFIX}warm-up-{self.child.pid}")
-
-    def expect(self, done: bool, verb: str, key: str) -> None:
-        assert self.call(verb, key) == done, f"{self.name}: {verb} {key}: {self.answer}"
 
 
 def programs(built: Path) -> dict[str, list[str]]:
@@ -66,13 +40,6 @@ def programs(built: Path) -> dict[str, list[str]]:
         "ShedLock with safeUpdate": java("shedlock-safe"),
         "ShedLock": java("shedlock"),
     } | {f"ShedLock {version}": old_shedlock(version) for version in OLD_SHEDLOCKS}
-
-
-def start_all(stack: ExitStack, commands: dict[str, list[str]], port: int) -> list[Locker]:
-    lockers = [Locker(stack, name, [*command, str(port)]) for name, command in commands.items()]
-    with ThreadPoolExecutor(len(lockers)) as pool:
-        list(pool.map(Locker.warm_up, lockers))
-    return lockers
 
 
 def check(locker: Locker, rival: redis.Redis) -> None:
