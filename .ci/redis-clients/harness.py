@@ -17,6 +17,7 @@ from fronts.processes import HOST, free_port, workplace
 
 import commands
 import lockers
+import mixed
 from servers import Redis, RedisServer, connect
 
 LISTEN = "--redis-listen"
@@ -104,14 +105,22 @@ def exec_chaos(binary: str, built: Path, seconds: str) -> None:
     os.execl(".ci/clients", ".ci/clients", binary, "chaos", f"--duration={seconds}s", *options)
 
 
-def main(binary: str, built: str, part: str, seconds: str = "0") -> None:
+def check_mixed(*binaries: str) -> None:
+    for of_nodes, other in (binaries, binaries[::-1]):
+        with workplace() as place, ExitStack() as stack:
+            mixed.check(Wardlock(stack, place, of_nodes, LISTEN), other)
+
+
+def main(binary: str, built: str, part: str, argument: str = "0") -> None:
     if part == "chaos":
-        return exec_chaos(binary, Path(built), seconds)
+        return exec_chaos(binary, Path(built), argument)
+    if part == "mixed":
+        return check_mixed(binary, argument)
     with workplace() as place:
         if part == "rates":
-            measure_rates(binary, Path(built), place, float(seconds) or 2)
+            measure_rates(binary, Path(built), place, float(argument) or 2)
         else:
-            check(binary, Path(built), place, part == "faults", float(seconds))
+            check(binary, Path(built), place, part == "faults", float(argument))
 
 
 if __name__ == "__main__":

@@ -6,8 +6,8 @@
 //! # Guarantees
 //! 1. A reply that reports a change is sent only after the change is committed. An unknown outcome is an error.
 //! 2. A lock never ends before its expiry, even if its gateway dies: see `sessions`.
-//! 3. An acquire whose client does not get its outcome is withdrawn, unless a client has seen its value in the key and
-//!    may rely on it: see `acquires`. Any other lock is released only by a command.
+//! 3. A lock is released only by a client's command. An acquire whose client has gone is kept from running, if that is
+//!    still possible: see `acquires`.
 //! 4. Replies are in the order of the commands, and a connection's commands on one key take effect in that order.
 //! 5. As with HTTP, a client beyond loopback needs TLS, and a certificate or a token that the nodes accept.
 
@@ -17,6 +17,7 @@ mod command;
 mod connection;
 mod hangup;
 mod locks;
+mod missed;
 mod pipeline;
 mod refusals;
 pub mod resp;

@@ -59,8 +59,17 @@ async fn millis(count: u64) {
     sleep(Duration::from_millis(count)).await;
 }
 
+/// Gives up on an acquire that reaches the leader, and whose answer is lost. Gateway 901 stays muted.
+async fn abandon(cluster: &Cluster, server: &Arc<Server<Client>>, command: &str) {
+    cluster.network.set_conditions(LinkConditions { delay: Duration::from_millis(10), ..LinkConditions::default() });
+    let _connection = Connection::sending(server, command).await;
+    millis(15).await;
+    cluster.network.mute_client(901);
+    millis(300).await;
+}
+
 #[test]
-fn an_acquire_that_lands_after_its_client_has_gone_is_withdrawn() {
+fn an_acquire_that_lands_after_its_client_has_sent_a_release_and_gone_is_withdrawn() {
     paused(async {
         let cluster = Cluster::start().await;
         let (client, server) = (cluster.client().await, gateway(&cluster, 901).await);
@@ -72,6 +81,9 @@ fn an_acquire_that_lands_after_its_client_has_gone_is_withdrawn() {
                 let connection = Connection::sending(&server, commands).await;
                 millis(patience).await;
                 drop(connection);
+                let release = Connection::sending(&server, &format!("{RELEASE}\r\nDELEX b IFEQ v")).await;
+                millis(5).await;
+                drop(release);
                 millis(rest).await;
                 cluster.network.heal();
                 sleep(SETTLE).await;
@@ -83,14 +95,53 @@ fn an_acquire_that_lands_after_its_client_has_gone_is_withdrawn() {
 }
 
 #[test]
+fn a_grant_that_a_gateway_of_0_2_0_may_have_shown_stays() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (client, server) = (cluster.client().await, gateway(&cluster, 901).await);
+        for command in [SET, OBTAIN] {
+            abandon(&cluster, &server, command).await;
+            // For a GET, such a gateway only reads the lock.
+            assert_eq!(holder_count(&client, "a").await, 1);
+            cluster.network.unmute_client(901);
+            sleep(SETTLE).await;
+            assert_eq!(ask(&server, "SET a rival NX").await, "$-1", "{command}");
+            assert_eq!(ask(&server, RELEASE).await, ":1");
+        }
+        // Spring uses its value again after a release that has missed.
+        assert_eq!(ask(&server, "DELEX a IFEQ w").await, ":0");
+        abandon(&cluster, &server, &OBTAIN.replace(" v ", " w ")).await;
+        cluster.network.unmute_client(901);
+        sleep(SETTLE).await;
+        assert_eq!(holder_count(&client, "a").await, 1);
+    });
+}
+
+#[test]
+fn an_acquire_that_lands_after_its_release_at_another_gateway_is_withdrawn() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (client, first, second) =
+            (cluster.client().await, gateway(&cluster, 901).await, gateway(&cluster, 902).await);
+        for (value, before) in [("x", "PING"), ("y", "SETNX a rival")] {
+            ask(&second, before).await;
+            assert_eq!(ask(&second, &format!("DELEX a IFEQ {value}")).await, ":0");
+            ask(&second, "DEL a").await;
+            abandon(&cluster, &first, &format!("SETNX a {value}")).await;
+            assert_eq!(holder_count(&client, "a").await, 1);
+            cluster.network.unmute_client(901);
+            sleep(SETTLE).await;
+            assert_eq!(holder_count(&client, "a").await, 0, "{before}");
+        }
+    });
+}
+
+#[test]
 fn a_client_that_finds_its_value_at_another_gateway_keeps_the_lock() {
     paused(async {
         let cluster = Cluster::start().await;
         let (client, first, second) =
             (cluster.client().await, gateway(&cluster, 901).await, gateway(&cluster, 902).await);
-        cluster
-            .network
-            .set_conditions(LinkConditions { delay: Duration::from_millis(10), ..LinkConditions::default() });
         for (retry, reply, holders) in [
             ("GET a", "$1", 1),
             (OBTAIN, ":1", 1),
@@ -101,12 +152,8 @@ fn a_client_that_finds_its_value_at_another_gateway_keeps_the_lock() {
             ("EXISTS a", ":1", 0),
             ("SET a rival NX GET", "$1", 0),
         ] {
-            // The acquire reaches the leader, and its answer is lost.
-            let connection = Connection::sending(&first, SET).await;
-            millis(15).await;
-            cluster.network.mute_client(901);
-            millis(300).await;
-            drop(connection);
+            abandon(&cluster, &first, SET).await;
+            assert!(ask(&first, RELEASE).await.starts_with("-ERR outcome unknown"));
             assert!(ask(&second, retry).await.starts_with(reply), "{retry}");
             cluster.network.unmute_client(901);
             sleep(SETTLE).await;
@@ -142,7 +189,7 @@ fn one_gateway_keeps_the_acquires_and_releases_of_a_value_in_order() {
 }
 
 #[test]
-fn a_client_that_half_closes_has_the_lock_exactly_if_it_reads_ok() {
+fn a_client_that_half_closes_gets_its_reply_unless_it_may_have_given_up() {
     paused(async {
         let cluster = Cluster::start().await;
         let (client, server) = (cluster.client().await, gateway(&cluster, 901).await);
@@ -156,7 +203,7 @@ fn a_client_that_half_closes_has_the_lock_exactly_if_it_reads_ok() {
             assert_eq!(connection.reply().await == "+OK", is_granted);
             drop(connection);
             sleep(SETTLE).await;
-            assert_eq!(holder_count(&client, "a").await, usize::from(is_granted));
+            assert!(!is_granted || holder_count(&client, "a").await == 1);
             ask(&server, RELEASE).await;
         }
     });

@@ -1,8 +1,12 @@
 //! Withdraws the acquires whose outcome their client does not get.
 //!
-//! A client that gives up on a `SET NX` sends a release, which can overtake it. So the gateway withdraws an acquire that
-//! is dropped, or whose outcome is unknown. But the client may also retry at any gateway, find its own value in the key,
-//! and rely on the lock. The shard decides between the two by a request id, each of which runs at most once:
+//! The gateway keeps an acquire from running if it is dropped, or if its outcome is unknown. It ends a grant only if the
+//! client has sent a release of that value: to this gateway, even if that has timed out, or [to another](super::missed).
+//! Otherwise the client may retry elsewhere, find its own value in the key, and rely on the lock; and a gateway of 0.2.0
+//! leaves no trace of that.
+//!
+//! Such a release takes effect late, and some libraries use their value again. The shard decides between the release and
+//! a retry by a request id, each of which runs at most once:
 //!
 //! - Each acquire reserves a second id, and notes it in the grant's metadata. A withdrawal releases only with that id.
 //! - Before a gateway shows a value, it *confirms* the grant: it uses that id up, and checks that the grant still exists.
@@ -14,6 +18,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -27,7 +32,7 @@ use tokio_util::{
 };
 use wardlock_protocol::{Acquire, Answer, Command, Grant, LockId, Metadata, Name, Outcome, Query, RequestId, limits};
 
-use super::{locks::VALUE, scripts::sha1, sessions::Request};
+use super::{locks::VALUE, missed, scripts::sha1, sessions::Request};
 use crate::{
     Error, LogThrottle,
     api::{Api, Backend, call::TIMEOUT},
@@ -40,8 +45,8 @@ const WITHDRAWAL: &str = "redis/withdrawal";
 const WITHDRAWALS: usize = 65_536;
 const RUNNING: usize = 1_024;
 const BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum number of grants that are remembered as confirmed. A forgotten one is confirmed again.
-const CONFIRMED: usize = 65_536;
+/// Maximum number of confirmed grants and of refused acquires that are remembered. A forgotten one costs a write.
+const REMEMBERED: usize = 65_536;
 
 /// The acquires of a gateway. Its withdrawals end when this is dropped.
 pub(super) struct Acquires {
@@ -58,10 +63,17 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// The acquires and releases that are in flight or being withdrawn, each with a token that is cancelled at its end.
-    pending: BTreeMap<PendingKey, CancellationToken>,
+    /// The acquires and releases that are in flight or being withdrawn.
+    pending: BTreeMap<PendingKey, Progress>,
     last_number: u64,
     confirmed: random::Set<LockId>,
+    refused: random::Set<u128>,
+}
+
+struct Progress {
+    ended: CancellationToken,
+    /// For an acquire, whether a release of its value has arrived since.
+    is_released: bool,
 }
 
 /// The kind of change, its key and value, and a number that tells equal ones apart.
@@ -77,6 +89,8 @@ pub(super) enum Change {
 pub(super) struct Entry {
     shared: Arc<Shared>,
     key: PendingKey,
+    /// The client uses this value again and again, so the note of a release may be older than this acquire.
+    is_reused: bool,
     _ended: DropGuard,
 }
 
@@ -94,22 +108,32 @@ impl Acquires {
         Acquires { shared: Arc::new(shared), withdrawals: TaskTracker::new(), dropped: CancellationToken::new() }
     }
 
-    pub(super) fn begin<'a, B: Backend>(&'a self, caller: &'a Api<B>, key: &Name, value: &Bytes) -> Pending<'a, B> {
-        Pending { acquires: self, caller, entry: Some(self.enter(Change::Acquire, key, value)), sent: None }
+    pub(super) fn begin<'a, B: Backend>(
+        &'a self,
+        caller: &'a Api<B>,
+        key: &Name,
+        value: &Bytes,
+        is_reused: bool,
+    ) -> Pending<'a, B> {
+        let mut entry = self.enter(Change::Acquire, key, value);
+        entry.is_reused = is_reused;
+        Pending { acquires: self, caller, entry: Some(entry), sent: None }
     }
 
     pub(super) fn enter(&self, change: Change, key: &Name, value: &Bytes) -> Entry {
         let (mut state, ended) = (self.shared.state(), CancellationToken::new());
+        if change == Change::Release {
+            state.pending.range_mut(all(Change::Acquire, key, value)).for_each(|(_, it)| it.is_released = true);
+        }
         state.last_number += 1;
         let key = (change, key.clone(), value.clone(), state.last_number);
-        state.pending.insert(key.clone(), ended.clone());
-        Entry { shared: Arc::clone(&self.shared), key, _ended: ended.drop_guard() }
+        state.pending.insert(key.clone(), Progress { ended: ended.clone(), is_released: false });
+        Entry { shared: Arc::clone(&self.shared), key, is_reused: false, _ended: ended.drop_guard() }
     }
 
     /// For each pending change of the key with this value, a token that is cancelled at its end.
     pub(super) fn pending(&self, change: Change, key: &Name, value: &Bytes) -> Vec<CancellationToken> {
-        let bound = |number| (change, key.clone(), value.clone(), number);
-        self.shared.state().pending.range(bound(0)..bound(u64::MAX)).map(|(_, ended)| ended.clone()).collect()
+        self.shared.state().pending.range(all(change, key, value)).map(|(_, it)| it.ended.clone()).collect()
     }
 
     /// Whether the grant is known never to be withdrawn.
@@ -119,7 +143,7 @@ impl Acquires {
 
     pub(super) fn note_confirmed(&self, grant: &Grant) {
         let confirmed = &mut self.shared.state().confirmed;
-        if confirmed.len() >= CONFIRMED {
+        if confirmed.len() >= REMEMBERED {
             confirmed.clear();
         }
         confirmed.insert(grant.lock_id);
@@ -127,6 +151,20 @@ impl Acquires {
 
     pub(super) fn forget(&self, grant: &Grant) {
         self.shared.state().confirmed.remove(&grant.lock_id);
+    }
+
+    /// Redlock libraries release after each refusal, which must not cost a second write.
+    pub(super) fn note_refused(&self, key: &Name, value: &Bytes) {
+        let (id, mut state) = (missed::id(key, value), self.shared.state());
+        if state.refused.len() >= REMEMBERED {
+            state.refused.clear();
+        }
+        state.refused.insert(id);
+    }
+
+    pub(super) fn take_refused(&self, key: &Name, value: &Bytes) -> bool {
+        let id = missed::id(key, value);
+        self.shared.state().refused.remove(&id)
     }
 
     /// Waits until all withdrawals have finished.
@@ -151,6 +189,17 @@ impl Shared {
         if let Some(suppressed) = self.failures.allow(why) {
             tracing::warn!(suppressed, "a Redis lock whose client has given up may stay until its expiry: {why}");
         }
+    }
+}
+
+impl Entry {
+    async fn is_released(&self, backend: &impl Backend) -> Result<bool, Error> {
+        let (_, key, value, _) = &self.key;
+        let is_released_here = self.shared.state().pending[&self.key].is_released;
+        if is_released_here || self.is_reused {
+            return Ok(is_released_here);
+        }
+        Ok(backend.finish(missed::probe(key, value), TIMEOUT).await? == Outcome::KeyReused)
     }
 }
 
@@ -186,7 +235,7 @@ impl<B: Backend> Drop for Pending<'_, B> {
         }
         let retry = async move {
             while let Ok(permit) = entry.shared.running.acquire().await {
-                match withdraw(caller.backend(), &acquire, reserved(request.reserved_seq())).await {
+                match withdraw(caller.backend(), &acquire, reserved(request.reserved_seq()), &entry).await {
                     Ok(()) => break,
                     Err(
                         Error::Unavailable { .. }
@@ -205,8 +254,14 @@ impl<B: Backend> Drop for Pending<'_, B> {
     }
 }
 
-/// Keeps the acquire from running if it has not yet, and releases its grant unless that is confirmed.
-async fn withdraw(backend: &impl Backend, acquire: &Acquire, release: RequestId) -> Result<(), Error> {
+/// The pending changes of one kind, key and value.
+fn all(change: Change, key: &Name, value: &Bytes) -> Range<PendingKey> {
+    let bound = |number| (change, key.clone(), value.clone(), number);
+    bound(0)..bound(u64::MAX)
+}
+
+/// Keeps the acquire from running if it has not yet. Ends its grant if that is released and not confirmed.
+async fn withdraw(backend: &impl Backend, acquire: &Acquire, release: RequestId, entry: &Entry) -> Result<(), Error> {
     let (session, key) = (acquire.session, || acquire.key.clone());
     let forbid = || backend.finish(Command::Withdraw { session, request: acquire.request, key: key() }, TIMEOUT);
     let is_attached = forbid().await? != Outcome::NotAttached;
@@ -234,7 +289,9 @@ async fn withdraw(backend: &impl Backend, acquire: &Acquire, release: RequestId)
         Ok(_) => None,
         Err(error) => return Err(error),
     };
-    if let Some(Grant { lock_id, .. }) = grant {
+    if let Some(Grant { lock_id, .. }) = grant
+        && entry.is_released(backend).await?
+    {
         backend.finish(Command::Release { request: release, key: key(), lock_id }, TIMEOUT).await?;
     }
     Ok(())

@@ -21,6 +21,7 @@ use super::{
     acquires::{Acquires, Change, Pending, withdrawal_of},
     action::{Action, Format, LockCommand},
     command::{PURPOSE, lease},
+    missed,
     resp::Reply,
     sessions::{Sessions, check_lease, identity_of, no_session},
     set::{Condition, Expiry, NEEDS_CONDITION, Overwrite},
@@ -50,6 +51,7 @@ pub(super) struct Locks<'a, B> {
     pub(super) acquires: &'a Acquires,
     /// The connection, for people who look at a lock.
     pub(super) client: &'a str,
+    pub(super) reuses_value: bool,
     pub(super) deadline: Instant,
 }
 
@@ -196,17 +198,21 @@ impl<B: Backend> Locks<'_, B> {
 
     /// The keys that are held and their grants, for a release, which should not overtake the acquire of its value.
     async fn holders_after_acquires(&self, keys: &[Name], value: &Bytes) -> Result<Vec<(Name, Grant)>, Problem> {
-        self.wait_for(Change::Acquire, keys, value).await?;
+        // A withdrawal that takes longer finishes this release.
+        self.wait_for(Change::Acquire, keys, value).await.map_err(|_| unknown())?;
         let held = self.holders(keys, None).await?;
-        if held.len() == keys.len() {
+        let is_missed = |key: &&Name| !held.iter().any(|(other, grant)| other == *key && has_value(grant, value));
+        let notes = Vec::from_iter(keys.iter().filter(is_missed).map(|key| missed::note(key, value)));
+        if notes.is_empty() || keys.iter().any(|key| self.acquires.take_refused(key, value)) {
             return Ok(held);
         }
-        // A read does not wait for uncommitted writes, such as the acquire of a gateway that has died. A write does, and
-        // this one changes nothing.
-        let (session, request) = (self.caller.backend().new_session_id(), self.random_request());
-        let free = Vec::from_iter(keys.iter().filter(|key| held.iter().all(|(other, _)| other != *key)).cloned());
-        join_all(free.into_iter().map(|key| self.write(Command::Cancel { session, request, key: Key::lock(key) })))
-            .await;
+        // Unlike a read, a note also waits for uncommitted writes, such as the acquire of a gateway that has died.
+        for written in join_all(notes.into_iter().map(|note| self.write(note))).await {
+            // A caller that may not write has no acquire in flight.
+            if written.is_err_and(|problem| problem.status().is_server_error()) {
+                return Err(unknown());
+            }
+        }
         self.holders(keys, None).await
     }
 
@@ -214,14 +220,16 @@ impl<B: Backend> Locks<'_, B> {
     async fn acquire_all(&self, keys: &[Name], value: &Bytes, lease: Option<Millis>) -> Result<bool, Problem> {
         let (mut taken, mut all_pending) = (Vec::new(), Vec::new());
         for key in distinct(keys) {
-            let mut pending = self.acquires.begin(self.caller, &key, value);
+            let mut pending = self.acquires.begin(self.caller, &key, value, self.reuses_value);
             match self.acquire(&key, value, lease, &mut pending).await {
                 Ok(Attempt::Granted(grant)) => taken.push((key, grant)),
                 failed => {
                     let released = join_all(taken.iter().map(|(key, grant)| self.release(key, grant))).await;
                     count(released).map_err(|_| unknown())?;
                     all_pending.iter_mut().for_each(Pending::settle);
-                    return failed.map(|_| false);
+                    failed?;
+                    self.acquires.note_refused(&keys[0], value);
+                    return Ok(false);
                 }
             }
             all_pending.push(pending);
@@ -234,7 +242,7 @@ impl<B: Backend> Locks<'_, B> {
     /// Acquires the key, or confirms its grant if that has the same value.
     async fn acquire_or_confirm(&self, key: &Name, value: &Bytes, lease: Option<Millis>) -> Result<Attempt, Problem> {
         for _ in 0..ATTEMPTS {
-            let mut pending = self.acquires.begin(self.caller, key, value);
+            let mut pending = self.acquires.begin(self.caller, key, value, self.reuses_value);
             let attempt = self.acquire(key, value, lease, &mut pending).await?;
             pending.settle();
             drop(pending);
@@ -243,7 +251,7 @@ impl<B: Backend> Locks<'_, B> {
                 Attempt::Held(Some(grant)) if has_value(grant, value) => {
                     let Some(_) = self.confirm(key, Some(grant.clone())).await? else { continue };
                 }
-                Attempt::Held(_) => {}
+                Attempt::Held(_) => self.acquires.note_refused(key, value),
             }
             return Ok(attempt);
         }

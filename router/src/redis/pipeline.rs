@@ -18,7 +18,7 @@ use wardlock_wire::access::Credential;
 
 use super::{
     Server,
-    action::{Action, LockCommand},
+    action::{Action, Format, LockCommand},
     locks::Locks,
     refusals::Subject,
     resp::Reply,
@@ -106,12 +106,14 @@ impl<'a, B: Backend> Pipeline<'a, B> {
                     );
                 }
                 let (sessions, acquires, deadline) = (&server.sessions, &server.acquires, Instant::now() + TIMEOUT);
-                Locks { caller: &caller, sessions, acquires, client, deadline }.run(command).await
+                // This format is Spring's, which has one value for each process.
+                let reuses_value = command.format == Format::Boolean;
+                Locks { caller: &caller, sessions, acquires, client, reuses_value, deadline }.run(command).await
             });
             let reply = tokio::select! {
                 biased;
                 () = given_up.cancelled(), if can_end => {
-                    Reply::error("the connection was closed before the reply, so its pending acquires are withdrawn")
+                    Reply::error("the connection was closed before the reply, so the outcome of its acquires is unknown")
                 }
                 served = served => match served {
                     Ok(reply) => reply,

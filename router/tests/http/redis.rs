@@ -89,19 +89,19 @@ fn held_by(grant: Grant) -> Answer {
 async fn an_unknown_outcome_is_an_error_that_invites_no_retry_and_the_acquire_is_withdrawn() {
     let fake = Fake::new();
     fake.will(OPENED).fails(Error::OutcomeUnknown).fails(Error::Overloaded);
-    fake.will(Outcome::Cancelled).will(Outcome::Granted(grant())).will(Outcome::Released).fails(Error::Overloaded);
+    fake.will(Outcome::Cancelled).will(Outcome::Granted(grant())).will(Outcome::NoHook).fails(Error::Overloaded);
     let mut client = Client::of(&fake);
     assert!(client.ask("SET a v NX PX 1").await.starts_with("-ERR outcome unknown"));
     sleep(HOUR).await;
     assert!(client.ask("SET a v NX PX 1").await.starts_with("-TRYAGAIN"));
     sleep(HOUR).await;
-    let [_, Command::Acquire(first), .., Command::Release { request, .. }, Command::Acquire(second)] =
+    let [_, Command::Acquire(first), _, Command::Withdraw { request, .. }, _, _, Command::Acquire(second)] =
         &fake.asked()[..]
     else {
         panic!("{:?}", fake.asked())
     };
     assert_eq!(first.lease, Some(limits::LEASE_MIN));
-    assert_eq!(*request, RequestId::Native { seq: 3, low: 0 });
+    assert_eq!(*request, first.request);
     assert_eq!(second.request, RequestId::Native { seq: 4, low: 4 }, "a late copy of the first is refused");
 }
 

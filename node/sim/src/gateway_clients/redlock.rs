@@ -46,6 +46,8 @@ struct Unsure {
     release: String,
     /// The time at which the release that got a reply was sent.
     released: Instant,
+    /// Whether the release may have been used up by another attempt or an earlier grant.
+    is_spent: bool,
 }
 
 /// Takes one lock after the other while the clients are busy.
@@ -57,9 +59,9 @@ pub(crate) async fn work(ctx: Arc<Context>, client: u32) {
         redlock.lock().await;
     }
     sleep(LAST_COMMAND).await;
-    for Unsure { op, remotes, release, released } in std::mem::take(&mut redlock.unsure) {
+    for Unsure { op, remotes, release, released, is_spent } in std::mem::take(&mut redlock.unsure) {
         // In these cases the gateway cannot withdraw the acquire, and REDIS.md lets the key stay until its expiry.
-        if remotes.iter().any(|remote| remote.has_died() || remote.has_answered_since(released)) {
+        if is_spent || remotes.iter().any(|remote| remote.has_died() || remote.has_answered_since(released)) {
             let (_, has_stayed) = redlock.release(&release).await;
             redlock.ctx.run_log.count("redis: keys left to expire", has_stayed.into());
         }
@@ -102,12 +104,13 @@ impl Redlock {
         }
         deadline.end();
         let release = script(RELEASE_EACH);
-        let (released, _) = self.release(&release).await;
+        let (released, has_deleted) = self.release(&release).await;
         if is_sure {
             return run_log.record(Event::Settled { op, at_once: true });
         }
         run_log.count("redis: unsure acquires", 1);
-        self.unsure.push(Unsure { op, remotes, release, released });
+        let is_spent = has_deleted || remotes.len() > 1;
+        self.unsure.push(Unsure { op, remotes, release, released, is_spent });
     }
 
     /// Sends a release until it gets a reply. Returns when that one was sent, and whether it has deleted a key.
