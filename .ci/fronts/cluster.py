@@ -62,7 +62,7 @@ class Wardlock:
     def wait_for_router(self, index: int) -> None:
         def serves_locks() -> bool:
             socket.create_connection((HOST, self.ports[index])).close()
-            return all(native.call(self.http[index], f"locks/{name}") for name in "abcdefgh")
+            return "locks" in native.call(self.http[index], "locks")
 
         wait_until("the router serves locks", serves_locks)
 
