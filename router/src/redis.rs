@@ -19,11 +19,13 @@ mod hangup;
 mod locks;
 mod missed;
 mod pipeline;
+mod redisson;
 mod refusals;
 pub mod resp;
 mod scripts;
 mod sessions;
 mod set;
+mod wakeups;
 
 use std::{
     io,
@@ -44,6 +46,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wardlock_wire::access::Proof;
 
+pub use self::scripts::ScriptInfo;
 use self::{acquires::Acquires, connection::Connection, refusals::Refusals, scripts::Scripts, sessions::Sessions};
 use crate::{
     LogThrottle,

@@ -9,8 +9,9 @@ use crate::{http::script, image, within};
 /// Serves a connection, `turn · size of the pieces · bytes`.
 ///
 /// A command is incomplete until its last byte, and means the same when it is encoded again. Each command up to `QUIT`
-/// gets exactly one reply, whatever its arguments contain, and so does a protocol error. After `CLIENT REPLY` or an
-/// oversized command, only the form of the replies is checked. The cluster is asked only for things within its bounds.
+/// gets exactly one reply, whatever its arguments contain, and so does a protocol error. After `CLIENT REPLY`, a wait,
+/// a subscription or an oversized command, only the form of the replies is checked.
+/// The cluster is asked only for things within its bounds.
 pub fn connections(data: &[u8]) {
     let [turn, piece, bytes @ ..] = data else { return };
     let (expected, is_exact) = within(64 * bytes.len() + (16 << 10), "parsing commands", || count_commands(bytes));
@@ -50,11 +51,12 @@ fn count_commands(mut bytes: &[u8]) -> (usize, bool) {
         if encoded.len() <= resp::COMMAND_BYTES {
             assert_eq!(resp::parse(&encoded), Ok(Some((arguments.clone(), encoded.len()))));
         }
-        if arguments.get(1).is_some_and(|subcommand| subcommand.eq_ignore_ascii_case(b"reply")) {
+        let has = |at: usize, word: &str| arguments.get(at).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()));
+        if has(1, "reply") || has(0, "blpop") || has(0, "subscribe") || has(0, "unsubscribe") {
             return (count, false);
         }
         count += usize::from(!arguments.is_empty());
-        if arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(b"quit")) {
+        if has(0, "quit") {
             return (count, true);
         }
         bytes = &bytes[length..];
@@ -77,7 +79,7 @@ fn skip_reply(bytes: &[u8]) -> &[u8] {
     match bytes[0] {
         b'+' | b'-' | b':' | b'_' => rest,
         b'$' => usize::try_from(number()).map_or(rest, |length| rest[length..].strip_prefix(b"\r\n").expect("CRLF")),
-        b'*' => (0..number()).fold(rest, |rest, _| skip_reply(rest)),
+        b'*' | b'>' => (0..number()).fold(rest, |rest, _| skip_reply(rest)),
         b'%' => (0..2 * number()).fold(rest, |rest, _| skip_reply(rest)),
         other => panic!("a reply starts with {other}"),
     }
@@ -93,6 +95,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "EVALSHA 96da70f7716f27d278a5218544df37fd8b0a5e4c 2 a b v 100",
         "EVALSHA f335028e570b0f7f958d558097d9857b8dd9b09b 1 a v 100 0",
         "SET a v NX GET KEEPTTL,SET a ADDED:1@h XX PX 9,SETEX a 1 v,WAIT 1 0,CLIENT REPLY SKIP,INCR a,RESET",
+        "EVALSHA 149c5a8bf18676fd99e9e6e24923bd64d9b62f94 1 a 100 v,HGET a v,HEXISTS a v",
+        "EVALSHA 6866459238a13a701d42f4971f12d9f3a50e2442 3 a channel latch 0 100 v PUBLISH 100",
+        "EVALSHA 6a3d31570dc6f4b0bd32bcdc8e75667747c6f635 2 a b 100 v w",
+        "EVALSHA 1b77b94aa78451d55dfa97e18819bfbfc596cb5b 2 a b 0 v 100",
+        "SUBSCRIBE redisson_lock__channel:{a},PING,UNSUBSCRIBE,BLPOP lock-signal:a 0.1",
         "MULTI,SETNX a v,EXEC,SCRIPT EXISTS x,PING x,QUIT,PING",
     ];
     let mut seeds = vec![[&[0, 9][..], &encode(&[b"EVAL", script.as_bytes(), b"1", b"a", b"\xff\r\n"])].concat()];

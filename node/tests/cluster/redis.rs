@@ -1,10 +1,10 @@
 //! Redis clients that give up on a command while the cluster stalls.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream},
-    time::sleep,
+    time::{sleep, timeout},
 };
 use wardlock_client::Client;
 use wardlock_link::memory::LinkConditions;
@@ -205,6 +205,92 @@ fn a_client_that_half_closes_gets_its_reply_unless_it_may_have_given_up() {
             sleep(SETTLE).await;
             assert!(!is_granted || holder_count(&client, "a").await == 1);
             ask(&server, RELEASE).await;
+        }
+    });
+}
+
+/// Redisson's scripts for the key `a`, with a lease of 30 s.
+const LOCK: &str = "EVALSHA 149c5a8bf18676fd99e9e6e24923bd64d9b62f94 1 a 30000 me";
+const WATCHDOG: &str = "EVALSHA 8e19a1ddbdee9138df9f32a480c57addab4353d1 1 a 30000 me";
+const LOCKED: &str = "$-1";
+
+fn unlock(id: impl std::fmt::Display) -> String {
+    format!("EVALSHA 6866459238a13a701d42f4971f12d9f3a50e2442 3 a channel {id} 0 30000 me PUBLISH 60000")
+}
+
+#[test]
+fn the_count_of_an_rlock_outlives_gateways_leases_and_repeated_unlocks() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (first, second) = (gateway(&cluster, 901).await, gateway(&cluster, 902).await);
+        for server in [&first, &first, &first, &second] {
+            assert_eq!(ask(server, LOCK).await, LOCKED);
+        }
+        cluster.network.mute_client(901);
+        for _ in 0..5 {
+            millis(20_000).await;
+            assert_eq!(ask(&second, WATCHDOG).await, ":1");
+        }
+        for (id, reply) in [(1, ":0"), (1, ":0"), (2, ":0"), (3, ":0"), (3, ":0"), (4, ":1"), (4, ":1"), (5, "$-1")] {
+            assert_eq!(ask(&second, &unlock(id)).await, reply, "unlock {id}");
+            assert_eq!(ask(&second, "EXISTS a").await == ":1", id < 4, "unlock {id}");
+        }
+        assert_eq!(ask(&second, LOCK).await, LOCKED);
+        for id in 1..=5 {
+            ask(&second, &unlock(id)).await;
+            assert_eq!(ask(&second, "HEXISTS a me").await, ":1", "a late copy of unlock {id}");
+        }
+        for _ in 0..32 {
+            assert_eq!(ask(&second, LOCK).await, LOCKED);
+        }
+        assert!(ask(&second, LOCK).await.contains("at most 32 times"));
+    });
+}
+
+#[test]
+fn an_unlock_that_stalls_at_any_step_does_not_end_the_owners_next_lock() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (first, second) = (gateway(&cluster, 901).await, gateway(&cluster, 902).await);
+        cluster
+            .network
+            .set_conditions(LinkConditions { delay: Duration::from_millis(10), ..LinkConditions::default() });
+        let mut replies = BTreeSet::new();
+        for after in (5..300).step_by(10) {
+            assert_eq!(ask(&first, LOCK).await, LOCKED);
+            let mut stalled = Connection::sending(&first, &unlock(after)).await;
+            millis(after).await;
+            cluster.network.mute_client(901);
+            assert_eq!(ask(&second, LOCK).await, LOCKED);
+            cluster.network.unmute_client(901);
+            replies.insert(stalled.reply().await);
+            assert_eq!(ask(&second, "DEL a").await, ":1", "the unlock stalls after {after} ms");
+        }
+        assert!(replies.contains(":0") && replies.contains(":1"), "both orders occur: {replies:?}");
+    });
+}
+
+#[test]
+fn a_release_at_another_gateway_and_an_expiry_wake_waiters_at_once() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (first, second) = (gateway(&cluster, 901).await, gateway(&cluster, 902).await);
+        for end in ["DEL lock:a", "PEXPIRE lock:a 100"] {
+            assert_eq!(ask(&first, "SETNX lock:a v").await, ":1");
+            assert_eq!(ask(&second, "BLPOP lock-signal:a 0.5").await, "*-1");
+            let pop = Connection::sending(&second, "BLPOP lock-signal:a 0").await;
+            let mut subscriber = Connection::sending(&second, "SUBSCRIBE redisson_lock__channel:{lock:a}").await;
+            for line in ["*3", "$9", "subscribe", "$31", "redisson_lock__channel:{lock:a}", ":1"] {
+                assert_eq!(subscriber.reply().await, line);
+            }
+            let (mut waiters, soon) = ([(pop, "*2"), (subscriber, "*3")], Duration::from_secs(1));
+            for (waiter, _) in &mut waiters {
+                assert!(timeout(soon, waiter.reply()).await.is_err());
+            }
+            ask(&first, end).await;
+            for (waiter, reply) in &mut waiters {
+                assert_eq!(timeout(soon, waiter.reply()).await.expect(end), *reply);
+            }
         }
     });
 }

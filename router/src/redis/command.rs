@@ -6,10 +6,12 @@ use wardlock_protocol::{Millis, Name, limits};
 use super::{
     action::{Action, Format, LockCommand},
     locks::{VALUE_BYTES, now_ms},
+    redisson::{self, Call},
     resp::{self, Reply},
     scripts::Scripts,
     sessions::SESSION_TTL,
     set,
+    wakeups::Pop,
 };
 
 /// The end of every error about something that Redis does and this endpoint does not.
@@ -24,11 +26,12 @@ pub(super) enum Command {
     /// The reply does not depend on the cluster.
     Reply(Reply),
     Lock(LockCommand),
+    Pop(Pop),
 }
 
 /// The commands that take only some numbers of arguments, to tell a wrong number from an unknown command.
-const KNOWN: &str = "auth client del delex delifeq echo eval evalsha exists expire expireat get pexpire pexpireat ping \
-    psetex pttl script select set setex setnx ttl unlink wait wardlock.token";
+const KNOWN: &str = "auth client del delex delifeq echo eval evalsha exists expire expireat get hexists hget pexpire \
+    pexpireat ping psetex pttl script select set setex setnx subscribe ttl unlink wait wardlock.token";
 
 /// Parses a command whose name is in lower case. The error is the reply.
 pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Result<Command, Reply> {
@@ -49,6 +52,10 @@ pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Resul
         ("exists", [_, ..]) => count(arguments, Action::Exists(None)),
         ("ttl", [_]) => count(arguments, Action::Ttl(1_000)),
         ("pttl", [_]) => count(arguments, Action::Ttl(1)),
+        ("hexists", [key, owner]) => count(&[key], Action::Exists(Some(value(owner)?))),
+        ("hget", [key, owner]) => count(&[key], Action::Redisson(Call::HoldCount { owner: value(owner)? })),
+        ("blpop", [list, seconds]) if list.starts_with(Pop::PREFIX) => Pop::parse(list, seconds).map(Command::Pop),
+        ("del", [key]) if redisson::is_latch(key) => reply(Reply::Integer(0)),
         ("del" | "unlink", [_, ..]) | ("delex", [_]) => count(arguments, Action::Release(None)),
         ("delex", [key, option, expected]) if option.eq_ignore_ascii_case(b"ifeq") => release(key, expected),
         ("delex", [_, _, _]) => Err(unsupported("DELEX supports only IFEQ")),
@@ -78,8 +85,7 @@ pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Resul
         ("unwatch", []) => reply(Reply::OK),
         ("ping", []) => reply(Reply::Status("PONG")),
         ("ping" | "echo", [message]) => reply(Reply::Bulk(Bytes::copy_from_slice(message))),
-        ("select", [database]) if integer(database)? == 0 => reply(Reply::OK),
-        ("select", [_]) => Err(unsupported("there is only database 0, so use a key prefix instead")),
+        ("select", [number]) => database(number).and(reply(Reply::OK)),
         ("info", _) => reply(Reply::text(format!(
             "# Server\r\nredis_version:{REDIS_VERSION}\r\nserver_name:wardlock\r\nwardlock_version:{}\r\n\
              redis_mode:standalone\r\n\r\n# Persistence\r\nloading:0\r\n\r\n# Replication\r\nrole:master\r\n\r\n\
@@ -109,9 +115,24 @@ impl LockCommand {
         if !(1..=limits::SET).contains(&keys.len()) {
             return Err(Reply::error(format_args!("a command takes 1 to {} keys", limits::SET)));
         }
-        let names = keys.iter().map(|key| Name::new(str::from_utf8(key).ok()?).ok());
-        let wrong = || format!("a key is the name of a lock: UTF-8 of 1 to {} bytes", limits::NAME_BYTES);
-        Ok(LockCommand { keys: names.collect::<Option<_>>().ok_or_else(|| Reply::error(wrong()))?, action, format })
+        LockCommand::with_any_keys(keys, action, format)
+    }
+
+    /// The same without a limit on their number.
+    pub(super) fn with_any_keys(keys: &[&[u8]], action: Action, format: Format) -> Result<LockCommand, Reply> {
+        Ok(LockCommand { keys: keys.iter().copied().map(name).collect::<Result<_, _>>()?, action, format })
+    }
+}
+
+pub(super) fn name(key: &[u8]) -> Result<Name, Reply> {
+    let wrong = || format!("a key is the name of a lock: UTF-8 of 1 to {} bytes", limits::NAME_BYTES);
+    str::from_utf8(key).ok().and_then(|key| Name::new(key).ok()).ok_or_else(|| Reply::error(wrong()))
+}
+
+pub(super) fn database(number: &[u8]) -> Result<(), Reply> {
+    match integer(number)? {
+        0 => Ok(()),
+        _ => Err(unsupported("there is only database 0, so use a key prefix instead")),
     }
 }
 

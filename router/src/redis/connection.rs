@@ -25,6 +25,7 @@ use super::{
     pipeline::{Pipeline, Sender, refusal},
     refusals::{self, Subject},
     resp::{self, COMMAND_BYTES, Oversized, ProtocolError, Reply},
+    wakeups::Subscriptions,
 };
 use crate::{api::Backend, connections::Regular};
 
@@ -58,6 +59,7 @@ pub(super) struct Connection<'a, B> {
     /// No further command starts.
     is_closing: bool,
     pipeline: Pipeline<'a, B>,
+    subscriptions: Subscriptions<'a>,
     oversized: Option<Oversized>,
     output: BytesMut,
 }
@@ -106,6 +108,7 @@ impl<'a, B: Backend> Connection<'a, B> {
             replies: Replies::On,
             wants_reply: true,
             pipeline: Pipeline::new(server),
+            subscriptions: Subscriptions::default(),
             oversized: None,
             output: BytesMut::new(),
         }
@@ -167,6 +170,8 @@ impl<'a, B: Backend> Connection<'a, B> {
                 !has_ended && input.len() < if self.pipeline.is_full() { READ_AHEAD_BYTES } else { COMMAND_BYTES };
             input.reserve(4_096);
             let (is_waiting, output) = (!self.pipeline.is_empty(), &mut self.output);
+            // A message must not overtake the reply to its SUBSCRIBE.
+            let listens = !(self.subscriptions.is_empty() || is_waiting || is_unsent);
             tokio::select! {
                 biased;
                 () = sleep_until(authenticate_by), if self.slot.is_none() => return Err(io::ErrorKind::TimedOut.into()),
@@ -183,6 +188,7 @@ impl<'a, B: Backend> Connection<'a, B> {
                     sent?;
                     is_unsent = false;
                 }
+                message = self.subscriptions.next(), if listens => message.encode(self.resp3, &mut self.output),
                 () = sleep(CLOSE_TIMEOUT), if has_ended && is_waiting => return Err(io::ErrorKind::TimedOut.into()),
             }
         }
@@ -240,12 +246,20 @@ impl<'a, B: Backend> Connection<'a, B> {
     }
 
     async fn start(&mut self, name: &str, arguments: &[&[u8]]) {
+        let only_listens = !self.resp3 && !self.subscriptions.is_empty();
         let reply = match (name, arguments) {
             ("quit", _) => return self.close_with(Reply::OK),
             ("reset", []) => {
                 (self.in_multi, self.resp3, self.replies, self.wants_reply) = (false, false, Replies::On, true);
                 (self.credential.bearer, self.client.name) = (None, String::new());
+                self.subscriptions = Subscriptions::default();
                 Ok(Reply::Status("RESET"))
+            }
+            ("ping", [] | [_]) if only_listens => {
+                Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(arguments.concat().into())]))
+            }
+            _ if only_listens && !matches!(name, "subscribe" | "unsubscribe") => {
+                Err(Reply::error("only SUBSCRIBE, UNSUBSCRIBE, PING, QUIT and RESET are allowed in this context"))
             }
             ("auth", [token]) if !self.in_multi => self.authenticate(None, token).await,
             ("auth", [user, token]) if !self.in_multi => self.authenticate(Some(user), token).await,
@@ -255,11 +269,14 @@ impl<'a, B: Backend> Connection<'a, B> {
             _ if self.in_multi => return self.refuse(name, arguments, Reply::Status("QUEUED")),
             ("client", [subcommand, mode]) if lowercase(subcommand) == "reply" => self.set_replies(&lowercase(mode)),
             ("client", [subcommand, rest @ ..]) => self.client.run(&lowercase(subcommand), rest),
+            ("subscribe", [_, ..]) => self.subscriptions.subscribe(&self.server.api, &self.credential, arguments),
+            ("unsubscribe", _) => Ok(self.subscriptions.unsubscribe(arguments)),
             ("wait", [replicas, time]) => integer(replicas).and(integer(time)).and_then(|time| self.wait(time)),
             _ => match command::parse(name, arguments, &self.server.scripts) {
                 Ok(Command::Lock(command)) => {
                     return self.pipeline.start(command, Subject::of(name, arguments), self.sender());
                 }
+                Ok(Command::Pop(pop)) => return self.pipeline.start_pop(pop, self.sender()),
                 Ok(Command::Reply(reply)) => Ok(reply),
                 Err(reply) => return self.refuse(name, arguments, reply),
             },

@@ -14,7 +14,9 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::{FutureExt, TryFutureExt, join_all, try_join_all};
 use tokio::time::{Instant, timeout_at};
-use wardlock_protocol::{Acquire, Command, Grant, Key, Limit, Metadata, Millis, Name, Outcome, RequestId, limits};
+use wardlock_protocol::{
+    Acquire, Command, Grant, Key, Limit, Metadata, Millis, Mode, Name, Outcome, RequestId, limits,
+};
 use wardlock_wire::KeptAlive;
 
 use super::{
@@ -56,7 +58,7 @@ pub(super) struct Locks<'a, B> {
 }
 
 /// The result of an acquire.
-enum Attempt {
+pub(super) enum Attempt {
     Granted(Grant),
     /// A lock can be closed without a holder, such as during a lock-delay.
     Held(Option<Grant>),
@@ -66,12 +68,7 @@ impl<B: Backend> Locks<'_, B> {
     pub(super) async fn run(&self, command: &LockCommand) -> Result<Reply, Problem> {
         let LockCommand { keys, action, format } = command;
         let key = &keys[0];
-        let changed = |count: usize| match (format, count) {
-            (Format::Status | Format::Boolean, 0) => Reply::Null,
-            (Format::Status, _) => Reply::OK,
-            (Format::ErrorCode, _) => Reply::Integer((count == 0).into()),
-            _ => Reply::Integer(count as i64),
-        };
+        let changed = |count| format.reply(count);
         let all = |done: bool| changed(if done { keys.len() } else { 0 });
         let mut releasing = Vec::new();
         match action {
@@ -85,16 +82,22 @@ impl<B: Backend> Locks<'_, B> {
         }
         Ok(match action {
             Action::Get => show(self.confirm(key, self.holder(key).await?).await?.as_ref()),
+            Action::GetWithTtl => {
+                let grant = self.confirm(key, self.holder(key).await?).await?;
+                let left = grant.as_ref().map_or(-2, |grant| remaining_ms(grant).unwrap_or(-1));
+                Reply::Array(vec![show(grant.as_ref()), Reply::Integer(left)])
+            }
             Action::IsFree => all(self.holder(key).await?.is_none()),
             Action::Exists(expected) => changed(self.holders(keys, expected.as_ref()).await?.len()),
             Action::Ttl(unit_ms) => Reply::Integer(match self.holder(key).await? {
                 Some(grant) => remaining_ms(&grant).map_or(-1, |left| (left + unit_ms / 2) / unit_ms),
                 None => -2,
             }),
-            Action::TtlIfEqual { value, otherwise } => Reply::Integer(match self.own(key, value).await? {
-                Some(grant) => remaining_ms(&grant).unwrap_or(-1).max(*otherwise),
-                None => *otherwise,
-            }),
+            Action::TtlIfEqual(value, format) => {
+                let held = self.holders(keys, Some(value)).await?;
+                let left = held.iter().filter_map(|(_, grant)| remaining_ms(grant)).min().unwrap_or(-1);
+                format.reply((held.len() == keys.len()).then_some(left))
+            }
             Action::Token(expected) => {
                 let held = self.holders(keys, expected.as_ref()).await?;
                 held.first().map_or(Reply::Null, |(_, grant)| Reply::Integer(grant.lock_id.token.0 as i64))
@@ -106,6 +109,10 @@ impl<B: Backend> Locks<'_, B> {
                 }
             }
             Action::Acquire(value, lease) => all(self.acquire_all(keys, value, *lease).await?),
+            Action::AcquireOrRenew(value, lease) if keys.len() > 1 => {
+                let is_new = self.acquire_all(keys, value, Some(*lease)).await?;
+                all(is_new || self.renew_all(keys, Some(value), *lease).await?)
+            }
             Action::AcquireOrRenew(value, lease) => {
                 all(match self.acquire_or_confirm(key, value, Some(*lease)).await? {
                     Attempt::Granted(_) => true,
@@ -121,31 +128,33 @@ impl<B: Backend> Locks<'_, B> {
                     Some(value) => self.holders_after_acquires(&distinct(keys), value).await?,
                     None => self.holders(&distinct(keys), None).await?,
                 };
-                if held.is_empty() && *format == Format::CountOrFree {
-                    return Ok(Reply::Integer(-1));
+                match format {
+                    Format::CountOrFree if held.is_empty() => return Ok(Reply::Integer(-1)),
+                    Format::CountOrError if held.is_empty() => return Ok(Reply::OK),
+                    _ => {}
                 }
                 held.retain(|(_, grant)| expected.as_ref().is_none_or(|value| has_value(grant, value)));
+                if *format == Format::Status && held.len() < distinct(keys).len() {
+                    return Ok(Reply::Null);
+                }
                 held.iter().try_for_each(|(key, grant)| check_not_native(key, grant))?;
                 changed(count(join_all(held.iter().map(|(key, grant)| self.release(key, grant))).await)?)
             }
-            Action::Renew(expected, lease) => {
-                let held = self.holders(keys, expected.as_ref()).await?;
-                let renew = |key, grant| self.renew(key, grant, *lease).map_ok(|renewed| renewed.is_some());
-                let renewals = join_all(held.iter().map(|(key, grant)| renew(key, grant)));
-                all(held.len() == keys.len() && count(renewals.await)? == keys.len())
-            }
+            Action::Renew(expected, lease) => all(self.renew_all(keys, expected.as_ref(), *lease).await?),
             Action::Overwrite(set) => match (format, self.overwrite(key, set).boxed().await?) {
                 (Format::Previous, (_, previous)) => show(previous.as_ref()),
                 (_, (is_done, _)) => all(is_done),
             },
             Action::Extend { value, millis, adds } => all(match self.own(key, value).await? {
+                Some(grant) if grant.lease.is_none() && *format == Format::ErrorCode => return Ok(Reply::Integer(2)),
                 Some(grant) => self.extend(key, &grant, *millis, *adds).await?,
                 None => false,
             }),
+            Action::Redisson(call) => self.redisson(keys, call).boxed().await?,
         })
     }
 
-    async fn holder(&self, key: &Name) -> Result<Option<Grant>, Problem> {
+    pub(super) async fn holder(&self, key: &Name) -> Result<Option<Grant>, Problem> {
         let lock = self.caller.object(Key::lock(key.clone()), self.left()).await?;
         Ok(lock.and_then(|lock| lock.holders.into_iter().next()))
     }
@@ -221,7 +230,7 @@ impl<B: Backend> Locks<'_, B> {
         let (mut taken, mut all_pending) = (Vec::new(), Vec::new());
         for key in distinct(keys) {
             let mut pending = self.acquires.begin(self.caller, &key, value, self.reuses_value);
-            match self.acquire(&key, value, lease, &mut pending).await {
+            match self.acquire(&key, value, lease, Mode::Exclusive, &mut pending).await {
                 Ok(Attempt::Granted(grant)) => taken.push((key, grant)),
                 failed => {
                     let released = join_all(taken.iter().map(|(key, grant)| self.release(key, grant))).await;
@@ -240,10 +249,15 @@ impl<B: Backend> Locks<'_, B> {
     }
 
     /// Acquires the key, or confirms its grant if that has the same value.
-    async fn acquire_or_confirm(&self, key: &Name, value: &Bytes, lease: Option<Millis>) -> Result<Attempt, Problem> {
+    pub(super) async fn acquire_or_confirm(
+        &self,
+        key: &Name,
+        value: &Bytes,
+        lease: Option<Millis>,
+    ) -> Result<Attempt, Problem> {
         for _ in 0..ATTEMPTS {
             let mut pending = self.acquires.begin(self.caller, key, value, self.reuses_value);
-            let attempt = self.acquire(key, value, lease, &mut pending).await?;
+            let attempt = self.acquire(key, value, lease, Mode::Exclusive, &mut pending).await?;
             pending.settle();
             drop(pending);
             match &attempt {
@@ -259,11 +273,12 @@ impl<B: Backend> Locks<'_, B> {
     }
 
     /// After a grant, the caller must settle `pending`.
-    async fn acquire(
+    pub(super) async fn acquire(
         &self,
         key: &Name,
         value: &Bytes,
         lease: Option<Millis>,
+        mode: Mode,
         pending: &mut Pending<'_, B>,
     ) -> Result<Attempt, Problem> {
         let (value, mut tried) = (String::from_iter(value.iter().copied().map(char::from)), Vec::new());
@@ -277,7 +292,7 @@ impl<B: Backend> Locks<'_, B> {
             }
             let (request, metadata) = (session.begin_request(), metadata());
             let mut acquire =
-                Acquire { lease, metadata, ..Acquire::new(session.id, request.id(), Key::lock(key.clone())) };
+                Acquire { mode, lease, metadata, ..Acquire::new(session.id, request.id(), Key::lock(key.clone())) };
             pending.sending(&mut acquire, request);
             let written = self.caller.backend().write(Command::Acquire(acquire), self.left()).await;
             match written {
@@ -287,6 +302,7 @@ impl<B: Backend> Locks<'_, B> {
             }
             match written? {
                 Outcome::Granted(grant) => return Ok(Attempt::Granted(grant)),
+                Outcome::AlreadyHeld(grant) if [mode, grant.mode] == [Mode::Shared; 2] => tried.push(session.id),
                 // The session is shared, so this grant belongs to any of the gateway's clients.
                 Outcome::AlreadyHeld(grant) => return Ok(Attempt::Held(Some(grant))),
                 Outcome::Held(by) => return Ok(Attempt::Held(by.holders.into_iter().next())),
@@ -327,7 +343,7 @@ impl<B: Backend> Locks<'_, B> {
     }
 
     /// Returns false if the grant had already ended.
-    async fn release(&self, key: &Name, grant: &Grant) -> Result<bool, Problem> {
+    pub(super) async fn release(&self, key: &Name, grant: &Grant) -> Result<bool, Problem> {
         self.acquires.forget(grant);
         let (request, key) = (self.random_request(), Key::lock(key.clone()));
         match self.write(Command::Release { request, key, lock_id: grant.lock_id }).await? {
@@ -353,8 +369,15 @@ impl<B: Backend> Locks<'_, B> {
         Ok(self.renew(key, grant, exact).await.map_err(|_| unknown())?.is_some())
     }
 
+    async fn renew_all(&self, keys: &[Name], expected: Option<&Bytes>, lease: Millis) -> Result<bool, Problem> {
+        let held = self.holders(keys, expected).await?;
+        let renew = |key, grant| self.renew(key, grant, lease).map_ok(|renewed| renewed.is_some());
+        let renewals = join_all(held.iter().map(|(key, grant)| renew(key, grant)));
+        Ok(held.len() == keys.len() && count(renewals.await)? == keys.len())
+    }
+
     /// Returns `None` if the grant had already ended.
-    async fn renew(&self, key: &Name, grant: &Grant, lease: Millis) -> Result<Option<Grant>, Problem> {
+    pub(super) async fn renew(&self, key: &Name, grant: &Grant, lease: Millis) -> Result<Option<Grant>, Problem> {
         check_not_native(key, grant)?;
         check_lease(lease, grant.session_ttl)?;
         let (request, key, lock_id) = (self.random_request(), Key::lock(key.clone()), grant.lock_id);
@@ -380,7 +403,7 @@ impl<B: Backend> Locks<'_, B> {
         RequestId::Keyed { key: self.caller.backend().random_key() }
     }
 
-    fn left(&self) -> Duration {
+    pub(super) fn left(&self) -> Duration {
         self.deadline - Instant::now()
     }
 }
@@ -401,7 +424,7 @@ fn count(results: Vec<Result<bool, Problem>>) -> Result<usize, Problem> {
 }
 
 /// The error for a command that may have been applied, also in part.
-fn unknown() -> Problem {
+pub(super) fn unknown() -> Problem {
     Problem::outcome_unknown("outcome unknown: the command may have been applied, or only to some of its keys")
 }
 
@@ -423,16 +446,16 @@ fn show(grant: Option<&Grant>) -> Reply {
     grant.map_or(Reply::Null, |grant| Reply::Bulk(value_of(grant).unwrap_or(NATIVE)))
 }
 
-fn value_of(grant: &Grant) -> Option<Bytes> {
+pub(super) fn value_of(grant: &Grant) -> Option<Bytes> {
     grant.metadata.get(VALUE).map(|text| text.chars().map(|character| character as u8).collect())
 }
 
-fn has_value(grant: &Grant, value: &Bytes) -> bool {
+pub(super) fn has_value(grant: &Grant, value: &Bytes) -> bool {
     value_of(grant).as_ref() == Some(value)
 }
 
 /// The rest of a lease. It compares this machine's clock with the leader's, so it is an estimate.
-fn remaining_ms(grant: &Grant) -> Option<i64> {
+pub(super) fn remaining_ms(grant: &Grant) -> Option<i64> {
     Some(grant.expires?.0.saturating_sub(now_ms() as u64).min(grant.lease?.0) as i64)
 }
 

@@ -22,6 +22,7 @@ use super::{
     locks::Locks,
     refusals::Subject,
     resp::Reply,
+    wakeups::Pop,
 };
 use crate::{
     api::{Answer, Backend, Code, Op, Problem, call::TIMEOUT},
@@ -131,6 +132,15 @@ impl<'a, B: Backend> Pipeline<'a, B> {
         self.in_flight.push_back(run.boxed());
     }
 
+    pub(super) fn start_pop(&mut self, pop: Pop, sender: Sender) {
+        let (server, (turn, _)) = (self.server, self.take_turn(std::slice::from_ref(&pop.key), false));
+        let run = async move {
+            let _finished = turn.await;
+            sender.wants_reply.then_some(pop.run(server, sender.credential).await)
+        };
+        self.in_flight.push_back(run.boxed());
+    }
+
     /// Answers a command on these keys that does not run.
     pub(super) fn refuse(&mut self, keys: Vec<Name>, subject: Subject, sender: Sender, reply: Reply) {
         let (server, (turn, _)) = (self.server, self.take_turn(&keys, false));
@@ -186,7 +196,7 @@ async fn report_if_held<B: Backend>(
 impl Answer for Reply {}
 impl Answer for Option<Name> {}
 
-/// The error for a refusal of the API. Some clients retry after `TRYAGAIN`, so it is used only if nothing was changed.
+/// The error for a refusal of the API. Some clients retry after `TRYAGAIN`, so it is used only if that is safe.
 pub(super) fn refusal(problem: &Problem) -> Reply {
     let code = match problem.status() {
         StatusCode::UNAUTHORIZED => "NOAUTH",

@@ -137,7 +137,12 @@ pub(super) enum Reply {
     Integer(i64),
     Bulk(Bytes),
     Null,
+    NullArray,
     Array(Vec<Reply>),
+    /// A message of a subscription.
+    Push(Vec<Reply>),
+    /// The replies of a command that has one for each argument.
+    Several(Vec<Reply>),
     Map(Vec<(&'static str, Reply)>),
 }
 
@@ -164,8 +169,10 @@ impl Reply {
                 out.put_slice(b"\r\n");
             }
             Reply::Null => out.put_slice(if resp3 { b"_\r\n" } else { b"$-1\r\n" }),
-            Reply::Array(items) => {
-                line(out, '*', items.len());
+            Reply::NullArray => out.put_slice(if resp3 { b"_\r\n" } else { b"*-1\r\n" }),
+            Reply::Several(replies) => replies.iter().for_each(|reply| reply.encode(resp3, out)),
+            Reply::Array(items) | Reply::Push(items) => {
+                line(out, if resp3 && matches!(self, Reply::Push(_)) { '>' } else { '*' }, items.len());
                 items.iter().for_each(|item| item.encode(resp3, out));
             }
             Reply::Map(entries) => {

@@ -37,7 +37,7 @@ fn connect(port: u16, certs: &Path, shows_certificate: bool) -> Redis<StreamOwne
 fn a_redis_client_needs_a_token_or_a_certificate_and_controls_only_its_own_locks() {
     let guarded = Guarded::on(
         "[role.routers]\nmembers = ['router']\nspeaks_for = ['c']
-        [role.a]\nmembers = ['token:a', 'token:b', 'c']\nrules = ['write lock a/*']
+        [role.a]\nmembers = ['token:a', 'token:b', 'c']\nrules = ['write lock a/*', 'write lock exact']
         [quota.b]\nidentity = 'token:b'\nlocks = 1",
     );
     let ([router, c], [a, b]) =
@@ -66,6 +66,12 @@ fn a_redis_client_needs_a_token_or_a_certificate_and_controls_only_its_own_locks
         SET a/1 v NX EX 600 => +OK
         SET b/1 v NX EX 600 => -NOPERM…
         GET b/1 => -NOPERM…
+        BLPOP lock-signal:b 0 => -NOPERM…
+        DELEX a/1 IFEQ w => :0
+        An RLock needs the names that begin with its own.
+        EVALSHA 149c5a8bf18676fd99e9e6e24923bd64d9b62f94 1 exact 600000 me => -NOPERM…
+        EVALSHA 149c5a8bf18676fd99e9e6e24923bd64d9b62f94 1 a/r 600000 me => $-1
+        EVALSHA 6866459238a13a701d42f4971f12d9f3a50e2442 3 a/r channel id 0 600000 me PUBLISH 9000 => :1
         HELLO 2 AUTH default {b} => server…
         SET a/1 w NX => $-1
         DEL a/1 => -NOPERM…
