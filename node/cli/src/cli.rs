@@ -27,6 +27,7 @@ mod hold;
 mod lock;
 mod man;
 mod node;
+mod redis;
 mod refusals;
 mod remote;
 mod router;
@@ -90,6 +91,7 @@ enum Command {
     Service(service::ServiceArgs),
     Watch(watch::WatchArgs),
     Webhook(webhook::WebhookArgs),
+    Redis(redis::RedisArgs),
     Session(session::SessionArgs),
     Cluster(cluster::ClusterArgs),
     Backup(backup::BackupArgs),
@@ -126,6 +128,7 @@ fn run() -> Result<ExitCode, Failure> {
         Command::Service(args) => block_on(service::run(args)),
         Command::Watch(args) => block_on(reader::while_read(watch::run(args))),
         Command::Webhook(args) => block_on(webhook::run(args)),
+        Command::Redis(args) => redis::run(args),
         Command::Session(args) => block_on(session::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
         Command::Backup(args) => block_on(backup::run(args)),

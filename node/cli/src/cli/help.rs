@@ -11,7 +11,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Try it", &["dev"]),
     (
         "Use it from applications and scripts",
-        &["lock", "elect", "session", "config", "txn", "service", "watch", "webhook"],
+        &["lock", "elect", "session", "config", "txn", "service", "watch", "webhook", "redis"],
     ),
     ("Deploy a cluster", &["certs", "node", "router"]),
     ("Operate a cluster", &["doctor", "console", "cluster", "backup", "access", "audit"]),

@@ -11,7 +11,7 @@ use crate::connections::doctor_says;
 use crate::support::{
     Dev, exchange,
     fleet::{Fleet, TIMEOUT},
-    place, wait_until,
+    place, wait_until, wardlock,
 };
 
 /// A connection that shows each reply as one line.
@@ -73,6 +73,7 @@ fn redis_commands_and_scripts_work_on_native_locks() {
     commands(&mut redis);
     renewals_by_set(&mut redis);
     refusals(&mut redis);
+    scripts_without_a_program(&mut redis);
     scripts(&mut redis);
     pipelines(&mut redis);
     native_clients(&mut redis, &dev);
@@ -149,6 +150,30 @@ fn renewals_by_set(redis: &mut Redis) {
         SET j ADDED:3@there XX EX 1 => $-1
         TTL j => :4…
         WAIT 1 0 => :0",
+    );
+}
+
+/// The scripts that `.ci/redis` does not run, and the arguments that are refused.
+fn scripts_without_a_program(redis: &mut Redis) {
+    redis.check(
+        "Ruby's redlock
+        EVALSHA ceb2b2062e40c51a2b3963fd078bc71f11bdc65c 1 lua v 9000 no => $-1
+        EVALSHA ceb2b2062e40c51a2b3963fd078bc71f11bdc65c 1 lua v 200000 yes => +OK
+        EVALSHA ceb2b2062e40c51a2b3963fd078bc71f11bdc65c 1 lua w 9000 yes => $-1
+        EVALSHA ceb2b2062e40c51a2b3963fd078bc71f11bdc65c 1 lua v 590000 no => +OK
+        EVALSHA 78d2ca48a6dc9ef6892059792a3a0c5237733d64 1 lua => v :5…
+        EVALSHA 8e4905cee18e7c3188d10f2b8b170e403baed34f 1 lua v => :1
+        EVALSHA 78d2ca48a6dc9ef6892059792a3a0c5237733d64 1 lua => $-1 :-2
+        sherlock 0.3, and python-redis-lock 3.5
+        EVALSHA a4fec7708e82eff2f04b4b6cc5327db06fab7634 3 lua v 200 => :1
+        EVALSHA 2e1257df468c334a0dcc2ca4577c3c13f32fce24 1 lua 590 v => :0
+        TTL lua => :5…
+        EVALSHA 55aab60f930aa7812474a8f26f53a209edf7b8e1 2 lua v => :1
+        sherlock without an expiry, another database, and Redisson 3.18
+        EVALSHA 7bcdefae3714859f68f1f2377bddae74a1af9391 1 lua v -1 => -ERR invalid expire time…
+        EVALSHA 1b77b94aa78451d55dfa97e18819bfbfc596cb5b 1 lua 1 v 9000 => -ERR there is only database 0…
+        EVALSHA dad0f8d619e548e04f21fb48d50be5034df3adae 1 lua 9000 v => -ERR only getLock() of Redisson 3.24…
+        EXISTS lua => :0",
     );
 }
 
@@ -271,4 +296,24 @@ fn a_refusal_on_a_held_key_is_logged_counted_and_a_finding() {
     }
     let metrics = exchange(fleet.base + 1, "GET", "/metrics", b"", &[]).unwrap().body;
     assert!(metrics.contains("wardlock_redis_held_key_refusals_total 4\n"), "{metrics}");
+}
+
+#[test]
+fn the_cli_says_whether_a_script_is_supported() {
+    let dir = tempfile::tempdir().unwrap();
+    let known = "\u{feff}-- Ours\r\nif redis.call('GET',KEYS[1])==ARGV[1] then\r\nreturn redis.call('del',KEYS[1]) else return 0 end";
+    for (file, text) in [("known", known), ("other", &known.replace("==", "~=")), ("empty", "\n")] {
+        std::fs::write(dir.path().join(file), text).unwrap();
+    }
+    for (arguments, status, words) in [
+        ("known", 0, "yes"),
+        ("known -o json", 0, r#""supported":true"#),
+        ("known other", 3, "no: unknown script"),
+        ("empty", 2, "empty: the file is empty"),
+        ("missing", 2, "missing: No such file"),
+    ] {
+        let output = wardlock().current_dir(&dir).args(["redis", "check"]).args(arguments.split(' ')).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(status) && text.contains(words), "{arguments}: {text}");
+    }
 }
