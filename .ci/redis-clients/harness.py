@@ -6,13 +6,14 @@ import statistics
 import subprocess
 import sys
 import tarfile
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
 import redis
 from fronts import faults
 from fronts.cluster import Wardlock
-from fronts.locker import start_all
+from fronts.locker import Locker, start_all
 from fronts.processes import HOST, free_port, workplace
 
 import commands
@@ -49,21 +50,33 @@ def run_redis_py_tests(built: Path, place: Path, server: Redis | Wardlock) -> No
         assert result.returncode == 0, result.stdout
 
 
+def check_libraries(built: Path, place: Path, server: Redis | Wardlock, started: list[Locker]) -> None:
+    with ThreadPoolExecutor() as pool:
+        redisson = next(locker for locker in started if locker.name == "Redisson")
+        watchdog = pool.submit(lockers.check_watchdog, redisson, connect(server.front.port))
+        run_redis_py_tests(built, place, server)
+        watchdog.result()
+    for locker in started:
+        lockers.check(locker, connect(server.front.port))
+        if locker.name in lockers.WAITING and isinstance(server, Wardlock):
+            lockers.check_wake_up(locker, connect(server.front.port))
+    print(f"{server.name}, programs that pass: {', '.join(locker.name for locker in started)}")
+
+
 def check(binary: str, built: Path, place: Path, only_faults: bool, seconds: float) -> None:
     totals: dict[str, dict[str, faults.Totals]] = {}
     with ExitStack() as stack:
         baseline, wardlock = Redis(stack, place), Wardlock(stack, place, binary, LISTEN)
-        commands.compare(baseline.primary.port, wardlock.ports[0])
+        commands.compare(baseline.primary.port, wardlock.ports[0], "commands", commands.cases())
         # Libraries remember what a server supports, so each server gets its own programs.
         programs = {}
         for server in (baseline, wardlock):
             started = start_all(stack, lockers.programs(built), server.front.port, lockers.PREFIX)
             if not only_faults:
-                run_redis_py_tests(built, place, server)
-                for locker in started:
-                    lockers.check(locker, connect(server.front.port))
-                print(f"{server.name}, programs that pass: {', '.join(locker.name for locker in started)}")
+                check_libraries(built, place, server, started)
             programs[server.name] = [locker for locker in started if locker.name not in lockers.CARELESS]
+        if not only_faults:
+            commands.compare(baseline.primary.port, wardlock.ports[0], "scripts", commands.script_cases())
         rounds = faults.by_turns(lockers.PREFIX, programs[wardlock.name], wardlock.native_locker(stack))
         totals[wardlock.name] = faults.run(wardlock.faults, rounds, 1, seconds)
         repeats = max(total.rounds for total in totals[wardlock.name].values())

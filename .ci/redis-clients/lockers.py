@@ -4,14 +4,20 @@ They speak the protocol of ../fronts/locker.py, and hold one lock at a time.
 """
 
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import redis
 from fronts.locker import Locker
+from fronts.processes import wait_until
 
 SOURCES = Path(__file__).resolve().parent
 # The Java libraries build their keys from this prefix.
 PREFIX = "ci:lock:"
+PYTHON = ("redis-py", "python-redis-lock", "pottery", "sherlock", "aioredlock")
+# Their verb `wait` is a `lock` that blocks until the server wakes it.
+WAITING = ("python-redis-lock", "Redisson")
 OLD_SHEDLOCKS = ("5.16.0", "6.3.0")
 # Their unlock is a plain DEL and their extension a SET XX, so they end or overwrite a rival's lock on Redis, too.
 CARELESS = {"ShedLock", *(f"ShedLock {version}" for version in OLD_SHEDLOCKS)}
@@ -20,25 +26,28 @@ CARELESS = {"ShedLock", *(f"ShedLock {version}" for version in OLD_SHEDLOCKS)}
 def programs(built: Path) -> dict[str, list[str]]:
     """The command of each program, without the port."""
 
-    def java(library: str, *first: Path) -> list[str]:
+    def java(main: str, *first: Path) -> list[str]:
         classpath = ":".join(map(str, [*first, built, (built / "classpath").read_text().strip()]))
         quick = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dio.lettuce.core.jfr=false"]
         quiet = ["-Dslf4j.internal.verbosity=ERROR", "-Djava.util.logging.config.file=/dev/null"]
-        return ["java", *quick, *quiet, "-cp", classpath, "Locker", library]
+        return ["java", *quick, *quiet, "-cp", classpath, *main.split()]
 
     def old_shedlock(version: str) -> list[str]:
         core, provider = built.glob(f"shedlock-*-{version}.jar")
-        return java("shedlock", core, provider)
+        return java("Locker shedlock", core, provider)
 
     return {
-        "redis-py": [sys.executable, f"{SOURCES}/python/locker.py"],
+        **{name: [sys.executable, f"{SOURCES}/python/locker.py", name] for name in PYTHON},
+        "bsm/redislock": [f"{built}/bsm"],
         "redsync": [f"{built}/locker"],
-        "node-redlock 4": ["node", f"{SOURCES}/node/locker.js", "4"],
-        "node-redlock 5": ["node", f"{SOURCES}/node/locker.js", "5"],
+        "node-redlock 4": ["node", f"{SOURCES}/node/locker.js", "redlock"],
+        "node-redlock 5": ["node", f"{SOURCES}/node/locker.js", "redlock5"],
+        "@sesamecare-oss/redlock": ["node", f"{SOURCES}/node/locker.js", "@sesamecare-oss/redlock"],
         "redis-semaphore": ["node", f"{SOURCES}/node/semaphore.js"],
-        "Spring": java("spring"),
-        "ShedLock with safeUpdate": java("shedlock-safe"),
-        "ShedLock": java("shedlock"),
+        "Spring": java("Locker spring"),
+        "Redisson": java("RedissonLocker"),
+        "ShedLock with safeUpdate": java("Locker shedlock-safe"),
+        "ShedLock": java("Locker shedlock"),
     } | {f"ShedLock {version}": old_shedlock(version) for version in OLD_SHEDLOCKS}
 
 
@@ -62,6 +71,8 @@ def check(locker: Locker, rival: redis.Redis) -> None:
     if locker.name in CARELESS:
         return
     for extends in (True, False):
+        # bsm/redislock releases none of its keys if it has lost one.
+        rival.delete(f"{key}:second")
         locker.expect(True, "lock", key)
         assert rival.delete(key) and rival.set(key, "rival", nx=True)
         if extends:
@@ -70,3 +81,26 @@ def check(locker: Locker, rival: redis.Redis) -> None:
         locker.call("unlock", key)
         assert (rival.get(key), rival.pttl(key)) == ("rival", -1), f"{locker.name} has changed a rival's lock"
         rival.delete(key)
+
+
+def check_watchdog(locker: Locker, observer: redis.Redis) -> None:
+    key = f"{PREFIX}watched"
+    assert locker.call("lock", key, 600_000), locker.answer
+    ends = time.monotonic() + observer.pttl(key) / 1000
+    wait_until(
+        "the watchdog renews", lambda: (left := observer.pttl(key)) > 0 and time.monotonic() + left / 1000 > ends + 2
+    )
+    locker.expect(True, "unlock", key)
+
+
+def check_wake_up(locker: Locker, rival: redis.Redis) -> None:
+    """For Wardlock only: on Redis, a plain DEL wakes nobody."""
+    key = f"lock:{locker.name}"
+    assert rival.set(key, "rival", nx=True)
+    with ThreadPoolExecutor() as pool:
+        waiter = pool.submit(locker.call, "wait", key)
+        time.sleep(0.5)
+        assert not waiter.done(), f"{locker.name} does not wait: {locker.answer}"
+        rival.delete(key)
+        assert waiter.result(30), f"{locker.name} is not woken: {locker.answer}"
+    locker.expect(True, "unlock", key)

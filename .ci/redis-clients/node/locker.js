@@ -1,13 +1,13 @@
-// Takes locks with node-redlock. The protocol is described in ../lockers.py.
+// Takes locks with node-redlock or its fork. The protocol is described in ../lockers.py.
 
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { Redis } from "ioredis";
 
-const [version, port] = process.argv.slice(2);
-const loaded = createRequire(import.meta.url)(version === "5" ? "redlock5" : "redlock");
-/** @type {typeof import("redlock")} Versions 4 and 5 agree in the calls that are used here. */
-const Redlock = loaded.default ?? loaded;
+const [library, port] = process.argv.slice(2);
+const loaded = createRequire(import.meta.url)(library);
+/** @type {typeof import("redlock")} All agree in the calls that are used here. */
+const Redlock = loaded.Redlock ?? loaded.default ?? loaded;
 
 const client = new Redis(Number(port), "127.0.0.1");
 // The client reconnects by itself, and a command that fails reports its own error.
