@@ -18,10 +18,11 @@ use wardlock_wire::access::Credential;
 
 use super::{
     Server,
-    action::{Action, LockCommand},
+    action::{Action, Format, LockCommand},
     locks::Locks,
     refusals::Subject,
     resp::Reply,
+    wakeups::Pop,
 };
 use crate::{
     api::{Answer, Backend, Code, Op, Problem, call::TIMEOUT},
@@ -106,12 +107,14 @@ impl<'a, B: Backend> Pipeline<'a, B> {
                     );
                 }
                 let (sessions, acquires, deadline) = (&server.sessions, &server.acquires, Instant::now() + TIMEOUT);
-                Locks { caller: &caller, sessions, acquires, client, deadline }.run(command).await
+                // This format is Spring's, which has one value for each process.
+                let reuses_value = command.format == Format::Boolean;
+                Locks { caller: &caller, sessions, acquires, client, reuses_value, deadline }.run(command).await
             });
             let reply = tokio::select! {
                 biased;
                 () = given_up.cancelled(), if can_end => {
-                    Reply::error("the connection was closed before the reply, so its pending acquires are withdrawn")
+                    Reply::error("the connection was closed before the reply, so the outcome of its acquires is unknown")
                 }
                 served = served => match served {
                     Ok(reply) => reply,
@@ -125,6 +128,15 @@ impl<'a, B: Backend> Pipeline<'a, B> {
                 },
             };
             sender.wants_reply.then_some(reply)
+        };
+        self.in_flight.push_back(run.boxed());
+    }
+
+    pub(super) fn start_pop(&mut self, pop: Pop, sender: Sender) {
+        let (server, (turn, _)) = (self.server, self.take_turn(std::slice::from_ref(&pop.key), false));
+        let run = async move {
+            let _finished = turn.await;
+            sender.wants_reply.then_some(pop.run(server, sender.credential).await)
         };
         self.in_flight.push_back(run.boxed());
     }
@@ -184,7 +196,7 @@ async fn report_if_held<B: Backend>(
 impl Answer for Reply {}
 impl Answer for Option<Name> {}
 
-/// The error for a refusal of the API. Some clients retry after `TRYAGAIN`, so it is used only if nothing was changed.
+/// The error for a refusal of the API. Some clients retry after `TRYAGAIN`, so it is used only if that is safe.
 pub(super) fn refusal(problem: &Problem) -> Reply {
     let code = match problem.status() {
         StatusCode::UNAUTHORIZED => "NOAUTH",
