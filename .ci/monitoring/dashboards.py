@@ -63,6 +63,7 @@ def check(program, folder, programs, manual):
     threading.Thread(target=receiver.serve_forever, daemon=True).start()
     target = f"http://127.0.0.1:{receiver.server_port}"
     options = ["--observe", "--dns-listen", "127.0.0.1:0", "--redis-listen", "127.0.0.1:0", "--webhook-targets", target]
+    options += ["--etcd-listen", "127.0.0.1:0"]
     cluster = Cluster(program, folder / "observed", 8080, *options, environment={"GRAFANA_HOME": str(home)})
     try:
         prometheus, grafana = cluster.ready["prometheus"], cluster.ready["grafana"]

@@ -44,7 +44,7 @@ impl ConnectionLimit {
         Finding::new(
             "gateway-full",
             what,
-            "it refuses waits, polls, streams and new Redis connections; keep-alives and releases still work",
+            "it refuses waits, polls, streams and new Redis or etcd connections; keep-alives and releases still work",
             act,
         )
     }

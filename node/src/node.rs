@@ -149,7 +149,7 @@ impl Node {
     }
 
     async fn assemble(
-        NodeSettings { base: settings, backup, max_session_ttl }: NodeSettings,
+        NodeSettings { base: settings, etcd_listen, backup, max_session_ttl }: NodeSettings,
     ) -> Result<Node, StartError> {
         let exporter = metrics::install();
         metrics::start_at_zero();
@@ -275,7 +275,7 @@ impl Node {
         })];
         let identity = settings.identity.clone();
         findings.push(host.findings().add_source(move || identity.findings()));
-        let (fronts, addresses) = listeners::start(&settings, gateway, host.findings())?;
+        let (fronts, addresses) = listeners::start(&settings, etcd_listen, gateway, host.findings())?;
         let backups = settings.backup.clone().map(|schedule| {
             BackupThread::start_with(
                 schedule,

@@ -5,7 +5,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Client,
+    Client, etcd,
     http::{Gateway, ServeError, ServerConfig, console::Console, probes::serve_probes},
     redis,
 };
@@ -20,6 +20,8 @@ pub enum Front {
     Redis,
     /// Health checks and metrics over plain HTTP.
     Probes,
+    /// The gRPC calls of etcd's locks and elections.
+    Etcd,
 }
 
 impl Front {
@@ -28,6 +30,7 @@ impl Front {
         match self {
             Front::Http(_) => "http",
             Front::Redis => "redis",
+            Front::Etcd => "etcd",
             Front::Probes => "probes",
         }
     }
@@ -37,6 +40,7 @@ impl Front {
         match self {
             Front::Http(_) | Front::Probes => "HTTP",
             Front::Redis => "Redis",
+            Front::Etcd => "etcd",
         }
     }
 
@@ -57,6 +61,7 @@ impl Front {
         match self {
             Front::Http(console) => console.serve(listener, gateway, shutdown, config).boxed(),
             Front::Redis => redis::Server::new(gateway.api().clone(), config).serve(listener, shutdown).boxed(),
+            Front::Etcd => etcd::Server::new(gateway.api().clone(), config).serve(listener, shutdown).boxed(),
             Front::Probes => serve_probes(listener, gateway, shutdown).map(Ok).boxed(),
         }
     }

@@ -1,5 +1,8 @@
 //! The fronts of a gateway without listeners, for the simulator. This module can change in any release.
 
+#[allow(missing_docs, reason = "the names are those of etcd's API")]
+pub mod etcd;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,13 +24,20 @@ pub struct Fronts {
     api: Api<Client>,
     budget: Arc<socket::Budget>,
     redis: Arc<redis::Server<Client>>,
+    etcd: Arc<crate::etcd::Server<Client>>,
 }
 
 impl Fronts {
     /// Fronts with the default limits.
     pub fn new(client: Client, info: GatewayInfo) -> Fronts {
         let api = Api::new(client, info, Targets::default());
-        Fronts { redis: redis::Server::new(api.clone(), ServerConfig::default()), budget: socket::Budget::new(), api }
+        let etcd = crate::etcd::Server::new(api.clone(), ServerConfig::default());
+        Fronts {
+            etcd,
+            redis: redis::Server::new(api.clone(), ServerConfig::default()),
+            budget: socket::Budget::new(),
+            api,
+        }
     }
 
     /// Serves a WebSocket whose handshake is complete.
@@ -40,8 +50,14 @@ impl Fronts {
         self.redis.serve_stream(stream).map(drop).boxed()
     }
 
-    /// Closes the WebSockets as a shutdown does.
+    /// Serves an etcd connection until it ends or fails.
+    pub fn etcd(&self, stream: DuplexStream) -> BoxFuture<'_, ()> {
+        self.etcd.serve_stream(stream).map(drop).boxed()
+    }
+
+    /// Closes the WebSockets and the etcd connections as a shutdown does.
     pub fn stop(&self) {
         self.api.stopping().cancel();
+        self.etcd.stopping.cancel();
     }
 }

@@ -1,12 +1,13 @@
-//! The gateway of Wardlock: the [`api`] with its [`http`] and [`redis`] fronts, and a [`dns`] server. They call the
-//! cluster through the Rust client, which this crate re-exports. A program that needs only the client depends on
-//! [`wardlock_client`].
+//! The gateway of Wardlock: the [`api`] with its [`http`], [`redis`] and [`etcd`] fronts, and a [`dns`] server. They
+//! call the cluster through the Rust client, which this crate re-exports. A program that needs only the client
+//! depends on [`wardlock_client`].
 
 #![forbid(unsafe_code)]
 
 pub mod api;
 mod connections;
 pub mod dns;
+pub mod etcd;
 pub mod findings;
 pub mod forecast;
 pub mod front;

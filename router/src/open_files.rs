@@ -11,6 +11,8 @@ pub const PROBES: Cap = Cap(256);
 pub const DNS: Cap = Cap(128);
 /// Redis connections that have no slot of the gateway: they have not logged in yet, or are being refused.
 pub(crate) const REDIS_LOGINS: Cap = Cap(256);
+/// The same for etcd connections.
+pub(crate) const ETCD_LOGINS: Cap = Cap(256);
 /// Calls through the admin socket of a node: one for each shard, and some more.
 pub const ADMIN: Cap = Cap(1_100);
 /// Webhook deliveries that a node has in flight.
@@ -55,7 +57,8 @@ impl Beside {
     /// The number of files that are left for the gateway's connections under this limit.
     pub fn leaves(self, limit: usize) -> usize {
         let mut node = NODE_FILES + ADMIN.under(limit);
-        let mut process = PROCESS_FILES + PROBES.under(limit) + DNS.under(limit) + REDIS_LOGINS.under(limit);
+        let mut process =
+            PROCESS_FILES + [PROBES, DNS, REDIS_LOGINS, ETCD_LOGINS].map(|cap| cap.under(limit)).iter().sum::<usize>();
         if self.webhooks && self.nodes > 0 {
             node += DELIVERIES.under(limit) * crate::webhook::ABREAST;
             process += IDLE_WEBHOOKS.under(limit);
@@ -92,7 +95,7 @@ mod tests {
         let (node, dev) = (Beside { nodes: 1, webhooks: true }, Beside { nodes: 3, webhooks: false });
         assert!(node.leaves(65_536) > 50_000);
         assert!(dev.leaves(20_000) > 17_000);
-        assert!((650..1_024 - 250).contains(&node.leaves(1_024)), "{}", node.leaves(1_024));
+        assert!((620..1_024 - 250).contains(&node.leaves(1_024)), "{}", node.leaves(1_024));
         assert_eq!(dev.leaves(64), 0);
     }
 }

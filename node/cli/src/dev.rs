@@ -133,6 +133,10 @@ pub struct DevArgs {
     #[arg(long, value_name = "IP:PORT", value_parser = gateway::loopback)]
     redis_listen: Option<SocketAddr>,
 
+    /// Listen address for etcd lock and election clients, such as 127.0.0.1:2379. [default: none]
+    #[arg(long, value_name = "IP:PORT", value_parser = gateway::loopback)]
+    etcd_listen: Option<SocketAddr>,
+
     /// Directory for data and certificates. [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -240,10 +244,13 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     // Bind the gateway first, because its port is the one that people type.
     let listener = gateway::bind(Front::Http(Console::new(args.console, Some(doctor))), args.http, None).await?;
     let http = listener.address();
-    let (mut listeners, mut redis_at) = (vec![listener], None);
-    if let Some(address) = args.redis_listen {
-        let listener = gateway::bind(Front::Redis, address, None).await?;
-        redis_at = Some(listener.address());
+    let (mut listeners, mut redis_at, mut etcd_at) = (vec![listener], None, None);
+    for (front, address, bound) in
+        [(Front::Redis, args.redis_listen, &mut redis_at), (Front::Etcd, args.etcd_listen, &mut etcd_at)]
+    {
+        let Some(address) = address else { continue };
+        let listener = gateway::bind(front, address, None).await?;
+        *bound = Some(listener.address());
         listeners.push(listener);
     }
     let size = Size::of(args.nodes, args.shards, plan::founded(&directory.path)?);
@@ -321,6 +328,7 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
             dns: at,
             console: (args.console != ConsoleMode::Off).then(|| format!("http://{http}/ui/")),
             redis: redis_at.map(|at| format!("redis://{at}")),
+            etcd: etcd_at,
         };
         let ready = match args.output {
             Format::Json => {
@@ -331,6 +339,7 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
             Format::Table => {
                 lines.extend(endpoints.console.map(|url| format!("Console: {url}\n")));
                 lines.extend(endpoints.redis.map(|url| format!("Redis locks: {url}\n")));
+                lines.extend(endpoints.etcd.map(|at| format!("etcd locks: {at}\n")));
                 let is_temporary = directory.temporary.is_some();
                 let mut text = greeting(&plan, &size, &http.to_string(), at, &program, is_temporary, &lines);
                 if let Some(processes) = nodes.processes() {

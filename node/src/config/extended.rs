@@ -1,6 +1,6 @@
 //! The whole configuration of a node. [`Fields`] and [`Settings`] are frozen, so further settings go here.
 
-use std::path::Path;
+use std::{net::SocketAddr, path::Path};
 
 use clap::Args;
 use figment::{
@@ -14,6 +14,7 @@ use wardlock_machine::{Millis, limits};
 use super::{BackupFields, Error, Fields, Settings, duration, fields::to_toml, layer_over, read};
 use crate::backup::ScheduleOptions;
 
+const ETCD_LISTEN: &str = "etcd_listen";
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
 
 /// All settings of a node, as the file, the environment and the flags give them.
@@ -23,6 +24,11 @@ pub struct NodeFields {
     /// The other settings.
     #[command(flatten)]
     pub base: Fields,
+
+    /// Listen address for etcd lock and election clients. A non-loopback address serves TLS, and requires a client
+    /// certificate or a bearer token. [default: none]
+    #[arg(long, env = "WARDLOCK_ETCD_LISTEN", value_name = "IP:PORT")]
+    pub etcd_listen: Option<SocketAddr>,
 
     /// Compression, encryption and upload of scheduled backups.
     #[command(flatten)]
@@ -37,6 +43,7 @@ pub struct NodeFields {
 /// The keys of the file that [`Fields`] does not know.
 #[derive(Deserialize)]
 struct Added {
+    etcd_listen: Option<SocketAddr>,
     #[serde(default, deserialize_with = "duration::deserialize_seconds")]
     max_session_ttl_s: Option<u64>,
 }
@@ -47,6 +54,8 @@ struct Added {
 pub struct NodeSettings {
     /// The other settings.
     pub base: Settings,
+    /// The address for etcd clients, if the node serves them.
+    pub etcd_listen: Option<SocketAddr>,
     pub(crate) backup: ScheduleOptions,
     /// The longest TTL of a new session, in whole seconds.
     pub max_session_ttl: Millis,
@@ -54,7 +63,12 @@ pub struct NodeSettings {
 
 impl From<Settings> for NodeSettings {
     fn from(base: Settings) -> NodeSettings {
-        NodeSettings { base, backup: ScheduleOptions::default(), max_session_ttl: limits::SESSION_TTL_MAX }
+        NodeSettings {
+            base,
+            etcd_listen: None,
+            backup: ScheduleOptions::default(),
+            max_session_ttl: limits::SESSION_TTL_MAX,
+        }
     }
 }
 
@@ -69,9 +83,11 @@ impl NodeFields {
         let added: Added = file.extract().map_err(shape)?;
         let mut others: Dict = file.extract().map_err(shape)?;
         others.retain(|key, _| !BackupFields::KEYS.contains(&key.as_str()));
+        others.remove(ETCD_LISTEN);
         others.remove(MAX_SESSION_TTL);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
+            etcd_listen: self.etcd_listen.or(added.etcd_listen),
             backup: self.backup.clone().or(file.extract().map_err(shape)?),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
         })
@@ -80,7 +96,11 @@ impl NodeFields {
     /// The configuration file with these settings, and with the defaults that follow from them.
     pub fn effective_toml(&self) -> String {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
-        added.unwrap_or_default() + &to_toml(&self.backup) + &self.base.clone().effective().to_toml()
+        let etcd = self.etcd_listen.map(|address| format!("{ETCD_LISTEN} = \"{address}\"\n"));
+        added.unwrap_or_default()
+            + &etcd.unwrap_or_default()
+            + &to_toml(&self.backup)
+            + &self.base.clone().effective().to_toml()
     }
 
     /// Checks all settings, as [`Fields::check_start`] does.
@@ -97,6 +117,11 @@ impl NodeFields {
             });
         }
         let backup = self.backup.check(self.base.backup_dir.is_some())?;
-        Ok(NodeSettings { base: self.base.check_start(bootstrap)?, backup, max_session_ttl })
+        Ok(NodeSettings {
+            base: self.base.check_start(bootstrap)?,
+            etcd_listen: self.etcd_listen,
+            backup,
+            max_session_ttl,
+        })
     }
 }

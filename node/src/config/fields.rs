@@ -64,7 +64,8 @@ pub struct Fields {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_connections: Option<usize>,
 
-    /// Number of threads of the gateway. The Redis listener gets as many. [default: half of the cores, 1 to 8]
+    /// Number of threads of the gateway. The Redis and etcd listeners each get as many. [default: half of the cores,
+    /// 1 to 8]
     #[arg(long, env = "WARDLOCK_HTTP_THREADS", value_name = "COUNT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_threads: Option<usize>,

@@ -25,6 +25,7 @@ pub(super) struct Addresses {
 
 pub(super) fn start(
     settings: &Settings,
+    etcd_listen: Option<SocketAddr>,
     gateway: Gateway<Client>,
     findings: &Findings,
 ) -> Result<(Fronts, Addresses), StartError> {
@@ -42,9 +43,10 @@ pub(super) fn start(
         http::check(address, tls.as_ref())?;
         addresses.http = Some(listen(Front::Http(Console::new(settings.console, settings.doctor)), address, tls)?);
     }
-    if let Some(address) = settings.redis_listen {
+    for (front, address) in [(Front::Redis, settings.redis_listen), (Front::Etcd, etcd_listen)] {
+        let Some(address) = address else { continue };
         let tls = (!address.ip().is_loopback()).then(|| MutualTls::new(&settings.identity)).transpose()?;
-        listen(Front::Redis, address, tls)?;
+        listen(front, address, tls)?;
     }
     addresses.probes = settings.listen_probes.map(|address| listen(Front::Probes, address, None)).transpose()?;
 

@@ -5,6 +5,7 @@ mod access;
 mod backup;
 mod deadlocks;
 mod dns;
+mod etcd;
 mod health;
 mod hibernation;
 mod idempotency;

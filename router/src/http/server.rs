@@ -140,8 +140,32 @@ impl MutualTls {
         from: SocketAddr,
         takes_tokens: bool,
     ) -> io::Result<(TlsStream<TcpStream>, Proof, Option<PeerCertificate>)> {
+        self.handshake(self.config(takes_tokens).await, stream, from).await
+    }
+
+    /// Like [`MutualTls::accept`], for gRPC clients, which insist on negotiating HTTP/2.
+    pub(crate) async fn accept_http2(
+        &self,
+        stream: TcpStream,
+        from: SocketAddr,
+        takes_tokens: bool,
+    ) -> io::Result<(TlsStream<TcpStream>, Proof, Option<PeerCertificate>)> {
+        let mut config = self.config(takes_tokens).await;
+        Arc::make_mut(&mut config).alpn_protocols = vec![b"h2".to_vec()];
+        self.handshake(config, stream, from).await
+    }
+
+    async fn config(&self, takes_tokens: bool) -> Arc<rustls::ServerConfig> {
         let Handshakes { strict, lenient } = self.0.get().await;
-        let config = if takes_tokens { lenient } else { strict };
+        if takes_tokens { lenient } else { strict }
+    }
+
+    async fn handshake(
+        &self,
+        config: Arc<rustls::ServerConfig>,
+        stream: TcpStream,
+        from: SocketAddr,
+    ) -> io::Result<(TlsStream<TcpStream>, Proof, Option<PeerCertificate>)> {
         let stream = TlsAcceptor::from(config).accept(stream).await?;
         let chain = stream.get_ref().1.peer_certificates();
         let proof = match chain.and_then(<[_]>::first) {

@@ -59,7 +59,7 @@ pub(super) struct RouterArgs {
     #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
     http_connections: usize,
 
-    /// Number of threads for HTTP, Redis and the connections to the nodes. [default: one fewer than the cores, 1 to 16]
+    /// Number of threads for the listeners and the connections to the nodes. [default: one fewer than the cores, 1 to 16]
     #[arg(long, env = "WARDLOCK_HTTP_THREADS", value_name = "COUNT", value_parser = runtime::thread_count(1))]
     http_threads: Option<usize>,
 
@@ -108,6 +108,11 @@ pub(super) struct RouterArgs {
     /// bearer token. [default: none]
     #[arg(long, env = "WARDLOCK_REDIS_LISTEN", value_name = "IP:PORT")]
     redis_listen: Option<SocketAddr>,
+
+    /// Listen address for etcd lock and election clients. A non-loopback address serves TLS, and requires a client
+    /// certificate or a bearer token. [default: none]
+    #[arg(long, env = "WARDLOCK_ETCD_LISTEN", value_name = "IP:PORT")]
+    etcd_listen: Option<SocketAddr>,
 
     /// Listen address for DNS service discovery, UDP and TCP. [default: none]
     #[arg(long, env = "WARDLOCK_DNS_LISTEN", value_name = "IP:PORT")]
@@ -167,6 +172,9 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     }
     if let Some(address) = args.redis_listen {
         listeners.push(gateway::bind(Front::Redis, address, tls_at(address)?).await?);
+    }
+    if let Some(address) = args.etcd_listen {
+        listeners.push(gateway::bind(Front::Etcd, address, tls_at(address)?).await?);
     }
     let connecting = Client::builder().on_current_runtime().cluster(&args.cluster).identity(identity);
     let seeds = args.seed.join(",");

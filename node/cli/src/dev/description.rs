@@ -21,6 +21,8 @@ pub(super) struct Endpoints {
     pub(super) console: Option<String>,
     /// The URL for Redis clients.
     pub(super) redis: Option<String>,
+    /// The endpoint for etcd clients.
+    pub(super) etcd: Option<SocketAddr>,
 }
 
 /// Describes a running cluster. `program` is this binary.
@@ -55,6 +57,7 @@ pub(super) fn describe(
         "certs": text(&plan.certs()),
         "console": endpoints.console,
         "redis": endpoints.redis,
+        "etcd": endpoints.etcd.map(|at| at.to_string()),
         "dns": endpoints.dns.map(|at| at.to_string()),
         "prometheus": observers.prometheus.map(url),
         "grafana": observers.grafana.map(url),

@@ -11,7 +11,7 @@ use super::plan::{Plan, Size};
 use crate::common::output;
 
 /// The text. `http` is the `host:port` of the gateway, `dns` the address of the DNS server, `program` this binary.
-/// `observers` has the lines about Prometheus, Grafana, the console and Redis clients.
+/// `observers` has the lines about Prometheus, Grafana, the console, and Redis and etcd clients.
 pub fn greeting(
     plan: &Plan,
     size: &Size,

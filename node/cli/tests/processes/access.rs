@@ -1,6 +1,7 @@
 //! Access control with the real program, at every entrance.
 
 mod entrances;
+mod etcd;
 mod matrix;
 mod redis;
 

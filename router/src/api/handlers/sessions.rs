@@ -142,16 +142,24 @@ impl<B: Backend> Api<B> {
             Outcome::Done | Outcome::Ended => return Reply::ok(&SUCCESS),
             other => return Err(outcome::refusal(other)),
         }
+        match self.wait_until_closed(session).await {
+            true => Reply::ok(&SUCCESS),
+            false => Reply::json(StatusCode::ACCEPTED, &Accepted { success: true, state: "closing" }),
+        }
+    }
+
+    /// Waits until every shard has released the locks of a closing session. Returns false if that takes too long.
+    pub(crate) async fn wait_until_closed(&self, session: SessionId) -> bool {
         let deadline = Instant::now() + CLOSE_WAIT;
         let mut backoff = CLOSE_POLL_MIN;
         loop {
             let left = deadline.duration_since(Instant::now());
             if left.is_zero() {
-                return Reply::json(StatusCode::ACCEPTED, &Accepted { success: true, state: "closing" });
+                return false;
             }
             // An error does not matter: the session is closing, and the next read can show its end.
             if let Ok((Answer::Session(Err(_)), _)) = self.backend().session_view(session, left).await {
-                return Reply::ok(&SUCCESS);
+                return true;
             }
             tokio::time::sleep(backoff.min(left)).await;
             backoff = (backoff * 2).min(CLOSE_POLL_MAX);

@@ -1,0 +1,143 @@
+//! The etcd front: the gRPC calls that etcd's lock and election recipes make, and nothing else.
+//!
+//! A lease is a session, a key is that session's grant or its place in a queue, and a holder's revision is its fencing
+//! token. All state is in the cluster, so each call of a client may go to another gateway. `router/ETCD.md` describes the
+//! front for users.
+//!
+//! # Guarantees
+//! 1. A waiter is told that no key is ahead of it only while it holds the lock. One that has lost its place gets an
+//!    error: see `queue`.
+//! 2. A grant that its client may have seen ends only with its key or its lease, or by an operator: see `locks`.
+//! 3. A session outlasts the TTL that its client counts from the response: see `leases`.
+//! 4. A request that is not part of a known recipe is refused before anything changes: see `recipe`.
+//! 5. As with HTTP, a client beyond loopback needs TLS, and a certificate or a token that the nodes accept.
+
+mod calls;
+mod connection;
+mod follow;
+pub(crate) mod grpc;
+mod keys;
+mod kv;
+mod leases;
+mod locks;
+pub(crate) mod messages;
+mod queue;
+mod recipe;
+mod services;
+pub(crate) mod status;
+mod watch;
+
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::TryFutureExt;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use wardlock_protocol::LockId;
+use wardlock_wire::access::Proof;
+
+use self::connection::{Connection, Login};
+use crate::{
+    LogThrottle,
+    api::{Api, Backend},
+    connections::Connections,
+    http::{
+        ServeError, ServerConfig,
+        server::{self, BACKLOG},
+    },
+    open_files, random,
+};
+
+const REFUSALS: &str = "wardlock_etcd_refusals_total";
+/// Clients keep idle connections open, so only TCP keep-alives remove those of dead machines.
+const TCP_KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60));
+
+/// An etcd endpoint. It shares the limits of connections and watches with the HTTP listener of the same [`Api`].
+pub struct Server<B> {
+    api: Api<B>,
+    config: ServerConfig,
+    slots: Arc<Connections>,
+    /// Recent grants that need no further confirmation.
+    confirmed: Mutex<random::Set<LockId>>,
+    refusals: LogThrottle,
+    pub(crate) stopping: CancellationToken,
+}
+
+impl<B: Backend> Server<B> {
+    /// An endpoint for `api`. The idle timeout and the origins of `config` do not apply to it.
+    pub fn new(api: Api<B>, config: ServerConfig) -> Arc<Server<B>> {
+        metrics::counter!(REFUSALS).increment(0);
+        let (slots, stopping) = (api.size_for(config.connections), CancellationToken::new());
+        Arc::new(Server { api, config, slots, confirmed: Mutex::default(), refusals: LogThrottle::new(), stopping })
+    }
+
+    /// Serves until `shutdown` completes, then finishes the calls in flight. Held locks stay held.
+    ///
+    /// # Errors
+    /// The listener is beyond loopback, and the configuration has no TLS; or its socket fails.
+    pub async fn serve(
+        self: Arc<Self>,
+        listener: TcpListener,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<(), ServeError> {
+        server::check(listener.local_addr()?, self.config.tls.as_ref())?;
+        SockRef::from(&listener).listen(BACKLOG)?;
+        let mut connections = JoinSet::new();
+        tokio::select! {
+            () = shutdown => {}
+            () = self.accept(listener, &mut connections) => {}
+        }
+        self.stopping.cancel();
+        if timeout(self.config.drain, async { while connections.join_next().await.is_some() {} }).await.is_err() {
+            tracing::warn!(left = connections.len(), "etcd connections are closed with calls in flight");
+        }
+        Ok(())
+    }
+
+    /// Serves one open connection of a local client until it ends or fails.
+    pub async fn serve_stream(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<()> {
+        Connection::new(self, Proof::Local, None).run(Box::new(stream), None).await
+    }
+
+    async fn accept(self: &Arc<Self>, listener: TcpListener, connections: &mut JoinSet<()>) {
+        let places = open_files::ETCD_LOGINS.get();
+        let (logins, _reported) = Connections::reported("etcd_logins", places);
+        let (unauthenticated, warnings) = (Arc::new(Semaphore::new(places)), LogThrottle::new());
+        while let Ok(permit) = Arc::clone(&unauthenticated).acquire_owned().await {
+            match listener.accept().await {
+                Ok((stream, from)) => {
+                    let served = Arc::clone(self).connect(stream, from, (logins.open(), permit));
+                    connections.spawn(served.unwrap_or_else(|error| tracing::debug!(%error, "a connection failed")));
+                }
+                Err(error) => {
+                    if let Some(suppressed) = warnings.allow(&error.to_string()) {
+                        tracing::warn!(%error, suppressed, "an etcd connection could not be accepted");
+                    }
+                    sleep(Duration::from_millis(20)).await;
+                }
+            }
+            while connections.try_join_next().is_some() {}
+        }
+    }
+
+    async fn connect(self: Arc<Self>, tcp: TcpStream, from: SocketAddr, login: Login) -> io::Result<()> {
+        tcp.set_nodelay(true)?;
+        SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
+        let connection = |proof| Connection::new(&self, proof, Some((from, login)));
+        let Some(tls) = &self.config.tls else { return connection(Proof::Local).run(Box::new(tcp), None).await };
+        let handshake = async { tls.accept_http2(tcp, from, self.api.takes_tokens().await).await };
+        let (stream, proof, certificate) = timeout(self.config.header_timeout, handshake).await??;
+        connection(proof).run(Box::new(stream), certificate).await
+    }
+}

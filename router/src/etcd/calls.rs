@@ -1,0 +1,210 @@
+//! Routes each gRPC call to its handler, on behalf of its caller.
+
+use std::{pin::pin, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::BoxStream};
+use h2::RecvStream;
+use http::{
+    HeaderMap, Method, Request,
+    header::{AUTHORIZATION, CONTENT_TYPE},
+};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use wardlock_protocol::Secret;
+use wardlock_wire::{
+    access::{BEARER_BYTES, Credential, Proof},
+    policy::AccessMode,
+};
+
+use super::{
+    REFUSALS,
+    connection::Connection,
+    grpc::{Incoming, MEDIA_TYPE, Outgoing, decode, encode},
+    leases,
+    locks::Locks,
+    messages::{AuthenticateRequest, AuthenticateResponse, NO_REVISION, header},
+    status::{AUTH_FAILED, AUTH_OFF, Code, GONE, INVALID_TOKEN, STOPPING, Status, unsupported},
+    watch,
+};
+use crate::api::{Backend, Op};
+
+/// The time that a call waits for the first shard map of a new gateway, because Go's client does not retry a write.
+const MAP_TIMEOUT: Duration = Duration::from_secs(3);
+const MAP_POLL: Duration = Duration::from_millis(10);
+
+/// The encoded messages of a streaming response.
+pub(super) type Responses<'a> = BoxStream<'a, Result<Bytes, Status>>;
+
+type Handler<'a, B> = fn(Locks<'a, B>, Bytes) -> BoxFuture<'a, Result<Bytes, Status>>;
+
+/// A call in flight.
+pub(super) struct Call<'a, B> {
+    pub(super) connection: &'a Connection<'a, B>,
+    /// Whether the client has cancelled the call, or has disconnected.
+    pub(super) gone: CancellationToken,
+    credential: Credential,
+}
+
+/// The `op` label and the handler of a method with one request and one response.
+fn unary<'a, B: Backend>(path: &str) -> Option<(&'static str, Handler<'a, B>)> {
+    macro_rules! handler {
+        ($name:ident) => {
+            Some((concat!("etcd_", stringify!($name)), |locks, request| {
+                async move { Ok(encode(&locks.$name(decode(request)?).await?)) }.boxed()
+            }))
+        };
+    }
+    match path {
+        "/etcdserverpb.KV/Txn" => handler!(txn),
+        "/etcdserverpb.KV/Range" => handler!(range),
+        "/etcdserverpb.KV/DeleteRange" => handler!(delete),
+        "/etcdserverpb.Lease/LeaseGrant" => handler!(lease_grant),
+        "/etcdserverpb.Lease/LeaseRevoke" => handler!(lease_revoke),
+        "/etcdserverpb.Lease/LeaseTimeToLive" => handler!(lease_ttl),
+        "/etcdserverpb.Maintenance/Status" => handler!(status),
+        "/etcdserverpb.Maintenance/Alarm" => handler!(alarm),
+        "/v3lockpb.Lock/Lock" => handler!(lock),
+        "/v3lockpb.Lock/Unlock" => handler!(unlock),
+        "/v3electionpb.Election/Campaign" => handler!(campaign),
+        "/v3electionpb.Election/Proclaim" => handler!(proclaim),
+        "/v3electionpb.Election/Leader" => handler!(leader),
+        "/v3electionpb.Election/Resign" => handler!(resign),
+        _ => None,
+    }
+}
+
+/// Runs a call to its end.
+pub(super) async fn answer<'a, B: Backend>(
+    connection: &'a Connection<'a, B>,
+    request: Request<RecvStream>,
+    mut outgoing: Outgoing,
+) {
+    let (head, body) = request.into_parts();
+    let answered = async {
+        // No web page can send this type without a preflight.
+        let is_grpc = head.headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(MEDIA_TYPE.as_bytes()));
+        if head.method != Method::POST || !is_grpc {
+            return Err(Code::InvalidArgument.with("this port serves only gRPC"));
+        }
+        let credential = Credential { bearer: bearer(&head.headers)?, ..Credential::of(connection.proof.clone()) };
+        let call = Call { connection, gone: CancellationToken::new(), credential };
+        call.run(head.uri.path(), Incoming::new(body), &mut outgoing).await
+    };
+    let result = answered.await;
+    outgoing.finish(result);
+}
+
+fn bearer(headers: &HeaderMap) -> Result<Option<Secret>, Status> {
+    let Some(value) = headers.get("token").or_else(|| headers.get(AUTHORIZATION)) else { return Ok(None) };
+    let text = value.to_str().or(Err(INVALID_TOKEN))?;
+    let token =
+        text.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map_or(text, |it| it.1);
+    match token.len() {
+        0 => Ok(None),
+        1..=BEARER_BYTES => Ok(Some(Secret::new(token))),
+        _ => Err(INVALID_TOKEN),
+    }
+}
+
+impl<'a, B: Backend> Call<'a, B> {
+    /// Passes one request through the API, and reports it if it is refused as unsupported.
+    pub(super) async fn serve<T, F: Future<Output = Result<T, Status>>>(
+        &'a self,
+        op: &'static str,
+        request: impl FnOnce(Locks<'a, B>) -> F,
+    ) -> Result<T, Status> {
+        let Connection { server, address, .. } = self.connection;
+        let arrived = Instant::now();
+        let served = server.api.serve(self.credential.clone(), Op::named(op, arrived), |api| async move {
+            while !api.backend().map().is_founded() && arrived.elapsed() < MAP_TIMEOUT {
+                sleep(MAP_POLL).await;
+            }
+            Ok(match self.connection.admit() {
+                Ok(()) => request(Locks { api: api.into_owned(), call: self }).await,
+                Err(full) => Err(full),
+            })
+        });
+        let result = served.await?;
+        if let Err(Status { code: Code::Unimplemented, message }) = &result {
+            metrics::counter!(REFUSALS).increment(1);
+            if let Some(suppressed) = server.refusals.allow(message) {
+                tracing::warn!(client = address, error = &**message, suppressed, "an etcd call was refused");
+            }
+        }
+        result
+    }
+
+    async fn run(&'a self, path: &str, incoming: Incoming, outgoing: &mut Outgoing) -> Result<(), Status> {
+        if let Some((op, handler)) = unary(path) {
+            let request = self.request(incoming).await?;
+            let mut served = pin!(self.serve(op, move |locks| handler(locks, request)));
+            tokio::select! {
+                biased;
+                () = outgoing.cancelled() => self.gone.cancel(),
+                response = &mut served => return outgoing.send(response?),
+            }
+            // The handler may have to leave a queue.
+            return served.await.map(drop);
+        }
+        self.run_other(path, incoming, outgoing).boxed().await
+    }
+
+    async fn run_other(&'a self, path: &str, incoming: Incoming, outgoing: &mut Outgoing) -> Result<(), Status> {
+        let mut responses = match path {
+            "/etcdserverpb.Lease/LeaseKeepAlive" => leases::keep_alives(self, incoming),
+            "/etcdserverpb.Watch/Watch" => watch::watches(self, incoming),
+            "/v3electionpb.Election/Observe" => {
+                let request = decode(self.request(incoming).await?)?;
+                self.serve("etcd_observe", |locks| locks.observe(request)).await?
+            }
+            "/etcdserverpb.Auth/Authenticate" => {
+                let request = decode(self.request(incoming).await?)?;
+                return outgoing.send(encode(&self.authenticate(request).await?));
+            }
+            _ => {
+                let refusal = unsupported(format_args!("{:.80}", path.trim_start_matches('/')));
+                // Some clients miss the status of a call that ends before they have sent its request.
+                let _ = self.request(incoming).await;
+                return self.serve("etcd_other", |_| async { Err(refusal) }).await;
+            }
+        };
+        loop {
+            outgoing.ready().await?;
+            tokio::select! {
+                biased;
+                () = outgoing.cancelled() => return Err(GONE),
+                () = self.connection.server.stopping.cancelled() => return Err(STOPPING),
+                response = responses.next() => match response {
+                    Some(response) => outgoing.send(response?)?,
+                    None => return Ok(()),
+                },
+            }
+        }
+    }
+
+    /// The only request of a call.
+    async fn request(&self, mut incoming: Incoming) -> Result<Bytes, Status> {
+        let request = timeout(self.connection.server.config.header_timeout, incoming.next()).await;
+        request.unwrap_or(Ok(None))?.ok_or(Code::InvalidArgument.with("the call has no request"))
+    }
+
+    /// The password is a bearer token. It also becomes the client's etcd token, which every gateway therefore accepts.
+    async fn authenticate(&self, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
+        let (api, token) = (&self.connection.server.api, request.password.trim());
+        if self.credential.proof != Proof::Nothing && !api.may_have_policy() {
+            return Err(AUTH_OFF);
+        }
+        if token.len() > BEARER_BYTES {
+            return Err(AUTH_FAILED);
+        }
+        let credential = Credential { bearer: Some(Secret::new(token)), ..self.credential.clone() };
+        match api.identify(credential).await.map_err(Status::from) {
+            // Clients with tokens go on working while an operator has switched access control off.
+            Ok(caller) if caller.identity.is_some() || caller.mode == AccessMode::Off => self.connection.admit()?,
+            Err(status) if status != INVALID_TOKEN => return Err(status),
+            _ => return Err(AUTH_FAILED),
+        }
+        Ok(AuthenticateResponse { header: header(NO_REVISION), token: token.to_owned() })
+    }
+}

@@ -1,0 +1,212 @@
+//! Finds, changes and deletes keys.
+//!
+//! A change reads the grant and then acts on its lock id, so it cannot hit a later holder.
+//!
+//! A shard's leader takes back a grant from the queue that no gateway has fetched. But an etcd client can learn of its
+//! grant through any read at any gateway. So such a grant is *confirmed* before its own identity sees it: a renewal, which
+//! changes nothing else, marks it as fetched.
+
+use std::{sync::PoisonError, time::Duration};
+
+use wardlock_protocol::{Acquire, Command, Incarnation, Key, LockId, Object, Outcome, RequestId, SessionId, limits};
+
+use super::{
+    calls::Call,
+    keys::{self, Entry, Lease, Role, Target},
+    status::{CONTENDED, Code, DENIED, GONE, Status},
+};
+use crate::api::{Api, Backend};
+
+/// The timeout of a request to the cluster. It outlasts a failover, because Go's client does not retry a write.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of attempts of a step that another change can overtake.
+pub(super) const ATTEMPTS: usize = 8;
+/// Maximum number of confirmed grants that a gateway remembers.
+const CONFIRMED: usize = 4_096;
+
+/// The cluster, for the caller of one request.
+pub(super) struct Locks<'a, B> {
+    pub(super) api: Api<B>,
+    pub(super) call: &'a Call<'a, B>,
+}
+
+/// The result of a search for a key.
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) entry: Option<Entry>,
+    /// The objects that were read.
+    pub(super) searched: Vec<Key>,
+    /// One of them that may have the key in the unseen part of its queue.
+    pub(super) crowded: Option<Key>,
+    /// Whether the key's value has changed since its grant.
+    pub(super) is_proclaimed: bool,
+}
+
+impl<B: Backend> Locks<'_, B> {
+    /// Looks a key up in order to show it.
+    pub(super) async fn find(&self, target: &Target) -> Result<Found, Status> {
+        for _ in 0..ATTEMPTS {
+            let found = self.search(target.objects(), &|object| target.find(object)).await?;
+            match &found.entry {
+                Some(entry) if !self.confirm(entry).await? => {}
+                _ => return Ok(found),
+            }
+        }
+        Err(CONTENDED)
+    }
+
+    /// Reads objects until one has the key. The caller needs the right to read only one of them.
+    pub(super) async fn search(
+        &self,
+        objects: Vec<Key>,
+        pick: &(dyn Fn(&Object) -> Option<Entry> + Sync),
+    ) -> Result<Found, Status> {
+        let (mut found, has_objects) = (Found::default(), !objects.is_empty());
+        for key in objects {
+            let object = match self.api.object(key.clone(), TIMEOUT).await.map_err(Status::from) {
+                Err(status) if status == DENIED => continue,
+                object => object?,
+            };
+            found.searched.push(key);
+            let Some(object) = object else { continue };
+            if let entry @ Some(_) = pick(&object) {
+                let is_proclaimed = object.holders.iter().any(|it| it.value.is_some() && it.revision < object.revision);
+                return Ok(Found { entry, is_proclaimed, ..found });
+            }
+            if keys::hides_waiters(&object) {
+                found.crowded = Some(object.key);
+            }
+        }
+        if has_objects && found.searched.is_empty() { Err(DENIED) } else { Ok(found) }
+    }
+
+    /// Makes sure that a holder's grant is not taken back. Returns false if it has ended.
+    pub(super) async fn confirm(&self, entry: &Entry) -> Result<bool, Status> {
+        let (Role::Holder(lock_id), Some(_)) = (entry.role, entry.ticket) else { return Ok(true) };
+        let confirmed = || self.call.connection.server.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
+        if confirmed().contains(&lock_id) {
+            return Ok(true);
+        }
+        if entry.identity.is_some() && self.identity().await?.is_some_and(|own| Some(own) != entry.identity) {
+            return Ok(true);
+        }
+        let renew = Command::Renew { request: self.new_request(), key: entry.object.clone(), lock_id, lease: None };
+        match self.write(renew).await {
+            Ok(Outcome::Renewed(_)) => {}
+            Ok(Outcome::Expired) => return Ok(false),
+            Ok(other) => return Err(other.into()),
+            // The grant is older than the access rules, and the caller only observes it.
+            Err(status) if status == DENIED && entry.identity.is_none() => return Ok(true),
+            Err(status) => return Err(status),
+        }
+        let mut confirmed = confirmed();
+        if confirmed.len() >= CONFIRMED {
+            confirmed.clear();
+        }
+        confirmed.insert(lock_id);
+        Ok(true)
+    }
+
+    /// Gives up a key's grant or its place in the queue. Returns the key, if it was found.
+    pub(super) async fn remove(&self, key: &str) -> Result<Option<Entry>, Status> {
+        let target = Target::Key(key.to_owned());
+        let Found { entry, crowded, .. } = self.search(target.objects(), &|object| target.find(object)).await?;
+        let Some(entry) = entry else {
+            if let Some((object, (_, lease))) = crowded.zip(Lease::in_key(key)) {
+                self.displace(object, self.session(lease)?).await?;
+            }
+            return Ok(None);
+        };
+        let (Role::Waiter(session), Some(ticket)) = (entry.role, entry.ticket) else {
+            return Ok(self.release(&entry).await?.then_some(entry));
+        };
+        match self.write(Command::Cancel { session, request: ticket.request(), key: entry.object.clone() }).await? {
+            Outcome::Done => {}
+            other => return Err(other.into()),
+        }
+        // The waiter may have been granted the lock and confirmed in the meantime.
+        let granted = self.search(vec![entry.object.clone()], &|object| target.find(object)).await?.entry;
+        if let Some(granted) = granted.filter(|granted| granted.ticket == entry.ticket) {
+            self.release(&granted).await?;
+        }
+        Ok(Some(entry))
+    }
+
+    /// Removes a waiter whose ticket is unknown: a session's request that does not wait replaces its waiting one.
+    async fn displace(&self, key: Key, session: SessionId) -> Result<(), Status> {
+        let acquire = Acquire { value: Some(String::new()), ..Acquire::new(session, self.new_request(), key.clone()) };
+        match self.write(Command::Acquire(acquire)).await? {
+            Outcome::Granted(grant) | Outcome::AlreadyHeld(grant) => self.end(key, grant.lock_id).await.map(drop),
+            Outcome::Held(_) | Outcome::Closing | Outcome::Ended | Outcome::UnknownSession => Ok(()),
+            other => Err(other.into()),
+        }
+    }
+
+    /// Returns false if the grant had already ended.
+    pub(super) async fn release(&self, entry: &Entry) -> Result<bool, Status> {
+        self.end(entry.object.clone(), lock_id(entry)?).await
+    }
+
+    async fn end(&self, key: Key, lock_id: LockId) -> Result<bool, Status> {
+        match self.write(Command::Release { request: self.new_request(), key, lock_id }).await? {
+            Outcome::Released => Ok(true),
+            Outcome::Expired => Ok(false),
+            other => Err(other.into()),
+        }
+    }
+
+    /// Sets the value of a leader. Returns false if its grant had already ended.
+    pub(super) async fn set_value(&self, entry: &Entry, value: &[u8]) -> Result<bool, Status> {
+        let (key, lock_id, value) = (entry.object.clone(), lock_id(entry)?, keys::encode_value(value));
+        if value.len() > limits::LABEL_BYTES {
+            let most = limits::LABEL_BYTES;
+            let why = format!("a proclaimed value may have at most {most} bytes, in Base64 if it is binary");
+            return Err(Code::InvalidArgument.because(why));
+        }
+        match self.write(Command::Proclaim { request: self.new_request(), key, lock_id, value }).await? {
+            Outcome::Renewed(_) => Ok(true),
+            Outcome::Expired => Ok(false),
+            other => Err(other.into()),
+        }
+    }
+
+    /// Stops retrying when the client has gone, because it may have moved on to its next use of the same key.
+    pub(super) async fn write(&self, command: Command) -> Result<Outcome, Status> {
+        let written = async { Box::pin(self.api.backend().write(command, TIMEOUT)).await };
+        tokio::select! {
+            biased;
+            () = self.call.gone.cancelled() => Err(GONE),
+            outcome = written => Ok(outcome?),
+        }
+    }
+
+    pub(super) fn session(&self, lease: Lease) -> Result<SessionId, Status> {
+        // With a guessed incarnation, a live lease would seem to have expired.
+        let map = self.api.backend().map();
+        match map.is_founded() {
+            true => Ok(lease.session(Incarnation(map.incarnation))),
+            false => Err(Code::Unavailable.with("the gateway has not reached the cluster yet")),
+        }
+    }
+
+    pub(super) async fn identity(&self) -> Result<Option<String>, Status> {
+        if !self.api.may_have_policy() {
+            return Ok(None);
+        }
+        Ok(Box::pin(self.api.introduction(TIMEOUT)).await?.identity.map(|name| name.to_string()))
+    }
+
+    pub(super) fn new_request(&self) -> RequestId {
+        RequestId::Keyed { key: self.api.backend().random_key() }
+    }
+}
+
+/// A native client would go on working without its lock, so a careless delete must not end it.
+fn lock_id(entry: &Entry) -> Result<LockId, Status> {
+    let Role::Holder(lock_id) = entry.role else {
+        let name = entry.object.name.as_str();
+        let why = format!("no etcd client holds {name:?} under this key; see `wardlock lock break`");
+        return Err(Code::FailedPrecondition.because(why));
+    };
+    Ok(lock_id)
+}
