@@ -344,7 +344,7 @@ pub enum Event {
         moved: i64,
         how: String,
     },
-    /// A client of a gateway leads an election, or has a Redis key.
+    /// A client of a gateway leads an election, or has a Redis or etcd key.
     Holds {
         client: u32,
         op: Op,

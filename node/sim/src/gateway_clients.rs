@@ -1,11 +1,12 @@
 //! The clients of the gateways. Those on the socket follow the nine rules of `router/clients/README.md`, which the
-//! comments cite by number, and those on the Redis front follow Redlock. All compete for the same names, and each has
+//! comments cite by number; the others follow Redlock or etcd's recipes. All compete for the same names, and each has
 //! its own drifting clock.
 //!
 //! Each acquire carries its [`Op`](crate::event::Op) in its metadata or as its value, by which the [`inspector`] knows it.
 
 mod acquire;
 mod deadline;
+pub(crate) mod etcd;
 mod guard;
 pub(crate) mod inspector;
 mod link;
@@ -14,7 +15,7 @@ mod session;
 pub(crate) mod watcher;
 pub(crate) mod worker;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use rand::seq::IndexedRandom;
 use tokio::sync::watch;
@@ -35,6 +36,8 @@ pub(crate) struct Context {
     names: Vec<String>,
     /// A further name in each shard, for which nobody competes.
     spare_names: Vec<String>,
+    /// The latest revision with which an etcd client has held each name.
+    revisions: watch::Sender<BTreeMap<String, i64>>,
 }
 
 impl Context {
@@ -49,7 +52,14 @@ impl Context {
         let mut name_in =
             |shard: &GroupId| unused.find(|name| map.owner(hash_name(&map.hash_key, name)) == Some(*shard));
         let names = shards.iter().cycle().take(random::within(3..=8)).filter_map(&mut name_in).collect();
-        Context { gateways, run_log, phase, names, spare_names: shards.iter().filter_map(name_in).collect() }
+        Context {
+            gateways,
+            run_log,
+            phase,
+            names,
+            spare_names: shards.iter().filter_map(name_in).collect(),
+            revisions: watch::Sender::default(),
+        }
     }
 
     /// Draws different names.

@@ -1,4 +1,4 @@
-//! The gateways: the real API layer, socket and Redis front on a real Rust client, with connections in memory.
+//! The gateways: the real API layer and fronts on a real Rust client, with connections in memory.
 //!
 //! A gateway dies, shuts down or pauses at a random time, or just when it has read a call or written an answer. A
 //! pause stops its fronts and holds back its messages to and from the nodes. The timers of its Rust client go on.
@@ -39,6 +39,7 @@ const SHUTDOWN: Duration = Duration::from_millis(1_100);
 pub(crate) enum Protocol {
     Socket,
     Redis,
+    Etcd,
 }
 
 /// All gateways, and their faults.

@@ -7,7 +7,7 @@
 //! are [`checks`]. Each gets all events that the clients ([`clients`]) and the operator see.
 //!
 //! A second kind of run puts real gateways ([`gateways`]) in front of the nodes. Its clients ([`gateway_clients`]) speak
-//! the socket's protocol and that of Redis.
+//! the socket's protocol and those of Redis and etcd.
 //!
 //! The log has tests of its own ([`crash`]): a crash after every call to its disk, with all kinds of torn and lost
 //! writes; a failure of every call; and a flipped bit in every kind of page.

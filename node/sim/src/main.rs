@@ -59,7 +59,7 @@ struct Args {
     /// Change the rules and the mode of access control during the faults.
     #[arg(long)]
     access: bool,
-    /// Run socket and Redis clients through gateways that fail, instead of Rust clients.
+    /// Run socket, Redis and etcd clients through gateways that fail, instead of Rust clients.
     #[arg(long, conflicts_with_all = ["elastic", "access"])]
     gateways: bool,
     /// How long faults are injected, in simulated seconds. [default: 30, or 8 with --gateways]

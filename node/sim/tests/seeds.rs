@@ -36,7 +36,9 @@ fn clients_of_failing_gateways_get_the_same_run_which_keeps_every_promise() {
         traced: true,
     };
     let record = run_twice(&settings);
-    for kind in ["granted", "sets taken", "redis: keys set", "socket: retries", "socket: cancels", "faults"] {
+    for kind in
+        ["granted", "sets taken", "redis: keys set", "etcd: locks held", "socket: retries", "socket: cancels", "faults"]
+    {
         assert!(record.counts.contains_key(kind), "no {kind}: {:?}", record.counts);
     }
 }

@@ -13,8 +13,9 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_millis(700);
-/// The key in the metadata under which a Redis key has its value.
+/// The entries of the metadata in which Redis and etcd keys have their values.
 const REDIS_VALUE: &str = "redis/value";
+const ETCD_VALUE: &str = "etcd/value";
 
 /// Records the state of each name. Returns whether all are certainly unused.
 pub(crate) async fn inspect(ctx: &Context, client: &Client) -> bool {
@@ -44,5 +45,5 @@ async fn is_unused(client: &Client, key: Key, run_log: &RunLog) -> bool {
 }
 
 fn op_of(metadata: &Metadata) -> Option<Op> {
-    metadata.get(OP).or(metadata.get(REDIS_VALUE))?.parse().ok()
+    metadata.get(OP).or(metadata.get(REDIS_VALUE)).or(metadata.get(ETCD_VALUE))?.parse().ok()
 }

@@ -8,6 +8,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
+use tokio_util::sync::CancellationToken;
 use wardlock_link::random;
 
 use super::{Gateways, Process, Protocol, chance, millis, outage};
@@ -23,11 +24,17 @@ const GRANT_BIAS: f64 = 20.0;
 pub(crate) struct Remote {
     process: Arc<Process>,
     last_answer: watch::Receiver<Instant>,
+    stalled: CancellationToken,
 }
 
 impl Remote {
     pub(crate) fn has_died(&self) -> bool {
         self.process.dead.is_cancelled()
+    }
+
+    /// Whether the connection has stalled or its gateway has paused, either of which can hold up a finished answer.
+    pub(crate) fn has_stalled(&self) -> bool {
+        self.stalled.is_cancelled()
     }
 
     /// Whether the gateway has answered since this time, before the end of the connection has reached it.
@@ -40,28 +47,33 @@ impl Remote {
 pub(super) fn open(gateways: Arc<Gateways>, process: Arc<Process>, protocol: Protocol) -> (DuplexStream, Remote) {
     let ((client, near), (far, gateway)) = (duplex(BUFFER_BYTES), duplex(BUFFER_BYTES));
     let (answered, last_answer) = watch::channel(Instant::now());
-    let remote = Remote { process: Arc::clone(&process), last_answer };
-    tokio::spawn(process.dead.clone().run_until_cancelled_owned(serve(Arc::clone(&process), gateway, protocol)));
+    let stalled = CancellationToken::new();
+    let remote = Remote { process: Arc::clone(&process), last_answer, stalled: stalled.clone() };
+    tokio::spawn(process.dead.clone().run_until_cancelled_owned(serve(remote.clone(), gateway, protocol)));
     tokio::spawn(async move {
         let ((from_client, to_client), (from_gateway, to_gateway)) = (split(near), split(far));
         tokio::select! {
             biased;
-            _ = carry(&gateways, &process, from_gateway, to_client, Some(answered)) => {}
-            _ = carry(&gateways, &process, from_client, to_gateway, None) => {}
+            _ = carry(&gateways, &process, &stalled, from_gateway, to_client, Some(answered)) => {}
+            _ = carry(&gateways, &process, &stalled, from_client, to_gateway, None) => {}
         }
     });
     (client, remote)
 }
 
 /// Runs the gateway's end, except during pauses.
-async fn serve(process: Arc<Process>, stream: DuplexStream, protocol: Protocol) {
+async fn serve(Remote { process, stalled, .. }: Remote, stream: DuplexStream, protocol: Protocol) {
     let mut serving = match protocol {
         Protocol::Socket => process.fronts.socket(stream),
         Protocol::Redis => process.fronts.redis(stream),
+        Protocol::Etcd => process.fronts.etcd(stream),
     };
     let mut is_paused = process.is_paused.subscribe();
     loop {
         let runs = !*is_paused.borrow_and_update();
+        if !runs {
+            stalled.cancel();
+        }
         tokio::select! {
             biased;
             _ = is_paused.changed() => {}
@@ -74,6 +86,7 @@ async fn serve(process: Arc<Process>, stream: DuplexStream, protocol: Protocol) 
 async fn carry(
     gateways: &Arc<Gateways>,
     process: &Arc<Process>,
+    stalled: &CancellationToken,
     mut from: ReadHalf<DuplexStream>,
     mut to: WriteHalf<DuplexStream>,
     answered: Option<watch::Sender<Instant>>,
@@ -91,6 +104,7 @@ async fn carry(
             None => {}
             Some(0..2) => {
                 gateways.record("fault: stalled connection", process.address);
+                stalled.cancel();
                 gateways.outlast(outage()).await;
             }
             // The gateway fails between two steps of a call.

@@ -19,7 +19,7 @@ use crate::{
     cluster::{Cluster, Shape},
     event::Event,
     faults::{Injector, Kind, Mix},
-    gateway_clients::{Context, inspector::inspect, redlock, watcher, worker},
+    gateway_clients::{Context, etcd, inspector::inspect, redlock, watcher, worker},
     gateways::{Gateways, millis},
     operator::Operator,
     run_log::{Record, RunLog},
@@ -68,6 +68,7 @@ impl Run<'_> {
         let inspector = tokio::spawn(inspect_on(Arc::clone(&ctx), self.operator.clone()));
         let workers = join_all((1..=3).map(|number| worker::work(Arc::clone(&ctx), number)));
         let redis = join_all((101..=102).map(|number| redlock::work(Arc::clone(&ctx), number)));
+        let etcd = join_all((151..=152).map(|number| etcd::work(Arc::clone(&ctx), number)));
         // In half of these runs it begins after the faults, when no failure has an excuse.
         let busy_from =
             self.random.random_bool(BUSY_SESSIONS).then(|| faults_for.mul_f64(self.random.random_range(0.0..2.0)));
@@ -75,7 +76,7 @@ impl Run<'_> {
             sleep(busy_from?).await;
             worker::wait_in_busy_session(Arc::clone(&ctx), 201).await
         };
-        let clients = timeout(2 * (faults_for + HEALTHY_WITHIN), join3(workers, redis, busy));
+        let clients = timeout(2 * (faults_for + HEALTHY_WITHIN), join3(workers, join(redis, etcd), busy));
         let (healed, finished) = join(self.disturb(faults_for), clients).await;
         healed?;
         let (pools, _, busy_pools) = finished.or(Err("a call does not end in a healthy cluster"))?;
