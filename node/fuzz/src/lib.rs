@@ -24,6 +24,7 @@
 pub mod access;
 pub mod backup;
 pub mod edge;
+pub mod etcd;
 pub mod http;
 pub mod image;
 pub mod log;
@@ -74,6 +75,7 @@ targets! {
     http_calls: http::calls, seeds::http_calls;
     http_streams: http::streams, seeds::http_streams;
     redis: redis::connections, redis::seeds;
+    etcd: etcd::calls, etcd::seeds;
     names: edge::names, seeds::names;
     config: edge::config, seeds::config;
     certificates: edge::certificates, seeds::certificates;

@@ -12,6 +12,7 @@ use http::Request;
 use http_body_util::Full;
 use tokio::io::DuplexStream;
 use wardlock_router::{
+    etcd,
     http::{Gateway, ServerConfig, server},
     redis,
 };
@@ -26,6 +27,12 @@ pub fn handle(gateway: &Gateway<Fake>, request: Request<Full<Bytes>>) -> LocalBo
 /// Serves an HTTP connection, which may become a WebSocket.
 pub fn serve_http(gateway: Gateway<Fake>, stream: DuplexStream) -> LocalBoxFuture<'static, ()> {
     Box::pin(async move { server::serve_stream(stream, gateway, &ServerConfig::default()).await })
+}
+
+/// Serves an etcd connection.
+pub fn serve_etcd(gateway: Gateway<Fake>, stream: DuplexStream) -> LocalBoxFuture<'static, io::Result<()>> {
+    let server = etcd::Server::new(gateway.api().clone(), ServerConfig::default());
+    Box::pin(async move { server.serve_stream(stream).await })
 }
 
 /// Serves a Redis connection.
