@@ -264,7 +264,7 @@ fn a_lease_outlasts_the_ttl_that_is_counted_from_a_slow_response() {
         let lease = IdRequest { id: one.lease(9).await, keys: true };
         assert!(one.succeeds(create("a", lease.id, b"")).await);
         let shown: LeaseTimeToLiveResponse = two.ok(TIME_TO_LIVE, lease.clone()).await;
-        assert!(shown.granted_ttl == 9 && shown.ttl >= 8 && shown.keys == ["a"], "{shown:?}");
+        assert!(shown.granted_ttl == 9 && shown.ttl == 8 && shown.keys == ["a"], "{shown:?}");
 
         cluster.network.hold_client(902);
         let mut renewal = two.channel.send(KEEP_ALIVE, &lease).await.unwrap();

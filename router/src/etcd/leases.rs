@@ -130,7 +130,8 @@ impl<B: Backend> Locks<'_, B> {
         let (session, sent) = (self.session(lease)?, Instant::now());
         let Some(silence) = self.silence(session).await? else { return Ok(ended) };
         let keys = if request.keys { self.keys_of(lease).await? } else { Vec::new() };
-        let ttl = (ttl_left(lease, sent) - silence.0.div_ceil(1_000) as i64).max(0);
+        // etcd rounds down, so the rest is always below the granted TTL.
+        let ttl = (ttl_left(lease, sent) - (silence.0 / 1_000) as i64 - 1).max(0);
         Ok(LeaseTimeToLiveResponse { ttl, granted_ttl: lease.ttl(), keys, ..ended })
     }
 
