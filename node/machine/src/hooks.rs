@@ -12,12 +12,12 @@
 
 mod backup;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-use crate::{config::values::ApplyTime, sessions::dedup::DedupTable};
+use crate::{collections::shared_map::SharedMap, config::values::ApplyTime, sessions::dedup::DedupTable};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Hook {
@@ -145,7 +145,7 @@ impl From<CachedOutcome> for Outcome {
 /// The webhooks of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Hooks {
-    hooks: BTreeMap<Name, Hook>,
+    hooks: SharedMap<Name, Hook>,
     /// The last change of any webhook.
     epoch: HookEpoch,
     pub(crate) answers: DedupTable<CachedOutcome>,
@@ -359,7 +359,7 @@ impl Hooks {
         let mut sound = self.epoch.0 < 1 << 62 && self.hooks.len() <= limits::HOOKS;
         let mut epochs = std::collections::BTreeSet::new();
         (self.bytes, self.dead_bytes) = (0, 0);
-        for (name, hook) in &mut self.hooks {
+        for (name, mut hook) in self.hooks.take_all() {
             let ids: std::collections::BTreeSet<_> = hook.letters().map(DeadLetter::id).collect();
             sound &= fields::hook(&hook.url, &hook.patterns, &hook.secret, &hook.cursor)
                 && hook.epoch > HookEpoch(0)
@@ -373,8 +373,9 @@ impl Hooks {
                 && hook.error.as_deref().is_none_or(fields::label);
             hook.dead_bytes = hook.letters().map(DeadLetter::weight).sum();
             sound &= hook.dead_bytes <= limits::DEAD_BYTES;
-            self.bytes += hook.bytes(name);
+            self.bytes += hook.bytes(&name);
             self.dead_bytes += hook.dead_bytes;
+            self.hooks.insert(name, hook);
         }
         sound
             && self.bytes <= limits::HOOK_BYTES

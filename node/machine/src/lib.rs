@@ -70,6 +70,8 @@
 //! grows with its page, not with the shard. Only the locks of one session, the instances of one service and the stored
 //! events are searched, and each of these has a limit. Counts over a whole shard proceed in steps.
 //!
+//! Neither a growing table nor a snapshot takes a long step: see [`Machine::freeze`].
+//!
 //! # Not done here
 //!
 //! Names are not hashed: the leader checks that they are in the shard's range, and `apply` that the range has not changed
@@ -105,7 +107,9 @@ mod viewer;
 pub use backup::{Footprint, HolderTimes, Saved, SavedHook, SavedValue};
 pub use effects::{AnsweredWaiter, Contended, Effects};
 pub use hooks::HookWork;
-pub use machine::{Attachment, CountCursor, Cut, CutPage, Holdings, LimitUse, Machine, RestoreError, Usage, UsageScan};
+pub use machine::{
+    Attachment, CountCursor, Cut, CutPage, Frozen, Holdings, LimitUse, Machine, RestoreError, Usage, UsageScan,
+};
 pub use viewer::{SeesAll, Viewer};
 pub use wardlock_protocol::*;
 

@@ -47,7 +47,7 @@ mod waits;
 pub use cut::{Cut, CutPage};
 pub use holdings::{CountCursor, Holdings};
 pub(crate) use lazy_outcome::{LazyFailure, LazyOutcome};
-pub use snapshot::RestoreError;
+pub use snapshot::{Frozen, RestoreError};
 pub use usage::{LimitUse, Usage, UsageScan};
 
 /// The replicated state of one shard. See the crate's documentation.
@@ -386,10 +386,25 @@ impl Machine {
         self.manager.attached.sorted().into_iter().map(|(session, _)| *session)
     }
 
+    /// The slots of the attached sessions from this one on, for a scan in steps. A session keeps its slot while it is
+    /// attached. Slots differ between replicas.
+    pub fn attached_slots(&self, from: usize) -> impl Iterator<Item = Option<SessionId>> {
+        self.manager.attached.at_places(from).map(|slot| slot.map(|(session, _)| *session))
+    }
+
+    /// The open and closing sessions at home after this one, in order.
+    pub fn home_sessions(&self, after: Option<SessionId>) -> impl Iterator<Item = SessionId> {
+        self.home.after(after).map(|(session, _)| session)
+    }
+
     /// Every waiting request, by session. A set waits with its first key; a reserved one does not wait.
     pub fn waiting(&self) -> impl Iterator<Item = (SessionId, RequestId, Key)> {
-        let attachments = self.manager.attached.sorted();
-        attachments.into_iter().flat_map(|(session, attachment)| {
+        self.attached().flat_map(|session| self.waiting_of(session))
+    }
+
+    /// The same for one session.
+    pub fn waiting_of(&self, session: SessionId) -> impl Iterator<Item = (SessionId, RequestId, Key)> {
+        self.manager.attached.get(&session).into_iter().flat_map(move |attachment| {
             let mut waits: Vec<(SessionId, RequestId, Key)> = attachment
                 .waits
                 .iter()
@@ -399,10 +414,10 @@ impl Machine {
                     let request = waiter.ask.request;
                     let key = match waiter.stands {
                         SetRole::Alone => key,
-                        SetRole::Member => &self.manager.sets.get(&part_id(*session, request))?.ask.members[0].key,
+                        SetRole::Member => &self.manager.sets.get(&part_id(session, request))?.ask.members[0].key,
                         SetRole::Reserved => return None,
                     };
-                    Some((*session, request, key.clone()))
+                    Some((session, request, key.clone()))
                 })
                 .collect();
             waits.sort_unstable_by(|a, b| a.2.cmp(&b.2));

@@ -7,12 +7,12 @@
 //! The last registration of an id counts, whatever session made it: a restarted process takes its id back while its old
 //! session still runs. The end of the old session then does not affect the instance.
 
-use std::{collections::BTreeMap, ops::Bound};
+use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-use crate::{locks::manager::LockManager, sessions::dedup::DedupTable};
+use crate::{collections::shared_map::SharedMap, locks::manager::LockManager, sessions::dedup::DedupTable};
 
 mod sample;
 
@@ -65,7 +65,7 @@ impl Instance {
 /// The instances of one service; never empty.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Service {
-    pub(crate) instances: BTreeMap<Name, Instance>,
+    pub(crate) instances: SharedMap<Name, Instance>,
     /// Index: the number of instances by health.
     #[serde(skip)]
     pub(crate) tally: ByHealth,
@@ -98,7 +98,7 @@ impl From<CachedOutcome> for Outcome {
 /// The services of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Services {
-    pub(crate) services: BTreeMap<Name, Service>,
+    pub(crate) services: SharedMap<Name, Service>,
     pub(crate) requests: DedupTable<CachedOutcome>,
     /// Index: the number of all instances by health.
     #[serde(skip)]
@@ -137,7 +137,7 @@ impl Services {
     pub(crate) fn put(&mut self, service: &Name, id: &Name, instance: Instance) -> Option<Instance> {
         let replaced = self.remove(service, id);
         self.count(service, id, &instance);
-        let entry = self.services.entry(service.clone()).or_default();
+        let entry = self.services.get_or_insert_with(service, Service::default);
         *entry.tally.of_mut(instance.health) += 1;
         entry.instances.insert(id.clone(), instance);
         replaced
@@ -176,27 +176,26 @@ impl Services {
     /// Builds the indexes, including those of the sessions. Returns the violated rule if the decoded state is
     /// impossible.
     pub(crate) fn restore(&mut self, manager: &mut LockManager) -> Result<(), &'static str> {
-        let mut services = std::mem::take(&mut self.services);
-        for (service, entry) in &mut services {
+        for (service, mut entry) in self.services.take_all() {
             if entry.instances.is_empty() {
                 return Err("invariant 8: a service without instances is stored");
             }
-            for (id, instance) in &entry.instances {
+            for (id, instance) in entry.instances.iter() {
                 if !fields::instance(id, &instance.spec) || instance.revision > manager.counters.revision {
                     return Err("an instance's fields are out of bounds");
                 }
                 let Some(attachment) = manager.attached.find(&instance.session) else {
                     return Err("invariant 13: the session of an instance is not attached");
                 };
-                manager.attached[attachment].add_instance(service, id);
+                manager.attached[attachment].add_instance(&service, id);
                 if manager.attached[attachment].is_over_limit() {
                     return Err("a session has too many grants, waits and instances");
                 }
                 *entry.tally.of_mut(instance.health) += 1;
-                self.count(service, id, instance);
+                self.count(&service, id, instance);
             }
+            self.services.insert(service, entry);
         }
-        self.services = services;
         match () {
             () if self.tally.total() > limits::INSTANCES as u64 => Err("too many instances are registered"),
             () if self.bytes > limits::INSTANCE_BYTES => Err("the instances are too large"),

@@ -4,8 +4,8 @@
 //! Handles depend on the past of a table, and a restored replica numbers them anew, so they differ between replicas of
 //! equal state. The only visible order is that of the keys ([`Table::sorted`]).
 //!
-//! A look-up reads one slot of an open-addressed index of small numbers and then the entry itself. Entries are stored
-//! in chunks, so growing copies the index only.
+//! A look-up reads one slot of an open-addressed index of small numbers and then the entry itself. Growing moves no
+//! entry, and only a small part of the index at a time.
 
 use std::{
     hash::BuildHasher,
@@ -16,12 +16,7 @@ use std::{
 
 use wardlock_protocol::*;
 
-/// The most bytes of the entries that are allocated together. Allocators round other sizes up, by as much as a quarter.
-const CHUNK_BYTES: usize = 4_096;
-/// The first size of the index. The size is always a power of two, and at most three quarters of it are used.
-const FIRST: usize = 8;
-/// Marks an empty slot of the index.
-const NONE: u32 = u32::MAX;
+use crate::collections::{hash_index::HashIndex, shared_vec::SharedVec};
 
 /// The place of an entry in a table by `K`. It is valid as long as the entry is there.
 pub(crate) struct EntryHandle<K>(u32, PhantomData<fn() -> K>);
@@ -37,7 +32,7 @@ impl<K> Copy for EntryHandle<K> {}
 impl<K> Default for EntryHandle<K> {
     /// No place, for decoded entries.
     fn default() -> EntryHandle<K> {
-        EntryHandle(NONE, PhantomData)
+        EntryHandle(u32::MAX, PhantomData)
     }
 }
 
@@ -90,7 +85,7 @@ pub(crate) type Place = u16;
 pub(crate) struct ClientAt(pub(crate) Place, pub(crate) u16);
 
 /// The keys of tables. The hash selects the slot in the index and nothing else.
-pub(crate) trait Keyed: Eq + Ord {
+pub(crate) trait Keyed: Clone + Ord {
     fn hash32(&self) -> u32;
 }
 
@@ -178,46 +173,47 @@ impl Keyed for Token {
 /// The entries by key and by place.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<K, V> {
-    /// The hash and the place of each entry, at or after the slot that the hash selects.
-    index: Vec<(u32, u32)>,
-    chunks: Vec<Vec<Option<(K, V)>>>,
+    index: HashIndex,
+    entries: Entries<K, V>,
     free: Vec<u32>,
-    len: usize,
+}
+
+/// The entries of a table by place, without its index.
+#[derive(Clone, Debug)]
+pub(crate) struct Entries<K, V>(SharedVec<Option<(K, V)>>);
+
+impl<K: Keyed, V: Clone> Entries<K, V> {
+    /// All entries in the order of their keys: O(n log n).
+    pub(crate) fn sorted(&self) -> Vec<&(K, V)> {
+        self.sorted_where(|_| true)
+    }
+
+    /// The same for some of them.
+    pub(crate) fn sorted_where(&self, is_wanted: fn(&V) -> bool) -> Vec<&(K, V)> {
+        let mut wanted = Vec::with_capacity(self.0.len());
+        wanted.extend(self.0.iter().flatten().filter(|(_, value)| is_wanted(value)));
+        wanted.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        wanted
+    }
 }
 
 impl<K, V> Default for Table<K, V> {
     fn default() -> Table<K, V> {
-        Table { index: Vec::new(), chunks: Vec::new(), free: Vec::new(), len: 0 }
+        Table { index: HashIndex::default(), entries: Entries(SharedVec::default()), free: Vec::new() }
     }
 }
 
-impl<K: Keyed, V> Table<K, V> {
-    /// The number of entries in a chunk.
-    const CHUNK: usize = CHUNK_BYTES / size_of::<Option<(K, V)>>();
-
+impl<K: Keyed, V: Clone> Table<K, V> {
     pub(crate) fn len(&self) -> usize {
-        self.len
+        self.index.len()
     }
 
-    /// The slot of a key.
-    fn slot(&self, key: &K, hash: u32) -> Option<usize> {
-        let mask = self.index.len().wrapping_sub(1);
-        let mut slot = hash as usize & mask;
-        loop {
-            let (other, at) = *self.index.get(slot)?;
-            if at == NONE {
-                return None;
-            }
-            if other == hash && self.key(EntryHandle(at, PhantomData)) == key {
-                return Some(slot);
-            }
-            slot = (slot + 1) & mask;
-        }
+    fn place(&self, key: &K, hash: u32) -> Option<u32> {
+        self.index.find(hash, |at| self.key(EntryHandle(at, PhantomData)) == key)
     }
 
     pub(crate) fn find(&self, key: &K) -> Option<EntryHandle<K>> {
-        let slot = self.slot(key, key.hash32())?;
-        Some(EntryHandle(self.index[slot].1, PhantomData))
+        self.place(key, key.hash32()).map(|at| EntryHandle(at, PhantomData))
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
@@ -226,13 +222,13 @@ impl<K: Keyed, V> Table<K, V> {
 
     /// The key and the value of an entry.
     pub(crate) fn entry(&self, at: EntryHandle<K>) -> (&K, &V) {
-        let cell = &self.chunks[at.0 as usize / Self::CHUNK][at.0 as usize % Self::CHUNK];
+        let cell = &self.entries.0[at.0 as usize];
         cell.as_ref().map(|(key, value)| (key, value)).expect("the handle of a removed entry was used")
     }
 
     /// The same, with a mutable value.
     pub(crate) fn entry_mut(&mut self, at: EntryHandle<K>) -> (&K, &mut V) {
-        let cell = &mut self.chunks[at.0 as usize / Self::CHUNK][at.0 as usize % Self::CHUNK];
+        let cell = &mut self.entries.0[at.0 as usize];
         cell.as_mut().map(|(key, value)| (&*key, value)).expect("the handle of a removed entry was used")
     }
 
@@ -243,99 +239,48 @@ impl<K: Keyed, V> Table<K, V> {
     /// Adds an entry. The key must be new.
     pub(crate) fn insert(&mut self, key: K, value: V) -> EntryHandle<K> {
         let hash = key.hash32();
-        assert!(self.slot(&key, hash).is_none(), "invariant 6: a key was entered into a table twice");
-        if (self.len + 1) * 4 > self.index.len() * 3 {
-            self.grow();
-        }
-        self.len += 1;
-        let cell = Some((key, value));
-        let at = match self.free.pop() {
-            Some(at) => {
-                self.chunks[at as usize / Self::CHUNK][at as usize % Self::CHUNK] = cell;
-                at
-            }
-            None => {
-                if self.chunks.last().is_none_or(|last| last.len() == Self::CHUNK) {
-                    self.chunks.push(Vec::with_capacity(Self::CHUNK));
-                }
-                let before = self.chunks.len() - 1;
-                let last = &mut self.chunks[before];
-                last.push(cell);
-                (before * Self::CHUNK + last.len() - 1) as u32
-            }
-        };
-        point(&mut self.index, hash, at);
+        assert!(self.place(&key, hash).is_none(), "invariant 6: a key was entered into a table twice");
+        let at = self.free.pop().unwrap_or(self.places() as u32);
+        self.entries.0.put(at as usize, Some((key, value)));
+        self.index.insert(hash, at);
         EntryHandle(at, PhantomData)
-    }
-
-    fn grow(&mut self) {
-        let mut index = vec![(0, NONE); (self.index.len() * 2).max(FIRST)];
-        for (hash, at) in self.index.iter().filter(|slot| slot.1 != NONE) {
-            point(&mut index, *hash, *at);
-        }
-        self.index = index;
     }
 
     /// Removes an entry.
     pub(crate) fn remove(&mut self, at: EntryHandle<K>) -> (K, V) {
-        let key = self.key(at);
-        let mut hole = self.slot(key, key.hash32()).expect("invariant 6: an entry of a table is in its index");
-        // Entries that the removed one had pushed along move back, so that no search ends early.
-        let mask = self.index.len() - 1;
-        let mut slot = hole;
-        loop {
-            slot = (slot + 1) & mask;
-            let (hash, other) = self.index[slot];
-            if other == NONE {
-                break;
-            }
-            let pushed = slot.wrapping_sub(hash as usize) & mask;
-            if pushed >= slot.wrapping_sub(hole) & mask {
-                self.index[hole] = self.index[slot];
-                hole = slot;
-            }
-        }
-        self.index[hole] = (0, NONE);
-        self.len -= 1;
+        let entry = self.entries.0[at.0 as usize].take().expect("the handle of a removed entry was used");
+        self.index.remove(entry.0.hash32(), at.0);
         self.free.push(at.0);
-        self.chunks[at.0 as usize / Self::CHUNK][at.0 as usize % Self::CHUNK].take().expect("it was just found")
+        entry
     }
 
     /// The number of places, free ones included.
     pub(crate) fn places(&self) -> usize {
-        self.len + self.free.len()
+        self.entries.0.len()
     }
 
-    /// The places from this one on, each with its entry unless it is free. See [`Table::unordered`] for their order.
+    /// The places from this one on, each with its entry unless it is free. Their order differs between replicas:
+    /// nothing in the state may depend on it.
     pub(crate) fn at_places(&self, from: usize) -> impl Iterator<Item = Option<(&K, &V)>> {
-        let cells = self.chunks.iter().skip(from / Self::CHUNK).flatten().skip(from % Self::CHUNK);
-        cells.map(|cell| cell.as_ref().map(|(key, value)| (key, value)))
-    }
-
-    /// All entries, in an order that differs between replicas: nothing in the state may depend on it.
-    pub(crate) fn unordered(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.chunks.iter().flatten().flatten().map(|(key, value)| (key, value))
+        (from..self.places()).map(|at| self.entries.0[at].as_ref().map(|(key, value)| (key, value)))
     }
 
     /// All entries in the order of their keys: O(n log n).
     pub(crate) fn sorted(&self) -> Vec<(&K, &V)> {
-        let mut all: Vec<(&K, &V)> = self.unordered().collect();
-        all.sort_unstable_by_key(|(key, _)| *key);
-        all
+        self.entries.sorted().into_iter().map(|(key, value)| (key, value)).collect()
+    }
+
+    /// Makes [`Table::to_entries`] take O(1) until the next change.
+    pub(crate) fn share(&mut self) {
+        self.entries.0.share();
+    }
+
+    pub(crate) fn to_entries(&self) -> Entries<K, V> {
+        self.entries.clone()
     }
 }
 
-/// Adds a place to an index that has room.
-fn point(index: &mut [(u32, u32)], hash: u32, at: u32) {
-    let mask = index.len() - 1;
-    let mut slot = hash as usize & mask;
-    while index[slot].1 != NONE {
-        slot = (slot + 1) & mask;
-    }
-    index[slot] = (hash, at);
-}
-
-impl<K: Keyed, V> Index<EntryHandle<K>> for Table<K, V> {
+impl<K: Keyed, V: Clone> Index<EntryHandle<K>> for Table<K, V> {
     type Output = V;
 
     fn index(&self, at: EntryHandle<K>) -> &V {
@@ -343,7 +288,7 @@ impl<K: Keyed, V> Index<EntryHandle<K>> for Table<K, V> {
     }
 }
 
-impl<K: Keyed, V> IndexMut<EntryHandle<K>> for Table<K, V> {
+impl<K: Keyed, V: Clone> IndexMut<EntryHandle<K>> for Table<K, V> {
     fn index_mut(&mut self, at: EntryHandle<K>) -> &mut V {
         self.entry_mut(at).1
     }
@@ -378,6 +323,6 @@ mod tests {
         }
         assert_eq!(table.sorted(), map.iter().collect::<Vec<_>>());
         assert!(map.keys().all(|key| table.get(key) == map.get(key)));
-        assert!(table.chunks.len() <= 300usize.div_ceil(Table::<Token, u64>::CHUNK), "places are used again");
+        assert!(table.places() <= 300, "places are used again");
     }
 }

@@ -23,7 +23,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-use crate::sessions::dedup::{DedupTable, TxnDedup};
+use crate::{
+    collections::shared_map::SharedMap,
+    sessions::dedup::{DedupTable, TxnDedup},
+};
 
 /// A prepared part.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -81,8 +84,8 @@ pub(crate) enum PathLock {
 /// The parts and records of transactions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Txns {
-    pub(crate) parts: BTreeMap<(TxnId, u8), PreparedPart>,
-    pub(crate) records: BTreeMap<TxnId, Record>,
+    pub(crate) parts: SharedMap<(TxnId, u8), PreparedPart>,
+    pub(crate) records: SharedMap<TxnId, Record>,
     /// The transactions that have ended here.
     pub(crate) over: DedupTable<()>,
     pub(crate) answers: TxnDedup,
@@ -104,6 +107,12 @@ pub(crate) struct Txns {
 }
 
 impl Txns {
+    /// A clone for a snapshot, in O(1).
+    pub(crate) fn without_indexes(&self) -> Txns {
+        let (parts, records) = (self.parts.clone(), self.records.clone());
+        Txns { parts, records, over: self.over.clone(), answers: self.answers.clone(), ..Txns::default() }
+    }
+
     /// Whether there are neither parts nor records.
     pub(crate) fn is_idle(&self) -> bool {
         self.parts.is_empty() && self.records.is_empty()

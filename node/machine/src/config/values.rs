@@ -18,7 +18,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-use crate::{events::Events, sessions::dedup::DedupTable};
+use crate::{collections::shared_map::SharedMap, events::Events, sessions::dedup::DedupTable};
 
 /// One version of a path.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ impl From<CachedOutcome> for Outcome {
 /// The paths of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Configs {
-    paths: BTreeMap<Name, Versions>,
+    paths: SharedMap<Name, Versions>,
     /// The highest version of a forgotten path.
     floor: Version,
     pub(crate) requests: DedupTable<CachedOutcome>,
@@ -139,6 +139,11 @@ impl SpaceNeeded {
 }
 
 impl Configs {
+    /// A clone for a snapshot, in O(1).
+    pub(crate) fn without_indexes(&self) -> Configs {
+        Configs { paths: self.paths.clone(), floor: self.floor, requests: self.requests.clone(), ..Configs::default() }
+    }
+
     /// The number of paths with a value.
     pub(crate) fn live(&self) -> usize {
         self.live.len()
@@ -294,7 +299,7 @@ impl Configs {
     pub(crate) fn restore(&mut self, revision: Revision, now: Stamp) -> bool {
         let paths = std::mem::take(&mut self.paths);
         let mut sound = self.floor.0 < 1 << 62;
-        for (path, versions) in &paths {
+        for (path, versions) in paths.iter() {
             let Some(last) = versions.0.back() else { return false };
             let in_a_row =
                 |(a, b): (&Entry, &Entry)| a.version.0.checked_add(1) == Some(b.version.0) && a.revision < b.revision;

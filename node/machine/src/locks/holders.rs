@@ -119,7 +119,7 @@ fn index(all: &[Box<HeldGrant>], token: Token) -> Option<usize> {
 
 impl Serialize for Holders {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(self.iter().collect::<Vec<_>>())
+        to.collect_seq(self.iter())
     }
 }
 

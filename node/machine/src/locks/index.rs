@@ -12,7 +12,7 @@ use std::{
 use wardlock_protocol::*;
 
 use crate::{
-    collections::table::{LockHandle, Table},
+    collections::table::{Entries, LockHandle, Table},
     locks::lock::Lock,
 };
 
@@ -117,6 +117,16 @@ impl Locks {
     /// The places of all locks from this one on, resting ones included. See [`Table::at_places`].
     pub(crate) fn at_places(&self, from: usize) -> impl Iterator<Item = Option<(&Key, &Lock)>> {
         self.table.at_places(from)
+    }
+
+    /// See [`Table::share`].
+    pub(crate) fn share(&mut self) {
+        self.table.share();
+    }
+
+    /// All locks, resting ones included.
+    pub(crate) fn to_entries(&self) -> Entries<Key, Lock> {
+        self.table.to_entries()
     }
 
     /// All locks in use, in the order of their names.

@@ -9,12 +9,13 @@
 mod sets;
 mod view;
 
-use std::collections::BTreeMap;
-
 use wardlock_protocol::*;
 
 use crate::{
-    collections::table::{ClientAt, LockHandle, SessionHandle, Table},
+    collections::{
+        shared_map::SharedMap,
+        table::{ClientAt, LockHandle, SessionHandle, Table},
+    },
     counters::Counters,
     effects::ApplyContext,
     events::Events,
@@ -36,7 +37,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LockManager {
     pub(crate) counters: Counters,
-    pub(crate) pending: BTreeMap<SessionId, Nonce>,
+    pub(crate) pending: SharedMap<SessionId, Nonce>,
     pub(crate) attached: Table<SessionId, AttachedSession>,
     /// Index: the lock of each grant.
     pub(crate) grants: Table<Token, LockHandle>,

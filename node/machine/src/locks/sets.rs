@@ -12,13 +12,13 @@
 //! [`LockManager::remove_waiter`](crate::locks::manager::LockManager::remove_waiter) removes the part from here, and its
 //! other reservations are given back when the command is done, as one of the [`FollowUps`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
 use crate::{
-    collections::table::Table,
+    collections::{shared_map::SharedMap, table::Table},
     locks::{
         attached_session::AttachedSession,
         index::Locks,
@@ -79,7 +79,7 @@ pub(crate) enum FollowUp {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Sets {
-    parts: BTreeMap<PartId, SetPart>,
+    parts: SharedMap<PartId, SetPart>,
     /// Index: the size of all parts.
     #[serde(skip)]
     bytes: usize,
@@ -136,7 +136,7 @@ impl Sets {
         if self.bytes > limits::SETS_BYTES {
             return false;
         }
-        for (id, part) in &self.parts {
+        for (id, part) in self.parts.iter() {
             let ask = &part.ask;
             let stands = fields::reserve(ask)
                 && part_id(ask.session, ask.request) == *id

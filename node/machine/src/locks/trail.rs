@@ -19,7 +19,10 @@ use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
 use crate::{
-    collections::table::{ClientAt, EntryHandle, Place, RingAt, Table},
+    collections::{
+        shared_vec::SharedVec,
+        table::{ClientAt, EntryHandle, Place, RingAt, Table},
+    },
     locks::{
         attached_session::AttachedSession,
         grant::{Extra, HeldGrant},
@@ -28,7 +31,7 @@ use crate::{
 
 mod stored;
 
-pub(crate) use stored::{Length, Written};
+pub(crate) use stored::{FrozenTrails, Length, Written};
 
 /// The number of clients from which on the history is searched for unused ones.
 const SWEEP: usize = 1_024;
@@ -133,11 +136,20 @@ fn ring_bytes(key: &Key) -> usize {
     2 * limits::END_FIXED_BYTES + key.name.as_str().len()
 }
 
+fn oldest_first<'a>(
+    ring: &'a [Place],
+    ends: &SharedVec<EndedGrant>,
+) -> impl DoubleEndedIterator<Item = Place> + Clone + use<'a> {
+    let oldest = (0..ring.len()).min_by_key(|at| ends[ring[*at] as usize].revision);
+    let (younger, older) = ring.split_at(oldest.unwrap_or(0));
+    older.iter().chain(younger).copied()
+}
+
 /// The histories of a shard's locks and elections.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trails {
     /// The ended grants of all rings, and free places.
-    ends: Vec<EndedGrant>,
+    ends: SharedVec<EndedGrant>,
     free: Vec<Place>,
     /// The places of each lock's ring, in its order, from any entry on. With this list a reader loads all entries at
     /// once, while following the links would wait for one cache miss after the other.
@@ -146,7 +158,7 @@ pub(crate) struct Trails {
     /// is renewed when it is found.
     oldest: BinaryHeap<Reverse<(Revision, EntryHandle<Key>)>>,
     bytes: usize,
-    clients: Vec<Option<TrailHolder>>,
+    clients: SharedVec<Option<TrailHolder>>,
     free_clients: Vec<Place>,
     /// The number of clients at which unused ones are removed next.
     sweep_at: usize,
@@ -214,10 +226,7 @@ impl Trails {
             self.rings[ring].push(place);
         }
         end.next = at.oldest;
-        match self.ends.get_mut(place as usize) {
-            Some(free) => *free = end,
-            None => self.ends.push(end),
-        }
+        self.ends.put(place as usize, end);
         (at.newest, at.count) = (place, at.count + 1);
     }
 
@@ -231,10 +240,7 @@ impl Trails {
 
     /// The places of a lock's ring, oldest first.
     fn places(&self, key: &Key) -> impl DoubleEndedIterator<Item = Place> + Clone + use<'_> {
-        let ring = self.rings.get(key).map_or(&[][..], Vec::as_slice);
-        let oldest = (0..ring.len()).min_by_key(|at| self.ends[ring[*at] as usize].revision);
-        let (younger, older) = ring.split_at(oldest.unwrap_or(0));
-        older.iter().chain(younger).copied()
+        oldest_first(self.rings.get(key).map_or(&[][..], Vec::as_slice), &self.ends)
     }
 
     /// The ended grants of a lock, oldest first.
@@ -280,11 +286,8 @@ impl Trails {
         trim(&mut metadata);
         let who = TrailHolder { session, client_id, metadata };
         let bytes = who.bytes();
-        let at = self.free_clients.pop().unwrap_or_else(|| {
-            self.clients.push(None);
-            behind(self.clients.len() - 1)
-        });
-        self.clients[at as usize] = Some(who);
+        let at = self.free_clients.pop().unwrap_or_else(|| behind(self.clients.len()));
+        self.clients.put(at as usize, Some(who));
         ClientAt(at, bytes)
     }
 
@@ -296,8 +299,8 @@ impl Trails {
         }
         let mut named = vec![false; self.clients.len()];
         self.ends.iter().filter(|end| end.bytes > 0).for_each(|end| named[end.who as usize] = true);
-        for (at, who) in self.clients.iter_mut().enumerate().filter(|(at, _)| !named[*at]) {
-            let Some(who) = who.take() else { continue };
+        for at in (0..named.len()).filter(|at| !named[*at]) {
+            let Some(who) = self.clients[at].take() else { continue };
             if let Some(attachment) = attachments.find(&who.session)
                 && attachments[attachment].who.is_some_and(|known| known.0 as usize == at)
             {

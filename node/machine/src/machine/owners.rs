@@ -3,7 +3,14 @@
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-use crate::{locks::sets::part_id, machine::Machine, viewer::Viewer};
+use crate::{
+    collections::table::Entries,
+    hooks::Hooks,
+    locks::{attached_session::AttachedSession, sets::part_id},
+    machine::Machine,
+    sessions::home::HomeSessions,
+    viewer::Viewer,
+};
 
 /// All owners, as a snapshot stores them.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
@@ -11,6 +18,17 @@ pub(crate) struct Owners {
     home: Vec<(SessionId, Name)>,
     attached: Vec<(SessionId, Name)>,
     hooks: Vec<(Name, Name)>,
+}
+
+impl Owners {
+    pub(crate) fn of(home: &HomeSessions, attached: &Entries<SessionId, AttachedSession>, hooks: &Hooks) -> Owners {
+        let attached = attached.sorted_where(|session| session.owner.is_some()).into_iter();
+        Owners {
+            home: home.iter().filter_map(|(id, session)| Some((id, session.owner.clone()?))).collect(),
+            attached: attached.filter_map(|(id, session)| Some((*id, *session.owner.clone()?))).collect(),
+            hooks: hooks.after(None).filter_map(|(name, hook)| Some((name.clone(), hook.owner.clone()?))).collect(),
+        }
+    }
 }
 
 impl Machine {
@@ -84,21 +102,6 @@ impl Machine {
         attached.answers.peek(request).is_some()
             || held.is_some_and(|held| held.ask.request.is_same(&request))
             || !self.awaited(session, request, key).is_empty()
-    }
-
-    pub(crate) fn owners(&self) -> Owners {
-        let attached = self.manager.attached.unordered();
-        let mut attached: Vec<_> = attached.filter_map(|(id, session)| Some((*id, *session.owner.clone()?))).collect();
-        attached.sort_unstable();
-        Owners {
-            home: self.home.iter().filter_map(|(id, session)| Some((id, session.owner.clone()?))).collect(),
-            attached,
-            hooks: self
-                .hooks
-                .after(None)
-                .filter_map(|(name, hook)| Some((name.clone(), hook.owner.clone()?)))
-                .collect(),
-        }
     }
 
     /// `None` if an owner is too long, or belongs to nothing, or to something that has one.

@@ -4,13 +4,16 @@
 //! Restoring builds the indexes and checks that the state is possible. Nothing here panics on damaged bytes, because
 //! they come from disks and peers.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod frozen;
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
+pub use self::frozen::Frozen;
 use crate::{
-    collections::table::LockHandle,
+    collections::{shared_map::SharedMap, table::LockHandle},
     config::{txns::Txns, values::Configs},
     counters::Counters,
     events::Events,
@@ -23,7 +26,7 @@ use crate::{
         manager::LockManager,
         queue::UPGRADE_PRIORITY,
         sets::Sets,
-        trail::{Length, Trails, Written},
+        trail::{Length, Written},
     },
     machine::{Machine, owners::Owners},
     services::Services,
@@ -54,24 +57,6 @@ pub enum RestoreError {
     Broken(&'static str),
 }
 
-/// The state as it is written, before its [`Times`]. Locks and sessions are in the order of their keys, because the
-/// order of their tables differs between replicas.
-#[derive(Serialize)]
-struct Image<'a> {
-    counters: &'a Counters,
-    locks: Vec<(&'a Key, &'a Lock)>,
-    pending: &'a BTreeMap<SessionId, Nonce>,
-    attachments: Vec<(&'a SessionId, &'a AttachedSession)>,
-    home: &'a HomeSessions,
-    configs: &'a Configs,
-    events: &'a Events,
-    services: &'a Services,
-    hooks: &'a Hooks,
-    sets: &'a Sets,
-    txns: &'a Txns,
-    trails: &'a Trails,
-}
-
 /// Times by the shard's clock that version 5 lacks: the lengths of grants, and the ends of silent sessions.
 #[derive(Serialize, Deserialize)]
 struct Times<Text> {
@@ -81,12 +66,12 @@ struct Times<Text> {
     silent: Vec<(SessionId, Stamp)>,
 }
 
-/// An [`Image`], field for field.
+/// The state as [`Frozen`] writes it, before its [`Times`].
 #[derive(Deserialize)]
 struct Restored {
     counters: Counters,
     locks: Vec<(Key, Lock)>,
-    pending: BTreeMap<SessionId, Nonce>,
+    pending: SharedMap<SessionId, Nonce>,
     attachments: Vec<(SessionId, AttachedSession)>,
     home: HomeSessions,
     configs: Configs,
@@ -99,50 +84,23 @@ struct Restored {
 }
 
 impl Machine {
-    /// Encodes the state.
+    /// Encodes the state at once. To apply commands meanwhile, use [`Machine::freeze`].
     pub fn snapshot(&self) -> Vec<u8> {
         self.snapshot_into(Vec::new())
     }
 
     /// Appends a [snapshot](Machine::snapshot) to a buffer, which may have room for it already.
-    pub fn snapshot_into(&self, buffer: Vec<u8>) -> Vec<u8> {
-        let image = self.image();
-        let held = image.locks.iter().flat_map(|(_, lock)| lock.holders());
-        let renewed = held.filter(|held| held.granted != held.from).map(|held| (held.token, held.granted)).collect();
-        let times = Times { renewed, ended: self.manager.trails.lengths(), silent: self.home.ends() };
-        let encoded = match self.owners() {
-            owners if owners == Owners::default() => postcard::to_extend(&(OWNERLESS, image, times), buffer),
-            owners => postcard::to_extend(&(VERSION, image, times, owners), buffer),
-        };
-        encoded.expect("plain data in memory always encodes")
+    pub fn snapshot_into(&self, mut buffer: Vec<u8>) -> Vec<u8> {
+        self.to_frozen().encode(&mut |piece| buffer.extend_from_slice(piece));
+        buffer
     }
 
     /// Appends a snapshot in the form that the first release reads. A machine that is restored from it has the lengths
     /// of grants by wall clocks, no reasons of breaks, and later ends of silent sessions. Owners prove that no
     /// such release is in the cluster, so a state with owners gets the newest form.
-    pub fn oldest_snapshot_into(&self, buffer: Vec<u8>) -> Vec<u8> {
-        if self.owners() != Owners::default() {
-            return self.snapshot_into(buffer);
-        }
-        postcard::to_extend(&(OLDEST, self.image()), buffer).expect("plain data in memory always encodes")
-    }
-
-    fn image(&self) -> Image<'_> {
-        let manager = &self.manager;
-        Image {
-            counters: &manager.counters,
-            locks: self.locks.sorted(),
-            pending: &manager.pending,
-            attachments: manager.attached.sorted(),
-            home: &self.home,
-            configs: &self.configs,
-            events: &manager.events,
-            services: &self.services,
-            hooks: &self.hooks,
-            sets: &manager.sets,
-            txns: &self.txns,
-            trails: &manager.trails,
-        }
+    pub fn oldest_snapshot_into(&self, mut buffer: Vec<u8>) -> Vec<u8> {
+        self.to_frozen().encode_oldest(&mut |piece| buffer.extend_from_slice(piece));
+        buffer
     }
 
     /// Decodes a state that [`Machine::snapshot`] wrote.
@@ -236,7 +194,7 @@ fn restore_attachments(
         }
         manager.attached.insert(session, attachment);
     }
-    for (session, pending) in &manager.pending {
+    for (session, pending) in manager.pending.iter() {
         ensure(*pending <= nonce, "a pending nonce was never drawn")?;
         ensure(manager.attached.find(session).is_none(), "a session is pending and attached")?;
     }

@@ -19,13 +19,13 @@ impl Machine {
         if !counted || !txns.over.is_sound(now) || !txns.answers.restore(now) {
             return false;
         }
-        for (id, record) in std::mem::take(&mut txns.records) {
+        for (id, record) in txns.records.take_all() {
             if record.until > now.after(timeout(limits::TXN_BYTES)) || record.untold.len() > limits::TXN_STEPS {
                 return false;
             }
             txns.enter(id, record);
         }
-        for (at, part) in std::mem::take(&mut txns.parts) {
+        for (at, part) in txns.parts.take_all() {
             let ask = &part.ask;
             let steps = ask.txn.success.len() + ask.txn.failure.len();
             let own = at == (ask.id, ask.part) && fields::prepare(ask) && part.since <= now;

@@ -7,28 +7,30 @@
 mod session;
 mod txn;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{session::*, txn::*};
 use wardlock_protocol::*;
 
+use crate::collections::{shared_map::SharedMap, shared_queue::SharedQueue};
+
 /// The stored outcomes of one class of requests.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct DedupTable<A> {
+pub(crate) struct DedupTable<A: Clone> {
     /// The requests, oldest first, each with the time until which its outcome is stored.
-    answered: VecDeque<(Stamp, u128)>,
-    answers: BTreeMap<u128, A>,
+    answered: SharedQueue<(Stamp, u128)>,
+    answers: SharedMap<u128, A>,
 }
 
-impl<A> Default for DedupTable<A> {
+impl<A: Clone> Default for DedupTable<A> {
     fn default() -> DedupTable<A> {
-        DedupTable { answered: VecDeque::new(), answers: BTreeMap::new() }
+        DedupTable { answered: SharedQueue::default(), answers: SharedMap::default() }
     }
 }
 
-impl<A> DedupTable<A> {
+impl<A: Clone> DedupTable<A> {
     /// The stored outcome of a request. Its time may be over.
     fn get(&self, request: u128) -> Option<&A> {
         self.answers.get(&request)

@@ -3,12 +3,15 @@
 //! A session is open, then closing while its shards drop its grants, then ended. The id of an ended session is never
 //! opened again while its end is remembered (invariant 7). Later, its random bits keep it from returning.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-use crate::effects::ApplyContext;
+use crate::{
+    collections::{shared_map::SharedMap, shared_queue::SharedQueue},
+    effects::ApplyContext,
+};
 
 /// One session at home.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -55,9 +58,9 @@ impl Session {
 /// All sessions at home.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct HomeSessions {
-    sessions: BTreeMap<SessionId, Session>,
+    sessions: SharedMap<SessionId, Session>,
     /// Oldest first.
-    ended: VecDeque<SessionId>,
+    ended: SharedQueue<SessionId>,
     /// Index: the closing sessions.
     #[serde(skip)]
     closing: BTreeSet<SessionId>,
@@ -73,6 +76,11 @@ pub(crate) struct HomeSessions {
 }
 
 impl HomeSessions {
+    /// A clone for a snapshot, in O(1).
+    pub(crate) fn without_indexes(&self) -> HomeSessions {
+        HomeSessions { sessions: self.sessions.clone(), ended: self.ended.clone(), ..HomeSessions::default() }
+    }
+
     /// The number of open and closing sessions.
     pub(crate) fn len(&self) -> usize {
         self.sessions.len()

@@ -16,6 +16,7 @@ mod properties;
 mod scale;
 mod services;
 mod sets;
+mod steps;
 mod trails;
 mod trees;
 mod txns;

@@ -70,6 +70,17 @@ fn finish(number: u64) -> Command {
 }
 
 #[test]
+fn a_frozen_state_keeps_a_transaction_that_ends_later() {
+    let mut shard = Shard::new();
+    shard.one(prepare(1, vec![step("a", Act::Put(content(b"new")))]));
+    let (before, frozen, mut bytes) = (shard.machine.snapshot(), shard.machine.freeze(), Vec::new());
+    shard.one(finish(1));
+    frozen.encode(&mut |piece| bytes.extend_from_slice(piece));
+    assert_eq!(bytes, before);
+    assert_eq!((Machine::restore(&bytes).unwrap().counts().prepared, shard.machine.counts().prepared), (1, 0));
+}
+
+#[test]
 fn a_transaction_has_a_limit_of_steps_and_bytes() {
     let mut shard = Shard::new();
     let mut steps: Vec<Step> = (0..limits::TXN_STEPS).map(|n| step(&n.to_string(), Act::Get)).collect();

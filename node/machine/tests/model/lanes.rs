@@ -5,7 +5,8 @@
 //! - *following*: applied as on a follower, with every entry cut into two.
 //! - *restored*: like *batched*, but restored from its own snapshot now and then.
 //!
-//! After every entry all four have the same bytes.
+//! After every entry all four have the same bytes. The follower also freezes its state now and then, and encodes it
+//! some entries later: that must give the bytes that *singly*, which never freezes, had at the time.
 
 use proptest::{prelude::*, test_runner::TestCaseResult};
 use wardlock_machine::*;
@@ -23,6 +24,8 @@ struct Lanes {
     batched: Machine,
     following: Machine,
     restored: Machine,
+    /// States of the follower, each with the snapshot that was taken at once.
+    frozen: Vec<(Frozen, Vec<u8>)>,
     model: Model,
     dice: u64,
 }
@@ -98,6 +101,20 @@ impl Lanes {
         prop_assert!(bytes == self.batched.snapshot(), "a batch left another state: {commands:?}");
         prop_assert!(bytes == self.restored.snapshot(), "after a restore another state: {commands:?}");
         prop_assert!(bytes == self.following.snapshot(), "a follower has another state: {commands:?}");
+        match self.dice >> 61 {
+            0 | 1 => self.frozen.push((self.following.freeze(), bytes)),
+            2 | 3 => self.encode_frozen()?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn encode_frozen(&mut self) -> TestCaseResult {
+        for (frozen, at_once) in self.frozen.drain(..) {
+            let mut bytes = Vec::new();
+            frozen.encode(&mut |piece| bytes.extend_from_slice(piece));
+            prop_assert!(bytes == at_once, "later commands have changed a frozen state");
+        }
         Ok(())
     }
 
@@ -151,6 +168,7 @@ pub(crate) fn run(history: &History, coverage: &mut Coverage) -> TestCaseResult 
     for entry in &history.entries {
         lanes.entry(entry, &mut generator, coverage)?;
     }
+    lanes.encode_frozen()?;
     lanes.restore()?;
     prop_assert!(lanes.batched == lanes.singly, "the batched machine's indexes differ");
     prop_assert!(lanes.following == lanes.singly, "the follower's indexes differ");

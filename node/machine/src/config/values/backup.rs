@@ -23,7 +23,7 @@ impl Configs {
     /// The first path after this one that has a value or history.
     pub(crate) fn stored_after(&self, after: Option<&Name>) -> Option<&Name> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.paths.range::<Name, _>((from, Bound::Unbounded)).next().map(|(path, _)| path)
+        self.paths.range((from, Bound::Unbounded)).next().map(|(path, _)| path)
     }
 
     /// The stored versions that a path had at a revision, oldest first.
@@ -60,7 +60,7 @@ impl Configs {
 
     /// Gives all stored versions new numbers above `revision`, in their old order.
     pub(crate) fn renumber(&mut self, revision: &mut Revision) {
-        let paths = std::mem::take(&mut self.paths).into_iter();
+        let paths = self.paths.take_all();
         let mut entries: Vec<(Name, Entry)> =
             paths.flat_map(|(path, versions)| versions.0.into_iter().map(move |entry| (path.clone(), entry))).collect();
         entries.sort_unstable_by_key(|(_, entry)| entry.revision);

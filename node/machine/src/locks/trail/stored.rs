@@ -7,7 +7,11 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::*;
 use wardlock_protocol::{EndReason, Mode, fields, limits};
 
-use crate::{collections::table::RingAt, counters::Counters, locks::grant::Extra};
+use crate::{
+    collections::table::{Entries, RingAt},
+    counters::Counters,
+    locks::grant::Extra,
+};
 
 /// An ended grant as it is written. `who` is the number of its client.
 #[derive(Serialize, Deserialize)]
@@ -37,10 +41,36 @@ pub(crate) struct Length<Text> {
     broken: Option<Text>,
 }
 
+/// The histories at one moment.
+#[derive(Debug)]
+pub(crate) struct FrozenTrails {
+    ends: SharedVec<EndedGrant>,
+    rings: Entries<Key, Vec<Place>>,
+    clients: SharedVec<Option<TrailHolder>>,
+}
+
 impl Trails {
+    /// Makes [`Trails::to_frozen`] take O(1) until the next change.
+    pub(crate) fn share(&mut self) {
+        self.ends.share();
+        self.rings.share();
+        self.clients.share();
+    }
+
+    pub(crate) fn to_frozen(&self) -> FrozenTrails {
+        FrozenTrails { ends: self.ends.clone(), rings: self.rings.to_entries(), clients: self.clients.clone() }
+    }
+}
+
+impl FrozenTrails {
     /// All histories in the order of names, each oldest first.
     fn by_name(&self) -> Vec<(&Key, Vec<&EndedGrant>)> {
-        self.rings.sorted().iter().map(|(key, _)| (*key, self.of(key).collect())).collect()
+        let ends = |ring: &[Place]| oldest_first(ring, &self.ends).map(|place| &self.ends[place as usize]).collect();
+        self.rings.sorted().into_iter().map(|(key, ring)| (key, ends(ring))).collect()
+    }
+
+    fn who(&self, end: &EndedGrant) -> &TrailHolder {
+        self.clients[end.who as usize].as_ref().expect("the client of an ended grant is stored")
     }
 
     /// The lengths of all ended grants, in the same order.
@@ -54,7 +84,7 @@ impl Trails {
     }
 }
 
-impl Serialize for Trails {
+impl Serialize for FrozenTrails {
     /// The clients in order, each once, then the histories by name.
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let rings = self.by_name();
@@ -94,7 +124,7 @@ impl Written {
         let mut lengths = lengths.map(Vec::into_iter);
         ensure(clients.iter().all(TrailHolder::is_sound), "the client of an ended grant is too large")?;
         ensure(written.windows(2).all(|pair| pair[0].0 < pair[1].0), "the histories are out of order")?;
-        let mut trails = Trails { clients: clients.into_iter().map(Some).collect(), ..Trails::default() };
+        let mut trails = Trails::default();
         let mut revisions = Vec::new();
         for (key, rows) in written {
             ensure((1..=limits::ENDS_PER_LOCK).contains(&rows.len()), "a history is too long or empty")?;
@@ -102,8 +132,7 @@ impl Written {
             ensure(rows.windows(2).all(|pair| pair[0].revision < pair[1].revision), "a history is out of order")?;
             let mut at = RingAt::default();
             for Row { token, who, mut extra, acquired, ended, revision, mode, waited, reason } in rows {
-                let known =
-                    trails.clients.get(who as usize).and_then(Option::as_ref).ok_or("an ended grant has no client")?;
+                let known = clients.get(who as usize).ok_or("an ended grant has no client")?;
                 let held = match lengths.as_mut().and_then(Iterator::next) {
                     Some(Length { held, broken: None }) => held,
                     Some(Length { held, broken }) => {
@@ -139,6 +168,7 @@ impl Written {
                 trails.grow(&key, &mut at, end);
             }
         }
+        clients.into_iter().enumerate().for_each(|(at, client)| trails.clients.put(at, Some(client)));
         revisions.sort_unstable();
         ensure(revisions.windows(2).all(|pair| pair[0] < pair[1]), "two grants ended at one revision")?;
         ensure(!trails.is_too_much(), "the histories are too long")?;

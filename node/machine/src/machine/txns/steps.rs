@@ -50,11 +50,10 @@ impl Machine {
 
     /// Gives the prepared parts new versions, after all paths have been renumbered.
     pub(crate) fn promise_versions_again(&mut self) {
-        let mut parts = std::mem::take(&mut self.txns.parts);
-        for part in parts.values_mut() {
+        for (at, mut part) in self.txns.parts.take_all() {
             part.versions = [&part.ask.txn.success, &part.ask.txn.failure].map(|steps| self.versions(steps)).concat();
+            self.txns.parts.insert(at, part);
         }
-        self.txns.parts = parts;
     }
 
     /// Whether a decoded step may have this version.

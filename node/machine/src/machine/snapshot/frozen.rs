@@ -1,0 +1,158 @@
+//! The writing side of a snapshot: the state is frozen in one short step, and encoded while the machine goes on.
+//!
+//! A frozen state is a clone without the indexes. It shares its collections with the machine, which copies an entry
+//! before it changes it. Only the two rings of events are copied at once: they are flat, and have a fixed limit.
+
+use postcard::ser_flavors::Flavor;
+use serde::Serialize;
+use wardlock_protocol::*;
+
+use super::{OLDEST, OWNERLESS, Times, VERSION};
+use crate::{
+    collections::{shared_map::SharedMap, table::Entries},
+    config::{txns::Txns, values::Configs},
+    counters::Counters,
+    events::Events,
+    hooks::Hooks,
+    locks::{attached_session::AttachedSession, lock::Lock, sets::Sets, trail::FrozenTrails},
+    machine::{Machine, owners::Owners},
+    services::Services,
+    sessions::home::HomeSessions,
+};
+
+/// Encoded bytes are passed on once there are this many.
+const PIECE_BYTES: usize = 16 << 10;
+
+/// The state of a [`Machine`] at one moment, for a snapshot. Later commands do not affect it, and any thread can encode
+/// it. While it exists, the machine needs memory for a copy of each entry that changes.
+#[derive(Debug)]
+pub struct Frozen {
+    counters: Counters,
+    locks: Entries<Key, Lock>,
+    pending: SharedMap<SessionId, Nonce>,
+    attached: Entries<SessionId, AttachedSession>,
+    home: HomeSessions,
+    configs: Configs,
+    events: Events,
+    services: Services,
+    hooks: Hooks,
+    sets: Sets,
+    txns: Txns,
+    trails: FrozenTrails,
+}
+
+impl Machine {
+    /// Captures the state for a snapshot, in a time that does not grow with it. The state stays the same.
+    pub fn freeze(&mut self) -> Frozen {
+        self.locks.share();
+        self.manager.attached.share();
+        self.manager.trails.share();
+        self.to_frozen()
+    }
+
+    /// Copies the tables that are not shared.
+    pub(super) fn to_frozen(&self) -> Frozen {
+        let manager = &self.manager;
+        Frozen {
+            counters: manager.counters.clone(),
+            locks: self.locks.to_entries(),
+            pending: manager.pending.clone(),
+            attached: manager.attached.to_entries(),
+            home: self.home.without_indexes(),
+            configs: self.configs.without_indexes(),
+            events: manager.events.clone(),
+            services: self.services.clone(),
+            hooks: self.hooks.clone(),
+            sets: manager.sets.clone(),
+            txns: self.txns.without_indexes(),
+            trails: manager.trails.to_frozen(),
+        }
+    }
+}
+
+impl Frozen {
+    /// Passes the bytes of [`Machine::snapshot`] to `sink`, in small pieces.
+    pub fn encode(self, sink: &mut dyn FnMut(&[u8])) {
+        self.encode_as(OWNERLESS, sink);
+    }
+
+    /// The same for [`Machine::oldest_snapshot_into`].
+    pub fn encode_oldest(self, sink: &mut dyn FnMut(&[u8])) {
+        self.encode_as(OLDEST, sink);
+    }
+
+    /// Writes tables in the order of their keys, because their own order differs between replicas. Each part is dropped
+    /// once it is written, so that the machine stops copying it.
+    fn encode_as(self, ownerless: u16, sink: &mut dyn FnMut(&[u8])) {
+        let Frozen { counters, locks, pending, attached, home, configs, events, services, hooks, sets, txns, trails } =
+            self;
+        let mut out = Pieces { buffer: Vec::new(), sink };
+        let owners = Owners::of(&home, &attached, &hooks);
+        let version = if owners == Owners::default() { ownerless } else { VERSION };
+        out.put((version, counters));
+        let renewed = out.put_locks(locks);
+        out.put((pending, attached.sorted()));
+        drop(attached);
+        let silent = home.ends();
+        out.put(home);
+        out.put(configs);
+        out.put((events, services, hooks, sets, txns, &trails));
+        if version > OLDEST {
+            out.put(Times { renewed, ended: trails.lengths(), silent });
+        }
+        if version == VERSION {
+            out.put(owners);
+        }
+        out.flush();
+    }
+}
+
+/// Collects encoded fields into pieces.
+struct Pieces<'a> {
+    buffer: Vec<u8>,
+    sink: &'a mut dyn FnMut(&[u8]),
+}
+
+impl Pieces<'_> {
+    fn put(&mut self, part: impl Serialize) {
+        postcard::serialize_with_flavor(&part, self).expect("plain data in memory always encodes");
+    }
+
+    /// Writes the locks in use. Returns the times of their renewed grants.
+    fn put_locks(&mut self, locks: Entries<Key, Lock>) -> Vec<(Token, Stamp)> {
+        let (sorted, mut renewed) = (locks.sorted_where(|lock| !lock.is_idle()), Vec::new());
+        self.put(sorted.len());
+        for entry @ (_, lock) in sorted {
+            self.put(entry);
+            let held = lock.holders().filter(|held| held.granted != held.from);
+            renewed.extend(held.map(|held| (held.token, held.granted)));
+        }
+        renewed
+    }
+
+    fn flush(&mut self) {
+        (self.sink)(&self.buffer);
+        self.buffer.clear();
+    }
+}
+
+impl Flavor for &mut Pieces<'_> {
+    type Output = ();
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.buffer.push(byte);
+        Ok(())
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= PIECE_BYTES {
+            self.flush();
+        }
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
