@@ -17,15 +17,15 @@ mod large_writes;
 mod ownership;
 mod reads;
 mod shard_results;
+mod takeover;
 
 use std::{collections::VecDeque, time::Duration};
 
 use wardlock_link::Replier;
 use wardlock_machine::{
-    ClientInfo, Command, Effects, EndReason, Incarnation, Machine, Millis, Outcome, RequestId, SessionId, ShardId,
-    Stamp, Term, TxnId, WallMs, limits,
+    ClientInfo, Command, Effects, Machine, Millis, Outcome, RequestId, SessionId, Stamp, Term, TxnId, WallMs, limits,
 };
-use wardlock_placement::{GroupId, Level, MapVersion};
+use wardlock_placement::{Level, MapVersion};
 use wardlock_wire::{Commits, KeptAlive, Refusal, Response};
 
 pub use self::reads::Read;
@@ -134,6 +134,7 @@ pub struct Leader {
     heat: HeatTracker,
     unattached: UnattachedRequests,
     reviewed: ownership::Reviewed,
+    takeover: takeover::Takeover,
     tick_under_way: bool,
     /// When the last entry was proposed: it had the clock's time.
     logged: Duration,
@@ -141,7 +142,8 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Takes over from the machine's state, after the first entry of the term is applied.
+    /// Takes over from the machine's state, after the first entry of the term is applied. Sessions and waiters beyond
+    /// a page are left for [`Leader::serve_deferred`].
     pub fn new(machine: &Machine, term: Term, now: Duration, metrics: ShardMetrics) -> Leader {
         let mut leader = Leader {
             term,
@@ -166,35 +168,19 @@ impl Leader {
             heat: HeatTracker::new(now),
             unattached: UnattachedRequests::default(),
             reviewed: ownership::Reviewed::default(),
+            takeover: takeover::Takeover::new(),
             tick_under_way: false,
             logged: now,
             metrics,
         };
-        for (session, ttl, left) in machine.open_sessions() {
-            leader.sessions.open(session, ttl, left, now, None);
-        }
-        for (session, request, key) in machine.waiting() {
-            leader.waiters.inherit(session, request, key, now);
-        }
+        leader.take_over(machine, now);
         for (session, nonce) in machine.pendings() {
             leader.queue(Command::AbortAttach { session, nonce }, Recipient::Nobody);
-        }
-        for (session, reason, shards) in machine.closing() {
-            leader.shard_calls.drop_session(session, reason, shards);
         }
         for id in machine.decided() {
             leader.shard_calls.finish_txns(machine.untold(id));
         }
         leader
-    }
-
-    /// Ends the sessions from before a recovery in the shard `own`. Their homes may have lost the memory of this shard.
-    pub fn drop_earlier_sessions(&mut self, machine: &Machine, own: GroupId) {
-        if machine.incarnation() > Incarnation(1) {
-            for session in machine.attached().filter(|session| session.incarnation() < machine.incarnation()) {
-                self.shard_calls.drop_session(session, EndReason::SessionExpired, vec![ShardId(own.0)]);
-            }
-        }
     }
 
     /// The shard's clock at `now`.
@@ -275,6 +261,7 @@ impl Leader {
     pub fn effects(&mut self, machine: &Machine, effects: Effects, now: Duration, wall: WallMs) {
         for answered in effects.settled {
             self.numbered.settled(machine, &answered);
+            self.inherit_answered(&answered, now);
             self.waiters.settled(answered);
         }
         self.watches.applied(machine);

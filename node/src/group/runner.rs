@@ -97,7 +97,7 @@ enum Event {
     /// The number of a proposal, and since when its first command has waited.
     Proposed(u64, Duration, Vec<Recipient>, Result<Vec<Outcome>, Refusal>),
     Round(Vec<Read>, Result<(), Refusal>),
-    /// The other tasks of the node have had a turn, so deferred reads go on.
+    /// The other tasks of the node have had a turn, so deferred work goes on.
     Turn,
     /// Large writes may go on.
     Allowed(Allowance),
@@ -257,7 +257,7 @@ impl Runner {
         self.pace(state);
     }
 
-    /// Waits for the turn of deferred reads, and for the budget of large writes.
+    /// Waits for the turn of deferred work, and for the budget of large writes.
     fn pace(&mut self, state: &mut State) {
         let Role::Leading(leader) = &mut state.role else { return };
         let number = state.leader;

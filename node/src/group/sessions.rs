@@ -31,9 +31,13 @@
 //! 2. Once the expiry of a session is proposed, its keep-alives wait for the outcome.
 //! 3. The heap has one entry for each live session. An entry may be early, never late.
 
-use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+    time::Duration,
+};
 
-use wardlock_link::{Replier, random};
+use wardlock_link::Replier;
 use wardlock_machine::{Millis, SessionId, WallMs, limits};
 use wardlock_wire::{KeptAlive, Pulse, Response};
 
@@ -46,7 +50,8 @@ const SLACK: usize = 1_024;
 /// The session deadlines of one leader. Times are readings of the node's clock.
 #[derive(Default)]
 pub struct Deadlines {
-    sessions: random::Map<SessionId, Entry>,
+    /// A hash map would stop the shard each time it doubles.
+    sessions: BTreeMap<SessionId, Entry>,
     due: BinaryHeap<Reverse<(Duration, SessionId)>>,
     checkpoints: u64,
 }
@@ -203,6 +208,10 @@ impl Deadlines {
             // A dropped replier reports an unknown outcome, so the client asks again.
             _ => drop(reply),
         }
+    }
+
+    pub(super) fn contains(&self, session: SessionId) -> bool {
+        self.sessions.contains_key(&session)
     }
 
     /// Whether an expiry of the session is under way.

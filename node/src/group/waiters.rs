@@ -9,10 +9,14 @@
 //! Not done: a new leader does not give back the grant that an orphan got just before the failover, because it cannot
 //! know whether the client has it. Such a grant ends with its lease or its session.
 
-use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    time::Duration,
+};
 
 use wardlock_link::{Replier, random};
-use wardlock_machine::{AnsweredWaiter, Command, Key, Outcome, RequestId, SessionId};
+use wardlock_machine::{AnsweredWaiter, Command, Key, Outcome, RequestId, SessionId, limits};
 use wardlock_wire::{Refusal, Response};
 
 use super::leader::respond;
@@ -33,8 +37,9 @@ fn repeated(session: SessionId, request: RequestId) -> Id {
 /// The waiters of one leader.
 #[derive(Default)]
 pub struct Waiters {
-    waiting: random::Map<Id, Waiter>,
-    by_connection: random::Map<u64, random::Set<Id>>,
+    /// A hash map would stop the shard each time it doubles.
+    waiting: BTreeMap<Id, Waiter>,
+    by_connection: random::Map<u64, BTreeSet<Id>>,
     orphans: BinaryHeap<Reverse<(Duration, Id)>>,
 }
 
@@ -163,11 +168,11 @@ impl Waiters {
         self.orphans.peek().map(|Reverse((at, _))| *at)
     }
 
-    /// The commands that cancel the requests of orphans whose grace has ended.
+    /// The commands that cancel the requests of orphans whose grace has ended, one page at a time.
     pub fn due(&mut self, now: Duration) -> Vec<Command> {
         let mut cancel = Vec::new();
         while let Some(Reverse((at, id))) = self.orphans.peek().copied() {
-            if at > now {
+            if at > now || cancel.len() >= limits::PAGE {
                 break;
             }
             self.orphans.pop();

@@ -23,5 +23,6 @@ mod sessions;
 mod sets;
 mod stale_reads;
 mod support;
+mod takeover;
 mod transactions;
 mod workers;

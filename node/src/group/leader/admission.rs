@@ -73,6 +73,9 @@ impl Leader {
         if matches!(op, Op::Read(_) | Op::Marked(_) | Op::ReadIndex) {
             self.reads_bytes += bytes;
         }
+        if let Op::Write(command) = &op {
+            self.inherit_retried(machine, command, now);
+        }
         match op {
             Op::Write(
                 command @ (Command::Acquire(Acquire { session, .. })
@@ -88,7 +91,7 @@ impl Leader {
             Op::Write(command) => self.queue(owned(command, Caller::of(&reply)), Recipient::Reply(reply)),
             Op::Read(query) => self.reads.push(Read::Query(query, reply)),
             Op::Marked(query) => self.reads.push(Read::Marked(query, reply)),
-            Op::KeepAlive { session } => match self.keep_alive(session, now, wall) {
+            Op::KeepAlive { session } => match self.keep_alive(machine, session, now, wall) {
                 Heard::Round | Heard::Unknown => self.reads.push(Read::KeepAlive(session, reply)),
                 Heard::Expiry => self.sessions.park(session, reply),
                 Heard::Clearing(number) => {
@@ -150,7 +153,8 @@ impl Leader {
         }
     }
 
-    fn keep_alive(&mut self, session: SessionId, now: Duration, wall: WallMs) -> Heard {
+    fn keep_alive(&mut self, machine: &Machine, session: SessionId, now: Duration, wall: WallMs) -> Heard {
+        self.inherit_session(machine, session, now);
         if let Some(margin) = self.sessions.margin(session, now) {
             self.metrics.kept_alive(margin);
         }

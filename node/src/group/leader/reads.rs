@@ -102,13 +102,14 @@ impl Leader {
         }
     }
 
-    /// Whether reads are left for [`Leader::serve_deferred`].
+    /// Whether work is left for [`Leader::serve_deferred`].
     pub fn has_deferred(&self) -> bool {
-        !self.deferred.is_empty()
+        !self.deferred.is_empty() || !self.takeover.is_done()
     }
 
-    /// Answers deferred reads, about a page of work.
+    /// Continues the takeover and answers deferred reads, about a page of each.
     pub fn serve_deferred(&mut self, machine: &Machine, now: Duration) {
+        self.take_over(machine, now);
         let mut cost = 0;
         while cost < limits::PAGE
             && let Some(read) = self.deferred.pop_front()
@@ -146,6 +147,7 @@ impl Leader {
                         Response::Session { answer, pulse: Pulse::default() }
                     }
                     (Query::Session { session }, _) => {
+                        self.inherit_session(machine, session, now);
                         Response::Session { answer, pulse: self.sessions.pulse(session, now) }
                     }
                     _ => Response::Answer(answer),

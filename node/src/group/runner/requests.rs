@@ -76,7 +76,8 @@ impl Runner {
                     match refusal {
                         Some(refusal) => {
                             if let Op::KeepAlive { session } = request.op {
-                                leader.note_alive(session, now, wall);
+                                leader.inherit_session(machine, session, now);
+leader.note_alive(session, now, wall);
                             }
                             request.reply.send(Err(refusal));
                         }
