@@ -21,6 +21,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 use wardlock_router::findings::Findings;
 
+pub(crate) use self::events::{snapshot_paused, snapshot_saved};
 use self::sample::Sources;
 pub use self::{
     events::{ShardMetrics, StaleMetrics, applied, leader_changes, start_at_zero},

@@ -3,6 +3,7 @@
 //! Architecture invariant: only this folder and the log's storage (`disk/log/`) name the library in their code. The same
 //! holds for the database, redb, and `disk/`. A test below checks both.
 
+mod builder;
 mod catch_up;
 mod config;
 pub mod contacts;

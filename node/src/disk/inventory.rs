@@ -50,7 +50,7 @@ impl Inventory {
         let encoded = postcard::to_extend(&Stored(self.disk, self.map.into(), self.replicas), vec![VERSION]);
         let mut value = encoded.map_err(|error| SnapshotError::Inventory(malformed(error)))?;
         seal(KEY, &mut value);
-        let mut txn = file.db.begin_write()?;
+        let mut txn = file.begin_write()?;
         txn.set_durability(Durability::Immediate)?;
         txn.open_table(TABLE)?.insert((), value.as_slice())?;
         Ok(txn.commit()?)

@@ -27,7 +27,7 @@ pub fn load(file: &Snapshots) -> Result<Option<Policy>, SnapshotError> {
 /// Replaces the copy by an encoded policy. It blocks until that is on disk.
 pub fn save(file: &Snapshots, mut data: Vec<u8>) -> Result<(), SnapshotError> {
     seal(KEY, &mut data);
-    let mut txn = file.db.begin_write()?;
+    let mut txn = file.begin_write()?;
     txn.set_durability(Durability::Immediate)?;
     txn.open_table(TABLE)?.insert((), data.as_slice())?;
     Ok(txn.commit()?)

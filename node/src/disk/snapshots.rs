@@ -10,7 +10,13 @@
 //!
 //! All calls block, so callers run them beside the runtime. A failed save is a disk error: the process must stop.
 
-use std::path::Path;
+mod chunks;
+
+use std::{
+    fs::File,
+    path::Path,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+};
 
 use bytes::Bytes;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
@@ -18,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use wardlock_placement::GroupId;
 use wardlock_wire::raft::SnapshotMeta;
 
+use self::chunks::ChunkWriter;
 pub use super::log::DecodeError;
 use super::log::{
     SharedLog,
@@ -88,6 +95,10 @@ struct Record {
 #[derive(Debug)]
 pub struct Snapshots {
     pub(super) db: Database,
+    /// The database's file, if it has one.
+    file: Option<File>,
+    /// The number of threads that wait for the database's only write transaction.
+    waiting: AtomicUsize,
 }
 
 impl Snapshots {
@@ -101,7 +112,7 @@ impl Snapshots {
         txn.open_table(METAS)?;
         txn.open_table(CHUNKS)?;
         txn.commit()?;
-        Ok(Snapshots { db })
+        Ok(Snapshots { db, file: None, waiting: AtomicUsize::new(0) })
     }
 
     /// Opens or creates the snapshots in a data directory.
@@ -110,42 +121,57 @@ impl Snapshots {
             let new = redb::backends::FileBackend::new(new)?;
             redb::Database::builder().create_with_backend(new)?.close().map_err(SnapshotError::from)
         })?;
-        Snapshots::open(redb::backends::FileBackend::new(file)?, cache_bytes)
+        let backend = redb::backends::FileBackend::new(file.try_clone()?)?;
+        Ok(Snapshots { file: Some(file), ..Snapshots::open(backend, cache_bytes)? })
+    }
+
+    pub(super) fn begin_write(&self) -> Result<redb::WriteTransaction, redb::TransactionError> {
+        self.waiting.fetch_add(1, Relaxed);
+        let txn = self.db.begin_write();
+        self.waiting.fetch_sub(1, Relaxed);
+        txn
+    }
+
+    /// Whether another write waits for the current one.
+    pub(crate) fn has_waiting_writer(&self) -> bool {
+        self.waiting.load(Relaxed) > 0
     }
 
     /// Replaces the group's snapshot, unless the current one covers as much. When this returns, the snapshot that stays
     /// is on disk.
     pub fn save(&self, group: GroupId, meta: &SnapshotMeta, data: &[u8]) -> Result<(), SnapshotError> {
-        let chunks = data.chunks(CHUNK_BYTES);
-        let too_large = |fault| SnapshotError::Damaged { group, part: "its size".into(), fault };
-        let count = u32::try_from(chunks.len()).map_err(|e| too_large(DecodeError::Malformed(e.to_string())))?;
-        let record = Record { meta: meta.clone(), chunks: count, bytes: data.len() as u64, crc: crc32c::crc32c(data) };
-        let mut sealed = postcard::to_extend(&record, vec![VERSION])
-            .map_err(|e| too_large(DecodeError::Malformed(e.to_string())))?;
-        seal(u64::from(group.0), &mut sealed);
+        self.save_pieces(group, meta, |sink| sink(data)).map(drop)
+    }
 
-        let mut txn = self.db.begin_write()?;
+    /// The same for data that `produce` passes to a sink. Returns its size, or `None` if the current snapshot stays.
+    pub(crate) fn save_pieces(
+        &self,
+        group: GroupId,
+        meta: &SnapshotMeta,
+        produce: impl FnOnce(&mut dyn FnMut(&[u8])),
+    ) -> Result<Option<u64>, SnapshotError> {
+        let mut txn = self.begin_write()?;
         txn.set_durability(Durability::Immediate)?;
-        {
-            let mut metas = txn.open_table(METAS)?;
-            let stored = metas.get(group.0)?.map(|value| read_record(group, value.value())).transpose()?;
-            if stored.is_some_and(|stored| reach(&stored.meta) >= reach(meta)) {
-                // Without a commit nothing changes.
-                return Ok(());
-            }
-            let mut table = txn.open_table(CHUNKS)?;
-            let mut value = Vec::with_capacity(CHUNK_BYTES.min(data.len()) + 4);
-            for (at, chunk) in (0..).zip(chunks) {
-                value.clear();
-                value.extend_from_slice(chunk);
-                seal(chunk_key(group, at), &mut value);
-                table.insert((group.0, at), value.as_slice())?;
-            }
-            table.retain_in((group.0, count)..=(group.0, u32::MAX), |_, _| false)?;
-            metas.insert(group.0, sealed.as_slice())?;
+        let mut metas = txn.open_table(METAS)?;
+        let stored = metas.get(group.0)?.map(|value| read_record(group, value.value())).transpose()?;
+        if stored.is_some_and(|stored| reach(&stored.meta) >= reach(meta)) {
+            // Without a commit nothing changes.
+            return Ok(None);
         }
+        let mut chunks = ChunkWriter::new(txn.open_table(CHUNKS)?, self.file.as_ref(), group, meta.clone());
+        let mut written = Ok(());
+        produce(&mut |piece| {
+            if written.is_ok() {
+                written = chunks.write(piece);
+            }
+        });
+        let record = written.and_then(|()| chunks.finish())?;
+        let mut sealed = postcard::to_extend(&record, vec![VERSION]).expect("plain data in memory always encodes");
+        seal(u64::from(group.0), &mut sealed);
+        metas.insert(group.0, sealed.as_slice())?;
+        drop(metas);
         txn.commit()?;
-        Ok(())
+        Ok(Some(record.bytes))
     }
 
     /// The description of the group's snapshot.
@@ -186,7 +212,7 @@ impl Snapshots {
 
     /// Drops the group's snapshot. When this returns, it is gone from the disk.
     pub fn erase(&self, group: GroupId) -> Result<(), SnapshotError> {
-        let mut txn = self.db.begin_write()?;
+        let mut txn = self.begin_write()?;
         txn.set_durability(Durability::Immediate)?;
         txn.open_table(METAS)?.remove(group.0)?;
         txn.open_table(CHUNKS)?.retain_in((group.0, 0)..=(group.0, u32::MAX), |_, _| false)?;
@@ -271,6 +297,30 @@ mod tests {
             assert_eq!(chunks.range((7, 0)..(8, 0)).unwrap().count(), len.div_ceil(CHUNK_BYTES), "stale chunks");
         }
         assert_eq!(snapshots.load(GroupId(8)).unwrap().unwrap().1, "another group's");
+    }
+
+    /// The copies of the file are what a killed process leaves behind.
+    #[test]
+    fn a_snapshot_in_pieces_reaches_the_file_early_and_counts_only_when_complete() {
+        let [dir, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let after_crash = || {
+            std::fs::copy(dir.path().join(FILE), copy.path().join(FILE)).unwrap();
+            Snapshots::open_dir(copy.path(), 1 << 20).unwrap().load(G).unwrap().unwrap()
+        };
+        let snapshots = Snapshots::open_dir(dir.path(), 1 << 20).unwrap();
+        let (old, new) = (data(1, CHUNK_BYTES * 2), vec![7; CHUNK_BYTES * 9 + 5]);
+        snapshots.save(G, &meta(1), &old).unwrap();
+        let saved = snapshots.save_pieces(G, &meta(2), |sink| {
+            for part in new.chunks(CHUNK_BYTES * 5 / 2) {
+                part.chunks(10_000).for_each(&mut *sink);
+                assert!(after_crash().1 == old && snapshots.load_meta(G).unwrap() == Some(meta(1)));
+            }
+            let file = std::fs::read(dir.path().join(FILE)).unwrap();
+            let written = 1_024 * file.chunks(1_024).filter(|block| **block == [7; 1_024]).count();
+            assert!(written > new.len() - (1 << 20), "only {written} bytes are written before the commit");
+        });
+        assert_eq!(saved.unwrap(), Some(new.len() as u64));
+        assert!(after_crash() == (meta(2), new.into()));
     }
 
     /// A late snapshot must not replace one that was installed meanwhile, because the log is purged up to that.

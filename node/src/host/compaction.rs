@@ -10,6 +10,8 @@
 //!    and this spreads them.
 //! 5. A leader keeps the entries that a follower needs which is catching up, within [`HELD`] shares. Otherwise a
 //!    snapshot that takes long would be followed by the next one, for ever.
+//! 6. The replicas of a group have equal logs, but are due at different sizes. So a majority rarely writes snapshots at
+//!    the same time.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -33,6 +35,11 @@ const ENTRIES: u64 = 10_000;
 /// A snapshot is overdue when this much is gained by it, in thousandths of the gain that makes it worthwhile. The log
 /// must not outgrow its share.
 const OVERDUE: u64 = 1_500;
+/// Each replica of a group is due earlier than the one before it, by this many hundredths.
+const STAGGER: u64 = 9;
+/// The log is purged in steps of this many entries, with a pause after each: the group's thread frees them.
+const PURGE_STEP: u64 = 2_048;
+const PURGE_PAUSE: Duration = Duration::from_millis(10);
 /// The most entries that stay below a snapshot.
 const KEPT: usize = 256;
 /// The most shares that a log may fill for a follower that is catching up.
@@ -56,7 +63,8 @@ pub(super) async fn run(cx: Arc<Context>) {
             let share = |group: &Group| share(count, group.replica.snapshot_bytes());
             let long = cx.groups.iter().filter(|group| group.log.exceeds(KEPT, SHARE_MIN / 8));
             let groups: Vec<Group> = long.map(|group| group.clone()).collect();
-            let worth = |group: &Group| (group.id, gain(group, share(group)).worth(share(group)));
+            let worth =
+                |group: &Group| (group.id, gain(group, share(group)).staggered(rank(group)).worth(share(group)));
             left_out.retain(|_, until| *until > Instant::now());
             let next = choose(groups.iter().map(worth), &left_out);
             for group in &groups {
@@ -95,6 +103,12 @@ struct Gain {
 }
 
 impl Gain {
+    /// The gain as the replica of this rank counts it.
+    fn staggered(self, rank: usize) -> Gain {
+        let raise = |gain: u64| gain + gain * STAGGER * rank as u64 / 100;
+        Gain { entries: raise(self.entries), bytes: raise(self.bytes) }
+    }
+
     /// In thousandths of the gain that makes a snapshot worthwhile.
     fn worth(self, share: u64) -> u64 {
         (self.entries * 1000 / ENTRIES).max(self.bytes * 1000 / (share / 2))
@@ -104,8 +118,13 @@ impl Gain {
 fn gain(group: &Group, share: u64) -> Gain {
     let (covered, applied) = (covered(group), group.replica.applied_index());
     // Weighing looks at each entry, so it is done only if the log is large enough.
-    let bytes = if group.log.bytes() < share / 2 { 0 } else { group.log.bytes_between(covered, applied) };
+    let bytes = if group.log.bytes() < share / 3 { 0 } else { group.log.bytes_between(covered, applied) };
     Gain { entries: applied.saturating_sub(covered), bytes }
+}
+
+/// The position of this replica among the voters of its group.
+fn rank(group: &Group) -> usize {
+    group.raft.membership().voter_ids().filter(|voter| *voter < group.replica_id.0).count()
 }
 
 fn covered(group: &Group) -> u64 {
@@ -133,8 +152,13 @@ async fn snapshot(group: &Group) -> bool {
 async fn purge(group: &Group, share: u64) {
     if let Some(upto) = group.log.surplus(covered(group), KEPT, share / 8) {
         let held = needed(group).filter(|_| group.log.bytes() < HELD * share);
+        let upto = held.map_or(upto, |held| held.min(upto));
+        let mut step = group.log.purged().map_or(0, |purged| purged.index) + PURGE_STEP;
         // If the group has stopped, its runner reports that.
-        let _ = group.raft.purge(held.map_or(upto, |held| held.min(upto))).await;
+        while group.raft.purge(step.min(upto)).await && step < upto {
+            tokio::time::sleep(PURGE_PAUSE).await;
+            step += PURGE_STEP;
+        }
     }
 }
 
@@ -169,6 +193,15 @@ mod tests {
         assert_eq!(chosen(&[(0, 0), (ENTRIES, 0)], &[]), Some(2));
         assert_eq!(chosen(&[(0, 0), (1, SHARE / 2)], &[]), Some(2));
         assert_eq!(chosen(&[(ENTRIES, 0), (ENTRIES, SHARE), (ENTRIES + 1, 0)], &[]), Some(2), "the most to gain");
+    }
+
+    #[test]
+    fn the_replicas_of_a_group_are_due_one_after_the_other() {
+        let due = |gain: Gain| (0..3).filter(|rank| gain.staggered(*rank).worth(SHARE) >= 1000).count();
+        for (percent, replicas) in [(80, 0), (88, 1), (96, 2), (100, 3)] {
+            assert_eq!(due(Gain { entries: ENTRIES * percent / 100, bytes: 0 }), replicas);
+            assert_eq!(due(Gain { entries: 1, bytes: SHARE / 2 * percent / 100 }), replicas);
+        }
     }
 
     #[test]

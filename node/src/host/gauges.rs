@@ -53,6 +53,7 @@ impl Host {
         let applied = ends.applied.unwrap_or(0);
         metrics::applied(group.id).absolute(applied);
         sample.max("wardlock_raft_apply_lag_entries", &[shard], ends.last.unwrap_or(0).saturating_sub(applied) as f64);
+        sample.max("wardlock_snapshot_bytes", &[shard], group.replica.snapshot_bytes() as f64);
         if group.id != PLACEMENT {
             sample.add("wardlock_raft_proposals_pending", &[shard], view.map_or(0, |view| view.proposals) as f64);
         }

@@ -22,6 +22,9 @@ pub fn start_at_zero() {
     gauge!("wardlock_backup_last_success_timestamp_seconds").increment(0);
     gauge!("wardlock_webhook_outstanding").increment(0);
     drop(histogram!("wardlock_webhook_lag_seconds"));
+    counter!("wardlock_snapshots_total").increment(0);
+    drop(histogram!("wardlock_snapshot_duration_seconds"));
+    drop(histogram!("wardlock_snapshot_pause_seconds"));
     drop(histogram!("wardlock_replica_move_seconds"));
 }
 
@@ -33,6 +36,17 @@ pub fn leader_changes(group: GroupId) -> Counter {
 /// The index of a group's last applied entry.
 pub fn applied(group: GroupId) -> Counter {
     counter!("wardlock_raft_proposals_applied_total", "shard" => group.to_string())
+}
+
+/// Records for how long the start of a snapshot kept its group from applying entries.
+pub(crate) fn snapshot_paused(pause: Duration) {
+    histogram!("wardlock_snapshot_pause_seconds").record(pause);
+}
+
+/// Counts a snapshot that this node has taken.
+pub(crate) fn snapshot_saved(took: Duration) {
+    counter!("wardlock_snapshots_total").increment(1);
+    histogram!("wardlock_snapshot_duration_seconds").record(took);
 }
 
 /// The metrics of one replica. Clones share them.

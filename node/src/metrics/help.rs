@@ -56,6 +56,13 @@ pub(super) fn describe() {
     describe_histogram!("wardlock_log_fsync_duration_seconds", "Time of one commit of the log, with its fsync");
     describe_histogram!("wardlock_log_batch_entries", "Log entries in one commit to disk");
     describe_gauge!("wardlock_log_bytes", "Bytes of the log that are not yet in a snapshot");
+    describe_counter!("wardlock_snapshots_total", "Snapshots that this node has taken");
+    describe_gauge!("wardlock_snapshot_bytes", "Size of the latest snapshot of a shard");
+    describe_histogram!(
+        "wardlock_snapshot_duration_seconds",
+        "Time to write a snapshot, while its shard keeps serving"
+    );
+    describe_histogram!("wardlock_snapshot_pause_seconds", "Time for which a snapshot keeps its shard from applying");
     describe_gauge!("wardlock_disk_free_bytes", "Free space of the data directory's file system");
     describe_gauge!("wardlock_disk_low_bytes", "Free space below which this node refuses new data");
     describe_histogram!("wardlock_lock_wait_seconds", "Time in the queue of a lock, by outcome");

@@ -75,7 +75,7 @@ impl Raft {
                 RaftReply::Received
             }
             RaftRequest::SnapshotEnd { vote, meta, checksum } => {
-                let data = self.shared.traffic.finish(self.id(), from, &meta, checksum)?;
+                let data = self.shared.traffic.finish(self.id(), from, &meta, checksum).await?;
                 self.install(vote, meta, data).await?
             }
         };

@@ -9,7 +9,7 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use wardlock_machine::{Effects, Machine, Millis};
+use wardlock_machine::{Effects, Frozen, Machine, Millis};
 use wardlock_placement::{GroupId, Level, Placement, ShardMap, StoredPolicy};
 
 /// The state that a group replicates.
@@ -40,6 +40,14 @@ impl StateMachine {
         }
     }
 
+    /// Captures the state for a snapshot that `level` reads. The placement group's is small, and is encoded at once.
+    pub(super) fn freeze(&mut self, level: Level) -> FrozenState {
+        match self {
+            StateMachine::Shard(machine) => FrozenState::Shard(Box::new(machine.freeze()), level),
+            StateMachine::Placement(placement) => FrozenState::Encoded(placement.snapshot()),
+        }
+    }
+
     /// The state in a snapshot.
     pub fn restore(group: GroupId, data: &[u8]) -> io::Result<StateMachine> {
         match group == wardlock_placement::PLACEMENT {
@@ -53,11 +61,49 @@ impl StateMachine {
     }
 }
 
+/// The state of a group at one entry.
+pub(super) enum FrozenState {
+    Shard(Box<Frozen>, Level),
+    Encoded(Vec<u8>),
+}
+
+impl FrozenState {
+    /// Passes the bytes of [`StateMachine::encode`] to `sink`.
+    pub(super) fn encode(self, sink: &mut dyn FnMut(&[u8])) {
+        match self {
+            FrozenState::Shard(frozen, Level::FIRST) => frozen.encode_oldest(sink),
+            FrozenState::Shard(frozen, _) => frozen.encode(sink),
+            FrozenState::Encoded(bytes) => sink(&bytes),
+        }
+    }
+}
+
+/// The state behind its lock. A replica that closes does not make the other groups of its thread wait while it is freed.
+pub(super) struct State(pub(super) RwLock<StateMachine>);
+
+impl State {
+    /// Frees the old state on another thread, because that takes long for a large one.
+    pub(super) fn replace(&self, new: StateMachine) {
+        let old = std::mem::replace(&mut *exclusive(&self.0), new);
+        if let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && !wardlock_link::random::is_seeded()
+        {
+            runtime.spawn_blocking(move || drop(old));
+        }
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        self.replace(StateMachine::Shard(Box::default()));
+    }
+}
+
 /// The state of a replica. The library applies entries to it, and the group's runner reads it.
 pub struct Replica {
     pub(super) group: GroupId,
-    /// Only the library's worker writes. It waits while a snapshot is encoded, so readers are not blocked then.
-    pub(super) state: RwLock<StateMachine>,
+    /// Only the library's worker writes.
+    pub(super) state: State,
     pub(super) effects: Mutex<Effects>,
     pub(super) leading: AtomicBool,
     pub(super) applied_term: AtomicU64,
@@ -74,7 +120,7 @@ impl Replica {
     pub fn new(group: GroupId, state: StateMachine) -> Arc<Replica> {
         Arc::new(Replica {
             group,
-            state: RwLock::new(state),
+            state: State(RwLock::new(state)),
             effects: Mutex::default(),
             leading: AtomicBool::new(false),
             applied_term: AtomicU64::new(0),
@@ -87,7 +133,7 @@ impl Replica {
 
     /// Reads a shard's machine. `None` for the placement group.
     pub fn machine<T>(&self, read: impl FnOnce(&Machine) -> T) -> Option<T> {
-        match &*shared(&self.state) {
+        match &*shared(&self.state.0) {
             StateMachine::Shard(machine) => Some(read(machine)),
             StateMachine::Placement(_) => None,
         }
@@ -95,7 +141,7 @@ impl Replica {
 
     /// The shard map. `None` for a shard.
     pub fn map(&self) -> Option<Arc<ShardMap>> {
-        match &*shared(&self.state) {
+        match &*shared(&self.state.0) {
             StateMachine::Placement(placement) => Some(Arc::new(placement.map().clone())),
             StateMachine::Shard(_) => None,
         }
@@ -103,7 +149,7 @@ impl Replica {
 
     /// The policy of access control, if it is newer than this version. `None` for a shard.
     pub fn policy_after(&self, version: u64) -> Option<StoredPolicy> {
-        match &*shared(&self.state) {
+        match &*shared(&self.state.0) {
             StateMachine::Placement(placement) => Some(placement.policy()).filter(|own| own.version > version).cloned(),
             StateMachine::Shard(_) => None,
         }

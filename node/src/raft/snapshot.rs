@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use tokio::{sync::Semaphore, time::Instant};
 use wardlock_placement::{GroupId, ReplicaId};
 use wardlock_wire::{
@@ -62,7 +62,9 @@ pub(super) type Shipment = (ReplicaId, ReplicaId, Option<LogPos>);
 #[derive(Debug)]
 struct Arriving {
     shipment: Shipment,
-    data: BytesMut,
+    /// One growing buffer would be copied again and again, on the runtime.
+    parts: Vec<Vec<u8>>,
+    len: usize,
     checksum: u32,
     heard: Instant,
 }
@@ -84,21 +86,25 @@ impl Traffic {
             if slot.as_ref().is_some_and(|other| other.shipment.0 != shipment.0 && now - other.heard < ABANDONED) {
                 return Err(Refusal::Overloaded);
             }
-            *slot = Some(Arriving { shipment, data: BytesMut::new(), checksum: 0, heard: now });
+            *slot = Some(Arriving { shipment, parts: Vec::new(), len: 0, checksum: 0, heard: now });
             return Ok(());
         }
-        let follows = |known: &&mut Arriving| known.shipment == shipment && known.data.len() as u64 == offset;
+        let follows = |known: &&mut Arriving| known.shipment == shipment && known.len as u64 == offset;
         let arriving = slot.as_mut().filter(follows).ok_or_else(out_of_order)?;
-        if arriving.data.len() + data.len() > Lane::Bulk.frame_bytes() {
+        if arriving.len + data.len() > Lane::Bulk.frame_bytes() {
             return Err(Refusal::Malformed("the snapshot is too large".to_owned()));
         }
-        arriving.data.extend_from_slice(data);
+        match arriving.parts.last_mut() {
+            Some(last) if last.len() < PART_BYTES => last.extend_from_slice(data),
+            _ => arriving.parts.push(data.to_vec()),
+        }
+        arriving.len += data.len();
         (arriving.checksum, arriving.heard) = (crc32c::crc32c_append(arriving.checksum, data), now);
         Ok(())
     }
 
     /// Ends a shipment, and returns its data.
-    pub(super) fn finish(
+    pub(super) async fn finish(
         &self,
         to: ReplicaId,
         from: ReplicaId,
@@ -106,7 +112,8 @@ impl Traffic {
         checksum: u32,
     ) -> Result<Bytes, Refusal> {
         let whole = lock(&self.arriving).take_if(|known| known.shipment == (to, from, meta.last));
-        whole.filter(|whole| whole.checksum == checksum).map(|whole| whole.data.freeze()).ok_or_else(out_of_order)
+        let whole = whole.filter(|whole| whole.checksum == checksum).ok_or_else(out_of_order)?;
+        run_blocking(move || whole.parts.concat().into()).await.map_err(|_| Refusal::Stopping)
     }
 
     /// Frees the parts of a snapshot whose sender has gone.
@@ -137,10 +144,10 @@ mod tests {
         traffic.take_part(one, 0, b"ab").unwrap();
         assert!(traffic.take_part(one, 0, b"ab").is_err() && traffic.take_part(other, 2, b"c").is_err());
         traffic.take_part(one, 2, b"c").unwrap();
-        assert_eq!(finish(crc32c::crc32c(b"abc")), Ok(Bytes::from("abc")));
+        assert_eq!(finish(crc32c::crc32c(b"abc")).await, Ok(Bytes::from("abc")));
 
         traffic.take_part(one, 0, b"").unwrap();
-        assert!(finish(crc32c::crc32c(b"abc")).is_err(), "a late duplicate of the first part has emptied it");
+        assert!(finish(crc32c::crc32c(b"abc")).await.is_err(), "a late duplicate of the first part has emptied it");
         traffic.take_part(one, 0, b"").unwrap();
         tokio::time::sleep(ABANDONED).await;
         assert_eq!(traffic.take_part(other, 0, b""), Ok(()));

@@ -4,10 +4,8 @@
 //! The state is in memory, behind a lock of its own, which is held for one batch or one query at a time. Only the log
 //! and the snapshots are durable.
 //!
-//! The time to encode a state or to read it back grows with its size, so this work leaves the runtime, which serves the
-//! other groups meanwhile. While its state is encoded a group applies nothing and still answers reads: some 50 ms for
-//! 10,000 sessions and 100,000 locks (10 MB). To clone the state first would take twice that, on the runtime. To read
-//! it back takes 150 ms, and to free it 100 ms.
+//! The time to encode a state, to read it back or to free it grows with its size, so this work leaves the runtime. See
+//! [`builder`](super::builder) for how a group applies entries during its own snapshot.
 //!
 //! The outcomes of an entry go back to its proposer. The effects go to the group's runner if this replica leads. A
 //! follower drops them, because the next leader finds the same facts in the machine's state.
@@ -15,25 +13,31 @@
 use std::{
     io,
     sync::{Arc, atomic::Ordering},
+    time::Instant,
 };
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::{
-    EntryPayload, OptionalSend, RaftSnapshotBuilder,
+    EntryPayload, OptionalSend,
     storage::{EntryResponder, RaftStateMachine, Snapshot},
 };
 use tokio::sync::watch;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 use wardlock_machine::{Batch, Effects, Term};
-use wardlock_placement::{Change, GroupId, Level, ShardMap};
+use wardlock_placement::{Change, GroupId, ShardMap};
 
+pub use super::builder::Builder;
 use super::{
-    replica::{Replica, StateMachine, exclusive, lock, shared},
+    replica::{Replica, StateMachine, exclusive, lock},
     snapshot::SnapshotData,
     types::*,
 };
-use crate::disk::{OnFatal, log::GroupLog, snapshots::Snapshots};
+use crate::disk::{
+    OnFatal,
+    log::GroupLog,
+    snapshots::{SnapshotError, Snapshots},
+};
 
 /// The state machine that the library drives, with its snapshots.
 pub struct Store {
@@ -88,9 +92,7 @@ impl Store {
         let group = self.replica.group;
         self.replica.snapshot_bytes.store(data.len() as u64, Ordering::Relaxed);
         let restored = run_blocking(move || StateMachine::restore(group, &data)).await??;
-        let before = std::mem::replace(&mut *exclusive(&self.replica.state), restored);
-        // Freeing a large state takes long, too.
-        tokio::task::spawn_blocking(move || drop(before));
+        self.replica.state.replace(restored);
         self.members = meta.last_membership.clone();
         self.advance(meta.last_log_id);
         self.publish();
@@ -119,7 +121,7 @@ impl Store {
 
     /// `is_awaited` says whether a proposer waits for the outcomes.
     fn apply_one(&mut self, log_id: LogId, proposal: &Proposal, is_awaited: bool) -> io::Result<Applied> {
-        let mut state = exclusive(&self.replica.state);
+        let mut state = exclusive(&self.replica.state.0);
         match &mut *state {
             StateMachine::Shard(machine) => {
                 let batch: Batch =
@@ -190,18 +192,16 @@ impl RaftStateMachine<Types> for Store {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let (replica, level): (_, Level) = (Arc::clone(&self.replica), self.maps.borrow().roster.level);
-        let encode = move || {
-            let data = shared(&replica.state).encode(level, replica.snapshot_bytes());
-            replica.snapshot_bytes.store(data.len() as u64, Ordering::Relaxed);
-            Bytes::from(data)
-        };
+        let (began, level) = (Instant::now(), self.maps.borrow().roster.level);
+        let state = exclusive(&self.replica.state.0).freeze(level);
+        crate::metrics::snapshot_paused(began.elapsed());
         Builder {
-            group: self.replica.group,
+            replica: Arc::clone(&self.replica),
+            log: self.log.clone(),
             snapshots: Arc::clone(&self.snapshots),
             on_fatal: Arc::clone(&self.on_fatal),
             meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() },
-            data: run_blocking(encode).await,
+            state: Some(state),
             _writing: self.writing.clone(),
         }
     }
@@ -228,30 +228,6 @@ impl RaftStateMachine<Types> for Store {
     }
 }
 
-/// A snapshot. The state is encoded when this is made, and written to the disk by `build_snapshot`.
-pub struct Builder {
-    group: GroupId,
-    snapshots: Arc<Snapshots>,
-    on_fatal: OnFatal,
-    meta: SnapshotMeta,
-    data: io::Result<Bytes>,
-    _writing: TaskTrackerToken,
-}
-
-impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = SnapshotData;
-
-    async fn build_snapshot(&mut self) -> io::Result<openraft::alias::SnapshotOf<Types, SnapshotData>> {
-        let data = std::mem::replace(&mut self.data, Err(io::Error::other("a snapshot is built once")))?;
-        save(&self.snapshots, &self.on_fatal, self.group, &self.meta, data).await?;
-        Ok(Snapshot {
-            meta: self.meta.clone(),
-            snapshot: SnapshotData::Stored(Arc::clone(&self.snapshots), self.group),
-        })
-    }
-}
-
-/// A disk error is fatal: it is neither retried nor ignored.
 async fn save(
     snapshots: &Arc<Snapshots>,
     on_fatal: &OnFatal,
@@ -261,10 +237,13 @@ async fn save(
 ) -> io::Result<()> {
     let (snapshots, meta) = (Arc::clone(snapshots), snapshot_to_wire(meta));
     let saved = run_blocking(move || snapshots.save(group, &meta, &data)).await?;
-    saved.map_err(|error| {
-        on_fatal(&format!("the snapshot of group {group} cannot be saved: {error}"));
-        io::Error::other(error)
-    })
+    saved.map_err(|error| fatal(on_fatal, group, error))
+}
+
+/// A disk error is fatal: it is neither retried nor ignored.
+pub(super) fn fatal(on_fatal: &OnFatal, group: GroupId, error: SnapshotError) -> io::Error {
+    on_fatal(&format!("the snapshot of group {group} cannot be saved: {error}"));
+    io::Error::other(error)
 }
 
 /// Runs long work beside the runtime, which must go on with the heartbeats. A simulation has only one thread, and there
@@ -279,6 +258,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + S
 #[cfg(test)]
 mod tests {
     use futures_util::poll;
+    use openraft::RaftSnapshotBuilder;
     use redb::backends::InMemoryBackend;
     use wardlock_machine::{Command, Incarnation, Machine, RangeEpoch, Stamp, WallMs};
     use wardlock_wire::raft::LogPos;
@@ -301,12 +281,21 @@ mod tests {
         Arc::new(Snapshots::open(InMemoryBackend::new(), 1 << 20).unwrap())
     }
 
+    fn set_epoch(epoch: u64) -> Batch {
+        let range = Command::SetRange { first: 0, last: 1, epoch: RangeEpoch(epoch), incarnation: Incarnation(1) };
+        Batch { at: Stamp(1), wall: WallMs(1), epoch: RangeEpoch(0), commands: vec![range] }
+    }
+
+    fn apply(store: &mut Store, epoch: u64, index: u64) {
+        let log_id = pos_from_wire(LogPos { term: 1, index });
+        store.apply_one(log_id, &Proposal(postcard::to_stdvec(&set_epoch(epoch)).unwrap().into()), false).unwrap();
+        store.advance(Some(log_id));
+    }
+
     /// A state that differs from an empty one, with its position in the log.
     fn state(epoch: u64, index: u64) -> (SnapshotMeta, Bytes) {
         let mut machine = Machine::new();
-        let range = Command::SetRange { first: 0, last: 1, epoch: RangeEpoch(epoch), incarnation: Incarnation(1) };
-        let batch = Batch { at: Stamp(1), wall: WallMs(1), epoch: machine.epoch(), commands: vec![range] };
-        machine.apply(Term(1), batch, &mut Vec::new(), &mut Effects::default());
+        machine.follow(Term(1), set_epoch(epoch));
         let last_log_id = Some(pos_from_wire(LogPos { term: 1, index }));
         let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::default() };
         (meta, machine.snapshot().into())
@@ -347,7 +336,7 @@ mod tests {
         installing.await.unwrap();
     }
 
-    /// The only thread for blocking work is occupied, so long work does not complete, and reads must go on.
+    /// The only thread for blocking work is occupied, so long work does not complete, and the group must go on.
     #[test]
     fn long_work_is_done_beside_the_runtime() {
         let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
@@ -369,17 +358,20 @@ mod tests {
             installing.await.unwrap();
 
             let release = occupy();
-            let mut encoding = Box::pin(store.get_snapshot_builder());
-            assert!(poll!(&mut encoding).is_pending());
-            assert_eq!(epoch(&replica), 7);
+            apply(&mut store, 8, 11);
+            let mut builder = store.get_snapshot_builder().await;
+            let mut building = Box::pin(builder.build_snapshot());
+            assert!(poll!(&mut building).is_pending());
+            apply(&mut store, 9, 12);
+            assert_eq!(epoch(&replica), 9);
             drop(release);
-            encoding.await.build_snapshot().await.unwrap();
+            building.await.unwrap();
 
             let release = occupy();
             let mut opening = Box::pin(self::store(&snapshots));
             assert!(poll!(&mut opening).is_pending());
             drop(release);
-            assert_eq!(epoch(&opening.await.1), 7);
+            assert_eq!(epoch(&opening.await.1), 8, "the snapshot has the state of its own entry");
         });
     }
 }

@@ -1,6 +1,11 @@
 //! One group's log, with the interface that the consensus library needs.
 
-use std::{fmt::Debug, io, ops::RangeBounds, sync::Arc};
+use std::{
+    fmt::Debug,
+    io,
+    ops::RangeBounds,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use openraft::{
     LogState, OptionalSend, RaftLogReader,
@@ -40,6 +45,11 @@ impl GroupLog {
     /// The size of the live entries in memory.
     pub fn bytes(&self) -> u64 {
         locked(&self.group.state).bytes()
+    }
+
+    /// The same for all groups of the node.
+    pub(crate) fn node_bytes(&self) -> u64 {
+        self.handle.queue.live_bytes.load(Relaxed)
     }
 
     /// Whether there are more live entries or bytes than these.
