@@ -66,8 +66,11 @@ class Wardlock:
 
         wait_until("the router serves locks", serves_locks)
 
-    def native_locker(self, stack: ExitStack) -> Locker:
-        return Locker(stack, "native", [sys.executable, native.__file__, str(Balancer(self.http).port)])
+    def native_locker(self, stack: ExitStack, family: str = "lock") -> Locker:
+        command = [sys.executable, native.__file__, family, str(Balancer(self.http).port)]
+        locker = Locker(stack, f"native {family}", command)
+        locker.family = family
+        return locker
 
     def leader(self, shard: int) -> int:
         leaders = []

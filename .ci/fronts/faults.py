@@ -31,7 +31,6 @@ class Round:
     prefix: str
     holders: list[Locker]
     rivals: list[Locker]
-    kept_millis: int = 600_000
 
 
 @dataclass
@@ -95,28 +94,29 @@ def hold_briefly(locker: Locker, key: str) -> Hold | None:
 
 
 def run_round(fault: Fault, plan: Round, totals: Totals) -> None:
-    passed, stop = f"{plan.prefix}round-{next(NUMBERS)}", threading.Event()
-    kept = {f"{passed}-kept-{index}": holder for index, holder in enumerate(plan.holders)}
+    stem, stop = f"{plan.prefix}round-{next(NUMBERS)}", threading.Event()
+    passed = {rival.family: f"{stem}-passed-{rival.family}" for rival in plan.rivals}
+    kept = {f"{stem}-kept-{index}": holder for index, holder in enumerate(plan.holders)}
     holds: list[Hold] = []
     # For each kept key and each rival, when its latest complete turn began.
     turns: dict[str | Locker, float] = dict.fromkeys([*kept, *plan.rivals], 0)
-    targets = itertools.cycle(kept)
+    targets = {family: itertools.cycle([key for key in kept if kept[key].family == family]) for family in passed}
 
     def contend(rival: Locker) -> None:
         while not stop.wait(0.05):
-            target, began = next(targets), time.monotonic()
+            target, began = next(targets[rival.family]), time.monotonic()
             if kept[target] is not rival:
-                holds.extend(filter(None, (hold_briefly(rival, key) for key in (target, passed))))
+                holds.extend(filter(None, (hold_briefly(rival, key) for key in (target, passed[rival.family]))))
                 turns[target] = turns[rival] = began
 
     def wait_for_progress() -> None:
         began = time.monotonic()
         wait_until("each rival and each kept lock has had a turn", lambda: min(turns.values()) > began)
-        wait_until("a lock is granted", lambda: any(hold.begin > began for hold in holds))
+        wait_until("locks are passed on", lambda: {it.key for it in holds if it.begin > began} >= {*passed.values()})
 
     with fault() as strike, ThreadPoolExecutor(len(plan.rivals)) as pool:
         for key, holder in kept.items():
-            wait_until(f"{holder.name} has its lock", partial(holder.call, "lock", key, plan.kept_millis))
+            wait_until(f"{holder.name} has its lock", partial(holder.call, "lock", key, holder.kept_millis))
             holds.append(Hold(key, holder.name, time.monotonic(), 0, holder.fences()))
         contenders = [pool.submit(contend, rival) for rival in plan.rivals]
         try:
@@ -131,7 +131,7 @@ def run_round(fault: Fault, plan: Round, totals: Totals) -> None:
     for hold in holds[: len(kept)]:
         hold.end, holder = time.monotonic(), kept[hold.key]
         # The first call may find that its connection has died with a server.
-        if not any(holder.call("extend", hold.key, plan.kept_millis) for _ in range(3)):
+        if not any(holder.call("extend", hold.key, holder.kept_millis) for _ in range(3)):
             lost.append(f"{holder.name}: extend {hold.key}: {holder.answer}")
         if not holder.call("unlock", hold.key):
             lost.append(f"{holder.name}: unlock {hold.key}: {holder.answer}")

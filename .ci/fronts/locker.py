@@ -11,6 +11,11 @@ from contextlib import ExitStack
 
 
 class Locker:
+    # Only the programs of one family exclude each other.
+    family = "lock"
+    # The lease of a lock that is kept through a fault. It can be short if the library renews it by itself.
+    kept_millis = 600_000
+
     def __init__(self, stack: ExitStack, name: str, command: list[str]) -> None:
         self.name, self.answer = name, ""
         self.child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
