@@ -36,7 +36,9 @@ KEY_VALUE_USES = {
 
 def check_each(server: str, started: list[Locker], rivals: list[Locker]) -> None:
     with ThreadPoolExecutor(len(started)) as pool:
-        list(pool.map(lockers.check, started, rivals))
+        checks = [pool.submit(lockers.check, *pair) for pair in zip(started, rivals, strict=True)]
+    if failures := [failure for check in checks if (failure := check.exception())]:
+        raise BaseExceptionGroup(f"programs fail on {server}", failures)
     print(f"{server}, programs that pass: {', '.join(locker.name for locker in started)}")
 
 

@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers/promises";
+import { noop } from "cockatiel";
 import { Election, Etcd3, EtcdLockFailedError } from "etcd3";
 
 const BRIEFLY_MILLIS = 500;
@@ -11,15 +12,13 @@ const PATIENCE_MILLIS = 90_000;
 
 const [family, port] = process.argv.slice(2);
 const { LOCKER_TOKEN: password, LOCKER_CA: ca } = process.env;
-const client = new Etcd3(
-  password && ca
-    ? {
-        hosts: `https://localhost:${port}`,
-        credentials: { rootCertificate: readFileSync(ca) },
-        auth: { username: "ci", password },
-      }
-    : { hosts: `127.0.0.1:${port}` },
-);
+const client = new Etcd3({
+  hosts: ca ? `https://localhost:${port}` : `127.0.0.1:${port}`,
+  credentials: ca ? { rootCertificate: readFileSync(ca) } : undefined,
+  auth: password ? { username: "ci", password } : undefined,
+  // By default a few errors stop all calls to the only host for 5 seconds, also the keep-alives.
+  faultHandling: { host: () => noop },
+});
 
 /** @typedef {{ key: string, lease: string, proclaim?(value: string): Promise<void>, end(): Promise<void> }} Hold */
 /** @type {Map<string, Hold>} */

@@ -35,7 +35,8 @@ type locker struct {
 }
 
 func main() {
-	config := etcd.Config{Endpoints: []string{"localhost:" + os.Args[2]}, Logger: zap.NewNop()}
+	// Without a DialTimeout, a session ends if its first keep-alive takes 5 seconds.
+	config := etcd.Config{Endpoints: []string{"localhost:" + os.Args[2]}, DialTimeout: patience, Logger: zap.NewNop()}
 	if token := os.Getenv("LOCKER_TOKEN"); token != "" {
 		tls, err := transport.TLSInfo{TrustedCAFile: os.Getenv("LOCKER_CA")}.ClientConfig()
 		if err != nil {
