@@ -1,6 +1,6 @@
 //! The whole configuration of a node. [`Fields`] and [`Settings`] are frozen, so further settings go here.
 
-use std::path::Path;
+use std::{net::SocketAddr, path::Path};
 
 use clap::Args;
 use figment::{
@@ -11,9 +11,11 @@ use figment::{
 use serde::Deserialize;
 use wardlock_machine::{Millis, limits};
 
-use super::{BackupFields, Error, Fields, Settings, duration, fields::to_toml, layer_over, read};
+use super::{BackupFields, Error, Fields, LogFormat, Settings, duration, fields::to_toml, layer_over, read};
 use crate::backup::ScheduleOptions;
 
+const ETCD_LISTEN: &str = "etcd_listen";
+const LOG_FORMAT: &str = "log_format";
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
 
 /// All settings of a node, as the file, the environment and the flags give them.
@@ -24,9 +26,18 @@ pub struct NodeFields {
     #[command(flatten)]
     pub base: Fields,
 
+    /// Listen address for etcd lock and election clients. A non-loopback address serves TLS, and requires a client
+    /// certificate or a bearer token. [default: none]
+    #[arg(long, env = "WARDLOCK_ETCD_LISTEN", value_name = "IP:PORT")]
+    pub etcd_listen: Option<SocketAddr>,
+
     /// Compression, encryption and upload of scheduled backups.
     #[command(flatten)]
     pub backup: BackupFields,
+
+    /// Format of the log on stderr. [default: text]
+    #[arg(long, env = "WARDLOCK_LOG_FORMAT", value_name = "FORMAT", ignore_case = true)]
+    pub log_format: Option<LogFormat>,
 
     /// Maximum TTL of a new session, and so of a Redis lock. It bounds how long a dead client keeps its locks, and how
     /// long a restore must wait. Use the same value on each node. [default: 24h]
@@ -37,6 +48,8 @@ pub struct NodeFields {
 /// The keys of the file that [`Fields`] does not know.
 #[derive(Deserialize)]
 struct Added {
+    etcd_listen: Option<SocketAddr>,
+    log_format: Option<LogFormat>,
     #[serde(default, deserialize_with = "duration::deserialize_seconds")]
     max_session_ttl_s: Option<u64>,
 }
@@ -47,6 +60,8 @@ struct Added {
 pub struct NodeSettings {
     /// The other settings.
     pub base: Settings,
+    /// The address for etcd clients, if the node serves them.
+    pub etcd_listen: Option<SocketAddr>,
     pub(crate) backup: ScheduleOptions,
     /// The longest TTL of a new session, in whole seconds.
     pub max_session_ttl: Millis,
@@ -54,7 +69,12 @@ pub struct NodeSettings {
 
 impl From<Settings> for NodeSettings {
     fn from(base: Settings) -> NodeSettings {
-        NodeSettings { base, backup: ScheduleOptions::default(), max_session_ttl: limits::SESSION_TTL_MAX }
+        NodeSettings {
+            base,
+            etcd_listen: None,
+            backup: ScheduleOptions::default(),
+            max_session_ttl: limits::SESSION_TTL_MAX,
+        }
     }
 }
 
@@ -68,11 +88,15 @@ impl NodeFields {
         let file = Figment::from(Toml::string(&read(file)?.unwrap_or_default()));
         let added: Added = file.extract().map_err(shape)?;
         let mut others: Dict = file.extract().map_err(shape)?;
+        others.remove(LOG_FORMAT);
         others.retain(|key, _| !BackupFields::KEYS.contains(&key.as_str()));
+        others.remove(ETCD_LISTEN);
         others.remove(MAX_SESSION_TTL);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
+            etcd_listen: self.etcd_listen.or(added.etcd_listen),
             backup: self.backup.clone().or(file.extract().map_err(shape)?),
+            log_format: self.log_format.or(added.log_format),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
         })
     }
@@ -80,7 +104,13 @@ impl NodeFields {
     /// The configuration file with these settings, and with the defaults that follow from them.
     pub fn effective_toml(&self) -> String {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
-        added.unwrap_or_default() + &to_toml(&self.backup) + &self.base.clone().effective().to_toml()
+        let format = self.log_format.map(|format| format!("{LOG_FORMAT} = {}\n", serde_json::json!(format)));
+        let etcd = self.etcd_listen.map(|address| format!("{ETCD_LISTEN} = \"{address}\"\n"));
+        added.unwrap_or_default()
+            + &etcd.unwrap_or_default()
+            + &format.unwrap_or_default()
+            + &to_toml(&self.backup)
+            + &self.base.clone().effective().to_toml()
     }
 
     /// Checks all settings, as [`Fields::check_start`] does.
@@ -97,6 +127,11 @@ impl NodeFields {
             });
         }
         let backup = self.backup.check(self.base.backup_dir.is_some())?;
-        Ok(NodeSettings { base: self.base.check_start(bootstrap)?, backup, max_session_ttl })
+        Ok(NodeSettings {
+            base: self.base.check_start(bootstrap)?,
+            etcd_listen: self.etcd_listen,
+            backup,
+            max_session_ttl,
+        })
     }
 }
