@@ -1,4 +1,4 @@
-"""Holds any number of native locks or leaderships over HTTP, with a session for each. See locker.py for the protocol."""
+"""Holds any number of native locks or leaderships over HTTP, with a session for each. locker.py has the protocol."""
 
 import json
 import sys
