@@ -1,0 +1,67 @@
+{{- define "wardlock.certsSecret" -}}
+{{ .Values.certificates.secretName | default (printf "%s-certs" (include "wardlock.name" .)) }}
+{{- end }}
+
+{{/* The names of the Service `api`, separated by commas. */}}
+{{- define "wardlock.hosts" -}}
+{{- $host := include "wardlock.apiHost" . -}}
+{{ concat (list $host (printf "%s.%s" $host .Values.clusterDomain) "localhost") .Values.certificates.hosts | uniq | join "," }}
+{{- end }}
+
+{{/*
+A volume of certificate files. Takes (list $ VOLUME FILES), where FILES maps each path to a file such as `node-1.key`.
+No file is optional: the kubelet would create a directory for a missing subPath, which then hides the file for good.
+*/}}
+{{- define "wardlock.filesVolume" -}}
+{{- $ := first . -}}
+- name: {{ index . 1 }}
+  projected:
+    defaultMode: 288 # 0440
+    sources:
+      {{- if eq $.Values.certificates.source "cert-manager" }}
+      {{- range $path, $file := last . }}
+      {{- $holder := trimSuffix (ext $file) $file }}
+      {{- $key := eq $holder "ca" | ternary "ca.crt" (hasSuffix ".key" $file | ternary "tls.key" "tls.crt") }}
+      - secret:
+          name: {{ include "wardlock.name" $ }}-{{ eq $holder "ca" | ternary "client" $holder }}
+          items: [{key: {{ $key }}, path: {{ $path }}}]
+      {{- end }}
+      {{- else }}
+      - secret:
+          name: {{ include "wardlock.certsSecret" $ }}
+          items:
+            {{- range $path, $file := last . }}
+            - {key: {{ $file }}, path: {{ $path }}}
+            {{- end }}
+      {{- end }}
+      {{- if hasKey (last .) "ca.pem" }}
+      - secret:
+          name: {{ include "wardlock.certsSecret" $ }}
+          optional: true
+          items: [{key: clients-ca.pem, path: clients-ca.pem}]
+      {{- end }}
+{{- end }}
+
+{{/* The volume `tls` with the administrator's certificate. */}}
+{{- define "wardlock.clientVolume" -}}
+{{ include "wardlock.filesVolume" (list . "tls" (dict "ca.pem" "ca.pem" "client.pem" "client.pem" "client.key" "client.key")) }}
+{{- end }}
+
+{{- define "wardlock.nodeCertVolumes" -}}
+{{- $files := dict "ca.pem" "ca.pem" "client.pem" "client.pem" "client.key" "client.key" }}
+{{- $keys := dict }}
+{{- range until (int .Values.nodes) }}
+{{- $node := printf "node-%d" (add1 .) }}
+{{- $_ := set $files (print $node ".pem") (print $node ".pem") }}
+{{- $_ := set $keys (print $node ".key") (print $node ".key") }}
+{{- end -}}
+{{ include "wardlock.filesVolume" (list . "tls" $files) }}
+{{ include "wardlock.filesVolume" (list . "keys" $keys) }}
+{{- end }}
+
+{{- define "wardlock.nodeCertMounts" -}}
+# Without subPath, so that renewed certificates arrive.
+- {name: tls, mountPath: /certs, readOnly: true}
+# Only this node's key. Such a mount is never updated, so a renewal keeps the key.
+- {name: keys, mountPath: /keys/node.key, subPathExpr: node-$(WARDLOCK_NODE).key, readOnly: true}
+{{- end }}

@@ -1,0 +1,152 @@
+# The manual is deploy/KUBERNETES.md.
+
+image:
+  repository: wardlock
+  # The default is the chart's appVersion. To pin a digest, write "TAG@sha256:…".
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Number of nodes. Change it here, not with `kubectl scale`.
+nodes: 3
+# Read only when the cluster bootstraps.
+shards: 3
+
+# Kubernetes cannot change these in an existing StatefulSet. The manual shows how to grow the volumes.
+storage:
+  size: 20Gi
+  # Empty for the default class. Every write waits for an fsync.
+  className: ""
+
+# Of each node. There is no CPU limit, because a throttled leader misses its heartbeats.
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+  limits: {memory: 2Gi}
+
+# `required` spreads the nodes over at least three machines. `preferred` also runs on one, as with kind or minikube.
+spread: required
+affinity: {}
+priorityClassName: ""
+
+# These apply to all pods: nodes, routers and jobs.
+nodeSelector: {}
+tolerations: []
+podLabels: {}
+podAnnotations: {}
+# On OpenShift, which assigns the ids, set the three numbers to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# `text` or `json`.
+logFormat: text
+# More settings of the nodes, from deploy/CONFIG.md. For example: {max_session_ttl_s: 10m, console: read-only}
+settings: {}
+
+# The Service `api`. It leads to the routers if there are any, and otherwise to the nodes.
+service:
+  type: ClusterIP
+  annotations: {}
+clusterDomain: cluster.local
+
+# Routers take the clients' connections off the nodes.
+routers:
+  replicas: 0
+  resources:
+    requests: {cpu: 500m, memory: 512Mi}
+    limits: {memory: 512Mi}
+  # More flags, from `wardlock router --help`.
+  args: []
+
+# Listeners for Redis clients (port 6379) and etcd clients (port 2379) on the Service `api`. Both use TLS.
+redis:
+  enabled: false
+etcd:
+  enabled: false
+
+certificates:
+  # generated:    a job creates a CA and the certificates, and renews them.
+  # cert-manager: cert-manager issues and renews them.
+  # secret:       you provide them.
+  source: generated
+  # For `generated` and `secret`: the Secret with the files. The default is NAME-certs.
+  secretName: ""
+  # More host names and IP addresses by which clients reach the Service `api`.
+  hosts: []
+  certManager:
+    # An issuer that signs only for this cluster, such as {kind: Issuer, name: locks}. The default is a new CA.
+    issuerRef: {}
+    duration: 2160h
+
+access:
+  # Lets the chart manage the access rules. It then replaces rules that were applied in any other way.
+  enabled: false
+  # `enforce`, or `observe` to record what the rules would deny.
+  mode: enforce
+  # payments:
+  #   serviceAccounts: [payments/api, billing/*]    # NAMESPACE/NAME
+  #   members: ["token:dashboard"]                  # other identities
+  #   rules: ["write lock payments/*"]
+  roles: {}
+  # payments: {prefix: payments/, locks: 10000}
+  quotas: {}
+  # The audience of the workloads' projected tokens.
+  audience: wardlock
+  # Existing namespaces that get the ConfigMap NAME-ca, with the `ca.pem` by which clients verify the cluster.
+  publishCA: []
+  # When to fetch the API server's signing keys again.
+  schedule: "*/5 * * * *"
+
+monitoring:
+  # PodMonitors and a PrometheusRule, for the Prometheus operator.
+  monitors: false
+  rules: false
+  # Labels by which your Prometheus selects them, such as {release: kube-prometheus-stack}.
+  labels: {}
+  # A ConfigMap for Grafana's sidecar, and its labels.
+  dashboards: false
+  dashboardLabels: {grafana_dashboard: "1"}
+
+networkPolicy:
+  # Admits only the chart's own pods and the peers below, which are written as in a NetworkPolicy's `from`.
+  enabled: false
+  clients: []
+  monitoring: []
+
+backup:
+  enabled: false
+  schedule: "0 * * * *"
+  # Public keys from `age-keygen`.
+  recipients: []
+  # Either an existing PersistentVolumeClaim, and the number of backups to keep on it,
+  claimName: ""
+  keep: 48
+  # or a command that reads the backup from stdin, such as [rclone, rcat, "s3:backups/{name}"].
+  command: []
+  # The image has no other binaries, so the command's is copied from another image. It must be linked statically.
+  tool:
+    image: ""
+    path: /usr/local/bin/rclone
+  # A Secret with environment variables for the command.
+  envSecret: ""
+  resources:
+    requests: {cpu: 100m, memory: 1Gi}
+    limits: {memory: 1Gi}
+
+# Restores a backup onto the volume of node 1, and starts no nodes. It uses the claim, tool and envSecret of `backup`.
+restore:
+  enabled: false
+  # Either a file on backup.claimName, or a command that writes the backup to stdout.
+  file: ""
+  command: []
+  # A Secret whose entry `identity` is the private key for the backup.
+  identitySecret: ""
+  # When the last node of the old cluster stopped, such as "2026-01-01T10:00:00Z", or "now".
+  stoppedAt: ""
+  # More flags, from `wardlock backup restore --help`.
+  args: []
