@@ -1,7 +1,35 @@
-# Three nodes in the namespace `wardlock`, for Kubernetes 1.31 or later. ../INSTALL.md has the commands.
+# Three nodes in the namespace "wardlock", for Kubernetes 1.31 or later. ../KUBERNETES.md has the commands.
+# Generated: deploy/kubernetes/generate > deploy/kubernetes/wardlock.yml
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: wardlock
+  namespace: "wardlock"
+  labels:
+    app.kubernetes.io/part-of: wardlock
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: wardlock
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: wardlock-certs
+  namespace: "wardlock"
+  labels:
+    app.kubernetes.io/part-of: wardlock
+---
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: wardlock, namespace: wardlock}
+metadata:
+  name: wardlock
+  namespace: "wardlock"
+  labels:
+    app.kubernetes.io/part-of: wardlock
 data:
   wardlock.toml: |
     data_dir = "/var/lib/wardlock/data"
@@ -10,75 +38,109 @@ data:
     listen_http = "0.0.0.0:7400"
     listen_probes = "0.0.0.0:7409"
     shards = 3
-
     [peers]
     1 = "wardlock-1.nodes.wardlock.svc:7401"
     2 = "wardlock-2.nodes.wardlock.svc:7401"
     3 = "wardlock-3.nodes.wardlock.svc:7401"
 ---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  labels:
+    app.kubernetes.io/part-of: wardlock
+  name: wardlock-certs
+  namespace: wardlock
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: ["wardlock-certs","wardlock-ca"]
+    verbs: [get, create, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  labels:
+    app.kubernetes.io/part-of: wardlock
+  name: wardlock-certs
+  namespace: wardlock
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: wardlock-certs}
+subjects:
+  - {kind: ServiceAccount, name: wardlock-certs, namespace: "wardlock"}
+---
 # Gives each node its name.
 apiVersion: v1
 kind: Service
-metadata: {name: nodes, namespace: wardlock}
+metadata:
+  name: nodes
+  namespace: "wardlock"
+  labels:
+    app.kubernetes.io/part-of: wardlock
 spec:
   clusterIP: None
   # A node gets ready only after it has found the others.
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: wardlock}
+  selector:
+    app.kubernetes.io/name: wardlock
   ports:
     - {name: quic, port: 7401, protocol: UDP}
     - {name: probes, port: 7409}
 ---
-# HTTPS at any node that is ready.
+# Leads to any node that is ready.
 apiVersion: v1
 kind: Service
-metadata: {name: api, namespace: wardlock}
+metadata:
+  name: api
+  namespace: "wardlock"
+  labels:
+    app.kubernetes.io/part-of: wardlock
 spec:
-  selector: {app.kubernetes.io/name: wardlock}
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: wardlock
   ports:
     - {name: https, port: 7400}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: wardlock, namespace: wardlock}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: wardlock}
----
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: wardlock, namespace: wardlock}
+metadata:
+  name: wardlock
+  namespace: "wardlock"
+  labels:
+    app.kubernetes.io/part-of: wardlock
 spec:
   serviceName: nodes
-  # As many as `peers`. Add a new node there and to the certificates first; `wardlock cluster remove` one that you retire.
   replicas: 3
   ordinals: {start: 1}
   # No node gets ready alone, so OrderedReady would wait for ever: at the first start, and whenever all pods have stopped.
   podManagementPolicy: Parallel
-  # With Parallel, a RollingUpdate stops a pod even while one with a lower number is down, and so loses the majority.
-  # A changed template therefore restarts nothing by itself: ../INSTALL.md has the loop that does.
-  updateStrategy: {type: OnDelete}
+  # The controller deletes a pod even while one with a lower number is down; --safe-stop keeps it serving until the others
+  # can do without it. With an explicit partition, a deleted pod always comes back with the new template.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels: {app.kubernetes.io/name: wardlock}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: wardlock}
+      labels:
+        app.kubernetes.io/name: wardlock
+        app.kubernetes.io/part-of: wardlock
+      annotations:
+        checksum/settings: "cc9c9b90f210169a5c91343e430fc2714027951a34bcd701dd1ddbc04581cdb3"
     spec:
       automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 86400
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
-          # Or two machines would do, and one of them would have the majority.
+          # Two nodes on one machine can be the majority of a shard.
           minDomains: 3
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
@@ -90,56 +152,192 @@ spec:
             matchLabels: {app.kubernetes.io/name: wardlock}
       containers:
         - name: wardlock
-          image: wardlock:0.2.0
-          args: [node, --config=/etc/wardlock/wardlock.toml]
+          image: "wardlock:0.2.0"
+          imagePullPolicy: IfNotPresent
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args: [node, --config=/etc/wardlock/wardlock.toml, --safe-stop, --sync-members]
           env:
             - name: WARDLOCK_NODE
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - {name: WARDLOCK_ADVERTISE_HTTP, value: "api.wardlock.svc:7400"}
+            - {name: WARDLOCK_KEY_FILE, value: /keys/node.key}
+            - {name: WARDLOCK_LOG_FORMAT, value: text}
             # For the command line in the pod.
             - {name: WARDLOCK_SERVER, value: "127.0.0.1:7401"}
             - {name: WARDLOCK_CERTS, value: /certs}
           ports:
-            - {name: https, containerPort: 7400}
             - {name: quic, containerPort: 7401, protocol: UDP}
+            - {name: https, containerPort: 7400}
             - {name: probes, containerPort: 7409}
           # A node reads its log before it listens.
           startupProbe:
             httpGet: {path: /livez, port: probes}
             periodSeconds: 2
             failureThreshold: 300
+            # A process that hangs does not get the pod's long grace period.
+            terminationGracePeriodSeconds: 30
           livenessProbe:
             httpGet: {path: /livez, port: probes}
             timeoutSeconds: 5
+            terminationGracePeriodSeconds: 30
           readinessProbe:
             httpGet: {path: /readyz, port: probes}
             periodSeconds: 2
-          # The service `api` must stop sending here before the gateway closes.
+          # The Service must stop sending here before the gateway closes.
           lifecycle:
             preStop: {sleep: {seconds: 5}}
-          # No CPU limit: a throttled leader misses its heartbeats.
           resources:
-            requests: {cpu: "1", memory: 2Gi}
-            limits: {memory: 2Gi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 2Gi
           volumeMounts:
             - {name: data, mountPath: /var/lib/wardlock}
             - {name: config, mountPath: /etc/wardlock, readOnly: true}
             # Without subPath, so that renewed certificates arrive.
-            - {name: certs, mountPath: /certs, readOnly: true}
+            - {name: tls, mountPath: /certs, readOnly: true}
+            # Only this node's key. Such a mount is never updated, so a renewal keeps the key.
+            - {name: keys, mountPath: /keys/node.key, subPathExpr: node-$(WARDLOCK_NODE).key, readOnly: true}
       volumes:
         - name: config
           configMap: {name: wardlock}
-        - name: certs
-          secret: {secretName: wardlock-certs, defaultMode: 0440}
+        - name: tls
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              - secret:
+                  name: wardlock-certs
+                  items:
+                    - {key: ca.pem, path: ca.pem}
+                    - {key: client.key, path: client.key}
+                    - {key: client.pem, path: client.pem}
+                    - {key: node-1.pem, path: node-1.pem}
+                    - {key: node-2.pem, path: node-2.pem}
+                    - {key: node-3.pem, path: node-3.pem}
+              - secret:
+                  name: wardlock-certs
+                  optional: true
+                  items: [{key: clients-ca.pem, path: clients-ca.pem}]
+        - name: keys
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              - secret:
+                  name: wardlock-certs
+                  items:
+                    - {key: node-1.key, path: node-1.key}
+                    - {key: node-2.key, path: node-2.key}
+                    - {key: node-3.key, path: node-3.key}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 20Gi}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: wardlock-certs-887f9d15
+  namespace: "wardlock"
+  labels:
+    app.kubernetes.io/part-of: wardlock
+spec:
+  backoffLimit: 10
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: wardlock-certs
+        app.kubernetes.io/part-of: wardlock
+    spec:
+      # A pod that has failed keeps its log.
+      restartPolicy: Never
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: wardlock-certs
+      containers:
+        - name: wardlock
+          image: "wardlock:0.2.0"
+          imagePullPolicy: IfNotPresent
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args:
+            - kubernetes
+            - certs
+            - --secret=wardlock-certs
+            - --ca-secret=wardlock-ca
+            - --nodes=3
+            - "--hosts=localhost,api.wardlock.svc,api.wardlock.svc.cluster.local,wardlock-router.wardlock.svc,wardlock-router.wardlock.svc.cluster.local"
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
+            limits: {memory: 256Mi}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: wardlock-certs
+  namespace: "wardlock"
+  labels:
+    app.kubernetes.io/part-of: wardlock
+spec:
+  schedule: "17 3 * * *"
+  concurrencyPolicy: Forbid
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 600
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/name: wardlock-certs
+            app.kubernetes.io/part-of: wardlock
+        spec:
+          # A pod that has failed keeps its log.
+          restartPolicy: Never
+          enableServiceLinks: false
+          securityContext:
+            fsGroup: 65532
+            fsGroupChangePolicy: OnRootMismatch
+            runAsGroup: 65532
+            runAsNonRoot: true
+            runAsUser: 65532
+            seccompProfile:
+              type: RuntimeDefault
+          serviceAccountName: wardlock-certs
+          containers:
+            - name: wardlock
+              image: "wardlock:0.2.0"
+              imagePullPolicy: IfNotPresent
+              terminationMessagePolicy: FallbackToLogsOnError
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              args:
+                - kubernetes
+                - certs
+                - --secret=wardlock-certs
+                - --ca-secret=wardlock-ca
+                - --nodes=3
+                - "--hosts=localhost,api.wardlock.svc,api.wardlock.svc.cluster.local,wardlock-router.wardlock.svc,wardlock-router.wardlock.svc.cluster.local"
+              resources:
+                requests: {cpu: 10m, memory: 64Mi}
+                limits: {memory: 256Mi}

@@ -1,4 +1,4 @@
-# The manual is deploy/KUBERNETES.md.
+# The manual is deploy/KUBERNETES.md. NAME is the release's name, with `-wardlock` added unless it contains that word.
 
 image:
   repository: wardlock
@@ -8,7 +8,7 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
-# Number of nodes. Change it here, not with `kubectl scale`.
+# Number of nodes, at least 3. Change it here, not with `kubectl scale`.
 nodes: 3
 # Read only when the cluster bootstraps.
 shards: 3
@@ -24,10 +24,12 @@ resources:
   requests: {cpu: "1", memory: 2Gi}
   limits: {memory: 2Gi}
 
-# `required` spreads the nodes over at least three machines. `preferred` also runs on one, as with kind or minikube.
+# `required` gives each node its own machine. `preferred` also runs on one, as with kind or minikube.
 spread: required
 affinity: {}
 priorityClassName: ""
+# How long a node may wait for its turn to stop. It usually takes seconds.
+terminationGracePeriodSeconds: 86400
 
 # These apply to all pods: nodes, routers and jobs.
 nodeSelector: {}
@@ -45,16 +47,16 @@ podSecurityContext:
 
 # `text` or `json`.
 logFormat: text
-# More settings of the nodes, from deploy/CONFIG.md. For example: {max_session_ttl_s: 10m, console: read-only}
+# More settings from deploy/CONFIG.md, except for paths and addresses. For example: {max_session_ttl_s: 10m, console: read-only}
 settings: {}
 
-# The Service `api`. It leads to the routers if there are any, and otherwise to the nodes.
+# Of the Service `api`, which leads to the nodes, and of the routers' Service.
 service:
   type: ClusterIP
   annotations: {}
 clusterDomain: cluster.local
 
-# Routers take the clients' connections off the nodes.
+# Routers take the clients' connections off the nodes. Their Service is NAME-router.
 routers:
   replicas: 0
   resources:
@@ -63,7 +65,7 @@ routers:
   # More flags, from `wardlock router --help`.
   args: []
 
-# Listeners for Redis clients (port 6379) and etcd clients (port 2379) on the Service `api`. Both use TLS.
+# Listeners for Redis clients (port 6379) and etcd clients (port 2379) on nodes and routers. Both use TLS.
 redis:
   enabled: false
 etcd:
@@ -76,7 +78,7 @@ certificates:
   source: generated
   # For `generated` and `secret`: the Secret with the files. The default is NAME-certs.
   secretName: ""
-  # More host names and IP addresses by which clients reach the Service `api`.
+  # More host names and IP addresses by which clients reach the Services.
   hosts: []
   certManager:
     # An issuer that signs only for this cluster, such as {kind: Issuer, name: locks}. The default is a new CA.
@@ -121,13 +123,13 @@ networkPolicy:
 backup:
   enabled: false
   schedule: "0 * * * *"
-  # Public keys from `age-keygen`.
+  # Public keys from `age-keygen`. Without one, backups are not encrypted, and cannot be uploaded.
   recipients: []
   # Either an existing PersistentVolumeClaim, and the number of backups to keep on it,
   claimName: ""
   keep: 48
-  # or a command that reads the backup from stdin, such as [rclone, rcat, "s3:backups/{name}"].
-  command: []
+  # or a command that reads the backup from stdin, such as "rclone rcat s3:backups/{name}".
+  upload: ""
   # The image has no other binaries, so the command's is copied from another image. It must be linked statically.
   tool:
     image: ""
@@ -143,7 +145,7 @@ restore:
   enabled: false
   # Either a file on backup.claimName, or a command that writes the backup to stdout.
   file: ""
-  command: []
+  download: ""
   # A Secret whose entry `identity` is the private key for the backup.
   identitySecret: ""
   # When the last node of the old cluster stopped, such as "2026-01-01T10:00:00Z", or "now".

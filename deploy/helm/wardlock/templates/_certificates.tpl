@@ -2,10 +2,18 @@
 {{ .Values.certificates.secretName | default (printf "%s-certs" (include "wardlock.name" .)) }}
 {{- end }}
 
-{{/* The names of the Service `api`, separated by commas. */}}
+{{/* The names by which clients reach a gateway, separated by commas. `localhost` is for `kubectl port-forward`. */}}
 {{- define "wardlock.hosts" -}}
-{{- $host := include "wardlock.apiHost" . -}}
-{{ concat (list $host (printf "%s.%s" $host .Values.clusterDomain) "localhost") .Values.certificates.hosts | uniq | join "," }}
+{{- $hosts := list "localhost" }}
+{{- range list (include "wardlock.apiHost" .) (printf "%s-router.%s.svc" (include "wardlock.name" .) .Release.Namespace) }}
+{{- $hosts = concat $hosts (list . (printf "%s.%s" . $.Values.clusterDomain)) }}
+{{- end -}}
+{{ concat $hosts .Values.certificates.hosts | uniq | join "," }}
+{{- end }}
+
+{{/* The names of all certificates, separated by spaces. */}}
+{{- define "wardlock.holders" -}}
+client{{ range until (int .Values.nodes) }} node-{{ add1 . }}{{ end }}{{ if .Values.routers.replicas }} router{{ end }}
 {{- end }}
 
 {{/*

@@ -24,11 +24,11 @@
 
 {{/* The QUIC addresses of the first three nodes, from which a client learns the others. */}}
 {{- define "wardlock.seeds" -}}
-{{ range until (int (min 3 .Values.nodes)) }}{{ if . }},{{ end }}{{ include "wardlock.nodeHost" (list $ (add1 .)) }}:7401{{ end }}
+{{ range until 3 }}{{ if . }},{{ end }}{{ include "wardlock.nodeHost" (list $ (add1 .)) }}:7401{{ end }}
 {{- end }}
 
 {{/*
-The next three take (list $ COMPONENT), where the nodes' component is "". A StatefulSet's selector is immutable, and that
+The next four take (list $ COMPONENT), where the nodes' component is "". A StatefulSet's selector is immutable, and that
 of 0.2.0 has only this label, so its value must tell releases and components apart.
 */}}
 {{- define "wardlock.selector" -}}
@@ -45,6 +45,15 @@ name: {{ include "wardlock.name" (first .) }}{{ with last . }}-{{ . }}{{ end }}
 {{ include "wardlock.labels" (first .) }}
 {{- with (first .).Values.podLabels }}
 {{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "wardlock.podMetadata" -}}
+labels:
+  {{- include "wardlock.podLabels" . | nindent 2 }}
+{{- with (first .).Values.podAnnotations }}
+annotations:
+  {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
@@ -99,6 +108,24 @@ https: 7400
 {{ if .Values.etcd.enabled }}etcd: 2379{{ end }}
 {{- end }}
 
+{{/* The Service of the nodes' gateways or of the routers, without its name. Takes (list $ COMPONENT). */}}
+{{- define "wardlock.gatewayService" -}}
+{{- $ := first . }}
+  {{- include "wardlock.namespaceAndLabels" $ | nindent 2 }}
+  {{- with $.Values.service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ $.Values.service.type }}
+  selector:
+    {{- include "wardlock.selector" . | nindent 4 }}
+  ports:
+    {{- range $name, $port := include "wardlock.clientPorts" $ | fromYaml }}
+    - {name: {{ $name }}, port: {{ $port }}}
+    {{- end }}
+{{- end }}
+
 {{/* The TCP ports of a node or a router. */}}
 {{- define "wardlock.ports" -}}
 {{- range $name, $port := include "wardlock.clientPorts" . | fromYaml -}}
@@ -139,7 +166,7 @@ redis_listen = "0.0.0.0:6379"
 - {name: WARDLOCK_KEY_FILE, value: /keys/node.key}
 - {name: WARDLOCK_LOG_FORMAT, value: {{ .Values.logFormat }}}
 {{- if .Values.etcd.enabled }}
-- {name: WARDLOCK_LISTEN_ETCD, value: "0.0.0.0:2379"}
+- {name: WARDLOCK_ETCD_LISTEN, value: "0.0.0.0:2379"}
 {{- end }}
 {{- end }}
 
@@ -150,4 +177,18 @@ storageClassName: {{ quote . }}
 {{- end }}
 resources:
   requests: {storage: {{ .Values.storage.size }}}
+{{- end }}
+
+{{/* Takes (list $ COMPONENT). */}}
+{{- define "wardlock.disruptionBudget" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "wardlock.metadata" . | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      {{- include "wardlock.selector" . | nindent 6 }}
 {{- end }}

@@ -14,21 +14,9 @@ spec:
     - {name: quic, port: 7401, protocol: UDP}
     - {name: probes, port: 7409}
 ---
-# Leads to any gateway that is ready.
+# Leads to any node that is ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "wardlock.apiService" . }}
-  {{- include "wardlock.namespaceAndLabels" . | nindent 2 }}
-  {{- with .Values.service.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  type: {{ .Values.service.type }}
-  selector:
-    {{- include "wardlock.selector" (list . "") | nindent 4 }}
-  ports:
-    {{- range $name, $port := include "wardlock.clientPorts" . | fromYaml }}
-    - {name: {{ $name }}, port: {{ $port }}}
-    {{- end }}
+  {{- include "wardlock.gatewayService" (list . "") }}

@@ -1,0 +1,69 @@
+{{- $name := include "wardlock.name" . }}
+{{- if .Values.monitoring.monitors }}
+{{- range $component, $job := dict "" "wardlock" "router" "wardlock-router" }}
+{{- if or (not $component) $.Values.routers.replicas }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  {{- include "wardlock.metadata" (list $ $component) | nindent 2 }}
+    {{- with $.Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "wardlock.selector" (list $ $component) | nindent 6 }}
+  podMetricsEndpoints:
+    - port: probes
+      interval: 15s
+      # The rules and dashboards rely on these labels.
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: {{ $job }}}
+        - {action: replace, targetLabel: cluster, replacement: {{ $.Release.Namespace }}/{{ $name }}}
+        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- if .Values.monitoring.rules }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  {{- include "wardlock.metadata" (list . "") | nindent 2 }}
+    {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  groups:
+    {{- range list "files/recording.yml" "files/alerts.yml" }}
+    {{- $lost := printf "%s has no rules: it must be a symbolic link into deploy/prometheus" . }}
+    {{- ($.Files.Get . | fromYaml).groups | required $lost | toYaml | nindent 4 }}
+    {{- end }}
+    {{- $jobs := printf "{namespace=%q, cronjob=~\"%s-(certs|access|backup)\"}" .Release.Namespace $name }}
+    # These metrics come from kube-state-metrics.
+    - name: wardlock.kubernetes
+      rules:
+        - alert: WardlockJobFails
+          expr: |
+            kube_cronjob_status_last_schedule_time{{ $jobs }}
+              unless kube_cronjob_status_last_schedule_time <= kube_cronjob_status_last_successful_time
+          for: 1h
+          labels: {severity: warn, cluster: {{ .Release.Namespace }}/{{ $name }}}
+          annotations:
+            summary: {{ quote "The CronJob {{ $labels.cronjob }} has been failing for an hour" }}
+            runbook_url: file:///usr/share/doc/wardlock/deploy/KUBERNETES.md#troubleshooting
+{{- end }}
+
+{{- if .Values.monitoring.dashboards }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "wardlock.metadata" (list . "dashboards") | nindent 2 }}
+    {{- with .Values.monitoring.dashboardLabels }}{{ toYaml . | nindent 4 }}{{ end }}
+data:
+  {{- /* The sidecar writes the files of all ConfigMaps into one directory. */}}
+  {{- range $path, $_ := .Files.Glob "files/dashboards/*.json" }}
+  wardlock-{{ base $path }}: {{ $.Files.Get $path | toRawJson }}
+  {{- else }}
+  {{- fail "files/dashboards is empty: it must be a symbolic link to deploy/grafana/dashboards" }}
+  {{- end }}
+{{- end }}

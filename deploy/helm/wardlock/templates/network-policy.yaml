@@ -1,0 +1,31 @@
+{{- if .Values.networkPolicy.enabled }}
+{{- $own := include "wardlock.labels" . | printf "{matchLabels: {%s}}" }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "wardlock.metadata" (list . "") | nindent 2 }}
+spec:
+  podSelector: {{ $own }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector: {{ $own }}
+        # Pods of the 0.2.0 manifest have only this label.
+        - podSelector: {matchLabels: {{ include "wardlock.selector" (list . "") | printf "{%s}" }}}
+    {{- /* A rule without peers would admit everyone. */}}
+    {{- with .Values.networkPolicy.clients }}
+    - from:
+        {{- toYaml . | nindent 8 }}
+      ports:
+        - {port: 7401, protocol: UDP}
+        {{- range include "wardlock.clientPorts" $ | fromYaml }}
+        - {port: {{ . }}}
+        {{- end }}
+    {{- end }}
+    {{- with .Values.networkPolicy.monitoring }}
+    - from:
+        {{- toYaml . | nindent 8 }}
+      ports:
+        - {port: 7409}
+    {{- end }}
+{{- end }}
