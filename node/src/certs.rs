@@ -8,7 +8,10 @@
 //! 2. An existing file is replaced only on request, because a lost CA key cannot be restored.
 //! 3. No `Debug` shows a key.
 
+mod bundle;
 mod key;
+
+pub use bundle::{Bundle, Wanted};
 
 use std::{
     collections::HashSet,
@@ -183,19 +186,24 @@ impl Authority {
     fn sign(&self, holder: Holder, name: String, validity: Duration, names: &[String]) -> Result<Issued, Error> {
         let mut all = vec![name];
         all.extend_from_slice(names);
+        self.certify(&KeyPair::generate()?, holder, all, validity)
+    }
+
+    /// The first of `all` names is the holder's identity, and the others are its hosts.
+    fn certify(&self, key: &KeyPair, holder: Holder, all: Vec<String>, validity: Duration) -> Result<Issued, Error> {
+        let has_hosts = all.len() > 1;
         let mut params = params(&holder.file_name(), all, validity)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match holder {
             Holder::Node(_) => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
             // A router serves HTTP with the same certificate.
-            Holder::Client if !names.is_empty() => {
+            Holder::Client if has_hosts => {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
             }
             Holder::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
-        let certificate = params.signed_by(&key, &self.issuer)?.pem();
+        let certificate = params.signed_by(key, &self.issuer)?.pem();
         Ok(Issued { certificate, key: key.serialize_pem() })
     }
 }

@@ -24,6 +24,7 @@ mod events;
 mod help;
 mod history;
 mod hold;
+mod kubernetes;
 mod lock;
 mod man;
 mod node;
@@ -83,6 +84,7 @@ enum Command {
     Node(Box<node::NodeArgs>),
     Router(router::RouterArgs),
     Certs(certs::CertsArgs),
+    Kubernetes(kubernetes::KubernetesArgs),
     Lock(lock::LockArgs),
     Elect(elect::ElectArgs),
     Config(config::ConfigArgs),
@@ -119,6 +121,7 @@ fn run() -> Result<ExitCode, Failure> {
         Command::Node(args) => node::run(*args),
         Command::Router(args) => router::run(args),
         Command::Certs(args) => certs::run(&args),
+        Command::Kubernetes(args) => block_on(kubernetes::run(args)),
         Command::Lock(args) => block_on(lock::run(args)),
         Command::Elect(args) => block_on(elect::run(args)),
         Command::Config(args) => block_on(config::run(args)),

@@ -52,6 +52,11 @@ impl Fields {
     /// # Errors
     /// [`Error::Field`], for the first field that is wrong.
     pub fn check_start(self, bootstrap: bool) -> Result<Settings, Error> {
+        self.check_with_key(bootstrap, None)
+    }
+
+    /// Like [`Fields::check_start`], with the node's key in another file than the one in `certs`.
+    pub(super) fn check_with_key(self, bootstrap: bool, key_file: Option<&Path>) -> Result<Settings, Error> {
         let fields = self.effective();
         let cluster = name("cluster", required("cluster", fields.cluster)?)?;
         let Some(node) = fields.node.map(NodeId) else {
@@ -162,7 +167,7 @@ impl Fields {
         let dns = check_dns(fields.dns_listen, &zone, ttl, fields.dns_beyond_loopback.unwrap_or(false))?;
 
         let certs = required("certs", fields.certs)?;
-        let identity = load(&certs, node)?;
+        let identity = load(&certs, key_file, node)?;
         let webhooks = check_webhooks(
             fields.webhook_targets.unwrap_or_default(),
             fields.webhook_private_targets.unwrap_or_default(),
@@ -210,12 +215,17 @@ impl Fields {
 
 /// Loads the node's certificate. An unusable one, or that of another node, fails at startup instead of at every
 /// connection.
-fn load(certs: &Path, node: NodeId) -> Result<Identity, Error> {
-    let unusable = |error: TlsError| match error {
-        TlsError::Read { .. } => wrong("certs", chain(&error)),
+fn load(certs: &Path, key_file: Option<&Path>, node: NodeId) -> Result<Identity, Error> {
+    let unusable = |error: TlsError| match (&error, key_file) {
+        (TlsError::Read { path, .. }, Some(key)) if path == key => wrong("key_file", chain(&error)),
+        (TlsError::Read { .. }, _) => wrong("certs", chain(&error)),
+        (_, Some(key)) => {
+            wrong("certs", format!("ca.pem and node-{node}.pem in {}, and {}: {error}", certs.display(), key.display()))
+        }
         _ => wrong("certs", format!("ca.pem, node-{node}.pem and node-{node}.key in {}: {error}", certs.display())),
     };
-    let identity = match Identity::from_dir(certs, &format!("node-{node}")) {
+    let key = key_file.map_or_else(|| certs.join(format!("node-{node}.key")), Path::to_owned);
+    let identity = match Identity::from_files(&certs.join("ca.pem"), &certs.join(format!("node-{node}.pem")), &key) {
         Ok(identity) => identity,
         Err(error) => return unusable(error),
     };

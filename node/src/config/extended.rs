@@ -1,6 +1,6 @@
 //! The whole configuration of a node. [`Fields`] and [`Settings`] are frozen, so further settings go here.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use figment::{
@@ -13,6 +13,7 @@ use wardlock_machine::{Millis, limits};
 
 use super::{Error, Fields, Settings, duration, layer_over, read};
 
+const KEY_FILE: &str = "key_file";
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
 
 /// All settings of a node, as the file, the environment and the flags give them.
@@ -23,6 +24,10 @@ pub struct NodeFields {
     #[command(flatten)]
     pub base: Fields,
 
+    /// File with the node's private key, if it is kept apart from the certificates. [default: node-N.key in `certs`]
+    #[arg(long, env = "WARDLOCK_KEY_FILE", value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+
     /// Maximum TTL of a new session, and so of a Redis lock. It bounds how long a dead client keeps its locks, and how
     /// long a restore must wait. Use the same value on each node. [default: 24h]
     #[arg(long, env = "WARDLOCK_MAX_SESSION_TTL_S", value_name = "DURATION", value_parser = duration::seconds::<u64>)]
@@ -32,6 +37,7 @@ pub struct NodeFields {
 /// The keys of the file that [`Fields`] does not know.
 #[derive(Deserialize)]
 struct Added {
+    key_file: Option<PathBuf>,
     #[serde(default, deserialize_with = "duration::deserialize_seconds")]
     max_session_ttl_s: Option<u64>,
 }
@@ -62,9 +68,11 @@ impl NodeFields {
         let file = Figment::from(Toml::string(&read(file)?.unwrap_or_default()));
         let added: Added = file.extract().map_err(shape)?;
         let mut others: Dict = file.extract().map_err(shape)?;
+        others.remove(KEY_FILE);
         others.remove(MAX_SESSION_TTL);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
+            key_file: self.key_file.clone().or(added.key_file),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
         })
     }
@@ -72,7 +80,9 @@ impl NodeFields {
     /// The configuration file with these settings, and with the defaults that follow from them.
     pub fn effective_toml(&self) -> String {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
-        added.unwrap_or_default() + &self.base.clone().effective().to_toml()
+        let key_file =
+            self.key_file.as_ref().map(|path| format!("{KEY_FILE} = {}\n", serde_json::json!(path.to_string_lossy())));
+        added.unwrap_or_default() + &key_file.unwrap_or_default() + &self.base.clone().effective().to_toml()
     }
 
     /// Checks all settings, as [`Fields::check_start`] does.
@@ -88,6 +98,6 @@ impl NodeFields {
                 why: "must be between 1 second and 24 hours".to_owned(),
             });
         }
-        Ok(NodeSettings { base: self.base.check_start(bootstrap)?, max_session_ttl })
+        Ok(NodeSettings { base: self.base.check_with_key(bootstrap, self.key_file.as_deref())?, max_session_ttl })
     }
 }

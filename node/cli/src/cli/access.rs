@@ -1,7 +1,7 @@
 //! `wardlock access`: the rules, the mode, tokens and revocations.
 
 mod apply;
-mod policy;
+pub(super) mod policy;
 mod report;
 mod tokens;
 

@@ -13,7 +13,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
         "Use it from applications and scripts",
         &["lock", "elect", "session", "config", "txn", "service", "watch", "webhook"],
     ),
-    ("Deploy a cluster", &["certs", "node", "router"]),
+    ("Deploy a cluster", &["certs", "node", "router", "kubernetes"]),
     ("Operate a cluster", &["doctor", "console", "cluster", "backup", "access", "audit"]),
     ("Get help", &["help", "man", "completions"]),
 ];

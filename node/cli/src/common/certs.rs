@@ -6,9 +6,9 @@ use wardlock_node::certs::{Authority, Error, Holder, make_ca, write_client_dir, 
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// How long a CA's certificate is valid.
-const AUTHORITY_LIFE: Duration = DAY.saturating_mul(3650);
+pub(crate) const AUTHORITY_LIFE: Duration = DAY.saturating_mul(3650);
 /// How long other certificates are valid.
-const LIFE: Duration = DAY.saturating_mul(825);
+pub(crate) const LIFE: Duration = DAY.saturating_mul(825);
 
 /// The action for a certificate that already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -21,7 +21,7 @@ const CONFIRMATION: Duration = Duration::from_secs(3);
 /// The interval at which it polls for that.
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) async fn state(client: &Client) -> Result<PolicyState, Failure> {
+pub(crate) async fn state(client: &Client) -> Result<PolicyState, Failure> {
     client.admin().policy(TIMEOUT).await.map_err(Failure::error)
 }
 
@@ -31,7 +31,7 @@ pub(super) fn book(state: &PolicyState) -> Result<Rulebook, Failure> {
 }
 
 /// Makes a change, and waits a while for all nodes to have it.
-pub(super) async fn change(client: &Client, edit: Edit) -> Result<PolicyState, Failure> {
+pub(crate) async fn change(client: &Client, edit: Edit) -> Result<PolicyState, Failure> {
     let mut changed = client.admin().edit_policy(edit, TIMEOUT).await.map_err(Failure::error)?;
     let until = Instant::now() + CONFIRMATION;
     while !changed.unconfirmed.is_empty() && Instant::now() < until {
@@ -62,7 +62,7 @@ fn unconfirmed(state: &PolicyState) -> String {
     state.unconfirmed.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn show_state(state: &PolicyState, format: Format) -> Result<ExitCode, Failure> {
+pub(crate) fn show_state(state: &PolicyState, format: Format) -> Result<ExitCode, Failure> {
     let policy = &state.policy;
     let (mode, trial_ends) = (policy.mode.name(), policy.trial_ends.map(time_text));
     let document = || {

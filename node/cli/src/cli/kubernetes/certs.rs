@@ -1,0 +1,139 @@
+//! Keeps a cluster's certificates in a Secret, and its CA in the namespaces of its clients.
+
+use std::{path::PathBuf, process::ExitCode, time::SystemTime};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use clap::Args;
+use serde_json::{Value, json};
+use wardlock_node::certs::{Authority, Bundle, Holder, Wanted, make_ca};
+use wardlock_placement::NodeId;
+
+use super::api::{self, Api, DATA_BYTES, Object};
+use crate::{
+    cli::text_file,
+    common::{
+        certs::{AUTHORITY_LIFE, LIFE},
+        failure::Failure,
+        output,
+    },
+};
+
+/// Create or renew the certificates of a cluster in a Secret.
+///
+/// The first run creates a CA. Later runs add missing certificates, and renew those in the last third of their
+/// lifetime. A renewal keeps the private key. Certificates that exist without the CA's Secret are left as they are.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock kubernetes certs --secret wardlock-certs --ca-secret wardlock-ca --nodes 3 --hosts api.wardlock.svc")]
+pub(super) struct CertsArgs {
+    /// Secret for `ca.pem`, and for the certificates and keys of the nodes and the client.
+    #[arg(long, value_name = "NAME", value_parser = api::name)]
+    secret: String,
+    /// Secret for `ca.pem` and `ca.key`.
+    #[arg(long, value_name = "NAME", value_parser = api::name)]
+    ca_secret: String,
+    /// Number of nodes.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=99))]
+    nodes: u32,
+    /// Host names and addresses that clients use for nodes and routers.
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
+    hosts: Vec<String>,
+    /// Also create `router.pem` and `router.key`, for the identity `router`.
+    #[arg(long)]
+    router: bool,
+}
+
+/// Copy the CA's certificate into a ConfigMap in other namespaces.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock kubernetes publish-ca /certs/ca.pem --config-map wardlock-ca --namespaces payments,search")]
+pub(super) struct PublishArgs {
+    /// CA file (PEM).
+    file: PathBuf,
+    /// ConfigMap that gets the file as its entry `ca.pem`.
+    #[arg(long, value_name = "NAME", value_parser = api::name)]
+    config_map: String,
+    /// Namespaces of the clients.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', required = true, value_parser = api::name)]
+    namespaces: Vec<String>,
+}
+
+pub(super) async fn renew(api: &Api, args: CertsArgs) -> Result<ExitCode, Failure> {
+    let CertsArgs { secret: name, ca_secret: ca_name, nodes, hosts, router } = args;
+    let mut wanted: Vec<_> = (1..=nodes).map(|node| Wanted::new(Holder::Node(NodeId(node)), &hosts)).collect();
+    wanted.push(Wanted::new(Holder::Client, &[]));
+    wanted.extend(router.then(|| Wanted::named("router", &hosts)));
+
+    let secret = api.read("Secret", &api.namespace, &name).await?;
+    let ca_secret = api.read("Secret", &api.namespace, &ca_name).await?;
+    let (bundle, ca_files) = (decode(&secret)?, decode(&ca_secret)?);
+    let authority = match (ca_files.get("ca.pem"), ca_files.get("ca.key")) {
+        (Some(certificate), Some(key)) => {
+            Authority::from_pem(&String::from_utf8_lossy(certificate), &String::from_utf8_lossy(key))
+                .map_err(|error| Failure::error(format!("the Secret {ca_name}: {error}")))?
+        }
+        _ if !ca_files.is_empty() => {
+            return Err(Failure::error(format!("the Secret {ca_name} needs ca.pem and ca.key")));
+        }
+        // A new CA would split a cluster that runs with these certificates.
+        _ if bundle.contains_key("ca.pem") => {
+            let remedy = format!("put their ca.pem and ca.key into the Secret {ca_name}");
+            if let Some(file) = wanted.iter().flat_map(Wanted::files).find(|file| !bundle.contains_key(file)) {
+                return Err(Failure::error(format!("the certificates in {name} lack {file}: add it, or {remedy}")));
+            }
+            output::print(&format!("kept the certificates in {name}; to have them renewed, {remedy}\n"))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        _ => {
+            let authority = make_ca("Wardlock", AUTHORITY_LIFE).map_err(Failure::error)?;
+            let files = [("ca.pem", authority.issued().certificate.as_str()), ("ca.key", authority.issued().key())];
+            api.write(&ca_secret, encode(files)).await?;
+            output::print(&format!("created a CA in {ca_name}\n"))?;
+            authority
+        }
+    };
+    let changes = authority.renewals(&bundle, &wanted, LIFE, SystemTime::now());
+    let changes = changes.map_err(|error| Failure::error(format!("the Secret {name}: {error}")))?;
+    if changes.is_empty() {
+        output::print(&format!("the certificates in {name} are up to date\n"))?;
+    } else {
+        api.write(&secret, encode(&changes)).await?;
+        output::print(&format!("wrote {} to {name}\n", Vec::from_iter(changes.into_keys()).join(", ")))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn publish(api: &Api, args: PublishArgs) -> Result<ExitCode, Failure> {
+    let text = text_file::read(&args.file, DATA_BYTES)?;
+    if !text.contains("BEGIN CERTIFICATE") || text.contains("PRIVATE KEY") {
+        return Err(Failure::usage(format!("{} must have PEM certificates, and no key", args.file.display())));
+    }
+    let mut status = ExitCode::SUCCESS;
+    for namespace in &args.namespaces {
+        let copy = async {
+            let map = api.read("ConfigMap", namespace, &args.config_map).await?;
+            if !map.data().any(|entry| entry == ("ca.pem", text.as_str())) {
+                api.write(&map, json!({ "ca.pem": text })).await?;
+            }
+            output::print(&format!("{namespace}/{} has the CA\n", args.config_map))
+        };
+        // A namespace that was deleted must not keep a new CA from the others.
+        if let Err(failure) = copy.await {
+            status = failure.report();
+        }
+    }
+    Ok(status)
+}
+
+fn decode(secret: &Object) -> Result<Bundle, Failure> {
+    secret
+        .data()
+        .map(|(file, text)| Ok((file.to_owned(), BASE64_STANDARD.decode(text).map_err(Failure::error)?)))
+        .collect()
+}
+
+fn encode(files: impl IntoIterator<Item = (impl Into<String>, impl AsRef<[u8]>)>) -> Value {
+    files.into_iter().map(|(file, content)| (file, BASE64_STANDARD.encode(content))).collect()
+}
