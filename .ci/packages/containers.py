@@ -1,4 +1,4 @@
-"""Starts the containers of compose.yml and of the StatefulSet by chroot, and takes a lock.
+"""Starts the containers of compose.yml by chroot, and takes a lock.
 
 Each has the image's files and user, the arguments, variables and mounts that its file gives it, and an address in this
 network namespace in place of 0.0.0.0.
@@ -78,55 +78,6 @@ def compose():
     use(containers["wl1"], containers["router"], "localhost", volumes["certs"])
 
 
-def kubernetes():
-    objects = {found["kind"]: found for found in yaml.safe_load_all(Path("deploy/kubernetes/wardlock.yml").read_text())}
-    names, spec = objects["StatefulSet"]["metadata"], objects["StatefulSet"]["spec"]
-    assert spec["template"]["spec"]["securityContext"]["runAsUser"] == USER
-    # No node gets ready alone, and a RollingUpdate of parallel pods stops one while another is down.
-    assert (spec["podManagementPolicy"], spec["updateStrategy"]["type"]) == ("Parallel", "OnDelete")
-    (container,) = spec["template"]["spec"]["containers"]
-    volumes = {"certs": WORK / "secret", "config": WORK / "config"}
-    manual = Path("deploy/INSTALL.md").read_text().split("\n## Kubernetes\n")[1]
-    options = re.search(r"^wardlock certs --dir certs (.*)", manual, re.M)[1]
-    run(sys.argv[1], "certs", "--dir", volumes["certs"], *options.split())
-    volumes["config"].mkdir()
-    for name, text in objects["ConfigMap"]["data"].items():
-        (volumes["config"] / name).write_text(text)
-    indexes = range(spec["ordinals"]["start"], spec["ordinals"]["start"] + spec["replicas"])
-    hosts = {f"{names['name']}-{index}.{spec['serviceName']}.{names['namespace']}.svc": f"192.0.2.1{index}" for index in indexes}
-    mounts = {mount["mountPath"]: volumes.get(mount["name"]) for mount in container["volumeMounts"]}
-    pods, processes = [], []
-    for index, name in zip(indexes, hosts):
-        environment = {variable["name"]: variable.get("value", str(index)) for variable in container["env"]}
-        pods.append(Container(name, hosts, environment, mounts))
-        processes.append(pods[-1].start(*container["args"]))
-    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
-
-    def restart(*numbers):
-        for number in numbers:
-            processes[number].terminate()
-            processes[number].wait(60)
-        for number in numbers:
-            processes[number] = pods[number].start(*container["args"])
-        wait_until_ready()
-
-    def wait_until_ready():
-        for pod in pods:
-            for probe in (container[f"{kind}Probe"]["httpGet"] for kind in ("startup", "liveness", "readiness")):
-                get(f"http://{pod.address}:{ports[probe['port']]}{probe['path']}")
-
-    wait_until_ready()
-    use(pods[0], pods[1], "api.wardlock.svc", volumes["certs"])
-    # The manual's update stops no pod while one with a lower number is down.
-    check = re.search(r"exec wardlock-\$n -- wardlock (.*) --wait", manual)[1]
-    last = check.replace("$n", str(indexes[-1])).split()
-    processes[0].kill()
-    assert pods[-1].start(*last).wait(60) == 1
-    restart(0)
-    assert pods[-1].start(*last, "--wait").wait(60) == 0
-    restart(*range(len(pods)))
-
-
 assert USER != 0
 assert not run("ip", "link", "show", "up"), "this needs a new network namespace: run .ci/packages/containers"
 run("ip", "link", "set", "lo", "up")
@@ -135,5 +86,4 @@ with contextlib.ExitStack() as ENDS:
     WORK = Path(ENDS.enter_context(tempfile.TemporaryDirectory()))
     run("deploy/container/root", sys.argv[1], WORK / "image")
     compose()
-    kubernetes()
     print(f"containers: ok, with an image of {run('du', '-sm', WORK / 'image').split()[0]} MiB")

@@ -22,6 +22,7 @@ mod health;
 mod hostile;
 mod input;
 mod kills;
+mod kubernetes;
 mod lock_run;
 mod manual;
 mod members;
