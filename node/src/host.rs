@@ -215,6 +215,10 @@ impl Host {
         &self.cx.findings
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        &self.cx.parts.client
+    }
+
     pub(crate) fn restrictions(&self) -> &restrictions::Restrictions {
         &self.cx.restrictions
     }

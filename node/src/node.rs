@@ -329,6 +329,12 @@ impl Node {
         self.endpoint.refused_as_duplicate().await
     }
 
+    /// The node's own client, to which no access rule applies.
+    #[doc(hidden)]
+    pub fn client(&self) -> &Client {
+        self.host.client()
+    }
+
     /// The address of the HTTP gateway.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.addresses.http

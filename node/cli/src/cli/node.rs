@@ -1,8 +1,17 @@
 //! `wardlock node`: runs one node of a cluster.
 
-use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
+pub(super) mod safe_stop;
+mod sync_members;
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
 use clap::{Args, Command};
+use rustix::process::Signal;
 use wardlock_node::{
     config::{self, NodeFields, NodeSettings},
     node::{Node, StartError},
@@ -44,11 +53,26 @@ pub(super) struct NodeArgs {
     #[arg(long)]
     pub exit_with_stdin: bool,
 
+    /// On SIGTERM, keep serving until every shard has a majority without this node. Nodes with this flag take turns. If
+    /// all running nodes are told to stop, they do so after 10 seconds. SIGINT does not wait.
+    #[arg(long)]
+    pub safe_stop: bool,
+
+    /// Keep reading `peers` from the configuration file. Remove a member that is not listed once it is down or waiting
+    /// to stop, and let a removed node that is listed join again.
+    #[arg(long, requires = "config", conflicts_with = "peers")]
+    pub sync_members: bool,
+
     #[command(flatten, next_help_heading = "Settings")]
     pub fields: NodeFields,
 }
 
 impl NodeArgs {
+    /// The file whose `peers` the members follow.
+    fn members_file(&self) -> Option<&Path> {
+        self.config.as_deref().filter(|_| self.sync_members)
+    }
+
     fn layered(&self) -> Result<NodeFields, config::Error> {
         let names: Vec<String> = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();
         config::check_environment(names.iter().map(String::as_str), &variables())?;
@@ -66,6 +90,9 @@ fn variables() -> BTreeSet<String> {
 pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     let usage = |e: config::Error| Failure::new(Code::Usage, chain(&e));
     let fields = args.layered().map_err(usage)?;
+    if let Some(file) = args.members_file() {
+        sync_members::listed(file).map_err(|why| Failure::usage(format!("--sync-members: {why}")))?;
+    }
     if args.print_config {
         output::print(&fields.effective_toml())?;
         fields.check_start(args.bootstrap).map_err(usage)?;
@@ -79,12 +106,12 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     }
     runtime::log_to_stderr();
     open_files::raise();
-    runtime::block_on(serve(settings, args.exit_with_stdin))
+    runtime::block_on(serve(settings, &args))
 }
 
-async fn serve(settings: NodeSettings, exit_with_stdin: bool) -> Result<ExitCode, Failure> {
+async fn serve(settings: NodeSettings, args: &NodeArgs) -> Result<ExitCode, Failure> {
     let mut signals = Signals::to_stop()?;
-    let parent_ended = shutdown::stdin_ended(exit_with_stdin);
+    let parent_ended = shutdown::stdin_ended(args.exit_with_stdin);
     let id = settings.base.node;
     // The status of wrong usage keeps a supervisor from starting the node again and again.
     let code = |error: &StartError| if matches!(error, StartError::Join(_)) { Code::Usage } else { Code::Error };
@@ -100,7 +127,10 @@ async fn serve(settings: NodeSettings, exit_with_stdin: bool) -> Result<ExitCode
         // After a restore, the operator starts the other nodes when `systemctl start` has returned for this one.
         notify::ready();
     }
-    let mut is_ready = false;
+    let client = node.client().clone();
+    let (members, turn) = (sync_members::run(&client, args.members_file()), safe_stop::turn(&client, id));
+    tokio::pin!(members, turn);
+    let (mut is_ready, mut is_told_to_stop, mut announcement) = (false, false, None);
     let failure = loop {
         tokio::select! {
             () = node.ready(), if !is_ready => {
@@ -113,11 +143,22 @@ async fn serve(settings: NodeSettings, exit_with_stdin: bool) -> Result<ExitCode
                 break (!is_ready).then(|| Rejected::Removed(id).to_string());
             }
             why = node.refused_as_duplicate() => break Some(why),
-            _ = signals.next() => break None,
+            // The file of a terminating pod may no longer be updated.
+            never = &mut members, if !is_told_to_stop => match never {},
+            signal = signals.next() => match args.safe_stop && signal == Signal::TERM {
+                // A supervisor may repeat the signal, so a second one does not end the wait.
+                true => is_told_to_stop = true,
+                false => break None,
+            },
+            announced = &mut turn, if is_told_to_stop => {
+                announcement = Some(announced);
+                break None;
+            }
             () = &mut parent_ended => break None,
         }
     };
     let code = drain(node, &mut signals).await?;
+    drop(announcement);
     failure.map_or(Ok(code), |why| Err(Failure::usage(why)))
 }
 

@@ -8,9 +8,10 @@ use std::{
     time::Duration,
 };
 
+use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Dev, free_port, place, unwrapped, wait_until, wardlock};
+use crate::support::{Dev, free_port, place, send, unwrapped, wait_until, wardlock};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -35,12 +36,13 @@ fn finish(command: &mut Command) -> (i32, String) {
 struct Hosts {
     dir: tempfile::TempDir,
     port: u16,
+    flags: &'static [&'static str],
     running: BTreeMap<u16, Child>,
 }
 
 impl Hosts {
-    fn install() -> Hosts {
-        let mut hosts = Hosts { dir: tempfile::tempdir().unwrap(), port: free_port(), running: BTreeMap::new() };
+    fn install(flags: &'static [&'static str]) -> Hosts {
+        let mut hosts = Hosts { dir: tempfile::tempdir().unwrap(), port: free_port(), flags, running: BTreeMap::new() };
         let names = (1..=4).map(|n| format!("--node={n}=localhost"));
         assert_eq!(finish(wardlock().args(["certs", "--client", "--dir"]).arg(hosts.certs()).args(names)).0, 0);
         for n in 1..=4 {
@@ -76,7 +78,7 @@ impl Hosts {
     fn start(&mut self, n: u16) {
         let variables = fs::read_to_string(self.root(n).join("etc/wardlock.env")).unwrap();
         let mut node = wardlock();
-        node.args(["node", "--config"]).arg(self.root(n).join("etc/wardlock.toml"));
+        node.args(["node", "--config"]).arg(self.root(n).join("etc/wardlock.toml")).args(self.flags);
         node.envs(variables.lines().filter_map(|line| line.split_once('='))).stdin(Stdio::null()).stderr(Stdio::null());
         self.running.insert(n, node.spawn().unwrap());
     }
@@ -85,6 +87,30 @@ impl Hosts {
         let mut node = self.running.remove(&n).unwrap();
         node.kill().unwrap();
         node.wait().unwrap();
+    }
+
+    fn signal(&self, n: u16, signal: Signal) {
+        send(self.running[&n].id(), signal);
+    }
+
+    /// Waits until a node has stopped cleanly, and returns its number.
+    fn next_exit(&mut self) -> u16 {
+        let mut ended = None;
+        wait_until("a node stops", TIMEOUT, || {
+            ended = self.running.iter_mut().find_map(|(n, node)| Some((*n, node.try_wait().unwrap()?)));
+            ended.is_some()
+        });
+        let (n, status) = ended.unwrap();
+        assert!(status.success(), "node {n}: {status}");
+        self.running.remove(&n);
+        n
+    }
+
+    /// Gives all hosts the example's configuration, with or without node 4 in `peers`.
+    fn list_node_4(&self, is_listed: bool) {
+        let table = if is_listed { "\n[peers]\n4 = \"wl4.example.net:7401\"" } else { "\n[peers]" };
+        let text = deploy("wardlock.example.toml").replace("\n[peers]", table);
+        (1..=4).for_each(|n| fs::write(self.root(n).join("etc/wardlock.toml"), self.adapt(n, &text)).unwrap());
     }
 
     /// Runs a block of the manual on a host. This machine has neither the unit nor its user.
@@ -130,7 +156,7 @@ impl Drop for Hosts {
 #[test]
 fn the_manual_repairs_and_grows_the_cluster_that_it_installed() {
     let _place = place();
-    let mut hosts = Hosts::install();
+    let mut hosts = Hosts::install(&[]);
     hosts.until("config set greeting hello", 0, "");
     hosts.until("cluster can-stop 2 --wait", 0, "node 2 can stop");
     assert_eq!(
@@ -165,6 +191,44 @@ fn the_manual_repairs_and_grows_the_cluster_that_it_installed() {
 
     hosts.follow(4, &blocks("Add a node")[1]);
     hosts.until("cluster show", 0, "4 of 4 are reachable");
+}
+
+#[test]
+fn nodes_that_are_told_to_stop_together_take_turns() {
+    let _place = place();
+    let mut hosts = Hosts::install(&["--safe-stop"]);
+    hosts.until("cluster wait --nodes 3 --timeout 1m", 0, "");
+    [2, 3].into_iter().for_each(|n| hosts.signal(n, Signal::TERM));
+    let first = hosts.next_exit();
+    let second = if first == 2 { 3 } else { 2 };
+    hosts.signal(second, Signal::TERM);
+    hosts.until("doctor", 1, "it is waiting to stop");
+    hosts.until("config set greeting hello", 0, "");
+
+    hosts.start(first);
+    assert_eq!(hosts.next_exit(), second);
+    hosts.signal(first, Signal::INT);
+    assert_eq!(hosts.next_exit(), first);
+}
+
+#[test]
+fn the_members_follow_the_configuration_file() {
+    let _place = place();
+    let mut hosts = Hosts::install(&["--safe-stop", "--sync-members"]);
+    hosts.until("cluster wait --nodes 3 --timeout 1m", 0, "");
+    hosts.list_node_4(true);
+    hosts.start(4);
+    hosts.until("cluster wait --nodes 4 --timeout 1m", 0, "");
+
+    hosts.list_node_4(false);
+    hosts.signal(4, Signal::TERM);
+    assert_eq!(hosts.next_exit(), 4);
+    hosts.until("cluster wait --nodes 3 --timeout 1m", 0, "");
+
+    hosts.list_node_4(true);
+    hosts.until("cluster drain 4", 1, "there is no node 4");
+    hosts.start(4);
+    hosts.until("cluster wait --nodes 4 --timeout 1m", 0, "");
 }
 
 #[test]

@@ -93,7 +93,7 @@ async fn decide(client: &Client, args: &CanStopArgs) -> Result<Objections, Failu
     }
 }
 
-fn lines(objections: &Objections) -> Vec<String> {
+pub(in crate::cli) fn lines(objections: &Objections) -> Vec<String> {
     objections.iter().map(|(why, groups)| format!("{}: {why}", shards(groups))).collect()
 }
 

@@ -1,11 +1,23 @@
-//! Broken links and lost disks, as `doctor` and `can-stop` judge them.
+//! Broken links and lost disks, as `doctor`, `can-stop` and `--safe-stop` judge them.
 
 use wardlock_placement::Move;
 
 use super::*;
-use crate::cli::cluster::can_stop::objections;
+use crate::cli::{
+    cluster::can_stop::objections,
+    node::safe_stop::{Verdict, judge},
+};
 
 impl Scene {
+    fn verdict(&self, node: u32) -> Verdict {
+        judge(&self.survey(), NodeId(node))
+    }
+
+    fn announce(&mut self, node: u32, code: &str) {
+        self.health(node).findings =
+            vec![Finding { code: code.to_owned(), what: String::new(), why: String::new(), act: String::new() }];
+    }
+
     /// Why each of the three nodes cannot stop.
     fn objections(&self) -> [String; 3] {
         let survey = self.survey();
@@ -82,4 +94,32 @@ fn two_lost_disks_call_for_a_recovery_and_two_silent_nodes_for_their_start() {
     assert!(!diagnosis.fine.concat().contains("leader"), "{:?}", diagnosis.fine);
     let diagnosis = leaderless(Scene::kill);
     assert!(diagnosis.findings[0].act.starts_with("restart nodes 2, 3"), "{diagnosis:?}");
+}
+
+#[test]
+fn a_safe_stop_yields_to_a_node_that_stops_but_not_to_one_that_waits() {
+    let mut scene = healthy();
+    scene.announce(2, "stop-delayed");
+    assert_eq!(scene.verdict(1), Verdict::Safe);
+    scene.announce(2, "stopping");
+    assert_eq!([scene.verdict(1), scene.verdict(2)], [Verdict::Wait("node 2 stops first".to_owned()), Verdict::Safe]);
+}
+
+#[test]
+fn a_safe_stop_waits_only_while_another_node_stays() {
+    let mut scene = healthy();
+    scene.kill(3);
+    assert!(matches!(scene.verdict(1), Verdict::Wait(why) if why.ends_with("node 3 is unreachable")));
+    scene.announce(2, "stop-delayed");
+    assert!(matches!(scene.verdict(1), Verdict::Futile(_)));
+}
+
+#[test]
+fn a_safe_stop_does_not_wait_for_a_majority_that_it_cannot_save() {
+    let mut scene = healthy();
+    scene.map.groups.get_mut(&GroupId(3)).unwrap().replicas.truncate(1);
+    assert_eq!(scene.verdict(1), Verdict::Safe);
+    scene.change(1, |status| status.groups.iter_mut().for_each(|group| group.leader = None));
+    [2, 3].into_iter().for_each(|node| scene.change(node, |status| status.groups.clear()));
+    assert!(matches!([scene.verdict(1), scene.verdict(2)], [Verdict::Futile(_), Verdict::Safe]));
 }
