@@ -1,0 +1,155 @@
+"""Stands in for the kubelets and the storage of all machines: runs the scheduled pods, and reports their status.
+
+A pod has init containers and one container. Probes are `httpGet`, and a `preStop` hook is `sleep`. Resource limits,
+seccomp profiles and network policies have no effect.
+"""
+
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import network
+from container import Container
+from control_plane import ControlPlane
+from inputs import Inputs, Missing
+from shell import Json, background
+
+MACHINES = [f"machine-{number}" for number in range(1, 7)]
+TICK = 0.1
+RESTART_DELAY = 2
+
+
+class Kubelet:
+    def __init__(self, api: ControlPlane) -> None:
+        self.api, self.inputs = api, Inputs(api)
+        self.pods = api.watch("/api/v1/pods")
+        # By the pod's uid.
+        self.workers: dict[str, PodWorker] = {}
+        # The containers of pods with these names are killed, and do not start.
+        self.broken: set[str] = set()
+        for name in MACHINES:
+            metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}}
+            capacity = {"cpu": "16", "memory": "64Gi", "pods": "110"}
+            api.call("POST", "/api/v1/nodes", {"metadata": metadata, "status": {"capacity": capacity}})
+        background(self._run)
+
+    def containers(self) -> dict[tuple[str, str], Container]:
+        """The running containers, by the namespace and name of their pods."""
+        latest = ((worker.key, worker.container) for worker in self.workers.copy().values())
+        return {key: container for key, container in latest if container and container.is_running}
+
+    def _run(self) -> None:
+        endpoint_slices = self.api.watch("/apis/discovery.k8s.io/v1/endpointslices")
+        provisioned = set()
+        while True:
+            network.publish(endpoint_slices.copy().values())
+            for claim in self.inputs.claims.copy().values():
+                if claim["metadata"]["uid"] not in provisioned:
+                    provisioned.add(claim["metadata"]["uid"])
+                    self._provision(claim)
+            for pod in self.pods.copy().values():
+                if "nodeName" in pod["spec"] and pod["metadata"]["uid"] not in self.workers:
+                    worker = self.workers[pod["metadata"]["uid"]] = PodWorker(self, pod)
+                    background(worker.run)
+            time.sleep(TICK)
+
+    def _provision(self, claim: Json) -> None:
+        uid = claim["metadata"]["uid"]
+        spec = {
+            "accessModes": claim["spec"]["accessModes"],
+            "capacity": claim["spec"]["resources"]["requests"],
+            "claimRef": {key: claim["metadata"][key] for key in ("namespace", "name", "uid")},
+            "hostPath": {"path": f"/{uid}"},
+        }
+        self.api.call("POST", "/api/v1/persistentvolumes", {"metadata": {"name": uid}, "spec": spec})
+
+
+class PodWorker:
+    """The life of one pod."""
+
+    def __init__(self, kubelet: Kubelet, pod: Json) -> None:
+        self._kubelet, self._pod, self._uid = kubelet, pod, pod["metadata"]["uid"]
+        self.key = pod["metadata"]["namespace"], pod["metadata"]["name"]
+        self._path = "/api/v1/namespaces/{}/pods/{}".format(*self.key)
+        self._reported: tuple[str, bool] | None = None
+        self._address = ""
+        self.container: Container | None = None
+
+    def run(self) -> None:
+        [main] = self._pod["spec"]["containers"]
+        with network.pod_address() as self._address:
+            is_initialized = all(
+                self._complete(spec, "Pending") for spec in self._pod["spec"].get("initContainers", [])
+            )
+            self._report("Succeeded" if is_initialized and self._complete(main, "Running") else "Failed")
+        while self._grace_period() is None:
+            time.sleep(TICK)
+        self._kubelet.api.call("DELETE", self._path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self._uid}})
+
+    def _complete(self, spec: Json, phase: str) -> bool:
+        """Runs a container as often as the restart policy says, and returns whether it has succeeded."""
+        policy, succeeded = self._pod["spec"]["restartPolicy"], False
+        while container := self._start(spec):
+            self.container = container
+            self._supervise(container, phase)
+            self._terminate(container, spec)
+            container.remove()
+            succeeded = container.process.returncode == 0
+            is_final = policy == "Never" or succeeded and (policy == "OnFailure" or phase == "Pending")
+            if is_final or self._grace_period() is not None:
+                break
+            self._report(phase)
+            time.sleep(RESTART_DELAY)
+        return succeeded
+
+    def _start(self, spec: Json) -> Container | None:
+        """Waits for the container's inputs. Returns None if the pod is deleted first."""
+        while self._grace_period() is None:
+            with suppress(Missing):
+                if not self._is_broken():
+                    env = self._kubelet.inputs.environment(self._pod, spec)
+                    return Container(self._pod, spec, self._address, env, self._volumes())
+            time.sleep(5 * TICK)
+        return None
+
+    def _supervise(self, container: Container, phase: str) -> None:
+        # Changed files reach the pods late, and at different times.
+        period, updated = 2 + MACHINES.index(self._pod["spec"]["nodeName"]), time.monotonic()
+        while container.is_running and not self._is_broken() and self._grace_period() is None:
+            self._report(phase, phase == "Running" and container.is_ready)
+            container.probe()
+            if time.monotonic() >= updated + period:
+                updated = time.monotonic()
+                with suppress(Missing):
+                    self._volumes()
+            time.sleep(TICK)
+
+    def _terminate(self, container: Container, spec: Json) -> None:
+        began, is_signaled = time.monotonic(), False
+        delay = spec["lifecycle"]["preStop"]["sleep"]["seconds"] if "lifecycle" in spec else 0
+        while container.is_running and not self._is_broken() and time.monotonic() < began + (self._grace_period() or 0):
+            if not is_signaled and time.monotonic() >= began + delay:
+                container.process.terminate()
+                is_signaled = True
+            time.sleep(TICK)
+
+    def _volumes(self) -> dict[str, Path]:
+        volumes = self._pod["spec"].get("volumes", [])
+        return {volume["name"]: self._kubelet.inputs.volume(self._pod, volume) for volume in volumes}
+
+    def _is_broken(self) -> bool:
+        return self._pod["metadata"]["name"] in self._kubelet.broken
+
+    def _grace_period(self) -> int | None:
+        """None until the pod is deleted."""
+        metadata = self._kubelet.pods.get(self.key, {}).get("metadata", {})
+        return metadata.get("deletionGracePeriodSeconds") if metadata.get("uid") == self._uid else 0
+
+    def _report(self, phase: str, is_ready: bool = False) -> None:
+        if self._reported == (phase, is_ready):
+            return
+        self._reported = phase, is_ready
+        now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
+        status = {"phase": phase, "podIP": self._address, "podIPs": [{"ip": self._address}], "conditions": [ready]}
+        self._kubelet.api.call("PATCH", f"{self._path}/status", {"metadata": {"uid": self._uid}, "status": status})
