@@ -39,25 +39,16 @@ containers:
       {{- if eq .Values.access.mode "observe" }}
       - --observe
       {{- end }}
+      {{- with .Values.access.publishCA }}
+      - --publish-ca={{ join "," . }}
+      - --ca-config-map={{ include "wardlock.name" $ }}-ca
+      {{- end }}
     env:
       {{- include "wardlock.clientEnv" . | nindent 6 }}
     {{- include "wardlock.jobResources" . | nindent 4 }}
     volumeMounts:
       - {name: tls, mountPath: /certs, readOnly: true}
       - {name: rules, mountPath: /etc/wardlock, readOnly: true}
-  {{- with .Values.access.publishCA }}
-  - name: publish-ca
-    {{- include "wardlock.container" $ | nindent 4 }}
-    args:
-      - kubernetes
-      - publish-ca
-      - /certs/ca.pem
-      - --config-map={{ include "wardlock.name" $ }}-ca
-      - --namespaces={{ join "," . }}
-    {{- include "wardlock.jobResources" $ | nindent 4 }}
-    volumeMounts:
-      - {name: tls, mountPath: /certs, readOnly: true}
-  {{- end }}
 volumes:
   {{- include "wardlock.clientVolume" . | nindent 2 }}
   - name: rules

@@ -26,7 +26,6 @@ pub(super) struct KubernetesArgs {
 #[derive(Subcommand, Debug)]
 enum KubernetesCommand {
     Certs(certs::CertsArgs),
-    PublishCa(certs::PublishArgs),
     Access(access::AccessArgs),
 }
 
@@ -35,7 +34,6 @@ pub(super) async fn run(KubernetesArgs { command }: KubernetesArgs) -> Result<Ex
     let api = Api::of_pod()?;
     match command {
         KubernetesCommand::Certs(args) => certs::renew(&api, args).await,
-        KubernetesCommand::PublishCa(args) => certs::publish(&api, args).await,
         KubernetesCommand::Access(args) => access::run(&api, args).await,
     }
 }

@@ -11,7 +11,10 @@ use wardlock_wire::{
     policy::{AccessMode, Edit, RulesFile},
 };
 
-use super::api::Api;
+use super::{
+    api::Api,
+    certs::{PublishArgs, publish},
+};
 use crate::{
     cli::{
         access::policy::{change, show_state, state},
@@ -45,6 +48,8 @@ pub(super) struct AccessArgs {
     #[arg(long)]
     observe: bool,
     #[command(flatten)]
+    publish: PublishArgs,
+    #[command(flatten)]
     server: Server,
 }
 
@@ -53,11 +58,12 @@ pub(super) async fn run(api: &Api, args: AccessArgs) -> Result<ExitCode, Failure
     let book = Rulebook::parse(&rules).map_err(|why| Failure::usage(format!("{}: {why}", args.file.display())))?;
     book.warnings().iter().for_each(|warning| output::complain(&format!("wardlock: {}\n", printable(warning))));
     let mode = if args.observe { AccessMode::Observe } else { AccessMode::On };
+    let published = publish(api, &args.publish).await;
     let deadline = Instant::now() + PATIENCE;
     loop {
         match apply(&args.server, &rules, mode).await {
             // A node that has not confirmed the change is no failure: one is down during each rollout.
-            Ok(state) => return show_state(&state, args.server.output),
+            Ok(state) => return show_state(&state, args.server.output).map(|_| published),
             Err(failure) if failure.code == Code::Usage || Instant::now() > deadline => return Err(failure),
             Err(failure) => output::complain(&format!("wardlock: {}; retrying\n", printable(&failure.message))),
         }

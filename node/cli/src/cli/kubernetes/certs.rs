@@ -44,20 +44,17 @@ pub(super) struct CertsArgs {
     router: bool,
 }
 
-/// Copy the CA's certificate into a ConfigMap in other namespaces.
 #[derive(Args, Debug)]
-#[command(after_help = "\
-Example:
-  wardlock kubernetes publish-ca /certs/ca.pem --config-map wardlock-ca --namespaces payments,search")]
 pub(super) struct PublishArgs {
-    /// CA file (PEM).
-    file: PathBuf,
-    /// ConfigMap that gets the file as its entry `ca.pem`.
-    #[arg(long, value_name = "NAME", value_parser = api::name)]
-    config_map: String,
-    /// Namespaces of the clients.
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',', required = true, value_parser = api::name)]
+    /// Also copy the CA's certificate into a ConfigMap in these namespaces.
+    #[arg(long = "publish-ca", value_name = "NAMESPACE,…", value_delimiter = ',', value_parser = api::name)]
     namespaces: Vec<String>,
+    /// CA file (PEM) for `--publish-ca`.
+    #[arg(long, value_name = "FILE", default_value = "/certs/ca.pem")]
+    ca_file: PathBuf,
+    /// ConfigMap that gets the file as its entry `ca.pem`.
+    #[arg(long = "ca-config-map", value_name = "NAME", default_value = "wardlock-ca", value_parser = api::name)]
+    config_map: String,
 }
 
 pub(super) async fn renew(api: &Api, args: CertsArgs) -> Result<ExitCode, Failure> {
@@ -105,26 +102,30 @@ pub(super) async fn renew(api: &Api, args: CertsArgs) -> Result<ExitCode, Failur
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn publish(api: &Api, args: PublishArgs) -> Result<ExitCode, Failure> {
-    let text = text_file::read(&args.file, DATA_BYTES)?;
-    if !text.contains("BEGIN CERTIFICATE") || text.contains("PRIVATE KEY") {
-        return Err(Failure::usage(format!("{} must have PEM certificates, and no key", args.file.display())));
-    }
+/// Reports each failure and goes on, so that a namespace that was deleted holds up nothing else.
+pub(super) async fn publish(api: &Api, args: &PublishArgs) -> ExitCode {
     let mut status = ExitCode::SUCCESS;
     for namespace in &args.namespaces {
         let copy = async {
+            let text = text_file::read(&args.ca_file, DATA_BYTES)?;
+            if !text.contains("BEGIN CERTIFICATE") || text.contains("PRIVATE KEY") {
+                return Err(Failure::usage(format!(
+                    "{} must have PEM certificates, and no key",
+                    args.ca_file.display()
+                )));
+            }
             let map = api.read("ConfigMap", namespace, &args.config_map).await?;
             if !map.data().any(|entry| entry == ("ca.pem", text.as_str())) {
                 api.write(&map, json!({ "ca.pem": text })).await?;
+                output::complain(&format!("copied the CA to {namespace}/{}\n", args.config_map));
             }
-            output::print(&format!("{namespace}/{} has the CA\n", args.config_map))
+            Ok(())
         };
-        // A namespace that was deleted must not keep a new CA from the others.
         if let Err(failure) = copy.await {
             status = failure.report();
         }
     }
-    Ok(status)
+    status
 }
 
 fn decode(secret: &Object) -> Result<Bundle, Failure> {
