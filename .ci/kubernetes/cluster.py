@@ -3,6 +3,7 @@
 import base64
 import json
 import re
+import secrets
 from pathlib import Path
 from tempfile import mkdtemp
 
@@ -87,6 +88,13 @@ class Cluster:
         pods = self.kubelet.pods.copy()
         expect((namespace, pod) in pods, f"{pod} exists")
         return (LOGS / f"{log_name(pods[namespace, pod])}.log").read_text()
+
+    def run_cron_job(self, name: str) -> str:
+        """Runs it once, and returns its log."""
+        job = f"manual-{secrets.token_hex(4)}"
+        self.kubectl("create", "job", job, f"--from=cronjob/{name}")
+        self.kubectl("wait", "--for=condition=Complete", f"job/{job}", "--timeout=3m")
+        return "".join(log.read_text() for log in LOGS.glob(f"{job}-*.log"))
 
     def secret(self, name: str) -> Path:
         """Returns a new directory with the Secret's files."""

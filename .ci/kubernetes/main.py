@@ -8,7 +8,11 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+import admission
+import backups
+import certificates
 import disaster
+import identities
 import released
 import rollouts
 from cluster import Cluster
@@ -17,10 +21,15 @@ from shell import LOGS, Failure, run
 Step = Callable[[Cluster], None]
 
 SHORT: list[Step] = [
+    admission.admit_variants,
+    admission.check_manifest,
     rollouts.install,
+    certificates.keep_keys_apart,
+    identities.lock_as_a_pod,
     rollouts.restart_with_a_pod_down,
 ]
 LONG: list[Step] = [
+    admission.refuse_mistakes,
     released.upgrade_with_kubectl_and_roll_back,
     # One load holds its locks from here to the deletion in `restore_from_s3`.
     released.upgrade_with_helm,
@@ -34,6 +43,12 @@ LONG: list[Step] = [
     disaster.restore_from_s3,
     rollouts.sync,
     rollouts.stop_and_start,
+    certificates.renew_and_rotate,
+    admission.change_storage,
+    identities.lock_through_routers,
+    backups.restore_from_a_claim,
+    certificates.use_cert_manager,
+    certificates.use_own_secret,
 ]
 
 

@@ -1,0 +1,31 @@
+"""Backs up to a volume, and restores from it after two mistakes that the chart must catch."""
+
+from cluster import NAMESPACE, Cluster
+from shell import SCRATCH, expect
+
+
+def restore_from_a_claim(k: Cluster) -> None:
+    k.reset()
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim = {"metadata": {"name": "backups"}, "spec": spec}
+    k.kubelet.api.call("POST", f"/api/v1/namespaces/{NAMESPACE}/persistentvolumeclaims", claim)
+    # The step starts the CronJob itself.
+    values = {"backup": {"enabled": True, "claimName": "backups", "keep": 1, "schedule": "0 0 29 2 *"}}
+    k.upgrade(values)
+    k.settle()
+    for value in ("old", "new"):
+        k.wardlock("config", "set", "greeting", value)
+        k.run_cron_job("wardlock-backup")
+    files = [file.name for file in (SCRATCH / "volumes" / k.get("pvc", "backups")["metadata"]["uid"]).iterdir()]
+    expect(len(files) == 1, f"one backup is kept: {files}")
+
+    restore = {"enabled": True, "stoppedAt": "now", "file": files[0], "args": ["--wait=0"]}
+    expect("uninstall the old" in k.upgrade(values | {"restore": restore}, fails=True), "a running cluster stays")
+    k.helm("uninstall", "wardlock")
+    k.kubectl("delete", "pvc", "--selector=app.kubernetes.io/name=wardlock")
+    k.upgrade(values | {"restore": restore | {"file": "misspelled"}})
+    expect("an empty cluster" in k.upgrade(values, fails=True), "no node starts after a failed restore")
+    k.upgrade(values | {"restore": restore}, "--wait", "--wait-for-jobs")
+    k.upgrade(values)
+    k.settle()
+    expect(k.wardlock("config", "get", "greeting").strip() == "new", "the newest value is restored")
