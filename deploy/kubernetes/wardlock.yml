@@ -167,7 +167,6 @@ spec:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - {name: WARDLOCK_ADVERTISE_HTTP, value: "api.wardlock.svc:7400"}
             - {name: WARDLOCK_KEY_FILE, value: /keys/node.key}
-            - {name: WARDLOCK_LOG_FORMAT, value: text}
             # For the command line in the pod.
             - {name: WARDLOCK_SERVER, value: "127.0.0.1:7401"}
             - {name: WARDLOCK_CERTS, value: /certs}

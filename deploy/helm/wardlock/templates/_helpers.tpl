@@ -164,7 +164,9 @@ redis_listen = "0.0.0.0:6379"
 {{/* Settings that 0.2.0 lacks. A pod of 0.2.0 that restarts during an upgrade would reject them in the shared file. */}}
 {{- define "wardlock.nodeEnv" -}}
 - {name: WARDLOCK_KEY_FILE, value: /keys/node.key}
+{{- if ne .Values.logFormat "text" }}
 - {name: WARDLOCK_LOG_FORMAT, value: {{ .Values.logFormat }}}
+{{- end }}
 {{- if .Values.etcd.enabled }}
 - {name: WARDLOCK_ETCD_LISTEN, value: "0.0.0.0:2379"}
 {{- end }}
