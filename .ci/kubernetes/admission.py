@@ -48,10 +48,12 @@ EVERYTHING: Json = {
     },
     "monitoring": {"monitors": True, "rules": True, "dashboards": True},
     "networkPolicy": {"enabled": True, "clients": PEERS, "monitoring": PEERS},
-    "backup": {"enabled": True, "claimName": "backups"},
+    "backup": {"enabled": True, "claimName": "backups", "serviceAccountName": "backups"},
 }
 VARIANTS: list[Json] = [
     {},
+    # A key without a value in a values file.
+    {"settings": None, "podLabels": None, "certificates": {"hosts": None}, "routers": {"replicas": 1, "args": None}},
     {"certificates": {"source": "secret", "secretName": "own"}, "networkPolicy": {"enabled": True}},
     {"certificates": {"source": "cert-manager", "hosts": ["192.0.2.1"]}, "routers": {"replicas": 1}},
     {"certificates": {"source": "cert-manager", "certManager": {"issuerRef": {"kind": "ClusterIssuer", "name": "a"}}}},
@@ -110,6 +112,8 @@ def check_manifest(k: Cluster) -> None:
     expect(
         run(ROOT / "deploy/kubernetes/generate") == manifest, "wardlock.yml is what deploy/kubernetes/generate prints"
     )
+    version = run(k.binary, "--version").split()[1]
+    expect(f'"wardlock:{version}"' in manifest, f"the appVersion in Chart.yaml is {version}")
     released = run("git", "show", f"{COMMIT}:deploy/kubernetes/wardlock.yml")
     # Without pods, and with the immutable fields that an upgrade must keep.
     names = k.kubectl("apply", "--filename=-", "--output=name", stdin=released.replace("replicas: 3", "replicas: 0"))

@@ -136,11 +136,13 @@ backup:
     path: /usr/local/bin/rclone
   # A Secret with environment variables for the command.
   envSecret: ""
+  # An existing service account, for a cloud's workload identity.
+  serviceAccountName: ""
   resources:
     requests: {cpu: 100m, memory: 1Gi}
     limits: {memory: 1Gi}
 
-# Restores a backup onto the volume of node 1, and starts no nodes. It uses the claim, tool and envSecret of `backup`.
+# Restores a backup onto the volume of node 1, and starts no nodes. It reaches the storage as `backup` does.
 restore:
   enabled: false
   # Either a file on backup.claimName, or a command that writes the backup to stdout.

@@ -8,7 +8,7 @@
 {{- range list (include "wardlock.apiHost" .) (printf "%s-router.%s.svc" (include "wardlock.name" .) .Release.Namespace) }}
 {{- $hosts = concat $hosts (list . (printf "%s.%s" . $.Values.clusterDomain)) }}
 {{- end -}}
-{{ concat $hosts .Values.certificates.hosts | uniq | join "," }}
+{{ concat $hosts (.Values.certificates.hosts | default list) | uniq | join "," }}
 {{- end }}
 
 {{/* The names of all certificates, separated by spaces. */}}

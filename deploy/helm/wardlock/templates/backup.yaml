@@ -3,6 +3,9 @@
 {{- $ := first . }}
 {{- $backup := $.Values.backup -}}
 automountServiceAccountToken: false
+{{- with $backup.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 {{- with $backup.tool.image }}
 initContainers:
   - name: tool
@@ -72,7 +75,7 @@ volumes:
 {{- $mounts = append $mounts (dict "name" "identity" "mountPath" "/identity" "readOnly" true) }}
 {{- $volumes = append $volumes (dict "name" "identity" "secret" (dict "secretName" . "defaultMode" 0440)) }}
 {{- end }}
-{{- include "wardlock.storagePod" (list $ (concat $args .args) $mounts $volumes) }}
+{{- include "wardlock.storagePod" (list $ (concat $args (.args | default list)) $mounts $volumes) }}
 {{- end }}
 {{- end }}
 
