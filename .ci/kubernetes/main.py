@@ -87,7 +87,7 @@ def binary(text: str) -> Path:
 
 
 def describe(k: Cluster) -> None:
-    print(k.kubectl("get", "statefulsets,jobs,pods,pvc"), k.kubectl("events", "--types=Warning")[-2000:], sep="\n")
+    print(k.kubectl("get", "statefulsets,jobs,pods"), *k.kubectl("events").splitlines()[-8:], sep="\n")
     for log in sorted(LOGS.glob("*.*.log"), key=os.path.getmtime)[-6:]:
         print(f"--- {log.name}", *log.read_text().splitlines()[-12:], sep="\n")
 

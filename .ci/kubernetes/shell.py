@@ -1,5 +1,6 @@
 """Runs commands, threads and waits."""
 
+import atexit
 import subprocess
 import threading
 import time
@@ -39,7 +40,10 @@ def run(*argv: str | Path, stdin: str = "", fails: bool = False, env: dict[str, 
 def start(log: str, *argv: str | Path, env: dict[str, str] | None = None) -> subprocess.Popen[bytes]:
     """Starts a process whose output is appended to a file in LOGS."""
     with (LOGS / f"{log}.log").open("ab") as file:
-        return subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=env)
+        process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=env, process_group=0)
+    atexit.register(process.wait)
+    atexit.register(process.kill)
+    return process
 
 
 def background(work: Callable[[], None]) -> threading.Thread:
