@@ -6,8 +6,8 @@
 
 use std::io;
 
-use nix::unistd::{Pid as TerminalPid, tcgetpgrp, tcsetpgrp};
-use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, waitpid};
+use nix::unistd::{Pid as TerminalPid, getpgrp, tcgetpgrp, tcsetpgrp};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
 use super::{
     guardian::{GUARDIAN, KILL_INTERVAL, own_binary},
@@ -145,7 +145,8 @@ struct Terminal {
 
 impl Terminal {
     fn ours() -> Option<Terminal> {
-        let group = getpgrp();
+        // The number is 0 if the group's leader is outside this PID namespace, as after `nsenter`.
+        let group = Pid::from_raw(getpgrp().as_raw())?;
         let foreground = tcgetpgrp(io::stdin()).ok()?;
         (foreground.as_raw() == group.as_raw_nonzero().get()).then_some(Terminal { group })
     }
