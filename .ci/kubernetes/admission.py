@@ -198,7 +198,7 @@ def _check_files(k: Cluster, files: dict[str, str]) -> None:
 
 
 def _check_alerts(k: Cluster, rules: Json) -> None:
-    """Two of three CronJobs fail: one has never succeeded, and one has stopped succeeding."""
+    """One CronJob has never succeeded, one has stopped succeeding, and the only pod does not answer."""
     times = {"certs": ("5x90", "6x90"), "access": ("5x90", "_"), "backup": ("5x90", "4x90")}
     series = [
         {
@@ -208,7 +208,8 @@ def _check_alerts(k: Cluster, rules: Json) -> None:
         for job, both in times.items()
         for kind, values in zip(("schedule", "successful"), both, strict=True)
     ]
-    firing = {"WardlockJobFails": 2, "WardlockNotScraped": 1}
+    series.append({"series": f'up{{job="wardlock", cluster="wardlock/{RELEASE}-wardlock"}}', "values": "0x90"})
+    firing = {"WardlockJobFails": 2, "WardlockPodMissing": 1, "WardlockShardsDown": 1, "WardlockNodeDown": 2}
     check = {
         "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
         "eval_time": "70m",

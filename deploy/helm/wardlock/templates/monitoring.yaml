@@ -38,9 +38,17 @@ spec:
     {{- ($.Files.Get . | fromYaml).groups | required $lost | toYaml | nindent 4 }}
     {{- end }}
     {{- $jobs := printf "{namespace=%q, cronjob=~\"%s-(certs|access|backup)\"}" .Release.Namespace $name }}
-    # These metrics come from kube-state-metrics.
     - name: wardlock.kubernetes
       rules:
+        # A pod without an address is no target, so WardlockNodeDown cannot see it.
+        - alert: WardlockPodMissing
+          expr: count by (cluster) (up{job="wardlock", cluster="{{ .Release.Namespace }}/{{ $name }}"}) < {{ .Values.nodes }}
+          for: 10m
+          labels: {severity: page}
+          annotations:
+            summary: {{ quote "Only {{ $value }} nodes of {{ $labels.cluster }} have a running pod" }}
+            runbook_url: file:///usr/share/doc/wardlock/deploy/KUBERNETES.md#troubleshooting
+        # These metrics come from kube-state-metrics.
         - alert: WardlockJobFails
           expr: |
             kube_cronjob_status_last_schedule_time{{ $jobs }}
