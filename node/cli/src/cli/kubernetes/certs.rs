@@ -25,7 +25,7 @@ use crate::{
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  wardlock kubernetes certs --secret wardlock-certs --ca-secret wardlock-ca --nodes 3 --hosts api.wardlock.svc")]
+  wardlock kubernetes certs --secret certs --ca-secret ca --nodes 3")]
 pub(super) struct CertsArgs {
     /// Secret for `ca.pem`, and for the certificates and keys of the nodes and the client.
     #[arg(long, value_name = "NAME", value_parser = api::name)]
