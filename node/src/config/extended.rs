@@ -11,7 +11,8 @@ use figment::{
 use serde::Deserialize;
 use wardlock_machine::{Millis, limits};
 
-use super::{Error, Fields, Settings, duration, layer_over, read};
+use super::{BackupFields, Error, Fields, Settings, duration, fields::to_toml, layer_over, read};
+use crate::backup::ScheduleOptions;
 
 const KEY_FILE: &str = "key_file";
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
@@ -27,6 +28,10 @@ pub struct NodeFields {
     /// File with the node's private key, if it is kept apart from the certificates. [default: node-N.key in `certs`]
     #[arg(long, env = "WARDLOCK_KEY_FILE", value_name = "FILE")]
     pub key_file: Option<PathBuf>,
+
+    /// Compression, encryption and upload of scheduled backups.
+    #[command(flatten)]
+    pub backup: BackupFields,
 
     /// Maximum TTL of a new session, and so of a Redis lock. It bounds how long a dead client keeps its locks, and how
     /// long a restore must wait. Use the same value on each node. [default: 24h]
@@ -48,13 +53,14 @@ struct Added {
 pub struct NodeSettings {
     /// The other settings.
     pub base: Settings,
+    pub(crate) backup: ScheduleOptions,
     /// The longest TTL of a new session, in whole seconds.
     pub max_session_ttl: Millis,
 }
 
 impl From<Settings> for NodeSettings {
     fn from(base: Settings) -> NodeSettings {
-        NodeSettings { base, max_session_ttl: limits::SESSION_TTL_MAX }
+        NodeSettings { base, backup: ScheduleOptions::default(), max_session_ttl: limits::SESSION_TTL_MAX }
     }
 }
 
@@ -69,9 +75,11 @@ impl NodeFields {
         let added: Added = file.extract().map_err(shape)?;
         let mut others: Dict = file.extract().map_err(shape)?;
         others.remove(KEY_FILE);
+        others.retain(|key, _| !BackupFields::KEYS.contains(&key.as_str()));
         others.remove(MAX_SESSION_TTL);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
+            backup: self.backup.clone().or(file.extract().map_err(shape)?),
             key_file: self.key_file.clone().or(added.key_file),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
         })
@@ -82,7 +90,10 @@ impl NodeFields {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
         let key_file =
             self.key_file.as_ref().map(|path| format!("{KEY_FILE} = {}\n", serde_json::json!(path.to_string_lossy())));
-        added.unwrap_or_default() + &key_file.unwrap_or_default() + &self.base.clone().effective().to_toml()
+        added.unwrap_or_default()
+            + &key_file.unwrap_or_default()
+            + &to_toml(&self.backup)
+            + &self.base.clone().effective().to_toml()
     }
 
     /// Checks all settings, as [`Fields::check_start`] does.
@@ -98,6 +109,11 @@ impl NodeFields {
                 why: "must be between 1 second and 24 hours".to_owned(),
             });
         }
-        Ok(NodeSettings { base: self.base.check_with_key(bootstrap, self.key_file.as_deref())?, max_session_ttl })
+        let backup = self.backup.check(self.base.backup_dir.is_some())?;
+        Ok(NodeSettings {
+            base: self.base.check_with_key(bootstrap, self.key_file.as_deref())?,
+            backup,
+            max_session_ttl,
+        })
     }
 }
