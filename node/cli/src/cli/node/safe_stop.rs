@@ -1,7 +1,8 @@
 //! `wardlock node --safe-stop`: a node that is told to stop keeps serving until its shards can do without it.
 //!
 //! # Rules
-//! 1. The node waits for the same conditions as `cluster can-stop`, in the shards whose majority it can save.
+//! 1. The node waits for the same conditions as `cluster can-stop`, in the shards whose majority it can save. Only
+//!    nodes that are ready count.
 //! 2. Nodes take turns. A node announces its stop before its last check, and backs off if that check shows another
 //!    announcement. Of two nodes that reach each other, the later one therefore sees the earlier one.
 //! 3. The wait ends when it protects nothing: all running nodes are told to stop, or the majority is lost already.
@@ -52,7 +53,7 @@ pub(super) async fn turn(client: &Client, node: NodeId) -> Source {
         move || finding.lock().unwrap_or_else(PoisonError::into_inner).clone()
     });
     let check = async || match Survey::read(client).await {
-        Ok(survey) => judge(&survey, node),
+        Ok(survey) => judge(survey, node),
         Err(error) => Verdict::Wait(error.to_string()),
     };
     let (warnings, mut futile_since) = (LogThrottle::new(), None);
@@ -86,7 +87,8 @@ pub(super) async fn turn(client: &Client, node: NodeId) -> Source {
 }
 
 /// Applies the rules to one survey.
-pub(in crate::cli) fn judge(survey: &Survey, node: NodeId) -> Verdict {
+pub(in crate::cli) fn judge(mut survey: Survey, node: NodeId) -> Verdict {
+    discount_unready(&mut survey);
     let can_save = |id: &GroupId| {
         let has_data = |own| !matches!(survey.state(*id, own), ReplicaState::Lost | ReplicaState::Missing);
         survey.map().groups[id].replicas.len() >= REDUNDANT
@@ -95,7 +97,7 @@ pub(in crate::cli) fn judge(survey: &Survey, node: NodeId) -> Verdict {
     if !survey.map().groups.keys().any(can_save) {
         return Verdict::Safe;
     }
-    let mut objections = objections(survey, node);
+    let mut objections = objections(&survey, node);
     objections.retain(|_, groups| {
         groups.retain(can_save);
         !groups.is_empty()
@@ -111,6 +113,15 @@ pub(in crate::cli) fn judge(survey: &Survey, node: NodeId) -> Verdict {
     } else {
         Verdict::Wait(lines(&objections).join("; "))
     }
+}
+
+/// A node that is not ready may vote, but clients may not reach it, as while DNS has its old address. Its replicas count
+/// as lagging.
+fn discount_unready(survey: &mut Survey) {
+    let unready = survey.looks().filter(|(_, look)| look.health().is_some_and(|health| health.not_ready.is_some()));
+    let replicas = unready.flat_map(|(node, _)| survey.map().replicas_on(node).map(move |(id, _)| ((id, node), 0)));
+    let replicas: Vec<_> = replicas.collect();
+    survey.lags.extend(replicas);
 }
 
 /// A node that reports its status and then falls silent may have taken its announcement with it.

@@ -10,7 +10,7 @@ use crate::cli::{
 
 impl Scene {
     fn verdict(&self, node: u32) -> Verdict {
-        judge(&self.survey(), NodeId(node))
+        judge(self.survey(), NodeId(node))
     }
 
     fn announce(&mut self, node: u32, code: &str) {
@@ -103,6 +103,13 @@ fn a_safe_stop_yields_to_a_node_that_stops_but_not_to_one_that_waits() {
     assert_eq!(scene.verdict(1), Verdict::Safe);
     scene.announce(2, "stopping");
     assert_eq!([scene.verdict(1), scene.verdict(2)], [Verdict::Wait("node 2 stops first".to_owned()), Verdict::Safe]);
+}
+
+#[test]
+fn a_safe_stop_does_not_count_on_a_node_that_is_not_ready() {
+    let mut scene = healthy();
+    scene.health(3).not_ready = Some("no other node has dialed it yet".to_owned());
+    assert!(matches!([scene.verdict(1), scene.verdict(3)], [Verdict::Wait(_), Verdict::Safe]));
 }
 
 #[test]
