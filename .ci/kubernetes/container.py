@@ -9,7 +9,7 @@ from tempfile import mkdtemp
 
 from inputs import expand
 from network import HOSTS
-from shell import ROOT, SCRATCH, Json, run, start
+from shell import PRIORITY, ROOT, SCRATCH, Json, run, start
 
 IMAGES = SCRATCH / "images"
 
@@ -48,7 +48,7 @@ class Container:
             str(self._root),
         ]
         argv = [expand(word, env) for word in spec.get("command", ["wardlock"]) + spec.get("args", [])]
-        self.process = start(log_name(pod), *self._enter, *argv, env=env)
+        self.process = start(log_name(pod), *PRIORITY, *self._enter, *argv, env=env)
         probes = ("startupProbe", "livenessProbe", "readinessProbe")
         self._due = {kind: 0.0 for kind in probes if kind in spec}
         self._failures = dict.fromkeys(probes, 0)

@@ -27,6 +27,8 @@ class Kubelet:
         self.workers: dict[str, PodWorker] = {}
         # The containers of pods with these names are killed, and do not start.
         self.broken: set[str] = set()
+        # For how many seconds the address of a pod is cached.
+        self.dns_ttl = 0
         for name in MACHINES:
             metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}}
             capacity = {"cpu": "16", "memory": "64Gi", "pods": "110"}
@@ -41,8 +43,11 @@ class Kubelet:
     def _run(self) -> None:
         endpoint_slices = self.api.watch("/apis/discovery.k8s.io/v1/endpointslices")
         provisioned = set()
+        cached, cached_at = endpoint_slices.copy(), time.monotonic()
         while True:
-            network.publish(endpoint_slices.copy().values())
+            if time.monotonic() >= cached_at + self.dns_ttl:
+                cached, cached_at = endpoint_slices.copy(), time.monotonic()
+            network.publish(endpoint_slices.copy().values(), cached.values())
             for claim in self.inputs.claims.copy().values():
                 if claim["metadata"]["uid"] not in provisioned:
                     provisioned.add(claim["metadata"]["uid"])

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 
-from shell import Failure, Json, background, expect, start, until
+from shell import PRIORITY, Failure, Json, background, expect, start, until
 
 SEEDS = ",".join(f"wardlock-{node}.nodes.wardlock.svc:7401" for node in (1, 2, 3))
 TTL = 20
@@ -28,7 +28,7 @@ class Load:
         self._grants, self._rounds, self._slowest = 0, 0, 0.0
         self._stop = threading.Event()
         options = (f"--server={SEEDS}", f"--certs={certs}", f"--ttl={TTL}")
-        self._holder = start("holder", binary, "lock", "run", *options, "held/quic", "--", "sleep", "1d")
+        self._holder = start("holder", *PRIORITY, binary, "lock", "run", *options, "held/quic", "--", "sleep", "1d")
         until("`lock run` has its lock", lambda: self._call("GET", "/locks?prefix=held/quic&held=true")["locks"])
         self._session = self._call("POST", "/sessions", {"clientId": "load", "ttl": TTL})["sessionId"]
         self._held = {name: self._acquire(f"held/{name}") for name in NAMES}
@@ -76,7 +76,8 @@ class Load:
         return grant
 
     def _call(self, method: str, path: str, body: Json | None = None) -> Json:
-        began, answer = time.monotonic(), dict[str, object]()
+        began = time.monotonic()
+        answer: Json = {}
         headers = {"Idempotency-Key": str(uuid.uuid4())} if body else {}
         while time.monotonic() < began + TTL:
             try:

@@ -17,7 +17,7 @@ _numbers = itertools.count(1)
 def create() -> None:
     _ip("link set lo up", "link add name pods address 02:00:00:00:00:01 up type bridge", f"addr add {HOST}/16 dev pods")
     HOSTS.touch()
-    publish([])
+    publish([], [])
     run("mount", "--bind", HOSTS, "/etc/hosts")
 
 
@@ -31,19 +31,22 @@ def pod_address() -> Iterator[str]:
     _ip(f"netns delete {address}")
 
 
-def publish(endpoint_slices: Iterable[Json]) -> None:
-    """Gives names to the endpoints that the EndpointSlice controller reports as ready."""
+def publish(endpoint_slices: Iterable[Json], cached_slices: Iterable[Json]) -> None:
+    """Names the ready endpoints. Only the names of pods can be stale, because a Service keeps its address."""
+    names = list(_ready(endpoint_slices))
+    names += [(pod, f"{pod['hostname']}.{service}") for pod, service in _ready(cached_slices) if "hostname" in pod]
     text = "127.0.0.1 localhost\n"
-    for endpoints in endpoint_slices:
-        metadata = endpoints["metadata"]
-        service = f"{metadata['labels']['kubernetes.io/service-name']}.{metadata['namespace']}.svc"
-        for endpoint in endpoints.get("endpoints") or []:
-            if endpoint["conditions"]["ready"]:
-                names = [service, f"{endpoint['hostname']}.{service}"] if "hostname" in endpoint else [service]
-                text += "".join(f"{endpoint['addresses'][0]} {name} {name}.cluster.local\n" for name in names)
+    text += "".join(f"{endpoint['addresses'][0]} {name} {name}.cluster.local\n" for endpoint, name in names)
     # A mounted file cannot be replaced, and a reader must never find it empty.
     with HOSTS.open("r+") as file:
         file.write(text.ljust(HOSTS.stat().st_size, "\n"))
+
+
+def _ready(endpoint_slices: Iterable[Json]) -> Iterator[tuple[Json, str]]:
+    for endpoints in endpoint_slices:
+        metadata = endpoints["metadata"]
+        service = f"{metadata['labels']['kubernetes.io/service-name']}.{metadata['namespace']}.svc"
+        yield from ((each, service) for each in endpoints.get("endpoints") or [] if each["conditions"]["ready"])
 
 
 def _ip(*commands: str, options: tuple[str, ...] = ()) -> None:

@@ -19,10 +19,13 @@ def install(k: Cluster) -> None:
 
 
 def restart(k: Cluster) -> None:
+    """DNS keeps the old address of each pod for a while, as the cache of CoreDNS does."""
     install(k)
+    k.kubelet.dns_ttl = 30
     with replacing_all(k):
         k.kubectl("rollout", "restart", "statefulset/wardlock")
         k.kubectl("rollout", "status", "statefulset/wardlock", "--timeout=5m")
+    k.kubelet.dns_ttl = 0
 
 
 def restart_with_a_pod_down(k: Cluster) -> None:

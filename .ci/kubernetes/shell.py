@@ -13,6 +13,8 @@ ROOT = Path(__file__).resolve().parents[2]
 LOGS = ROOT / "target/kubernetes"
 # In a tmpfs that only the test sees.
 SCRATCH = Path("/run/test")
+# Stands in for CPU requests: on a busy machine, starved nodes keep electing leaders, and sessions expire.
+PRIORITY = ("/usr/bin/nice", "--adjustment=-15")
 
 Json = dict[str, Any]
 T = TypeVar("T")
