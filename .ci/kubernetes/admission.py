@@ -96,6 +96,11 @@ def admit_variants(k: Cluster) -> None:
     recipient = run("age-keygen", "-y", stdin=run("age-keygen")).strip()
     for values in [*map(json.dumps, VARIANTS), *examples("values.yaml")]:
         _admit(k, _render(k, values.replace("age1…", recipient)))
+
+
+def admit_all_features(k: Cluster) -> None:
+    """Checks the packaged chart, which has the files in place of the symbolic links."""
+    define_custom_kinds(k)
     as_root = _render(k, "podSecurityContext: {runAsUser: 0}")
     expect("violate PodSecurity" in _dry_run(k, as_root, fails=True), "the level `restricted` is in force")
 
@@ -115,6 +120,7 @@ def check_manifest(k: Cluster) -> None:
     version = run(k.binary, "--version").split()[1]
     expect(f'"wardlock:{version}"' in manifest, f"the appVersion in Chart.yaml is {version}")
     released = run("git", "show", f"{COMMIT}:deploy/kubernetes/wardlock.yml")
+    k.reset()
     # Without pods, and with the immutable fields that an upgrade must keep.
     names = k.kubectl("apply", "--filename=-", "--output=name", stdin=released.replace("replicas: 3", "replicas: 0"))
     updated = k.kubectl("apply", "--filename=-", "--output=name", "--dry-run=server", stdin=manifest)

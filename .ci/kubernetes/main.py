@@ -21,7 +21,7 @@ from shell import LOGS, Failure, run
 Step = Callable[[Cluster], None]
 
 SHORT: list[Step] = [
-    admission.admit_variants,
+    admission.admit_all_features,
     admission.check_manifest,
     rollouts.install,
     certificates.keep_keys_apart,
@@ -30,6 +30,7 @@ SHORT: list[Step] = [
 ]
 LONG: list[Step] = [
     admission.refuse_mistakes,
+    admission.admit_variants,
     released.upgrade_with_kubectl_and_roll_back,
     # One load holds its locks from here to the deletion in `restore_from_s3`.
     released.upgrade_with_helm,
