@@ -145,7 +145,7 @@ struct Terminal {
 
 impl Terminal {
     fn ours() -> Option<Terminal> {
-        // The number is 0 if the group's leader is outside this PID namespace, as after `nsenter`.
+        // The id is 0 if the group is outside this PID namespace, which rustix's `getpgrp` does not allow for.
         let group = Pid::from_raw(getpgrp().as_raw())?;
         let foreground = tcgetpgrp(io::stdin()).ok()?;
         (foreground.as_raw() == group.as_raw_nonzero().get()).then_some(Terminal { group })
