@@ -83,7 +83,7 @@ class Load:
             try:
                 self._connection.request(method, f"/api/v1{path}", json.dumps(body) if body else None, headers)
                 response = self._connection.getresponse()
-                answer = json.load(response)
+                answer = dict(json.load(response))
                 if response.status < 300:
                     self._slowest = max(self._slowest, time.monotonic() - began)
                     return answer
