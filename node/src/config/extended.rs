@@ -1,6 +1,9 @@
 //! The whole configuration of a node. [`Fields`] and [`Settings`] are frozen, so further settings go here.
 
-use std::path::{Path, PathBuf};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use figment::{
@@ -11,9 +14,11 @@ use figment::{
 use serde::Deserialize;
 use wardlock_machine::{Millis, limits};
 
-use super::{BackupFields, Error, Fields, Settings, duration, fields::to_toml, layer_over, read};
+use super::{BackupFields, Error, Fields, LogFormat, Settings, duration, fields::to_toml, layer_over, read};
 use crate::backup::ScheduleOptions;
 
+const ETCD_LISTEN: &str = "etcd_listen";
+const LOG_FORMAT: &str = "log_format";
 const KEY_FILE: &str = "key_file";
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
 
@@ -29,9 +34,18 @@ pub struct NodeFields {
     #[arg(long, env = "WARDLOCK_KEY_FILE", value_name = "FILE")]
     pub key_file: Option<PathBuf>,
 
+    /// Listen address for etcd lock and election clients. A non-loopback address serves TLS, and requires a client
+    /// certificate or a bearer token. [default: none]
+    #[arg(long, env = "WARDLOCK_ETCD_LISTEN", value_name = "IP:PORT")]
+    pub etcd_listen: Option<SocketAddr>,
+
     /// Compression, encryption and upload of scheduled backups.
     #[command(flatten)]
     pub backup: BackupFields,
+
+    /// Format of the log on stderr. [default: text]
+    #[arg(long, env = "WARDLOCK_LOG_FORMAT", value_name = "FORMAT", ignore_case = true)]
+    pub log_format: Option<LogFormat>,
 
     /// Maximum TTL of a new session, and so of a Redis lock. It bounds how long a dead client keeps its locks, and how
     /// long a restore must wait. Use the same value on each node. [default: 24h]
@@ -42,6 +56,8 @@ pub struct NodeFields {
 /// The keys of the file that [`Fields`] does not know.
 #[derive(Deserialize)]
 struct Added {
+    etcd_listen: Option<SocketAddr>,
+    log_format: Option<LogFormat>,
     key_file: Option<PathBuf>,
     #[serde(default, deserialize_with = "duration::deserialize_seconds")]
     max_session_ttl_s: Option<u64>,
@@ -53,6 +69,8 @@ struct Added {
 pub struct NodeSettings {
     /// The other settings.
     pub base: Settings,
+    /// The address for etcd clients, if the node serves them.
+    pub etcd_listen: Option<SocketAddr>,
     pub(crate) backup: ScheduleOptions,
     /// The longest TTL of a new session, in whole seconds.
     pub max_session_ttl: Millis,
@@ -60,7 +78,12 @@ pub struct NodeSettings {
 
 impl From<Settings> for NodeSettings {
     fn from(base: Settings) -> NodeSettings {
-        NodeSettings { base, backup: ScheduleOptions::default(), max_session_ttl: limits::SESSION_TTL_MAX }
+        NodeSettings {
+            base,
+            etcd_listen: None,
+            backup: ScheduleOptions::default(),
+            max_session_ttl: limits::SESSION_TTL_MAX,
+        }
     }
 }
 
@@ -74,12 +97,16 @@ impl NodeFields {
         let file = Figment::from(Toml::string(&read(file)?.unwrap_or_default()));
         let added: Added = file.extract().map_err(shape)?;
         let mut others: Dict = file.extract().map_err(shape)?;
+        others.remove(LOG_FORMAT);
         others.remove(KEY_FILE);
         others.retain(|key, _| !BackupFields::KEYS.contains(&key.as_str()));
+        others.remove(ETCD_LISTEN);
         others.remove(MAX_SESSION_TTL);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
+            etcd_listen: self.etcd_listen.or(added.etcd_listen),
             backup: self.backup.clone().or(file.extract().map_err(shape)?),
+            log_format: self.log_format.or(added.log_format),
             key_file: self.key_file.clone().or(added.key_file),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
         })
@@ -90,7 +117,11 @@ impl NodeFields {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
         let key_file =
             self.key_file.as_ref().map(|path| format!("{KEY_FILE} = {}\n", serde_json::json!(path.to_string_lossy())));
+        let format = self.log_format.map(|format| format!("{LOG_FORMAT} = {}\n", serde_json::json!(format)));
+        let etcd = self.etcd_listen.map(|address| format!("{ETCD_LISTEN} = \"{address}\"\n"));
         added.unwrap_or_default()
+            + &etcd.unwrap_or_default()
+            + &format.unwrap_or_default()
             + &key_file.unwrap_or_default()
             + &to_toml(&self.backup)
             + &self.base.clone().effective().to_toml()
@@ -112,6 +143,7 @@ impl NodeFields {
         let backup = self.backup.check(self.base.backup_dir.is_some())?;
         Ok(NodeSettings {
             base: self.base.check_with_key(bootstrap, self.key_file.as_deref())?,
+            etcd_listen: self.etcd_listen,
             backup,
             max_session_ttl,
         })

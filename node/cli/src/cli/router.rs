@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use wardlock_client::{Client, internal::split_host_port};
 use wardlock_link::tls::Identity;
 use wardlock_node::{
-    config::duration,
+    config::{LogFormat, duration},
     connections::{self, ConnectionLimit},
     dns::{self, DnsThread, ZONE},
     notify, threads,
@@ -28,7 +28,7 @@ use wardlock_router::{
 use crate::common::{
     failure::{Failure, chain},
     gateway::{self, Router},
-    runtime, shutdown,
+    log, runtime, shutdown,
     signals::Signals,
 };
 
@@ -59,7 +59,7 @@ pub(super) struct RouterArgs {
     #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
     http_connections: usize,
 
-    /// Number of threads for HTTP, Redis and the connections to the nodes. [default: one fewer than the cores, 1 to 16]
+    /// Number of threads for the listeners and the connections to the nodes. [default: one fewer than the cores, 1 to 16]
     #[arg(long, env = "WARDLOCK_HTTP_THREADS", value_name = "COUNT", value_parser = runtime::thread_count(1))]
     http_threads: Option<usize>,
 
@@ -83,6 +83,10 @@ pub(super) struct RouterArgs {
         value_delimiter = ','
     )]
     http_origin: Vec<Origin>,
+
+    /// Format of the log on stderr.
+    #[arg(long, env = "WARDLOCK_LOG_FORMAT", value_name = "FORMAT", value_enum, default_value_t, ignore_case = true)]
+    log_format: LogFormat,
 
     /// Cluster name.
     #[arg(long, env = "WARDLOCK_CLUSTER", value_name = "NAME", default_value = "wardlock")]
@@ -109,6 +113,11 @@ pub(super) struct RouterArgs {
     #[arg(long, env = "WARDLOCK_REDIS_LISTEN", value_name = "IP:PORT")]
     redis_listen: Option<SocketAddr>,
 
+    /// Listen address for etcd lock and election clients. A non-loopback address serves TLS, and requires a client
+    /// certificate or a bearer token. [default: none]
+    #[arg(long, env = "WARDLOCK_ETCD_LISTEN", value_name = "IP:PORT")]
+    etcd_listen: Option<SocketAddr>,
+
     /// Listen address for DNS service discovery, UDP and TCP. [default: none]
     #[arg(long, env = "WARDLOCK_DNS_LISTEN", value_name = "IP:PORT")]
     dns_listen: Option<SocketAddr>,
@@ -133,7 +142,8 @@ fn seed(text: &str) -> Result<String, String> {
 
 /// Runs the command.
 pub(super) fn run(args: RouterArgs) -> Result<ExitCode, Failure> {
-    runtime::log_to_stderr();
+    log::set_format(args.log_format);
+    log::start_for_server();
     open_files::raise();
     let threads = args.http_threads.unwrap_or_else(|| threads::default_for_router(threads::cores()));
     runtime::block_on_threads(threads, serve(args))
@@ -168,6 +178,9 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     if let Some(address) = args.redis_listen {
         listeners.push(gateway::bind(Front::Redis, address, tls_at(address)?).await?);
     }
+    if let Some(address) = args.etcd_listen {
+        listeners.push(gateway::bind(Front::Etcd, address, tls_at(address)?).await?);
+    }
     let connecting = Client::builder().on_current_runtime().cluster(&args.cluster).identity(identity);
     let seeds = args.seed.join(",");
     let client = tokio::select! {
@@ -183,6 +196,9 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
         Router { listeners, limit, origins: args.http_origin, cluster: args.cluster, certs_hint: None, targets };
     let serving = router.serve(client, stopping.clone());
     tokio::pin!(serving);
+    // A router has no files, so its log is where a bug report finds these.
+    let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.display().to_string()).collect();
+    tracing::info!("wardlock {} runs as: {}", env!("CARGO_PKG_VERSION"), words.join(" "));
     tracing::info!(http = %address, "ready");
     notify::ready();
     tokio::select! {
