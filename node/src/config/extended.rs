@@ -1,6 +1,9 @@
 //! The whole configuration of a node. [`Fields`] and [`Settings`] are frozen, so further settings go here.
 
-use std::{net::SocketAddr, path::Path};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use figment::{
@@ -16,6 +19,7 @@ use crate::backup::ScheduleOptions;
 
 const ETCD_LISTEN: &str = "etcd_listen";
 const LOG_FORMAT: &str = "log_format";
+const KEY_FILE: &str = "key_file";
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
 
 /// All settings of a node, as the file, the environment and the flags give them.
@@ -25,6 +29,10 @@ pub struct NodeFields {
     /// The other settings.
     #[command(flatten)]
     pub base: Fields,
+
+    /// File with the node's private key, if it is kept apart from the certificates. [default: node-N.key in `certs`]
+    #[arg(long, env = "WARDLOCK_KEY_FILE", value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
 
     /// Listen address for etcd lock and election clients. A non-loopback address serves TLS, and requires a client
     /// certificate or a bearer token. [default: none]
@@ -50,6 +58,7 @@ pub struct NodeFields {
 struct Added {
     etcd_listen: Option<SocketAddr>,
     log_format: Option<LogFormat>,
+    key_file: Option<PathBuf>,
     #[serde(default, deserialize_with = "duration::deserialize_seconds")]
     max_session_ttl_s: Option<u64>,
 }
@@ -89,6 +98,7 @@ impl NodeFields {
         let added: Added = file.extract().map_err(shape)?;
         let mut others: Dict = file.extract().map_err(shape)?;
         others.remove(LOG_FORMAT);
+        others.remove(KEY_FILE);
         others.retain(|key, _| !BackupFields::KEYS.contains(&key.as_str()));
         others.remove(ETCD_LISTEN);
         others.remove(MAX_SESSION_TTL);
@@ -97,6 +107,7 @@ impl NodeFields {
             etcd_listen: self.etcd_listen.or(added.etcd_listen),
             backup: self.backup.clone().or(file.extract().map_err(shape)?),
             log_format: self.log_format.or(added.log_format),
+            key_file: self.key_file.clone().or(added.key_file),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
         })
     }
@@ -104,11 +115,14 @@ impl NodeFields {
     /// The configuration file with these settings, and with the defaults that follow from them.
     pub fn effective_toml(&self) -> String {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
+        let key_file =
+            self.key_file.as_ref().map(|path| format!("{KEY_FILE} = {}\n", serde_json::json!(path.to_string_lossy())));
         let format = self.log_format.map(|format| format!("{LOG_FORMAT} = {}\n", serde_json::json!(format)));
         let etcd = self.etcd_listen.map(|address| format!("{ETCD_LISTEN} = \"{address}\"\n"));
         added.unwrap_or_default()
             + &etcd.unwrap_or_default()
             + &format.unwrap_or_default()
+            + &key_file.unwrap_or_default()
             + &to_toml(&self.backup)
             + &self.base.clone().effective().to_toml()
     }
@@ -128,7 +142,7 @@ impl NodeFields {
         }
         let backup = self.backup.check(self.base.backup_dir.is_some())?;
         Ok(NodeSettings {
-            base: self.base.check_start(bootstrap)?,
+            base: self.base.check_with_key(bootstrap, self.key_file.as_deref())?,
             etcd_listen: self.etcd_listen,
             backup,
             max_session_ttl,

@@ -23,6 +23,7 @@ mod hostile;
 mod input;
 mod json_log;
 mod kills;
+mod kubernetes;
 mod lock_run;
 mod manual;
 mod members;
