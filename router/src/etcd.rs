@@ -5,7 +5,7 @@
 //! front for users.
 //!
 //! # Guarantees
-//! 1. A waiter is told that no key is ahead of it only while it holds the lock. One that has lost its place gets an
+//! 1. A waiter sees no key ahead of it only while it holds the lock. One that has lost its place gets an
 //!    error: see `queue`.
 //! 2. A grant that its client may have seen ends only with its key or its lease, or by an operator: see `locks`.
 //! 3. A session outlasts the TTL that its client counts from the response: see `leases`.

@@ -132,7 +132,7 @@ impl<'a, B: Backend> Connection<'a, B> {
                 accepted = http.accept() => {
                     let Some(accepted) = accepted else { return Ok(()) };
                     let (request, mut response) = accepted.map_err(io::Error::other)?;
-                    // HTTP/2 no longer counts a cancelled call, which may still be running.
+                    // HTTP/2 does not count a cancelled call, which may still be running.
                     if calls.len() < if self.slot.get().is_some() { CALLS } else { UNAUTHENTICATED_CALLS } {
                         calls.push(calls::answer(self, request, Outgoing::new(response)).boxed());
                     } else {

@@ -2,7 +2,7 @@
 //!
 //! A note is an idempotency key, which the lock's shard remembers for ten minutes. The release uses it before it reads
 //! the lock again, and the withdrawal after it has found its grant, each for another request. So either the release
-//! finds the grant, or the withdrawal is told that the key is in use.
+//! finds the grant, or the withdrawal finds the key in use.
 
 use ring::digest::{SHA256, digest};
 use wardlock_placement::hash_tag;

@@ -78,7 +78,7 @@ pub(super) enum Script {
     Refused(&'static str),
 }
 
-/// What the Redis front knows about a Lua script.
+/// The result of looking up a Lua script in the Redis front.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ScriptInfo {

@@ -55,7 +55,7 @@ pub(super) struct NodeArgs {
     pub exit_with_stdin: bool,
 
     /// On SIGTERM, keep serving until every shard has a majority without this node. Nodes with this flag take turns. If
-    /// all running nodes are told to stop, they do so after 10 seconds. SIGINT does not wait.
+    /// all running nodes receive SIGTERM, they do so after 10 seconds. SIGINT does not wait.
     #[arg(long)]
     pub safe_stop: bool,
 
@@ -149,7 +149,7 @@ async fn serve(settings: NodeSettings, last_start: LastStart, args: &NodeArgs) -
                 break (!is_ready).then(|| Rejected::Removed(id).to_string());
             }
             why = node.refused_as_duplicate() => break Some(why),
-            // The file of a terminating pod may no longer be updated.
+            // The kubelet may stop updating the file of a terminating pod.
             never = &mut members, if !is_told_to_stop => match never {},
             signal = signals.next() => match args.safe_stop && signal == Signal::TERM {
                 // A supervisor may repeat the signal, so a second one does not end the wait.

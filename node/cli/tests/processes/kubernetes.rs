@@ -1,4 +1,4 @@
-//! What the Helm chart relies on, as far as it needs no API server. `.ci/kubernetes` tests the rest.
+//! Tests of the Helm chart's features that need no API server. `.ci/kubernetes` tests the rest.
 
 use std::{
     fs,

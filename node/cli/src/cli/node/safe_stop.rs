@@ -1,11 +1,11 @@
-//! `wardlock node --safe-stop`: a node that is told to stop keeps serving until its shards can do without it.
+//! `wardlock node --safe-stop`: after SIGTERM, a node keeps serving until its shards can do without it.
 //!
 //! # Rules
 //! 1. The node waits for the same conditions as `cluster can-stop`, in the shards whose majority it can save. Only
 //!    nodes that are ready count.
 //! 2. Nodes take turns. A node announces its stop before its last check, and backs off if that check shows another
 //!    announcement. Of two nodes that reach each other, the later one therefore sees the earlier one.
-//! 3. The wait ends when it protects nothing: all running nodes are told to stop, or the majority is lost already.
+//! 3. The wait ends when it protects nothing: all running nodes receive SIGTERM, or the majority is lost already.
 //!
 //! The announcements are findings, so they need no quorum, end with their process, and show in `doctor`.
 

@@ -34,7 +34,7 @@ const SECRETS: [&str; 7] = [
     r"\b(?:Bearer|Basic) \S+",
     r"(?i:(?:password|secret|token|key)\w*)\s*=\s*\S+",
     r"\S+:\S+@\S+",
-    // Whoever knows a session id or a lock id may be able to release the lock.
+    // A session id or a lock id can be enough to release a lock.
     r"[0-9a-f]{32}[\w-]*",
     // Base64, as in a PEM file.
     r"[A-Za-z0-9+/]{40}\S*",
