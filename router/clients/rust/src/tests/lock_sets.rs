@@ -140,7 +140,7 @@ async fn a_set_that_begins_again_after_its_wait_reports_a_timeout() {
         let why = match ask.wait {
             Millis(0) => MemberFailure::Held(blocked),
             Millis(1) => MemberFailure::WaitTimeout(blocked),
-            _ => return Some(Reply::After(2 * SECOND, Ok(Response::Outcome(Outcome::Lapsed)))),
+            _ => return Some(Reply::After(SECOND + SECOND / 10, Ok(Response::Outcome(Outcome::Lapsed)))),
         };
         Some(outcome(Outcome::Hindered(FailedMember { key: ask.members[0].key.clone(), why })))
     });
