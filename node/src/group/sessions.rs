@@ -29,11 +29,10 @@
 //! 1. A session is never due before its full TTL, or the rest in its checkpoint, has passed since it was last heard or
 //!    since this leader began.
 //! 2. Once the expiry of a session is proposed, its keep-alives wait for the outcome.
-//! 3. The heap has one entry for each live session. An entry may be early, never late.
+//! 3. The schedule has one entry for each live session. An entry may be early, never late.
 
 use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap},
+    collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
@@ -44,21 +43,20 @@ use wardlock_wire::{KeptAlive, Pulse, Response};
 /// The longest silence of each session is kept for this time, and for up to as long again.
 const LATELY: Duration = Duration::from_secs(600);
 
-/// The most heap entries of ended sessions, beside one for each live session, before the heap is rebuilt.
-const SLACK: usize = 1_024;
-
 /// The session deadlines of one leader. Times are readings of the node's clock.
 #[derive(Default)]
 pub struct Deadlines {
     /// A hash map would stop the shard each time it doubles.
     sessions: BTreeMap<SessionId, Entry>,
-    due: BinaryHeap<Reverse<(Duration, SessionId)>>,
+    due: BTreeSet<(Duration, SessionId)>,
     checkpoints: u64,
 }
 
 struct Entry {
     ttl: Duration,
     deadline: Duration,
+    /// The time of its entry in the schedule.
+    scheduled: Duration,
     heard: Option<WallMs>,
     state: State,
     silence: Silence,
@@ -144,21 +142,20 @@ impl Deadlines {
             None if heard.is_some() => (State::Live, now + ttl),
             None => (State::Inherited, now + ttl),
         };
-        let entry = Entry { ttl, deadline, heard, state, silence: Silence::default() };
-        self.due.push(Reverse((entry.next(), session)));
+        let mut entry = Entry { ttl, deadline, scheduled: now, heard, state, silence: Silence::default() };
+        entry.scheduled = entry.next();
+        self.due.insert((entry.scheduled, session));
         self.sessions.insert(session, entry);
     }
 
     /// Removes a session that closes. Keep-alives that waited for its expiry learn of its end.
     pub fn close(&mut self, session: SessionId) {
-        if let Some(Entry { state: State::Expiring(parked), .. }) = self.sessions.remove(&session) {
+        let Some(entry) = self.sessions.remove(&session) else { return };
+        self.due.remove(&(entry.scheduled, session));
+        if let State::Expiring(parked) = entry.state {
             for reply in parked {
                 reply.send(Ok(Response::KeptAlive(KeptAlive::Ended)));
             }
-        }
-        // Sessions that end long before their TTL leave their heap entries behind.
-        if self.due.len() > 2 * self.sessions.len() + SLACK {
-            self.due = self.sessions.iter().map(|(session, entry)| Reverse((entry.next(), *session))).collect();
         }
     }
 
@@ -254,44 +251,42 @@ impl Deadlines {
 
     /// When [`Self::due`] must be called next.
     pub fn next(&self) -> Option<Duration> {
-        self.due.peek().map(|Reverse((at, _))| *at)
+        self.due.first().map(|(at, _)| *at)
     }
 
-    /// The sessions for which a command is due at `now`, one page at a time. The caller proposes the commands.
+    /// The sessions for which a command is due at `now`, among one page of the schedule. The caller proposes the
+    /// commands.
     pub fn due(&mut self, now: Duration) -> Due {
         let mut due = Due::default();
-        while let Some(Reverse((at, session))) = self.due.peek().copied() {
-            if at > now || due.expire.len() + due.checkpoint.len() >= limits::PAGE {
-                break;
-            }
-            self.due.pop();
+        for _ in 0..limits::PAGE {
+            let Some(&(_, session)) = self.due.first().filter(|(at, _)| *at <= now) else { break };
+            self.due.pop_first();
             let Some(entry) = self.sessions.get_mut(&session) else {
                 continue;
             };
-            match entry.state {
+            entry.scheduled = match entry.state {
                 State::Expiring(_) => continue,
                 State::Inherited | State::Live if entry.next() <= now => {
                     let left = entry.deadline.saturating_sub(now);
                     due.checkpoint.push((session, Some(Millis(left.as_millis() as u64))));
                     self.checkpoints += 1;
                     entry.state = State::Checkpointed(self.checkpoints);
+                    entry.deadline
                 }
                 State::Checkpointed(_) if entry.deadline <= now => {
                     entry.state = State::Expiring(Vec::new());
                     due.expire.push(session);
                     continue;
                 }
-                State::Inherited | State::Live => {}
+                State::Inherited | State::Live => entry.next(),
                 State::Checkpointed(_) => {
                     // The session was heard since. Its checkpoint may be cleared at any time, and then it needs the
                     // next one after half its TTL. The entry must not be later than that.
                     let half = entry.deadline.saturating_sub(entry.ttl / 2);
-                    let next = if half > now { half } else { entry.deadline };
-                    self.due.push(Reverse((next, session)));
-                    continue;
+                    if half > now { half } else { entry.deadline }
                 }
-            }
-            self.due.push(Reverse((entry.next(), session)));
+            };
+            self.due.insert((entry.scheduled, session));
         }
         due
     }
@@ -420,13 +415,26 @@ mod tests {
     }
 
     #[test]
-    fn sessions_that_come_and_go_do_not_fill_the_heap() {
+    fn sessions_that_come_and_go_do_not_fill_the_schedule() {
         let mut deadlines = Deadlines::default();
         for n in 0..10_000 {
             deadlines.open(session(n), TTL, None, Duration::ZERO, None);
             deadlines.close(session(n));
         }
-        assert!(deadlines.due.len() <= SLACK + 1, "{} entries for no session", deadlines.due.len());
+        assert!(deadlines.due.is_empty(), "{} entries for no session", deadlines.due.len());
+    }
+
+    #[test]
+    fn a_step_visits_one_page_even_if_no_command_is_due() {
+        let mut deadlines = Deadlines::default();
+        for n in 0..3 * limits::PAGE as u128 {
+            heard_at(&mut deadlines, n, Duration::ZERO);
+        }
+        for _ in 0..3 {
+            assert_eq!(deadlines.next(), Some(Duration::ZERO));
+            assert_eq!(deadlines.due(SECOND), Due::default());
+        }
+        assert_eq!(deadlines.next(), Some(5 * SECOND));
     }
 
     #[test]
