@@ -31,23 +31,20 @@ use std::{
     io,
     net::SocketAddr,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
-use futures_util::TryFutureExt;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
     task::JoinSet,
-    time::{sleep, timeout},
+    time::timeout,
 };
 use tokio_util::sync::CancellationToken;
 use wardlock_protocol::LockId;
 use wardlock_wire::access::Proof;
 
-use self::connection::{Connection, Login};
+use self::connection::Connection;
 use crate::{
     LogThrottle,
     api::{Api, Backend},
@@ -56,12 +53,11 @@ use crate::{
         ServeError, ServerConfig,
         server::{self, BACKLOG},
     },
+    logins::{self, Login},
     open_files, random,
 };
 
 const REFUSALS: &str = "wardlock_etcd_refusals_total";
-/// Clients keep idle connections open, so only TCP keep-alives remove those of dead machines.
-const TCP_KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60));
 
 /// An etcd endpoint. It shares the limits of connections and watches with the HTTP listener of the same [`Api`].
 pub struct Server<B> {
@@ -94,9 +90,10 @@ impl<B: Backend> Server<B> {
         server::check(listener.local_addr()?, self.config.tls.as_ref())?;
         SockRef::from(&listener).listen(BACKLOG)?;
         let mut connections = JoinSet::new();
+        let connect = |tcp, from, login| Arc::clone(&self).connect(tcp, from, login);
         tokio::select! {
             () = shutdown => {}
-            () = self.accept(listener, &mut connections) => {}
+            () = logins::accept(listener, "etcd_logins", open_files::ETCD_LOGINS, &mut connections, connect) => {}
         }
         self.stopping.cancel();
         if timeout(self.config.drain, async { while connections.join_next().await.is_some() {} }).await.is_err() {
@@ -110,30 +107,7 @@ impl<B: Backend> Server<B> {
         Connection::new(self, Proof::Local, None).run(Box::new(stream), None).await
     }
 
-    async fn accept(self: &Arc<Self>, listener: TcpListener, connections: &mut JoinSet<()>) {
-        let places = open_files::ETCD_LOGINS.get();
-        let (logins, _reported) = Connections::reported("etcd_logins", places);
-        let (unauthenticated, warnings) = (Arc::new(Semaphore::new(places)), LogThrottle::new());
-        while let Ok(permit) = Arc::clone(&unauthenticated).acquire_owned().await {
-            match listener.accept().await {
-                Ok((stream, from)) => {
-                    let served = Arc::clone(self).connect(stream, from, (logins.open(), permit));
-                    connections.spawn(served.unwrap_or_else(|error| tracing::debug!(%error, "a connection failed")));
-                }
-                Err(error) => {
-                    if let Some(suppressed) = warnings.allow(&error.to_string()) {
-                        tracing::warn!(%error, suppressed, "an etcd connection could not be accepted");
-                    }
-                    sleep(Duration::from_millis(20)).await;
-                }
-            }
-            while connections.try_join_next().is_some() {}
-        }
-    }
-
     async fn connect(self: Arc<Self>, tcp: TcpStream, from: SocketAddr, login: Login) -> io::Result<()> {
-        tcp.set_nodelay(true)?;
-        SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
         let connection = |proof| Connection::new(&self, proof, Some((from, login)));
         let Some(tls) = &self.config.tls else { return connection(Proof::Local).run(Box::new(tcp), None).await };
         let handshake = async { tls.accept_http2(tcp, from, self.api.takes_tokens().await).await };

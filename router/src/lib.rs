@@ -15,6 +15,7 @@ pub mod http;
 #[doc(hidden)]
 pub mod internal;
 pub mod link;
+mod logins;
 pub mod open_files;
 pub mod redis;
 #[doc(hidden)]

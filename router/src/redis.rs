@@ -31,15 +31,13 @@ use std::{
     io,
     net::SocketAddr,
     sync::{Arc, atomic::AtomicU64},
-    time::Duration,
 };
 
-use futures_util::{TryFutureExt, future::OptionFuture};
-use socket2::{SockRef, TcpKeepalive};
+use futures_util::future::OptionFuture;
+use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
     time::timeout,
 };
@@ -49,24 +47,17 @@ use wardlock_wire::access::Proof;
 pub use self::scripts::ScriptInfo;
 use self::{acquires::Acquires, connection::Connection, refusals::Refusals, scripts::Scripts, sessions::Sessions};
 use crate::{
-    LogThrottle,
     api::{Api, Backend},
-    connections::{Connections, OpenSocket},
+    connections::Connections,
     findings::Findings,
     http::{
         ServeError, ServerConfig,
         server::{self, BACKLOG},
     },
+    logins::{self, Login},
     open_files,
     tls::PeerCertificate,
 };
-
-/// Connection pools expect idle connections to stay open, so only TCP keep-alives remove those of dead machines.
-const TCP_KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60));
-
-/// The place of a connection that has not authenticated yet. It takes none of the gateway's slots, so strangers cannot
-/// shut out HTTP clients. While there is no place, further connections wait in the backlog.
-type Login = (Option<OpenSocket>, OwnedSemaphorePermit);
 
 /// A Redis endpoint. It shares the limit of connections with the HTTP listener of the same [`Api`].
 pub struct Server<B> {
@@ -112,9 +103,10 @@ impl<B: Backend> Server<B> {
         let refusals = Arc::clone(&self.refusals);
         let _findings = Findings::process().add_source(move || refusals.findings());
         let mut connections = JoinSet::new();
+        let connect = |tcp, from, login| Arc::clone(&self).connect(tcp, from, login);
         tokio::select! {
             () = shutdown => {}
-            () = self.accept(listener, &mut connections) => {}
+            () = logins::accept(listener, "redis_logins", open_files::REDIS_LOGINS, &mut connections, connect) => {}
             () = self.sessions.keep_all_alive() => {}
         }
         self.stopping.cancel();
@@ -133,32 +125,7 @@ impl<B: Backend> Server<B> {
         Connection::new(self, Proof::Local, None).run(std::pin::pin!(stream), |_| None).await
     }
 
-    async fn accept(self: &Arc<Self>, listener: TcpListener, connections: &mut JoinSet<()>) {
-        let places = open_files::REDIS_LOGINS.get();
-        let (logins, _reported) = Connections::reported("redis_logins", places);
-        let (unauthenticated, warnings) = (Arc::new(Semaphore::new(places)), LogThrottle::new());
-        while let Ok(permit) = Arc::clone(&unauthenticated).acquire_owned().await {
-            match listener.accept().await {
-                Ok((stream, from)) => {
-                    let served = Arc::clone(self).connect(stream, from, (logins.open(), permit));
-                    connections
-                        .spawn(served.unwrap_or_else(|error| tracing::debug!(%error, "a connection ended badly")));
-                }
-                Err(error) => {
-                    // The connection failed, or the process has no file descriptors left. Both pass.
-                    if let Some(suppressed) = warnings.allow(&error.to_string()) {
-                        tracing::warn!(%error, suppressed, "a Redis connection could not be accepted");
-                    }
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-            }
-            while connections.try_join_next().is_some() {}
-        }
-    }
-
     async fn connect(self: Arc<Self>, tcp: TcpStream, from: SocketAddr, login: Login) -> io::Result<()> {
-        tcp.set_nodelay(true)?;
-        SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
         let connection = |proof| Connection::new(&self, proof, Some((from, login)));
         let Some(tls) = &self.config.tls else { return connection(Proof::Local).run(tcp, |tcp| Some(tcp)).await };
         let handshake = async { tls.accept(tcp, from, self.api.takes_tokens().await).await };

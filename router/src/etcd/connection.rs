@@ -16,7 +16,7 @@ use futures_util::{
 use h2::Reason;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::Semaphore,
     time::{sleep, timeout},
 };
 use wardlock_wire::access::{BEARER_BYTES, Proof};
@@ -26,11 +26,7 @@ use super::{
     grpc::{MESSAGE_BYTES, Outgoing},
     status::{Code, Status},
 };
-use crate::{
-    api::Backend,
-    connections::{OpenSocket, Regular},
-    tls::PeerCertificate,
-};
+use crate::{api::Backend, connections::Regular, logins::Login, tls::PeerCertificate};
 
 /// Maximum number of calls in flight on a connection, and on one that has not authenticated.
 const CALLS: usize = 4_096;
@@ -43,10 +39,6 @@ const WINDOW_BYTES: u32 = 1 << 20;
 const FRAME_OVERHEAD_BYTES: usize = 4 << 20;
 /// The time that an idle client has to acknowledge a shutdown. Some libraries read only during a call.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The place of a connection that has not authenticated yet. It takes none of the gateway's slots, so strangers cannot
-/// shut out other clients.
-pub(super) type Login = (Option<OpenSocket>, OwnedSemaphorePermit);
 
 /// Any byte stream, so that HTTP/2 is compiled once.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}

@@ -19,7 +19,7 @@ use wardlock_wire::{
 };
 
 use super::{
-    Login, Server,
+    Server,
     command::{self, Command, PURPOSE, REDIS_VERSION, integer, label, lowercase, unsupported},
     hangup::{self, TcpOf},
     pipeline::{Pipeline, Sender, refusal},
@@ -27,7 +27,7 @@ use super::{
     resp::{self, COMMAND_BYTES, Oversized, ProtocolError, Reply},
     wakeups::Subscriptions,
 };
-use crate::{api::Backend, connections::Regular};
+use crate::{api::Backend, connections::Regular, logins::Login};
 
 /// This much input is read ahead of a full pipeline, in order to see the end of the connection behind it.
 const READ_AHEAD_BYTES: usize = 1 << 20;
