@@ -1,4 +1,4 @@
-//! The etcd front with TLS, tokens, owners and the limit of connections.
+//! The etcd front with TLS, tokens, owners, quotas and the limit of connections.
 
 use std::path::Path;
 
@@ -46,7 +46,8 @@ fn an_etcd_client_needs_a_token_or_a_certificate_and_controls_only_its_own_locks
     const DENIED: &str = "etcdserver: permission denied";
     let guarded = Guarded::on(
         "[role.routers]\nmembers = ['router']\nspeaks_for = ['c']
-        [role.a]\nmembers = ['token:a', 'c']\nrules = ['write lock a/*', 'write election e']",
+        [role.a]\nmembers = ['token:a', 'c']\nrules = ['write lock a/*', 'write election e']
+        [quota.few]\nprefix = 'a/few/'\nlocks = 1",
     );
     let ([router, c], token) = (["router", "c"].map(|name| guarded.certificate(name)), guarded.token("a"));
     tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -72,6 +73,16 @@ fn an_etcd_client_needs_a_token_or_a_certificate_and_controls_only_its_own_locks
         assert_eq!(ask(&a, etcd::TXN, etcd::create(&leader, lease, b"a")).await, "ok");
         assert_eq!(ask(&a, etcd::TXN, etcd::mutex("b/1", lease, b"")).await, DENIED);
         assert_eq!(ask(&a, etcd::RANGE, etcd::get("b/1")).await, DENIED);
+
+        // The nodes add up their counts in the background.
+        for n in 0.. {
+            let answer = ask(&a, etcd::TXN, etcd::mutex(&format!("a/few/{n}"), lease, b"")).await;
+            if n > 0 && answer.starts_with("over-quota") {
+                break;
+            }
+            assert!(answer == "ok" && n < 300, "lock {n} under a quota of 1: {answer}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
 
         let other = connect(port, &c, true).await;
         assert!(ask(&other, etcd::REVOKE, etcd::IdRequest { id: lease, keys: false }).await.ends_with("not found"));
