@@ -67,6 +67,10 @@ MISTAKES = {
     "nodes=three": "want integer",
     "storage.size=20GB": "such as 20Gi",
     "image.repository=wardlock:1": "into image.tag",
+    "image.repository=https://a/b": "without a scheme",
+    "image.tag=sha256:abc": "TAG@sha256:DIGEST",
+    "routers.resources.requests.memory=512m": "such as 512Mi",
+    "settings.replicas=5": "need as many nodes",
     "resources.memory=1Gi": "'memory' not allowed",
     "settings.data_dir=/data": "'data_dir' not allowed",
     "settings.max_session_ttl_s=long": "must be a duration",
@@ -75,6 +79,8 @@ MISTAKES = {
     "certificates.hosts={a.example:7400}": "without a scheme or a port",
     "certificates.hosts={node-2.wardlock}": "the identity of a node",
     "certificates.certManager.issuerRef.name=a": "source: cert-manager",
+    "certificates.secretName=release-name-wardlock-ca": "holds the CA's key",
+    "access.enabled=true,access.publishCA={*}": "one namespace",
     "access.publishCA={a}": "need access.enabled",
     f"{ROLE}.rules={{read cluster}}": "needs serviceAccounts or members",
     f"{ROLE}.rules={{read cluster}},{ROLE}.serviceAccounts={{api}}": "NAMESPACE/NAME",
@@ -85,6 +91,9 @@ MISTAKES = {
     "backup.enabled=true": "either backup.claimName or backup.upload",
     "backup.enabled=true,backup.upload=a": "needs backup.recipients",
     "backup.recipients={AGE-SECRET-KEY-1}": "must be public keys",
+    "backup.tool.image=a,backup.upload=gzip | rclone rcat a:b": "without a shell",
+    "backup.tool.image=a,restore.download=aws s3 cp": "must start with rclone",
+    "restore.identitySecret=AGE-SECRET-KEY-1": "not its content",
     "backup.schedule=hourly": "five fields",
     "restore.enabled=true,restore.file=a,backup.claimName=a": "when the old cluster stopped",
 }
@@ -133,6 +142,7 @@ def refuse_mistakes(k: Cluster) -> None:
     for values, words in MISTAKES.items():
         said = k.helm("template", CHART, "--set", values, fails=True)
         expect(words in said, f"{values} is refused with {words!r}: {said}")
+        expect("AGE-SECRET" not in said, "no refusal shows a private key")
 
 
 def change_storage(k: Cluster) -> None:

@@ -12,6 +12,7 @@ COMMIT = "fddb2de"
 
 def upgrade_with_helm(k: Cluster) -> None:
     certs, flags = _install(k), ("--take-ownership", "--force-conflicts")
+    expect("another tag" in k.upgrade({"image": {"tag": "released"}}, *flags, fails=True), "the old image is refused")
     with down(k, "wardlock-1"):
         expect("only 2 of 3" in k.upgrade({}, *flags, fails=True), "the chart refuses while a pod is down")
     k.settle()

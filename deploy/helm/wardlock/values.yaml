@@ -1,5 +1,6 @@
 # The manual is deploy/KUBERNETES.md. NAME is the release's name, with `-wardlock` added unless it contains that word.
 
+# No image is published: build it from the same sources as this chart, as the manual shows.
 image:
   repository: wardlock
   # The default is the chart's appVersion. To pin a digest, write "TAG@sha256:…".
@@ -134,7 +135,7 @@ backup:
   tool:
     image: ""
     path: /usr/local/bin/rclone
-  # A Secret with environment variables for the command.
+  # A Secret with environment variables for the command. Put credentials here, because the command shows in the pod's spec.
   envSecret: ""
   # An existing service account, for a cloud's workload identity.
   serviceAccountName: ""

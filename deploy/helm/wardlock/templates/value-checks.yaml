@@ -9,6 +9,28 @@
 {{- end }}
 {{- if regexMatch "[:@][^/]*$" .Values.image.repository }}
   {{- fail "image.repository: put the tag or digest into image.tag" }}
+{{- else if contains "://" .Values.image.repository }}
+  {{- fail "image.repository: write it without a scheme, such as registry.example.net/wardlock" }}
+{{- else if not (regexMatch "^(\\w[\\w.-]*(@\\w+:[0-9a-f]+)?)?$" .Values.image.tag) }}
+  {{- fail (printf "image.tag: write %q as TAG or TAG@sha256:DIGEST" .Values.image.tag) }}
+{{- end }}
+{{- range $section, $values := dict "" .Values "routers." .Values.routers "backup." .Values.backup }}
+  {{- range $kind, $amounts := $values.resources }}
+    {{- /* Kubernetes accepts 512 as bytes, and 512m as half a byte. */}}
+    {{- if and $amounts.memory (not (regexMatch "^[0-9.]+([MGT]i?|Ki|k)$" (toString $amounts.memory))) }}
+      {{- fail (printf "%sresources.%s.memory: %v must be a size such as 512Mi or 2Gi" $section $kind $amounts.memory) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- range $path := list "certificates.secretName" "backup.claimName" "backup.envSecret" "restore.identitySecret" }}
+  {{- $keys := splitList "." $path }}
+  {{- if not (regexMatch "^[a-z0-9.-]*$" (index $.Values (first $keys) (last $keys))) }}
+    {{- /* The value is not shown, because it may be the secret itself. */}}
+    {{- fail (printf "%s must be the name of an object in the namespace %s, not its content or a path" $path $.Release.Namespace) }}
+  {{- end }}
+{{- end }}
+{{- if gt (int (.Values.settings).replicas) (int .Values.nodes) }}
+  {{- fail (printf "settings.replicas: %v replicas need as many nodes, but there are %v" .Values.settings.replicas .Values.nodes) }}
 {{- end }}
 {{- range $label, $_ := pick (.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/part-of" }}
   {{- fail (printf "podLabels: the chart selects its pods by %s, so it cannot be changed" $label) }}
@@ -25,6 +47,9 @@
 {{- end }}
 
 {{- with .Values.certificates }}
+  {{- if and (eq .source "generated") (eq .secretName (print $name "-ca")) }}
+    {{- fail (printf "certificates.secretName: %s holds the CA's key, so choose another name" .secretName) }}
+  {{- end }}
   {{- range .hosts }}
     {{- if not (regexMatch "^((\\*\\.)?[A-Za-z0-9.-]+|([0-9A-Fa-f]*:){2}[0-9A-Fa-f:]*)$" .) }}
       {{- fail (printf "certificates.hosts: %q must be a host name or an IP address, without a scheme or a port" .) }}
@@ -43,6 +68,11 @@
 {{- with .Values.access }}
   {{- if and (not .enabled) (or .roles .quotas .publishCA) }}
     {{- fail "access.roles, access.quotas and access.publishCA need access.enabled: true" }}
+  {{- end }}
+  {{- range .publishCA }}
+    {{- if not (regexMatch "^[a-z0-9-]+$" .) }}
+      {{- fail (printf "access.publishCA: %q must be the name of one namespace" .) }}
+    {{- end }}
   {{- end }}
   {{- $named := "(read|write|break) +(\\*|lock|election|service)|(read|write) +config|(read|break) +(session|webhook)" }}
   {{- $unnamed := "(read|administer) +cluster|write +(session|webhook)" }}
@@ -99,6 +129,15 @@
     {{- fail "backup.upload needs backup.recipients, because a backup holds all secrets of the cluster" }}
   {{- else if and (or .upload $.Values.restore.download) (not .tool.image) }}
     {{- fail "backup.upload and restore.download need backup.tool.image, the image that has their command" }}
+  {{- end }}
+  {{- $tool := base .tool.path }}
+  {{- range $path, $command := dict "backup.upload" .upload "restore.download" $.Values.restore.download }}
+    {{- $unquoted := regexReplaceAll "'[^']*'|\"[^\"]*\"" $command "_" }}
+    {{- if regexMatch "\\s(\\|\\|?|&&|;|<|>>?)\\s" $unquoted }}
+      {{- fail (printf "%s runs without a shell, so it cannot have pipes or redirections" $path) }}
+    {{- else if and $command (ne (regexFind "\\S+" $command | trimPrefix "/tools/") $tool) }}
+      {{- fail (printf "%s must start with %s, the only binary that backup.tool.path copies into the pod" $path $tool) }}
+    {{- end }}
   {{- end }}
 {{- end }}
 
