@@ -3,6 +3,7 @@
 import json
 import socket
 import ssl
+import sys
 import textwrap
 from pathlib import Path
 
@@ -10,18 +11,26 @@ from admission import create_namespace
 from cluster import Cluster
 from manual import examples
 from rollouts import install
-from shell import Json, expect, run, until
+from shell import ROOT, Json, expect, run, until
 
 NODES, ROUTERS = "api.wardlock.svc", "wardlock-router.wardlock.svc"
 ACCOUNT = ("--namespace=payments", "create", "token")
+PYTHON_CLIENT = """
+import wardlock
+with wardlock.Client() as client, client.lock("payments/python") as lock:
+    print(lock.token)
+"""
 
 
 def lock_as_a_pod(k: Cluster) -> None:
     """Turns access control on under load, with the manual's values and pod."""
     install(k)
-    files = _enable(k, {})
+    files, env = _enable(k, {})
     expect({file.name for file in files.iterdir()} == {"ca.pem", "token"}, "the pod has no key")
     session = _lock(files, NODES)
+    _lock_with_python(env)
+    script = examples("In that pod")[0]
+    expect('"fencingToken":' in run("/bin/sh", "-ec", script, env=env), "the manual's script takes a lock")
 
     def acquire(lock: str, *account: str) -> int:
         (files / "token").write_text(k.kubectl(*ACCOUNT, *account))
@@ -35,10 +44,11 @@ def lock_as_a_pod(k: Cluster) -> None:
 
 def lock_through_routers(k: Cluster) -> None:
     k.reset()
-    files = _enable(k, {"routers": {"replicas": 1}, "redis": {"enabled": True}, "etcd": {"enabled": True}})
+    files, env = _enable(k, {"routers": {"replicas": 1}, "redis": {"enabled": True}, "etcd": {"enabled": True}})
     token = (files / "token").read_text()
     for host in (ROUTERS, NODES):
         _lock(files, host)
+        _lock_with_python(env | {"WARDLOCK_SERVER": f"https://{host}:7400"})
         tls = ssl.create_default_context(cafile=files / "ca.pem")
         with tls.wrap_socket(socket.create_connection((host, 6379), 30), server_hostname=host) as redis:
             redis.sendall(f"AUTH {token}\r\nSET payments/redis/{host} me NX PX 9000\r\n".encode())
@@ -62,8 +72,8 @@ def lock_through_routers(k: Cluster) -> None:
     _open_session(files, NODES)
 
 
-def _enable(k: Cluster, values: Json) -> Path:
-    """Returns the directory that the manual's pod has mounted."""
+def _enable(k: Cluster, values: Json) -> tuple[Path, dict[str, str]]:
+    """Returns the directory that the manual's pod has mounted, and its environment with that directory's path."""
     create_namespace(k, "payments")
     k.kubelet.api.call("POST", "/api/v1/namespaces/payments/serviceaccounts", {"metadata": {"name": "api"}})
     (k.dir / "access.yaml").write_text(examples("values.yaml\naccess")[0])
@@ -74,7 +84,14 @@ def _enable(k: Cluster, values: Json) -> Path:
     manifest = f"apiVersion: v1\nkind: Pod\nmetadata: {{generateName: api-, namespace: payments}}\nspec:\n{spec}"
     # The harness has no image with an HTTP client, so the pod stays unscheduled, and the step uses its files.
     pod = json.loads(k.kubectl("create", "--filename=-", "--output=json", stdin=manifest + "\n  schedulerName: none"))
-    return k.kubelet.inputs.volume(pod, pod["spec"]["volumes"][0])
+    files, [container] = k.kubelet.inputs.volume(pod, pod["spec"]["volumes"][0]), pod["spec"]["containers"]
+    mount, env = container["volumeMounts"][0]["mountPath"], k.kubelet.inputs.environment(pod, container)
+    return files, {name: value.replace(mount, str(files)) for name, value in env.items()}
+
+
+def _lock_with_python(env: dict[str, str]) -> None:
+    env = env | {"PYTHONPATH": str(ROOT / "router/clients/python/src")}
+    expect(int(run(sys.executable, "-Bc", PYTHON_CLIENT, env=env)) > 0, "the Python client gets a fencing token")
 
 
 def _open_session(files: Path, host: str) -> Json:

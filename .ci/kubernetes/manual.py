@@ -6,7 +6,7 @@ from shell import ROOT, expect
 
 
 def examples(title: str) -> list[str]:
-    """The YAML blocks whose first line is a comment that starts with the title."""
-    found = re.findall(rf"```yaml\n(# {title}.*?)```", (ROOT / "deploy/KUBERNETES.md").read_text(), re.S)
+    """The code blocks whose first line is a comment that starts with the title."""
+    found = re.findall(rf"```[a-z ]+\n(# {title}.*?)```", (ROOT / "deploy/KUBERNETES.md").read_text(), re.S)
     expect(found, f"the manual has the example {title!r}")
     return found
