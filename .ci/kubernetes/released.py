@@ -12,12 +12,15 @@ COMMIT = "fddb2de"
 
 def upgrade_with_helm(k: Cluster) -> None:
     certs, flags = _install(k), ("--take-ownership", "--force-conflicts")
+    k.kubectl("apply", "--server-side", "--field-manager=helm", "--force-conflicts", "--filename=-", stdin=_manifest())
     expect("another tag" in k.upgrade({"image": {"tag": "released"}}, *flags, fails=True), "the old image is refused")
     with down(k, "wardlock-1"):
         expect("only 2 of 3" in k.upgrade({}, *flags, fails=True), "the chart refuses while a pod is down")
     k.settle()
     with replacing_all(k):
         k.upgrade({}, *flags)
+    volumes = [volume["name"] for volume in k.nodes()["wardlock-1"]["spec"]["volumes"]]
+    expect("certs" not in volumes, "Helm has removed the old volume with all keys")
     k.kubectl(
         "create", "secret", "generic", "wardlock-ca", f"--from-file={certs}/ca.pem", f"--from-file={certs}/ca.key"
     )
