@@ -27,6 +27,9 @@ pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// The heading of the flags that all client commands share.
 const HEADING: &str = "Global options";
 
+const TOKEN_IS_NOT_ENOUGH: &str =
+    "; this command needs a client certificate even with a bearer token, but the HTTP API takes the token alone";
+
 /// The cluster, and the output format.
 #[derive(Args, Clone, Debug)]
 pub struct Server {
@@ -107,7 +110,8 @@ impl Server {
                 Failure::usage("--certs DIR (or WARDLOCK_CERTS) is required: nodes accept mutual TLS only")
             }
             DiscoverError::Nodes { source: ConnectError::Tls(error), .. } => {
-                Failure::usage(format!("--certs: {}", chain(error)))
+                let hint = self.token_file.as_ref().map_or("", |_| TOKEN_IS_NOT_ENOUGH);
+                Failure::usage(format!("--certs: {}{hint}", chain(error)))
             }
             _ => Failure::error(chain(&error)),
         })

@@ -76,5 +76,7 @@ fn commands_follow_their_token_file_and_end_at_a_revocation() {
     fs::write(file("empty"), "\n").unwrap();
     let output = command("lock ls --token-file empty").output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("empty is empty"), "{output:?}");
+    let output = command("lock ls --token-file token --certs missing").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("even with a bearer token"), "{output:?}");
     assert!(dev.stop().success());
 }
