@@ -5,6 +5,7 @@
 use std::{fs::File, io::Read, path::Path};
 
 use age::x25519;
+use bech32::FromBase32;
 
 const PRIVATE_PREFIX: &str = "AGE-SECRET-KEY-";
 /// Maximum size of a file of keys.
@@ -31,7 +32,7 @@ impl Recipient {
     }
 
     fn parse(text: &str) -> Result<Recipient, &'static str> {
-        text.trim().parse().map(Recipient).map_err(|_| match text {
+        let key = text.trim().parse().map_err(|_| match text {
             _ if starts_with(text, PRIVATE_PREFIX) => {
                 "this is a private key: give its public key, which `age-keygen -y` prints"
             }
@@ -40,7 +41,11 @@ impl Recipient {
             }
             _ if starts_with(text, "AGE1") => "the public key is mistyped or incomplete",
             _ => "not an age public key, which starts with age1: `age-keygen` creates one",
-        })
+        })?;
+        if has_low_order(&key) {
+            return Err("no private key belongs to this public key: `age-keygen` creates a pair");
+        }
+        Ok(Recipient(key))
     }
 
     /// Reads a file with one public key on each line.
@@ -65,6 +70,13 @@ impl Identity {
     pub fn read_file(path: &Path) -> Result<Vec<Identity>, String> {
         read_keys(path, Identity::parse)
     }
+}
+
+/// With such a key, every shared secret is zero, and `age` panics. It shows a key's bytes only in the encoded form.
+fn has_low_order(key: &x25519::Recipient) -> bool {
+    let (_, digits, _) = bech32::decode(&key.to_string()).expect("age writes Bech32");
+    let point = Vec::from_base32(&digits).ok().and_then(|bytes| bytes.try_into().ok()).expect("a key has 32 bytes");
+    x25519_dalek::x25519([1; 32], point) == [0; 32]
 }
 
 fn starts_with(text: &str, prefix: &str) -> bool {

@@ -113,9 +113,14 @@ fn wrong_keys_and_commands_are_refused_without_showing_a_private_key() {
     let fleet = Fleet::unstarted();
     let (public, private) = (keygen(&fleet, "key"), Identity::generate().to_string());
     let (private, node) = (private.expose_secret(), "node --node 1 --data-dir d --print-config");
+    // Points of low order.
+    let zero = "age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq5cu47z";
+    let one = "age1qyqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqj7vrya";
     for (words, says) in [
         (format!("backup save b --recipient {private}"), "this is a private key"),
         (format!("backup save b --recipient {public},{}", &public[..50]), "key 2: the public key is mistyped"),
+        (format!("backup save b --recipient {zero}"), "no private key belongs"),
+        (format!("{node} --backup-recipients {one}"), "backup_recipients: no private key belongs"),
         ("backup save b --recipient ''".into(), "not an age public key"),
         ("backup save b --recipient 'ssh-ed25519 AAAA'".into(), "only X25519"),
         ("backup save b --recipients-file key".into(), "key, line 3: this is a private key"),
