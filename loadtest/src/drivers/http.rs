@@ -1,10 +1,13 @@
 //! Wardlock over HTTP and JSON, through one or more gateways: with a request for each call, like applications without a
 //! client library, or over WebSockets, like the clients for other languages.
+//!
+//! The nodes get the same work as from the Rust client: writes have a `seq`, and reads ask for no forecast. With a
+//! gateway that is too old for one of these, the calls go without it.
 
 pub(crate) mod response;
 pub(crate) mod socket;
 
-use std::{io::Write, time::Duration};
+use std::{fmt, io::Write, time::Duration};
 
 use anyhow::{anyhow, ensure};
 use http::{Method, StatusCode};
@@ -17,13 +20,16 @@ use super::{
     AcquireOptions, Acquired, Failure, Grant, Population, Protocol, TIMEOUT, TargetArgs, TargetInfo,
     connections::{Connections, Parsed},
     keys::{NAME_BYTES, held, name_of},
-    session_table::SessionTable,
+    session_table::{Request, SessionTable},
 };
 use crate::proc;
 
 /// The defaults of `--connections`.
 const CONNECTIONS: u32 = 256;
 const SOCKETS: u32 = 1;
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The query of a read that needs only the holders.
+const NO_FORECAST: &str = "?forecast=false";
 
 /// Gateways under load.
 pub(crate) struct Http {
@@ -31,6 +37,9 @@ pub(crate) struct Http {
     sessions: SessionTable,
     gateways: Vec<String>,
     cluster: Cluster,
+    /// [`NO_FORECAST`], or empty if a gateway refuses it.
+    read_query: &'static str,
+    has_seq: bool,
 }
 
 /// The connections that carry the calls.
@@ -74,6 +83,10 @@ impl Http {
                 gateways[0]
             );
         }
+        let read = statuses(&gateways, &lock(0, NO_FORECAST)).await?;
+        let read_query = if read.iter().any(|status| matches!(status.as_u16(), 400 | 422)) { "" } else { NO_FORECAST };
+        // `seq` came with the socket, in 0.2.0.
+        let has_seq = !statuses(&gateways, "/api/v1/socket").await?.contains(&StatusCode::NOT_FOUND);
         let is_socket = args.protocol == Protocol::Socket;
         let default = if is_socket { SOCKETS * gateways.len() as u32 } else { CONNECTIONS };
         let count = args.connections_or(population.clients, default);
@@ -82,7 +95,7 @@ impl Http {
             false => open_connections(&gateways, count).await.map(Channel::Requests),
         };
         let channel = channel.map_err(|why| anyhow!("cannot open {count} connections to {}: {why}", args.target))?;
-        Ok(Http { channel, sessions: SessionTable::new(population.sessions), gateways, cluster })
+        Ok(Http { channel, sessions: SessionTable::new(population.sessions), gateways, cluster, read_query, has_seq })
     }
 
     pub(crate) async fn open(&self, session: u32, ttl: Duration) -> Result<(), Failure> {
@@ -107,12 +120,20 @@ impl Http {
     }
 
     pub(crate) async fn acquire(&self, session: u32, name: u64, options: AcquireOptions) -> Result<Acquired, Failure> {
-        let id = self.sessions.id(session)?;
+        let request = self.sessions.begin(session)?;
+        let (id, wait) = (request.session, options.wait.as_secs_f64());
         let mode = if options.shared { "shared" } else { "exclusive" };
         let lease = options.lease.map(|lease| format!(r#","timeout":{}"#, lease.as_secs_f64())).unwrap_or_default();
-        let body = format!(r#"{{"sessionId":"{id}","mode":"{mode}","wait":{}{lease}}}"#, options.wait.as_secs_f64());
+        let body = self.body(&request, format_args!(r#""sessionId":"{id}","mode":"{mode}","wait":{wait}{lease}"#));
         let timeout = TIMEOUT.saturating_add(options.wait);
-        let (status, answer) = self.call(session, Method::POST, &lock(name, "/acquire"), &body, timeout).await?;
+        let path = lock(name, "/acquire");
+        let answered = self.call(session, Method::POST, &path, &body, timeout).await;
+        // A gateway does not cancel a request with a `seq` by itself. If this fails too, the lock ends with its session.
+        if self.has_seq && !matches!(answered, Ok((status, _)) if status != StatusCode::GATEWAY_TIMEOUT) {
+            let cancel = body.replacen('{', r#"{"cancel":true,"#, 1);
+            let _ = self.call(session, Method::POST, &path, &cancel, CANCEL_TIMEOUT).await;
+        }
+        let (status, answer) = answered?;
         match (answer.fencing_token, answer.code.as_deref()) {
             (Some(token), _) if status.is_success() => {
                 let grant = Grant { token, id: id.0 };
@@ -125,17 +146,19 @@ impl Http {
     }
 
     pub(crate) async fn renew(&self, session: u32, name: u64, grant: Grant, lease: Duration) -> Result<bool, Failure> {
-        let body = format!(r#"{{"lockId":"{}","timeout":{}}}"#, held(name, grant).1, lease.as_secs_f64());
+        let (request, lock_id) = (self.sessions.begin(session)?, held(name, grant).1);
+        let body = self.body(&request, format_args!(r#""lockId":"{lock_id}","timeout":{}"#, lease.as_secs_f64()));
         self.still_exists(session, &lock(name, "/renew"), &body).await
     }
 
     pub(crate) async fn release(&self, session: u32, name: u64, grant: Grant) -> Result<bool, Failure> {
-        let body = format!(r#"{{"lockId":"{}"}}"#, held(name, grant).1);
+        let request = self.sessions.begin(session)?;
+        let body = self.body(&request, format_args!(r#""lockId":"{}""#, held(name, grant).1));
         self.still_exists(session, &lock(name, "/release"), &body).await
     }
 
     pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
-        let (status, answer) = self.call(session, Method::GET, &lock(name, ""), "", TIMEOUT).await?;
+        let (status, answer) = self.call(session, Method::GET, &lock(name, self.read_query), "", TIMEOUT).await?;
         match (status, answer.code.as_deref()) {
             (StatusCode::OK, _) => Ok(answer.fencing_token),
             (StatusCode::NOT_FOUND, Some("lock-free")) => Ok(None),
@@ -169,6 +192,14 @@ impl Http {
             shards: self.cluster.shards,
             connections,
             consistency: "linearizable".to_owned(),
+        }
+    }
+
+    /// The body of a write with these members.
+    fn body(&self, request: &Request<'_>, members: fmt::Arguments<'_>) -> String {
+        match self.has_seq {
+            true => format!(r#"{{{members},"seq":{},"low":{}}}"#, request.seq, request.low),
+            false => format!("{{{members}}}"),
         }
     }
 
@@ -224,6 +255,17 @@ async fn describe(gateway: &str) -> anyhow::Result<Cluster> {
     let sent = send(&connection, Method::GET, "/api/v1/cluster", "", TIMEOUT, |body| serde_json::from_slice(body));
     let (status, cluster) = sent.await.map_err(|failure| unreachable(failure.0))?;
     cluster.map_err(|_| unreachable(format!("it answers {status}, and no cluster")))
+}
+
+/// The status with which each gateway answers a `GET`.
+async fn statuses(gateways: &[String], path: &str) -> anyhow::Result<Vec<StatusCode>> {
+    let mut statuses = Vec::new();
+    for gateway in gateways {
+        let connection = Connections::new(vec![gateway.clone()], 1);
+        let sent = send(&connection, Method::GET, path, "", TIMEOUT, |_| ()).await;
+        statuses.push(sent.map_err(|why| anyhow!("cannot reach http://{gateway}: {why}"))?.0);
+    }
+    Ok(statuses)
 }
 
 async fn open_connections(gateways: &[String], count: u32) -> Result<Connections, Failure> {

@@ -82,8 +82,8 @@ pub(crate) struct Request<'a> {
     number: u32,
     /// The session.
     pub(crate) session: SessionId,
-    seq: u64,
-    low: u64,
+    pub(crate) seq: u64,
+    pub(crate) low: u64,
 }
 
 impl Request<'_> {

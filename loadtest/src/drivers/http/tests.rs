@@ -61,6 +61,7 @@ fn fixed_answers(request: &str) -> (u16, &'static str) {
         ("POST", "/api/v1/locks/load/1/release") => (410, r#"{"code":"expired"}"#),
         ("GET", "/api/v1/locks/load/1") => (200, r#"{"fencingToken":9}"#),
         ("GET", "/api/v1/locks/load/2") => (404, r#"{"code":"lock-free"}"#),
+        ("GET", _) if path.contains('?') => (400, "{}"),
         _ => (500, "not JSON"),
     }
 }
@@ -102,8 +103,8 @@ async fn answers_refusals_and_failures_are_distinguished() {
 async fn each_client_gets_a_connection_and_the_gateways_get_equal_shares() {
     let ((first, at_first), (second, at_second)) = (gateway(fixed_answers).await, gateway(fixed_answers).await);
     let http = connect(&format!("{first},http://{second}/"), ConnectionCount::PerClient).await.expect("connects");
-    // One more connection asks each gateway for its cluster.
-    let accepted = || [&at_first, &at_second].map(|count| *count.lock().expect("not poisoned") - 1);
+    // Three more connections ask each gateway for its cluster and its features.
+    let accepted = || [&at_first, &at_second].map(|count| *count.lock().expect("not poisoned") - 3);
     assert_eq!((accepted(), http.about().connections), ([4, 3], 7));
     let reads = futures_util::future::join_all((0..20).map(|_| http.read(0, 1))).await;
     assert!(reads.iter().all(|read| *read == Ok(Some(9))), "{reads:?}");
@@ -171,4 +172,24 @@ async fn a_wrong_address_is_explained() {
     let free = TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("bound").to_string();
     let error = connect(&free, ConnectionCount::Shared(1)).await.err().expect("no gateway listens").to_string();
     assert!(error.contains("cannot reach") && error.contains("wardlock dev"), "{error}");
+}
+
+#[tokio::test]
+async fn writes_are_numbered_and_reads_ask_for_no_forecast() {
+    static SEEN: Mutex<String> = Mutex::new(String::new());
+    let (address, _) = gateway(|request| {
+        SEEN.lock().expect("not poisoned").push_str(request);
+        fixed_answers(&request.replace(NO_FORECAST, ""))
+    })
+    .await;
+    let http = connect(&address, ConnectionCount::Shared(1)).await.expect("connects");
+    http.open(0, Duration::from_secs(10)).await.expect("opens");
+    http.acquire(0, 1, AcquireOptions::default()).await.expect("granted");
+    http.release(0, 1, Grant { token: 9, id: 7 }).await.expect("released");
+    http.acquire(0, 3, AcquireOptions::default()).await.expect_err("its outcome is unknown");
+    http.read(0, 1).await.expect("read");
+    let seen = SEEN.lock().expect("not poisoned");
+    let parts =
+        [r#""seq":1,"low":1}"#, r#""seq":2,"low":2}"#, r#""seq":3,"#, r#""cancel":true"#, &lock(1, NO_FORECAST)];
+    assert_eq!(parts.map(|part| seen.matches(part).count()), [1, 1, 2, 1, 1], "{seen}");
 }
