@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use wardlock_protocol::limits::CONFIG_VALUE_BYTES;
+
 /// Parses a duration of up to a day: `20s`, `500ms`, `2m`, or seconds without a unit.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     const MAX: Duration = Duration::from_secs(86_400);
@@ -30,6 +32,12 @@ pub(crate) fn percent(text: &str) -> Result<f64, String> {
 pub(crate) fn rate(text: &str) -> Result<f64, String> {
     let rate: f64 = text.parse().map_err(|_| format!("{text:?} is not a number"))?;
     if (0.001..=10_000_000.0).contains(&rate) { Ok(rate) } else { Err(format!("{text} is not from 0.001 to 10000000")) }
+}
+
+/// Parses the size of a configuration value, in bytes.
+pub(crate) fn value_size(text: &str) -> Result<u32, String> {
+    let size = text.parse().ok().filter(|size| *size as usize <= CONFIG_VALUE_BYTES);
+    size.ok_or_else(|| format!("must be a number of bytes from 0 to {CONFIG_VALUE_BYTES}"))
 }
 
 #[cfg(test)]

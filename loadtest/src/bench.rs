@@ -25,6 +25,7 @@ mod shards;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod values;
 pub(crate) mod workload;
 
 use std::{
@@ -105,8 +106,9 @@ struct ResourceUsage {
 }
 
 impl Bench {
-    /// Connects, and opens the sessions. Needs a tokio runtime.
+    /// Stores the values, connects, and opens the sessions. Needs a tokio runtime.
     pub(crate) async fn connect(options: &RunArgs) -> anyhow::Result<Bench> {
+        values::store(options).await?;
         let ResolvedWorkload { clients, sessions, .. } = ResolvedWorkload::of(options);
         Bench::over(Target::connect(&options.target_args, Population { clients, sessions }).await?, options).await
     }
@@ -212,7 +214,7 @@ impl Bench {
                 (Some(pool.close()), Some(lateness))
             }
         };
-        self.drain(running, end).await;
+        self.drain(running, end, DRAIN).await;
         self.load.target.learn_leaders().await;
         let recorder = {
             let mut state = self.load.state();
@@ -256,19 +258,20 @@ impl Bench {
         (pool, tokio::spawn(async move { pace::pace(&paced, arrivals, end).await }))
     }
 
-    /// Waits for the last answers, and releases all locks (promise 3).
-    async fn drain(&self, mut running: JoinSet<()>, end: Instant) {
-        let deadline = Instant::now() + DRAIN;
-        while !running.is_empty() {
-            // A release lets the next waiter get its lock, which the next round releases.
-            self.release_all().await;
-            if Instant::now() >= deadline {
-                break;
-            }
+    /// Releases all locks, and waits up to `timeout` for the last answers (promise 3).
+    async fn drain(&self, mut running: JoinSet<()>, end: Instant, timeout: Duration) {
+        // Releasing a million locks can take longer than the timeout.
+        self.release_all().await;
+        let deadline = Instant::now() + timeout;
+        while !running.is_empty() && Instant::now() < deadline {
             let all = async { while running.join_next().await.is_some() {} };
             // A timeout leads to the next round.
             let _ = tokio::time::timeout(SWEEP, all).await;
+            // A release lets the next waiter get its lock, which the next round releases.
+            self.release_all().await;
         }
+        // A client that has finished stays in the set until it is joined.
+        while running.try_join_next().is_some() {}
         let unanswered = running.len();
         running.shutdown().await;
         self.release_all().await;

@@ -3,5 +3,6 @@
 pub(crate) mod plan;
 pub(crate) mod ramp;
 mod reference;
+pub(crate) mod state;
 pub(crate) mod sweep;
 pub(crate) mod sweep_file;

@@ -29,6 +29,7 @@ use std::{path::PathBuf, str::FromStr, time::Duration};
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
+use wardlock_client::Client;
 use wardlock_router::open_files;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -182,6 +183,13 @@ impl TargetArgs {
     /// The number of connections for so many clients, or `default`.
     pub(crate) fn connections_or(&self, clients: u32, default: u32) -> u32 {
         self.connections.map_or(default, |count| count.of(clients))
+    }
+
+    /// Connects a Rust client.
+    pub(crate) async fn client(&self) -> anyhow::Result<Client> {
+        // Like a gateway, the generator never blocks its runtime, so it needs no background thread.
+        let builder = self.certs.iter().fold(Client::builder().on_current_runtime(), |builder, dir| builder.certs(dir));
+        Ok(builder.connect_at(self.seeds()).await?)
     }
 
     /// The address from which a client of the library learns the cluster: the nodes, or the first gateway.

@@ -151,6 +151,11 @@ pub(crate) struct Workload {
     pub(crate) session_ttl_s: f64,
     /// `linearizable` or `stale`.
     pub(crate) consistency: String,
+    /// The number of values that were stored before the load, and the size of each.
+    #[serde(default)]
+    pub(crate) values: u32,
+    #[serde(default)]
+    pub(crate) value_bytes: u32,
 }
 
 /// Latencies by kind of operation. A kind that did not occur has count 0 and `null` figures.
@@ -243,4 +248,7 @@ pub(crate) struct Shard {
     pub(crate) ops: u64,
     pub(crate) p50: Option<f64>,
     pub(crate) p99: Option<f64>,
+    /// The longest time in which the shard had a write in flight and acknowledged none, in milliseconds.
+    #[serde(default)]
+    pub(crate) longest_stall_ms: Option<f64>,
 }

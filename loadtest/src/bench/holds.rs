@@ -45,6 +45,11 @@ pub(crate) struct HeldLocks {
 }
 
 impl HeldLocks {
+    /// Reserves space for so many locks. Growing a large table under load would look like a stall of the cluster.
+    pub(crate) fn with_capacity(locks: usize) -> HeldLocks {
+        HeldLocks { slots: Vec::with_capacity(locks), ..HeldLocks::default() }
+    }
+
     /// Adds a held lock, to be released at `until` if that is known.
     pub(crate) fn add(&mut self, lock: HeldLock, until: Option<Instant>) -> Id {
         let slot = self.free.pop().unwrap_or_else(|| {

@@ -89,7 +89,7 @@ impl LoadState {
             check_reads,
             began: Instant::now(),
             safety: Safety::new(workload.names, workload.sessions),
-            holds: HeldLocks::default(),
+            holds: HeldLocks::with_capacity(workload.names as usize),
             released: vec![None; queues],
             last_keep_alive: 0,
             observer: None,

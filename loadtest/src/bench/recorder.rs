@@ -54,8 +54,7 @@ pub(crate) struct Recorder {
     pub(crate) handoff: Histogram<u64>,
     second: SecondSoFar,
     pub(crate) series: Vec<Second>,
-    /// One histogram for each shard.
-    pub(crate) shards: Vec<Histogram<u64>>,
+    pub(crate) shards: Vec<ShardRecord>,
     /// Answers within the measurement.
     pub(crate) answered: u64,
     /// Answers before, within and after.
@@ -66,6 +65,14 @@ pub(crate) struct Recorder {
     pub(crate) lost: u64,
     pub(crate) late: u64,
     pub(crate) worst_lag: Duration,
+}
+
+/// The records of one shard.
+pub(crate) struct ShardRecord {
+    pub(crate) latency: Histogram<u64>,
+    /// The longest time in which a write was in flight, and none was acknowledged.
+    pub(crate) longest_stall: Option<Duration>,
+    last_write: Option<Instant>,
 }
 
 struct SecondSoFar {
@@ -104,7 +111,9 @@ impl Recorder {
             handoff: histogram(3),
             second: SecondSoFar { number: 0, reads: 0, writes: 0, errors: 0, histogram: histogram(2) },
             series: Vec::new(),
-            shards: (0..shards).map(|_| histogram(2)).collect(),
+            shards: (0..shards)
+                .map(|_| ShardRecord { latency: histogram(2), longest_stall: None, last_write: None })
+                .collect(),
             answered: 0,
             seen: 0,
             failures: BTreeMap::new(),
@@ -143,7 +152,16 @@ impl Recorder {
                 self.answered += 1;
             }
         }
-        if !self.is_due_within(times.due) {
+        let is_measured = self.is_due_within(times.due);
+        // A queued acquire waits for a holder, and a refusal proves no change of the state.
+        if matches!(kind, Kind::Acquire | Kind::Renew | Kind::Release)
+            && let Some(shard) = shard.and_then(|shard| self.shards.get_mut(shard))
+        {
+            let since = shard.last_write.replace(times.done).map_or(times.sent, |last| last.max(times.sent));
+            let stall = is_measured.then(|| times.done.saturating_duration_since(since));
+            shard.longest_stall = shard.longest_stall.max(stall);
+        }
+        if !is_measured {
             return;
         }
         match kind {
@@ -156,7 +174,7 @@ impl Recorder {
             service[kind as usize].saturating_record(micros(times.done.saturating_duration_since(times.sent)));
         }
         if let Some(shard) = shard.and_then(|shard| self.shards.get_mut(shard)) {
-            shard.saturating_record(latency);
+            shard.latency.saturating_record(latency);
         }
     }
 
@@ -283,5 +301,25 @@ mod tests {
         recorder.begin(start, Duration::from_secs(1));
         recorder.answered(Kind::KeepAlive, None, times(start, 1, 1, 2), false);
         assert_eq!((recorder.answered, recorder.latency[Kind::KeepAlive as usize].len()), (0, 1));
+    }
+
+    #[test]
+    fn a_stall_is_a_gap_between_the_writes_of_a_shard_that_has_work() {
+        let start = Instant::now();
+        let mut recorder = Recorder::new(3, true);
+        recorder.begin(start + Duration::from_secs(1), Duration::from_secs(9));
+        for (kind, shard, sent, done) in [
+            (Kind::Acquire, 0, 0, 900),
+            (Kind::Acquire, 0, 1_000, 1_010),
+            (Kind::Read, 0, 1_100, 1_101),
+            (Kind::Acquire, 1, 1_200, 1_202),
+            (Kind::Release, 0, 1_005, 1_310),
+            (Kind::Release, 1, 5_000, 5_004),
+            (Kind::QueueWait, 2, 1_000, 8_000),
+        ] {
+            recorder.answered(kind, Some(shard), times(start, sent, sent, done), true);
+        }
+        let stalls: Vec<_> = recorder.shards.iter().map(|shard| Some(shard.longest_stall?.as_millis())).collect();
+        assert_eq!(stalls, [Some(300), Some(4), None], "the warm-up, idle time and queues do not count");
     }
 }

@@ -112,6 +112,8 @@ fn workload_report(workload: &ResolvedWorkload, connections: u32, consistency: S
         lease_s: workload.lease.map(|lease| lease.as_secs_f64()),
         session_ttl_s: workload.ttl.as_secs_f64(),
         consistency,
+        values: workload.values,
+        value_bytes: if workload.values > 0 { workload.value_size } else { 0 },
     }
 }
 
@@ -139,12 +141,13 @@ fn generator(recorder: &Recorder, usage: &ResourceUsage, cores: f64) -> Generato
 fn of_shards(target: &Target, shards: &Shards, recorder: &Recorder) -> Vec<Shard> {
     let all = shards.all().zip(&recorder.shards);
     let mut all: Vec<Shard> = all
-        .map(|((id, sample), histogram)| Shard {
+        .map(|((id, sample), record)| Shard {
             id,
             leader: target.shard_of(sample).and_then(|(_, leader)| leader),
-            ops: histogram.len(),
-            p50: quantile_ms(histogram, 0.5),
-            p99: quantile_ms(histogram, 0.99),
+            ops: record.latency.len(),
+            p50: quantile_ms(&record.latency, 0.5),
+            p99: quantile_ms(&record.latency, 0.99),
+            longest_stall_ms: record.longest_stall.map(|stall| stall.as_secs_f64() * 1e3),
         })
         .collect();
     all.sort_by_key(|shard| shard.id);

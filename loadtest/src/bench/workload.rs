@@ -92,6 +92,9 @@ pub(crate) struct ResolvedWorkload {
     pub(crate) hold: Hold,
     pub(crate) wait: Duration,
     pub(crate) lease: Option<Duration>,
+    /// The number of values that are stored before the load, and the bytes of each.
+    pub(crate) values: u32,
+    pub(crate) value_size: u32,
     pub(crate) warmup: Duration,
     pub(crate) duration: Duration,
 }
@@ -124,6 +127,8 @@ impl ResolvedWorkload {
             hold: options.hold.or(profile.hold).unwrap_or(Hold::Next),
             wait: options.wait.unwrap_or(Duration::from_secs(if handoff { 60 } else { 0 })),
             lease: options.lease,
+            values: options.values,
+            value_size: options.value_size,
             warmup: options.warmup,
             duration: options.duration,
         }

@@ -14,6 +14,7 @@
 //! The model does not cover other machines than the measured one, slower networks, or a load that concentrates on a
 //! few names.
 
+mod against;
 mod check;
 mod choose;
 mod gateways;
@@ -24,12 +25,20 @@ mod text;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
+use wardlock_placement::limits::SHARDS;
+
 use self::{
     choose::{Candidate, Demand},
     gateways::Gateways,
     sweep::Fitted,
 };
-use crate::{args::nonzero_duration, capacity::sweep_file::Sweep, cluster::Local, drivers::Protocol, report::files};
+use crate::{
+    args::nonzero_duration,
+    capacity::{state::StateSize, sweep_file::Sweep},
+    cluster::Local,
+    drivers::Protocol,
+    report::files,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -38,6 +47,8 @@ Examples:
   wardlock-loadtest plan --sweep sweep.json --rate 100000 --reads 80 --p99 10ms
   wardlock-loadtest plan --sweep sweep.json --rate 100K --reads 80 --p99 20ms \\
     --protocol http --connections 10000
+  wardlock-loadtest plan --sweep sweep.json --rate 100K --reads 80 --p99 20ms \\
+    --values 10000 --held-locks 1000000 --memory-per-node 512
   wardlock-loadtest plan --sweep sweep.json --rate 30K --reads 80 --p99 50ms \\
     --cores-per-node 0.4 --check
 
@@ -76,8 +87,16 @@ pub(crate) struct PlanArgs {
     /// Largest number of nodes to consider.
     #[arg(long, value_name = "COUNT", default_value_t = 15, value_parser = clap::value_parser!(u32).range(3..=1000))]
     nodes_max: u32,
+    /// Memory of each node, in megabytes. [default: as much as the state needs]
+    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
+    memory_per_node: Option<u32>,
+    #[command(flatten)]
+    size: StateSize,
+    /// Compare the model with reports of `run --closed-loop --json`, such as those of larger clusters.
+    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "protocol", help_heading = "Check")]
+    against: Vec<PathBuf>,
     /// Start the planned cluster on this machine, each node with a quota of its cores, and measure it. Needs root.
-    #[arg(long, help_heading = "Check")]
+    #[arg(long, conflicts_with = "held_locks", help_heading = "Check")]
     check: bool,
     #[command(flatten, next_help_heading = "Check")]
     local: Local,
@@ -95,6 +114,8 @@ struct Plan {
     candidates: Vec<Candidate>,
     /// `None` for the Rust client, which needs none.
     gateways: Option<Gateways>,
+    /// The table of `--against`.
+    compared: String,
 }
 
 impl Plan {
@@ -103,7 +124,7 @@ impl Plan {
     }
 
     fn text(&self) -> String {
-        text::plan(&self.fitted, &self.demand, &self.candidates, self.gateways.as_ref())
+        text::plan(&self.fitted, &self.demand, &self.candidates, self.gateways.as_ref()) + &self.compared
     }
 }
 
@@ -161,7 +182,13 @@ fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
         p99_ms: options.p99.as_secs_f64() * 1e3,
         cores_per_node: options.cores_per_node,
         nodes_max: options.nodes_max,
+        size: options.size,
+        memory_per_node: options.memory_per_node.map(|mb| f64::from(mb) * 1e6),
     };
+    if demand.least_shards() as usize > SHARDS {
+        return Err(format!("the values need {} shards, and a cluster has at most {SHARDS}", demand.least_shards()));
+    }
+    let compared = against::table(&fitted.model, &options.against).map_err(|error| format!("{error:#}"))?;
     let gateways = match (options.protocol, options.connections) {
         (Protocol::Quic, None) => None,
         (Protocol::Quic, Some(_)) => {
@@ -174,7 +201,7 @@ fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
         gateways.add_to(&mut fitted.model);
     }
     let candidates = choose::candidates(&fitted, &demand);
-    Ok(Plan { fitted, demand, candidates, gateways })
+    Ok(Plan { fitted, demand, candidates, gateways, compared })
 }
 
 #[cfg(test)]

@@ -42,11 +42,9 @@ struct Shards {
 impl Quic {
     /// Connects to the nodes in `args`, or to those of its gateway.
     pub(crate) async fn connect(args: &TargetArgs, population: Population) -> anyhow::Result<Quic> {
-        // Like a gateway, the generator never blocks its runtime, so it needs no background thread.
-        let builder = args.certs.iter().fold(Client::builder().on_current_runtime(), |builder, dir| builder.certs(dir));
         let mut clients = Vec::new();
         for _ in 0..args.connections_or(population.clients, 1) {
-            clients.push(builder.clone().connect_at(args.seeds()).await?);
+            clients.push(args.client().await?);
         }
         let target = Quic { clients, sessions: SessionTable::new(population.sessions), shards: Mutex::default() };
         target.learn_leaders().await;

@@ -211,6 +211,7 @@ fn differences(a: &Report, b: &Report) -> Vec<String> {
             ("wait", workload.wait_s.to_string()),
             ("lease", number(workload.lease_s)),
             ("session TTL", workload.session_ttl_s.to_string()),
+            ("values", format!("{} of {} bytes", workload.values, workload.value_bytes)),
             ("consistency", workload.consistency.clone()),
         ]
     };

@@ -159,7 +159,14 @@ pub(crate) fn report(case: &Case) -> Report {
                 case.throughput * f64::from(case.seconds) / f64::from(case.shards) * (0.12 * normal(&mut rng)).exp();
             let median = case.read_ms * (0.05 * normal(&mut rng)).exp();
             let leader = Some(id % case.nodes + 1);
-            Shard { id: id + 1, leader, ops: ops as u64, p50: Some(median), p99: Some(median * 2.1) }
+            Shard {
+                id: id + 1,
+                leader,
+                ops: ops as u64,
+                p50: Some(median),
+                p99: Some(median * 2.1),
+                longest_stall_ms: None,
+            }
         })
         .collect();
     Report {
@@ -223,5 +230,7 @@ fn workload(case: &Case) -> Workload {
         lease_s: None,
         session_ttl_s: 30.0,
         consistency: "linearizable".to_owned(),
+        values: 0,
+        value_bytes: 0,
     }
 }

@@ -34,6 +34,13 @@ fn try_write(to: &mut String, report: &Report) -> std::fmt::Result {
     )?;
     let offered = report.offered_ops_per_s.map(|rate| format!(" of {rate:.0} due")).unwrap_or_default();
     writeln!(to, "\n  {:.0} operations/s{offered}, over {} s", report.throughput_ops_per_s, report.seconds)?;
+    let latency = &report.latency_ms;
+    let acquires = latency.acquire.count + latency.queue_wait.count + report.contended + report.timed_out;
+    if acquires > 0 {
+        let released = latency.release.count as f64 / report.seconds;
+        let refused = 100.0 * report.contended as f64 / acquires as f64;
+        writeln!(to, "  {released:.0} locks/s taken and released; {refused:.0} % of the acquires were refused")?;
+    }
     let open = report.workload.rate.is_some();
     write!(to, "\n  {:<26}{:>10}", "latency, ms", "count")?;
     for head in ["p50", "p90", "p99", "p99.9", "p99.99", "max"] {
@@ -65,6 +72,9 @@ fn try_write(to: &mut String, report: &Report) -> std::fmt::Result {
     if let Some(ThreadCpu { process, name, cpu_us_per_op }) = report.server_threads.first().filter(|_| !open) {
         writeln!(to, "  busiest    thread {name} of process {process} ({cpu_us_per_op:.2} µs per operation)")?;
         writeln!(to, "             forecast: {:.0} operations/s with a core for each thread", 1e6 / cpu_us_per_op)?;
+    }
+    if let Some(stall) = report.shards.iter().filter_map(|shard| shard.longest_stall_ms).reduce(f64::max) {
+        writeln!(to, "  stalls     a shard acknowledged no write for at most {} ms", ms(Some(stall)))?;
     }
     writeln!(
         to,
@@ -134,5 +144,14 @@ mod tests {
         assert!(text.contains("http of process 7 (12.50 µs") && text.contains("forecast: 80000 op"), "{text}");
         report.workload.rate = Some(20_000.0);
         assert!(!write(&report).contains("forecast"));
+    }
+
+    #[test]
+    fn refused_acquires_are_not_counted_as_locks() {
+        let mut report = Report { seconds: 2.0, contended: 900, timed_out: 0, ..sample(550.0, 5.0) };
+        let latency = &mut report.latency_ms;
+        (latency.acquire.count, latency.queue_wait.count, latency.release.count) = (100, 0, 100);
+        let text = write(&report);
+        assert!(text.contains("  50 locks/s taken and released; 90 % of the acquires were refused"), "{text}");
     }
 }

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{Args, FromArgMatches};
 
 use crate::{
-    args::{duration, nonzero_duration, percent, rate},
+    args::{duration, nonzero_duration, percent, rate, value_size},
     bench::workload::{Distribution, Hold, Kind, Schedule, profile::Profile},
     drivers::TargetArgs,
 };
@@ -79,6 +79,13 @@ pub(crate) struct RunArgs {
           help_heading = "Sessions")]
     pub(crate) session_ttl: Option<Duration>,
 
+    /// Number of configuration values to store before the load. They stay in the cluster, under load/.
+    #[arg(long, value_name = "COUNT", default_value_t = 0, help_heading = "Data")]
+    pub(crate) values: u32,
+    /// Size of each value.
+    #[arg(long, value_name = "BYTES", default_value_t = 10_000, value_parser = value_size, requires = "values", help_heading = "Data")]
+    pub(crate) value_size: u32,
+
     /// Write the figures to this file, as JSON.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) json: Option<PathBuf>,
@@ -98,6 +105,7 @@ const EXAMPLES: &str = "\
 Examples:
   wardlock-loadtest run --rate 20000 --schedule poisson --duration 20s
   wardlock-loadtest run --closed-loop --clients 256 --reads 50 --json figures.json
+  wardlock-loadtest run --profile fleet --clients 10000 --values 10000 --duration 150s
   wardlock-loadtest run --workload handoff --clients 50
   wardlock-loadtest run --workload keepalive --closed-loop --sessions 10000
   wardlock-loadtest run --rate 5000 --names 1000000 --distribution zipf:1.1 \\
@@ -141,6 +149,7 @@ pub(crate) mod tests {
             ["--duration", "0"],
             ["--distribution", "normal"],
             ["--protocol", "tcp"],
+            ["--values=1", "--value-size=2000000"],
         ] {
             assert!(parse(&wrong).is_err(), "{wrong:?}");
         }

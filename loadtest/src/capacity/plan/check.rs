@@ -86,6 +86,7 @@ async fn measure(
 ) -> anyhow::Result<Found> {
     let Workload { sessions, names, .. } = fitted.workload;
     let mut load = RunArgs { sessions: Some(sessions), names: Some(names), warmup: WARMUP, ..RunArgs::defaults()? };
+    (load.values, load.value_size) = (demand.size.values, demand.size.value_size);
     let mut cluster = Cluster::start(local, chosen.nodes, chosen.shards).await?;
     cluster.set_target(&mut load.target_args);
     let mut quotas = Vec::new();

@@ -5,11 +5,13 @@
 //!    busiest leads as many shards as it then has to.
 //! 2. Predictions are raised by the model's median error before they are compared with the objective.
 //! 3. Work that batching cannot save takes at most [`BUSY`] of the busiest node.
+//! 4. The state fills at most [`BUSY`] of a shard's limits and of a node's memory, and its snapshots get their CPU time.
 
 use super::{
     model::{Busiest, Load, Model, REPLICAS},
     sweep::{Fitted, Ranges},
 };
+use crate::capacity::state::{StateCost, StateSize};
 
 /// The largest share of a node's cores that may be busy after the loss of another node.
 pub(super) const BUSY: f64 = 0.8;
@@ -22,7 +24,7 @@ const SHARDS_PER_NODE: u32 = 4;
 const LIGHT: f64 = 8_000.0;
 
 /// The requested load and objective.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Demand {
     /// Operations per second.
     pub(super) load: f64,
@@ -31,6 +33,26 @@ pub(super) struct Demand {
     pub(super) p99_ms: f64,
     pub(super) cores_per_node: f64,
     pub(super) nodes_max: u32,
+    pub(super) size: StateSize,
+    /// The bytes of memory of each node; `None` for as much as it needs.
+    pub(super) memory_per_node: Option<f64>,
+}
+
+impl Demand {
+    /// The least number of shards that hold the values (promise 4).
+    pub(super) fn least_shards(&self) -> u32 {
+        (self.size.full_shards() / BUSY).ceil() as u32
+    }
+
+    /// The cost of the state on the node with the most replicas.
+    pub(super) fn state_cost(&self, nodes: u32, shards: u32) -> StateCost {
+        let hosted = (REPLICAS * f64::from(shards) / f64::from(nodes)).ceil();
+        self.size.cost(hosted, f64::from(shards), self.load * (1.0 - self.reads / 100.0))
+    }
+
+    pub(super) fn fits_memory(&self, nodes: u32, shards: u32) -> bool {
+        self.memory_per_node.is_none_or(|bytes| self.state_cost(nodes, shards).memory_bytes <= BUSY * bytes)
+    }
 }
 
 /// A possible cluster, with the model's predictions.
@@ -44,6 +66,7 @@ pub(super) struct Candidate {
     pub(super) degraded: Option<State>,
     /// The highest load within the objective after the loss of one node, or 0.
     pub(super) most: f64,
+    pub(super) fits_memory: bool,
     pub(super) suffices: bool,
 }
 
@@ -64,11 +87,15 @@ pub(super) fn candidates(fitted: &Fitted, demand: &Demand) -> Vec<Candidate> {
     let mut candidates = Vec::new();
     for nodes in 3..=demand.nodes_max {
         // Each node leads at least one shard, and the shards divide evenly before or after the loss.
+        let least = demand.least_shards();
         let best = (1..=SHARDS_PER_NODE)
-            .flat_map(|each| [each * (nodes - 1), each * nodes])
+            .flat_map(|each| [nodes - 1, nodes].map(|step| (each * step).max(least.next_multiple_of(step))))
+            .chain([least])
             .filter(|shards| *shards >= nodes && *shards as usize <= wardlock_placement::limits::SHARDS)
             .map(|shards| candidate(fitted, demand, nodes, shards))
-            .max_by(|a, b| a.most.total_cmp(&b.most).then(b.shards.cmp(&a.shards)));
+            .max_by(|a, b| {
+                a.fits_memory.cmp(&b.fits_memory).then(a.most.total_cmp(&b.most)).then(b.shards.cmp(&a.shards))
+            });
         candidates.extend(best);
         if best.is_some_and(|best| best.suffices) {
             break;
@@ -80,9 +107,10 @@ pub(super) fn candidates(fitted: &Fitted, demand: &Demand) -> Vec<Candidate> {
 fn candidate(fitted: &Fitted, demand: &Demand, nodes: u32, shards: u32) -> Candidate {
     let with = |alive| state(&fitted.model, demand, (nodes, alive), shards, 1.0);
     let (degraded, margin) = (with(nodes - 1), 1.0 + fitted.p99_error.median);
-    let suffices = degraded.is_some_and(|state| state.p99_ms * margin <= demand.p99_ms && state.busy <= BUSY);
+    let fits_memory = demand.fits_memory(nodes, shards);
+    let is_fast = degraded.is_some_and(|state| state.p99_ms * margin <= demand.p99_ms && state.busy <= BUSY);
     let most = most(&fitted.model, demand, nodes, shards, 1.0);
-    Candidate { nodes, shards, whole: with(nodes), degraded, most, suffices }
+    Candidate { nodes, shards, whole: with(nodes), degraded, most, fits_memory, suffices: is_fast && fits_memory }
 }
 
 /// The highest load within the objective and promise 3 after the loss of one node, without a margin. `speed` is that of
@@ -102,13 +130,14 @@ pub(super) fn most(model: &Model, demand: &Demand, nodes: u32, shards: u32, spee
 
 /// Predicts the state of a cluster under an open loop. Returns `None` if the cluster is saturated.
 fn state(model: &Model, demand: &Demand, (nodes, alive): (u32, u32), shards: u32, speed: f64) -> Option<State> {
+    // Without workers a node runs all its shards on one thread. The model cannot tell how much workers gain. Snapshots
+    // run on another thread, so they first take the other cores.
+    let cores = (demand.cores_per_node - demand.state_cost(nodes, shards).cores).min(1.0) * speed;
+    if cores <= 0.0 {
+        return None;
+    }
     let (nodes, alive, shards) = (f64::from(nodes), f64::from(alive), f64::from(shards));
-    let busiest = Busiest {
-        led: (shards / alive).ceil() / shards,
-        hosted: (REPLICAS * shards / nodes).ceil() / shards,
-        // Without workers a node runs all its shards on one thread. The model cannot tell how much workers gain.
-        cores: demand.cores_per_node.min(1.0) * speed,
-    };
+    let busiest = Busiest::of((nodes, alive), shards, cores);
     let shape = Load { nodes: alive, replicas: REPLICAS, shards, reads: demand.reads / 100.0, in_flight: 1.0 };
     let (in_flight, cycle, busy) = model.open_loop(&shape, demand.load, &busiest)?;
     Some(State {

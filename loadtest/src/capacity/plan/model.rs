@@ -92,6 +92,14 @@ pub(super) struct Busiest {
     pub(super) cores: f64,
 }
 
+impl Busiest {
+    /// The busiest of the nodes that are alive, if replicas and leaders are spread evenly.
+    pub(super) fn of((nodes, alive): (f64, f64), shards: f64, cores: f64) -> Busiest {
+        let hosted = (REPLICAS.min(nodes) * shards / nodes).ceil() / shards;
+        Busiest { led: (shards / alive).ceil() / shards, hosted, cores }
+    }
+}
+
 /// The number of `places` that have at least one of so many operations.
 fn occupied(places: f64, operations: f64) -> f64 {
     places * (1.0 - (-operations / places).exp())
@@ -167,6 +175,12 @@ impl Model {
             operation: node.led * (request + busy) + replica * write,
             rounds: load.in_flight * (round / load.leaders() + replica * entry),
         }
+    }
+
+    /// The CPU time of the busiest node for each operation of a closed loop, in microseconds.
+    pub(super) fn busiest_us(&self, load: &Load) -> f64 {
+        let work = self.node_work(load, &Busiest::of((load.nodes, load.nodes), load.shards, 1.0));
+        work.operation + work.rounds / load.in_flight
     }
 
     /// The work of the servers and the generator, as on the measured machine.

@@ -6,7 +6,10 @@ use super::{
 };
 use crate::{
     capacity::sweep_file::{Cell, GatewayCell},
-    report::fixture::{Case, report},
+    report::{
+        ThreadCpu,
+        fixture::{Case, report},
+    },
 };
 
 /// A system with known costs.
@@ -59,6 +62,9 @@ fn options(load: f64, reads: f64, p99: f64) -> PlanArgs {
         connections: None,
         cores_per_node: 2.0,
         nodes_max: 15,
+        memory_per_node: None,
+        size: StateSize::default(),
+        against: Vec::new(),
         check: false,
         local: Local::default(),
     }
@@ -88,7 +94,8 @@ fn a_machine_that_slows_down_during_the_sweep_changes_no_cost() {
 fn shards_and_capacity_grow_with_the_nodes_beyond_the_sweep() {
     let mut small = sweep(0.0, &[0.0, 80.0, 100.0]);
     small.cells.retain(|cell| cell.shards <= 16);
-    let demand = Demand { load: 1e9, reads: 80.0, p99_ms: 10.0, cores_per_node: 2.0, nodes_max: 45 };
+    let demand =
+        Demand { load: 1e9, reads: 80.0, p99_ms: 10.0, cores_per_node: 2.0, nodes_max: 45, ..Demand::default() };
     let all = choose::candidates(&sweep::fit(&small).expect("fitted"), &demand);
     let [five, fifteen, most] = [5, 15, 45].map(|nodes| all[nodes - 3]);
     assert!(fifteen.most > 2.5 * five.most && most.most > 2.5 * fifteen.most, "{five:?} {fifteen:?} {most:?}");
@@ -130,7 +137,8 @@ fn more_load_needs_more_nodes_and_the_others_carry_it() {
     let fitted = sweep::fit(&sweep(0.01, &[0.0, 80.0, 100.0])).expect("fitted");
     let mut before = 0;
     for load in [50e3, 400e3, 1600e3, 4000e3] {
-        let demand = Demand { load, reads: 80.0, p99_ms: 8.0, cores_per_node: 2.0, nodes_max: 200 };
+        let demand =
+            Demand { load, reads: 80.0, p99_ms: 8.0, cores_per_node: 2.0, nodes_max: 200, ..Demand::default() };
         let chosen = *choose::candidates(&fitted, &demand).last().expect("one");
         assert!(chosen.suffices && chosen.nodes >= before, "{load}: {chosen:?}");
         let degraded = chosen.degraded.expect("carried");
@@ -224,7 +232,7 @@ fn values_outside_the_measured_range_are_named() {
 #[test]
 fn the_headroom_of_a_plan_leaves_the_busiest_node_a_reserve() {
     let fitted = sweep::fit(&sweep(0.0, &[0.0, 80.0, 100.0])).expect("fitted");
-    let demand = Demand { load: 1e3, reads: 0.0, p99_ms: 1e3, cores_per_node: 2.0, nodes_max: 3 };
+    let demand = Demand { load: 1e3, reads: 0.0, p99_ms: 1e3, cores_per_node: 2.0, nodes_max: 3, ..Demand::default() };
     let most = choose::candidates(&fitted, &demand)[0].most;
     let suffices = |load| choose::candidates(&fitted, &Demand { load, ..demand })[0].suffices;
     assert!(suffices(0.99 * most) && !suffices(1.01 * most), "{most}");
@@ -260,4 +268,33 @@ fn arguments_are_parsed_with_their_units() {
     }
     assert!(percent("101").is_err() && percent("x").is_err());
     assert!(cores("0.5") == Ok(0.5) && ["0", "NaN", "two"].into_iter().all(|wrong| cores(wrong).is_err()));
+}
+
+#[test]
+fn a_large_state_needs_more_shards_memory_and_cpu() {
+    let sweep = sweep(0.0, &[0.0, 80.0, 100.0]);
+    let planned = |values, held_locks, memory_per_node| {
+        let size = StateSize { values, value_size: 10_000, held_locks };
+        super::plan(&sweep, &PlanArgs { size, memory_per_node, cores_per_node: 1.0, ..options(50e3, 80.0, 50.0) })
+    };
+    let chosen = |plan: Result<Plan, String>| *plan.expect("planned").chosen().expect("found");
+    let (empty, locks) = (chosen(planned(0, 0, None)), chosen(planned(0, 2_000_000, None)));
+    assert!(locks.nodes == empty.nodes && locks.most < 0.95 * empty.most, "{empty:?} {locks:?}");
+    assert!(empty.shards < 20 && chosen(planned(100_000, 0, None)).shards >= 20, "a shard holds 64 MiB");
+    assert!(chosen(planned(0, 2_000_000, Some(512))).nodes >= 6, "three copies take more than 2 GB");
+    assert!(planned(0, 2_000_000, Some(100)).is_ok_and(|plan| plan.text().contains("raise --memory-per-node")));
+    assert!(planned(u32::MAX, 0, None).is_err_and(|reason| reason.contains("a cluster has at most")));
+}
+
+#[test]
+fn the_model_is_compared_with_the_busiest_node_of_a_larger_cluster() {
+    let mut run = report(&Case { nodes: 9, shards: 9, clients: 9_000, reads: 80.0, seconds: 1, ..Case::default() });
+    let mean = TRUTH.server_us(&Load { nodes: 9.0, replicas: 3.0, shards: 9.0, reads: 0.8, in_flight: 9e3 }) / 9.0;
+    let thread = |process| ThreadCpu { process, name: String::new(), cpu_us_per_op: mean };
+    // Node 4 has a second thread, and so twice the predicted cost.
+    run.server_threads = (1..=9).chain([4]).map(thread).collect();
+    let row = against::row(&TRUTH, &run).expect("compared");
+    assert!(row.ends_with(" -50 %\n"), "{row}");
+    run.server_threads.truncate(1);
+    assert!(against::row(&TRUTH, &run).is_err_and(|error| error.to_string().contains("--processes")));
 }

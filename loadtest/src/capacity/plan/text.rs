@@ -14,6 +14,7 @@ pub(super) fn plan(fitted: &Fitted, demand: &Demand, candidates: &[Candidate], g
     let mut text = String::new();
     let Some(last) = candidates.last() else { return text };
     answer(fitted, demand, last, &mut text);
+    state(demand, last, &mut text);
     if let Some(gateways) = gateways.filter(|_| last.suffices) {
         gateway_answer(demand, gateways, &mut text);
     }
@@ -84,6 +85,28 @@ fn answer(fitted: &Fitted, demand: &Demand, chosen: &Candidate, text: &mut Strin
     );
 }
 
+fn state(demand: &Demand, cluster: &Candidate, text: &mut String) {
+    if demand.size.values == 0 && demand.size.held_locks == 0 {
+        text.push_str("This is for a small state: --values and --held-locks allow for a large one.\n\n");
+        return;
+    }
+    let cost = demand.state_cost(cluster.nodes, cluster.shards);
+    let _ = writeln!(
+        text,
+        "The state, on the fullest of {} nodes, by fixed costs that the sweep does not measure:\n\n  \
+         memory         about {:.0} MB\n  \
+         snapshots      {:.0} MB in all; writing them takes {:.1} MB/s and {:.2} cores\n  \
+         shards         the values fill {:.0} % of each shard's limit (at most {:.0} %)\n",
+        cluster.nodes,
+        cost.memory_bytes / 1e6,
+        cost.snapshot_bytes / 1e6,
+        cost.snapshot_bytes * cost.snapshot_rate / 1e6,
+        cost.cores,
+        100.0 * demand.size.full_shards() / f64::from(cluster.shards),
+        100.0 * BUSY,
+    );
+}
+
 fn gateway_answer(demand: &Demand, gateways: &Gateways, text: &mut String) {
     let Gateways { count, measured, cpu_us, cores, capacity, connections, nodes_extra_us } = *gateways;
     let clients = if measured.protocol == Protocol::Socket { "share sockets" } else { "have a connection each" };
@@ -119,7 +142,11 @@ fn table(demand: &Demand, candidates: &[Candidate], text: &mut String) {
             p99(candidate.whole),
             p99(candidate.degraded),
             if candidate.most >= 1.0 { rate(candidate.most) } else { "none".to_owned() },
-            if candidate.suffices { "  ← suffices" } else { "" },
+            match (candidate.suffices, candidate.fits_memory) {
+                (true, _) => "  ← suffices",
+                (false, true) => "",
+                (false, false) => "  too little memory",
+            },
         );
     }
     let _ = writeln!(
@@ -138,6 +165,12 @@ fn obstacle(fitted: &Fitted, demand: &Demand, last: &Candidate, text: &mut Strin
             "  More nodes do not help: even without load the p99 is about {}, with the model's error {}.",
             time(fitted.model.p99_ms(0.0)),
             time(floor)
+        ),
+        false if !last.fits_memory => writeln!(
+            text,
+            "  Each of {} nodes needs {:.0} MB with its reserve: raise --memory-per-node or --nodes-max.",
+            last.nodes,
+            demand.state_cost(last.nodes, last.shards).memory_bytes / BUSY / 1e6
         ),
         false => writeln!(
             text,

@@ -5,7 +5,7 @@
 //! files, and how long a killed node takes to recover. At the end that node becomes the leader of every shard, and all
 //! values and histories are read from it, to check what it has recovered ([`fill`]).
 
-mod fill;
+pub(crate) mod fill;
 
 use std::{
     process::ExitCode,

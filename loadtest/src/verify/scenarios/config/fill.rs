@@ -64,7 +64,7 @@ struct Restart {
 }
 
 /// The value of a path at a version.
-fn value(path: u32, version: u32, size: u32) -> Vec<u8> {
+pub(crate) fn value(path: u32, version: u32, size: u32) -> Vec<u8> {
     let mut value = format!("{path} {version} ").into_bytes();
     // Values must not compress well.
     let mut state = u64::from(path) << 32 | u64::from(version) | 1;
@@ -81,7 +81,7 @@ fn fill_path(path: u32) -> String {
 }
 
 /// Writes one value to each path.
-pub(super) async fn put_all(
+pub(crate) async fn put_all(
     clients: &[Client],
     paths: u32,
     at_once: usize,
