@@ -1,4 +1,4 @@
-"""Starts Wardlock clusters of three nodes on loopback. Each process ends with this one, because it reads its pipe."""
+"""Starts Wardlock clusters on loopback. Each process ends with this one, because it reads its pipe."""
 
 import contextlib
 import json
@@ -11,12 +11,12 @@ import urllib.error
 import urllib.request
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from .shell import find, output
 
-NODES = (1, 2, 3)
+NODES, MAX_NODES = 3, 9
 # The seconds that a cluster may take to get ready.
 READY = 60
 
@@ -29,10 +29,24 @@ class Cluster:
     gateways: list[str]
     # The processes of its nodes.
     pids: list[int]
+    # Their data directories and Redis listeners, if known.
+    data_dirs: list[Path] = field(default_factory=list)
+    redis: list[str] = field(default_factory=list)
 
     @property
     def target(self) -> str:
         return ",".join(self.gateways)
+
+    def memory_mb(self, kind: str = "VmRSS") -> float:
+        """The resident memory of the largest node. `VmHWM` is its peak."""
+        statuses = (Path(f"/proc/{pid}/status").read_text() for pid in self.pids)
+        return max(int(find(rf"{kind}:\s*(\d+)", status)) for status in statuses) * 1024 / 1e6
+
+    def disk_mb(self) -> float:
+        """The disk space of the largest data directory."""
+        # Status 1 says that a node has just deleted a file.
+        sizes = output("du", "--summarize", "--block-size=1", *map(str, self.data_dirs), accept=(0, 1))
+        return max(int(line.split()[0]) for line in sizes.splitlines()) / 1e6
 
     def has_socket(self) -> bool:
         """Whether the build has `/api/v1/socket`, which refuses a plain request with 426."""
@@ -56,7 +70,7 @@ def dev(wardlock: str, shards: int, http: str = "127.0.0.1:0") -> Iterator[Clust
             said = ""
             for line in process.stdout or ():
                 said += line
-                if "Ctrl-C" in said and said.count("is process") == len(NODES):
+                if "Ctrl-C" in said and said.count("is process") == NODES:
                     break
             else:
                 raise RuntimeError(f"`wardlock dev` did not start:\n{said}")
@@ -69,17 +83,19 @@ def dev(wardlock: str, shards: int, http: str = "127.0.0.1:0") -> Iterator[Clust
 
 
 @contextlib.contextmanager
-def nodes(wardlock: str, shards: int, certs: Path) -> Iterator[Cluster]:
-    """Runs three nodes with a gateway each."""
-    quic, http = free_addresses(socket.SOCK_DGRAM), free_addresses(socket.SOCK_STREAM)
-    peers = "".join(f'{node} = "{quic[node]}"\n' for node in NODES)
+def nodes(wardlock: str, shards: int, certs: Path, count: int = NODES, has_redis: bool = False) -> Iterator[Cluster]:
+    """Runs nodes with a gateway each."""
+    quic, tcp = free_addresses(socket.SOCK_DGRAM, count), free_addresses(socket.SOCK_STREAM, 2 * count)
+    http, redis = {node: tcp[node] for node in quic}, {node: tcp[count + node] for node in quic if has_redis}
+    peers = "".join(f'{node} = "{address}"\n' for node, address in quic.items())
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wardlock-nodes-")))
         log = stack.enter_context(open(directory / "log", "a"))
         processes = []
-        for node in NODES:
+        for node in quic:
             settings = {"cluster": "figures", "node": node, "shards": shards, "certs": str(certs)}
             settings |= {"data_dir": str(directory / str(node)), "listen_quic": quic[node], "listen_http": http[node]}
+            settings |= {"redis_listen": redis[node]} if has_redis else {}
             config = directory / f"{node}.toml"
             lines = "".join(f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in settings.items())
             config.write_text(f"{lines}[peers]\n{peers}")
@@ -89,6 +105,7 @@ def nodes(wardlock: str, shards: int, certs: Path) -> Iterator[Cluster]:
             stack.callback(process.kill)
             processes.append(process)
         cluster = Cluster([f"http://{address}" for address in http.values()], [process.pid for process in processes])
+        cluster.data_dirs, cluster.redis = [directory / str(node) for node in quic], list(redis.values())
         deadline = time.monotonic() + READY
         while not is_ready(cluster, shards):
             if time.monotonic() > deadline or any(process.poll() is not None for process in processes):
@@ -99,7 +116,7 @@ def nodes(wardlock: str, shards: int, certs: Path) -> Iterator[Cluster]:
 
 def make_certificates(wardlock: str, directory: Path) -> None:
     """Creates the certificates of the nodes and of a client."""
-    names = (f"--node={node}=localhost,127.0.0.1" for node in NODES)
+    names = (f"--node={node}=localhost,127.0.0.1" for node in range(1, MAX_NODES + 1))
     output(wardlock, "certs", "--dir", str(directory), "--client", *names)
 
 
@@ -114,7 +131,7 @@ def is_ready(cluster: Cluster, shards: int) -> bool:
     except OSError:
         return False
     led = Counter(shard["leader"] for shard in listed["shards"])
-    counts = [led[node] for node in NODES]
+    counts = [led[node] for node in range(1, len(cluster.pids) + 1)]
     return sum(counts) == shards and max(counts) - min(counts) <= 1
 
 
@@ -124,10 +141,10 @@ def get(url: str) -> bytes:
         return bytes(response.read())
 
 
-def free_addresses(kind: socket.SocketKind) -> dict[int, str]:
-    """Finds a free port for each node."""
+def free_addresses(kind: socket.SocketKind, count: int) -> dict[int, str]:
+    """Finds free ports, and numbers them from 1."""
     with contextlib.ExitStack() as stack:
-        sockets = {node: stack.enter_context(socket.socket(type=kind)) for node in NODES}
+        sockets = {node: stack.enter_context(socket.socket(type=kind)) for node in range(1, count + 1)}
         for one in sockets.values():
             one.bind(("127.0.0.1", 0))
         return {node: f"127.0.0.1:{one.getsockname()[1]}" for node, one in sockets.items()}

@@ -4,7 +4,7 @@ from dataclasses import dataclass, replace
 
 BRIEF = "--warmup 500ms --duration 1500ms"
 # Ten thousand sessions need longer to reach all shards.
-SHORT, LONG = "--warmup 1s --duration 3s", "--warmup 2s --duration 4s"
+SHORT, LONG = "--warmup 1s --duration 2s", "--warmup 2s --duration 4s"
 PER_CLIENT = "--connections per-client"
 
 
@@ -18,7 +18,8 @@ class Load:
     # The remaining fields apply only to Wardlock.
     protocol: str = "quic"
     shards: int = 3
-    # Whether the cluster is that of `wardlock dev --processes`, not three nodes with a gateway each.
+    nodes: int = 3
+    # Whether the cluster is that of `wardlock dev --processes`, not nodes with a gateway each.
     is_dev: bool = False
 
     def on(self, system: str) -> "Load":
@@ -35,6 +36,7 @@ PLANNED = Load(f"--profile fleet --clients 10000 {LONG}")
 EACH_1K = replace(SHARED.plus(PER_CLIENT), protocol="http")
 EACH_10K = replace(SHARED_10K.plus(PER_CLIENT), protocol="http")
 SOCKETS = replace(SHARED_10K.plus("--connections 100"), protocol="socket")
+SOCKETS_1K = replace(SHARED.plus("--connections 100"), protocol="socket")
 STEADY = Load(f"--rate 10000 --clients 10000 {LONG} {PER_CLIENT}", protocol="http")
 LIGHT = Load(f"--rate 2000 --clients 3000 {SHORT} {PER_CLIENT}", protocol="http")
 MEMORY = Load(
@@ -44,3 +46,28 @@ MEMORY = Load(
 )
 # The numbers of shards whose costs are compared.
 SHARDS = (3, 4, 6, 8, 12, 16)
+# The planned load on the planned data.
+FLEET = "--profile fleet --clients 10000 --values 10000 --warmup 3s"
+FLEET_RATE = 100_000
+# The runs that last for many snapshots. The second ends with a million held locks.
+SUSTAINED = {
+    "sustained": Load(f"{FLEET} --duration 150s"),
+    "million": Load("--workload locks --rate 15000 --sessions 10000 --names 4000000 --hold 1h --duration 80s"),
+}
+# Hardly any acquire is refused, and few sessions have to reach all shards.
+SPREAD = "--sessions 300 --names 100000"
+# A shard and 1,000 clients for each node.
+NODES = {
+    f"nodes-{n}": Load(f"--closed-loop --clients {1000 * n} {SPREAD} --warmup 1s --duration 3s", shards=n, nodes=n)
+    for n in (3, 6, 9)
+}
+# Clients with a socket each that take and release uncontended locks, by their description.
+EVERYDAY = {
+    title: Load(f"--workload locks --names 100000 {options} {PER_CLIENT}", protocol="socket")
+    for title, options in {
+        "1": f"--closed-loop --clients 1 {BRIEF}",
+        "20": f"--closed-loop --clients 20 {BRIEF}",
+        "200": f"--closed-loop --clients 200 {BRIEF}",
+        "100 that take 300 a second": f"--rate 600 --schedule poisson --clients 100 {SHORT}",
+    }.items()
+}

@@ -1,37 +1,154 @@
-"""The text of FIGURES.md."""
+"""The text of FIGURES.md, and the README's figures. Each section names its build, so it can be measured alone."""
 
 import os
 import re
+import statistics
+from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 
-from .bench import BUILD, Bench
-from .loads import SHARDS
+from .bench import Bench
+from .loads import EVERYDAY, FLEET_RATE, NODES, SHARDS, SUSTAINED
+from .results import Results
 from .scenarios import FAULTS, FLEET, PLAN, SWEEP
-from .shell import output
 
 PEERS = {"redis": "Redis", "etcd": "etcd", "zookeeper": "ZooKeeper"}
 COLUMNS = (
-    "operations/s | read p50 / p99, ms | write p50, ms | write p99, ms | CPU of servers / generator, µs per operation"
+    "operations/s | locks/s | acquires refused, % | read p50 / p99, ms | write p50 / p99, ms"
+    " | CPU of servers / generator, µs per operation"
 )
+# The page's own text begins at this section.
+METHOD = "Machine and method"
 
 
-def cpu_ticks() -> list[int]:
-    """The machine's CPU time by state. The last state is steal."""
-    return [int(ticks) for ticks in Path("/proc/stat").read_text().split()[1:9]]
+@dataclass
+class Section:
+    """A section of the page."""
+
+    title: str
+    # With the heading.
+    text: str
+    # The measurements that it shows, with and without figures.
+    found: list[str]
+    missing: list[str]
 
 
-def page(bench: Bench, wardlock: str, ticks_before: list[int]) -> str:
+def merge(page: str, measured: list[Section]) -> str:
+    """Puts the complete sections into the page."""
+    start = page.index(f"\n## {METHOD}\n")
+    intro, *parts = re.split(r"\n(?=## )", page[:start])
+    old = {part.splitlines()[0].removeprefix("## "): part for part in parts}
+    texts = (old.get(section.title) if section.missing else section.text for section in measured)
+    return "\n".join([intro, *filter(None, texts)]) + page[start:]
+
+
+def headlines(readme: str, results: Results, measured: list[Section]) -> str:
+    """Updates the README's list of figures from the complete sections."""
+    median = results.median
+    written = {name for section in measured if not section.missing for name in section.found}
+    # The measurement of each item, the words that identify its line, and its text.
+    items = [
+        (
+            "sustained",
+            "for minutes",
+            f"**{median('sustained', 'ops/s')} operations/s for minutes, with a p99 of {median('sustained', 'write p99')} ms for writes,**"
+            f" on 100 MB of data ({median('sustained', 'refused %')} % of acquires refused).",
+        ),
+        (
+            "everyday 200",
+            "taken and released",
+            f"**{median('everyday 200', 'locks/s')} locks taken and released per second** by 200 clients;"
+            f" etcd reaches {median('everyday 200-etcd', 'locks/s')}."
+            f" A single client acquires in {median('everyday 1', 'acquire p50')} ms.",
+        ),
+        (
+            "each-1k-etcd",
+            "over HTTP",
+            f"**{median('each-1k', 'ops/s')} operations/s over HTTP,** from 1,000 clients with a connection each"
+            f" ({median('each-1k', 'refused %')} % of acquires refused). etcd reaches {median('each-1k-etcd', 'ops/s')}.",
+        ),
+        (
+            "shared-etcd",
+            "shared Rust client",
+            f"**{median('shared', 'ops/s')} operations/s through one shared Rust client,** for the same load."
+            f" etcd reaches {median('shared-etcd', 'ops/s')}, and ZooKeeper {median('shared-zookeeper', 'ops/s')}.",
+        ),
+        (
+            "faults",
+            "Failover",
+            f"**Failover in {median('faults', 'kill median')} seconds** when a node is killed, and your locks stay held.",
+        ),
+    ]
+    before, heading, rest = readme.partition("## Why Wardlock\n\n")
+    old, after = rest.split("\n\n", 1)
+    lines: list[str] = []
+    for name, words, text in items:
+        lines += [f"- {text}"] if name in written else [line for line in old.splitlines() if words in line]
+    return before + heading + "\n".join(lines) + "\n\n" + after
+
+
+def origin(bench: Bench, label: str, names: list[str]) -> str:
+    """Says which build and machine these measurements are from."""
     results = bench.results
-    median, spread = results.median, results.spread
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    peers = [f"{title} {bench.version(peer)}" for peer, title in PEERS.items() if any(peer in name for name in names)]
+    rounds = sorted({len(results.rounds(name) - {0}) for name in names} - {0}) or [1]
+    steal = statistics.mean([value for name in names for value in results.values[name]["steal %"].values()] or [0])
+    unanswered = results.unanswered(names)
+    return (
+        f"*Build: {'; '.join([label, *peers])}. Rounds: {' or '.join(map(str, rounds))}.\n"
+        f"Machine: {len(os.sched_getaffinity(0))} cores of {model[1] if model else os.uname().machine},"
+        f" {steal:.1f} % CPU steal, {results.median('disk', 'ms')} ms to write and sync 4 KiB.*"
+        + (f"\nOperations without a response: {unanswered}." if unanswered else "")
+        + ("\n**This is a trial with tiny loads. Its figures mean nothing.**" if bench.is_trial else "")
+    )
+
+
+def sections(bench: Bench, label: str) -> list[Section]:
+    results = bench.results
+    done: list[Section] = []
+    # The measurements that the text of the next section has read.
+    used: set[str] = set()
+
+    def add(title: str, text: str) -> None:
+        found = sorted(filter(results.rounds, used))
+        text = f"## {title}\n\n{text}\n{origin(bench, label, found)}\n"
+        done.append(Section(title, text, found, sorted(used.difference(found))))
+        used.clear()
+
+    def median(name: str, key: str) -> str:
+        used.add(name)
+        return results.median(name, key)
+
+    def spread(name: str, key: str) -> str:
+        used.add(name)
+        return results.spread(name, key)
 
     def rows(title: str, name: str, *peers: str) -> str:
         """The rows of one load: on Wardlock, then on other systems."""
         lines: list[str] = []
         for system, of in [("**Wardlock**", name), *((PEERS[peer], f"{name}-{peer}") for peer in peers)]:
-            read, cpu = (pair(of, "read p50", "read p99"), pair(of, "µs/op", "generator µs/op"))
-            cells = (system, spread(of, "ops/s"), read, median(of, "write p50"), spread(of, "write p99"), cpu)
+            cells = [system, spread(of, "ops/s"), median(of, "locks/s"), median(of, "refused %")]
+            cells += [latency(of, "read"), latency(of, "write"), pair(of, "µs/op", "generator µs/op")]
             lines.append(f"| {'' if lines else title} | {' | '.join(cells)} |")
         return "\n".join(lines)
+
+    def latency(name: str, kind: str) -> str:
+        return pair(name, f"{kind} p50", f"{kind} p99")
+
+    def sustained(title: str, key: str, show: Callable[[str, str], str] = spread) -> str:
+        return f"| {title} | {' | '.join(show(name, key) for name in SUSTAINED)} |"
+
+    def everyday() -> str:
+        lines = []
+        for title in EVERYDAY:
+            both = (f"everyday {title}", f"everyday {title}-etcd")
+            cells = [*(spread(name, "locks/s") for name in both), *(latency(name, "acquire") for name in both)]
+            lines.append(f"| {title} | {' | '.join(cells)} |")
+        return "\n".join(lines)
+
+    def by_nodes(title: str, cell: Callable[[str], str]) -> str:
+        return f"| {title} | {' | '.join(map(cell, NODES))} |"
 
     def pair(name: str, first: str, second: str) -> str:
         return f"{median(name, first)} / {median(name, second)}"
@@ -42,57 +159,115 @@ def page(bench: Bench, wardlock: str, ticks_before: list[int]) -> str:
     def by_shards(title: str, key: str) -> str:
         return f"| {title} | {' | '.join(median(f'shards-{shards}', key) for shards in SHARDS)} |"
 
+    other_rate = "" if bench.rate == FLEET_RATE else f" The full planned rate is {FLEET_RATE:,} operations/s."
     against_three = (results.ratio(f"shards-{shards}", "shards-3", "ops/s") for shards in SHARDS[1:])
-    versions = ", ".join(f"{PEERS[system]} {version}" for system, version in bench.versions.items())
-    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
-    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
-    ticks = [now - before for now, before in zip(cpu_ticks(), ticks_before, strict=True)]
-    builds = {"release": "`cargo build --release`", "dist": "the profile `dist`"}
-    build = builds.get(Path(wardlock).parent.name, "a custom build")
-    return f"""\
-# Figures
+    add(
+        "Sustained load",
+        f"""\
+These runs last long enough for every shard to take snapshots. They use one shared Rust client at a fixed rate, so latency counts
+from the moment at which an operation was due.
 
-One build of Wardlock on [one machine](#machine-and-method), whose {len(os.sched_getaffinity(0))} cores the servers share with the load generator.
-[README.md](README.md) explains how to measure and size your own cluster.
+- **Planned load:** 10,000 sessions send {bench.rate:,} operations/s to 1,000 locks for 150 s, 80 % of them reads, and hold a lock for 20 ms
+  on average. The cluster also stores 10,000 values of 10 KB.{other_rate}
+- **A million locks:** 10,000 sessions send 15,000 acquires a second for 80 s and release nothing, so the run ends with a million held locks.
 
-## Beside etcd, ZooKeeper and Redis
+![The p99 of each second under the planned load](p99.svg)
 
+| | planned load | a million locks |
+|---|---|---|
+{sustained("operations/s", "ops/s", median)}
+{sustained("locks taken and released per second", "locks/s", median)}
+{sustained("acquires refused, %", "refused %", median)}
+{sustained("read p50 / p99, ms", "read", latency)}
+{sustained("write p50, ms", "write p50")}
+{sustained("write p99, ms", "write p99")}
+{sustained("p99 of the median second, ms", "median second")}
+{sustained("p99 of the worst second, ms", "worst second")}
+{sustained("longest [stall](README.md#read-the-report) of a shard, ms", "stall")}
+{sustained("peak memory of a node, MB", "peak MB")}
+""",
+    )
+    add(
+        "Everyday loads",
+        f"""\
+Each client has its own [socket](../router/SOCKET.md), or connection to etcd. It takes one of 100,000 locks and releases it, so
+hardly any acquire is refused. The clients run as fast as they can, except in the last row.
+
+| clients | locks taken and released per second: Wardlock | etcd | time to acquire, p50 / p99 in ms: Wardlock | etcd |
+|---|---|---|---|---|
+{everyday()}
+""",
+    )
+    add(
+        "Beside etcd, ZooKeeper and Redis",
+        f"""\
 Throughput depends most on how the clients connect, because calls that share a connection also share its system calls. Each
-client sends its next operation when the last one is answered: 80 % reads, 20 % acquires and releases. Wardlock, etcd and
-ZooKeeper have three replicas, and Redis has one.
+client sends its next operation when the last one is answered: 80 % read a lock's holder, and 20 % try to acquire a lock or release
+it. Wardlock, etcd and ZooKeeper have three replicas, and Redis has one. The Rust client runs
+[on the generator's runtime](../router/clients/rust/README.md#the-runtime), not on its background thread.
+
+All clients compete for 1,000 locks, and **a refused acquire counts as an operation**. The column *locks/s* counts only the locks
+that were taken and released. Rows with the same number of clients do the same work.
 
 | clients | system | {COLUMNS} |
-|---|---|---|---|---|---|---|
+|---|---|---|---|---|---|---|---|
 {rows("1,000, a connection each (HTTP)", "each-1k", "redis", "etcd")}
-{rows("10,000, a connection each (HTTP)", "each-10k", "redis", "etcd")}
-{rows("10,000 on 100 [sockets](../router/SOCKET.md) or connections", "sockets", "redis", "etcd")}
+{rows("1,000 on 100 [sockets](../router/SOCKET.md) or connections", "sockets-1k", "redis")}
 {rows("1,000 on one shared client (Rust)", "shared", "redis", "etcd", "zookeeper")}
+{rows("10,000, a connection each (HTTP)", "each-10k", "redis")}
+{rows("10,000 on 100 sockets or connections", "sockets", "redis", "etcd")}
+{rows("10,000 on one shared client (Rust)", "shared-10k")}
 
 At a fixed rate, where latency counts from the moment at which an operation was due:
 
 | clients | system | {COLUMNS} |
-|---|---|---|---|---|---|---|
-{rows("10,000, a connection each, send 10,000/s", "steady", "redis", "etcd")}
-{rows("10,000 on one shared client send 100,000/s", "planned", "redis")}
+|---|---|---|---|---|---|---|---|
+{rows("10,000, a connection each, send 10,000/s", "steady", "redis")}
 
 | the comparison favours the others | it disadvantages them |
 |---|---|
 | They use no TLS. Wardlock uses it between the nodes and for the Rust client, but not for HTTP and sockets on loopback | Their clients do not look for the leader, and take CPU time from the same cores: see the last column |
 | Redis replicates nothing and saves no snapshots (`appendfsync always`) | They are the installed versions, without tuning |
 | Many sessions share one ZooKeeper session, though it sends `sync` before each read | ZooKeeper gets 30 seconds of load to warm up, and can need a minute |
+""",
+    )
+    add(
+        "More nodes",
+        f"""\
+A shard has three replicas in a cluster of any size, so more nodes each do a smaller part of the work. Here they all share the
+same cores, which keeps the measured rate from rising. The **forecast** is the rate at which the busiest node would fill one core
+of its own; it leaves out the network and the clients. Each node adds one shard and 1,000 clients. These share one Rust
+client, and send 80 % reads to 100,000 locks.
 
-## Forecast for more cores
+{by_nodes("nodes", lambda name: str(NODES[name].nodes))}
+|---|{"---|" * len(NODES)}
+{by_nodes("CPU of the busiest node, µs per operation of the cluster", lambda name: spread(name, "node µs/op"))}
+{by_nodes("÷ that of three nodes in the same round", lambda name: results.ratio(name, "nodes-3", "node µs/op") if name != "nodes-3" else "1")}
+{by_nodes("CPU of all nodes, µs per operation", lambda name: median(name, "µs/op"))}
+{by_nodes("acquires refused, %", lambda name: median(name, "refused %"))}
+{by_nodes("measured on shared cores, operations/s", lambda name: median(name, "ops/s"))}
+{by_nodes("**forecast**, operations/s", lambda name: median(name, "node forecast"))}
+{by_nodes("CPU of the busiest node as `plan` predicts it, µs", lambda name: median("predicted", f"{name} model"))}
+{by_nodes("error of `plan`, %", lambda name: spread("predicted", f"{name} error"))}
 
+`plan` knows only [a sweep of three nodes](#costs-and-the-error-of-plan). Its error includes the machine's drift between the runs.
+""",
+    )
+    add(
+        "Forecast for more cores",
+        f"""\
 With a core for each thread, the busiest thread would limit the cluster. These rates are **forecasts, not measurements**.
 
 | clients | CPU of the busiest thread, µs per operation of the cluster | forecast, operations/s |
 |---|---|---|
 {forecast("1,000, a connection each", "each-1k")}
-{forecast("10,000 on 100 sockets", "sockets")}
+{forecast("1,000 on 100 sockets", "sockets-1k")}
 {forecast("1,000 on one shared Rust client", "shared")}
-
-## Shards
-
+""",
+    )
+    add(
+        "Shards",
+        f"""\
 More shards split the same writes into more log entries. They help when there are more nodes or cores to lead them. With 1,000
 clients on one shared Rust client:
 
@@ -102,21 +277,23 @@ clients on one shared Rust client:
 | ÷ that of three shards in the same round | 1 | {" | ".join(against_three)} |
 {by_shards("CPU of servers, µs per operation", "µs/op")}
 {by_shards("write p99, ms", "write p99")}
-
-## Latency and rates
-
+""",
+    )
+    add(
+        "Latency and rates",
+        f"""\
 | with the Rust client | figure | options of `wardlock-loadtest run` |
 |---|---|---|
 | acquire or release of a single client, p50 in ms | {spread("single", "write p50")} | `--workload locks --closed-loop --clients 1` |
 | handoffs of one lock among 50 clients, per second | {spread("handoff", "handoffs/s")} | `--workload handoff --clients 50` |
 | keep-alives of 10,000 sessions, per second | {spread("keepalive", "ops/s")} | `--workload keepalive --closed-loop --sessions 10000` |
-| only reads, per second | {median("plan", "ops/s at 100 % reads")} | `--closed-loop --reads 100`, in the sweep below |
-| only acquires and releases, per second | {median("plan", "ops/s at 0 % reads")} | `--closed-loop --reads 0`, in the sweep below |
 | cores of all nodes at 10,000 operations/s, 16 shards | {spread("light", "cores")} | `--rate 10000` |
 | throughput with access control ÷ without, 101 roles | {spread("access", "on ÷ off")} | `--closed-loop --clients 1000` |
-
-## Memory and idle CPU
-
+""",
+    )
+    add(
+        "Memory and idle CPU",
+        f"""\
 One run each: the memory of the largest node, and the mean CPU time. [README.md](README.md#memory) says what the memory grows with.
 
 | node | resident memory, MB | CPU, % of a core |
@@ -126,9 +303,11 @@ One run each: the memory of the largest node, and the mean CPU time. [README.md]
 | 16 shards, 10,000 sessions in all of them, up to 100,000 held locks | {median("memory", "MB")} | |
 
 A gateway needs {median("fleet", "idle KiB")} KiB for an idle connection and {median("fleet", "waiting KiB")} KiB for a waiting one: `wardlock-loadtest {FLEET}`.
-
-## Costs and the error of `plan`
-
+""",
+    )
+    add(
+        "Costs and the error of `plan`",
+        f"""\
 ```sh server
 wardlock-loadtest {SWEEP}
 wardlock-loadtest plan --sweep sweep.json {PLAN}
@@ -145,9 +324,16 @@ wardlock-loadtest plan --sweep sweep.json {PLAN}
 
 When [`plan`](README.md#size-a-cluster) predicts each measurement of the nodes from all the others, its median / worst error is
 {pair("plan", "throughput median", "throughput worst")} % for the throughput, and {pair("plan", "p99 median", "p99 worst")} % for the p99.
+The cost of a fixed load varied by a factor of {median("plan", "drift")} during the sweep. With three shards, its median run
+reached {median("plan", "ops/s at 100 % reads")} operations/s with only reads, and {median("plan", "ops/s at 0 % reads")} with only writes.
 
-## After a failure
-
+For the [sustained loads](#sustained-load), `plan` expects a node to need {median("predicted", "sustained MB")} MB with the planned data, and {median("predicted", "million MB")} MB with a
+million locks.
+""",
+    )
+    add(
+        "After a failure",
+        f"""\
 The node that leads the most of 16 shards fails. The table shows how long its shards do not respond, while clients retry by
 themselves. One run of `wardlock-loadtest {FAULTS}`.
 
@@ -156,24 +342,6 @@ themselves. One run of `wardlock-loadtest {FAULTS}`.
 | killed | {median("faults", "kill median")} | {median("faults", "kill max")} |
 | paused | {median("faults", "pause median")} | {median("faults", "pause max")} |
 | cut off: the other nodes do not hear it | {median("faults", "cut median")} | {median("faults", "cut max")} |
-
-## Machine and method
-
-| | |
-|---|---|
-| machine | {model[1] if model else os.uname().machine}, {memory:.0f} GiB, Linux {os.uname().release}; writing and syncing 4 KiB takes {median("disk", "ms")} ms |
-| noise | a hypervisor took {100 * ticks[7] / max(sum(ticks), 1):.1f} % of the CPU time; the cost of a fixed load varied by a factor of {median("plan", "drift")} during the sweep |
-| versions | {output(wardlock, "--version").strip()}, {build} ([the kind of build](README.md#builds) matters, and `--release` is the slowest); {versions or "no other system"} |
-| cluster | three nodes with a gateway each, three shards unless stated otherwise, fsync before each acknowledgement |
-| load | 1,000 lock names, linearizable reads; [`loads.py`](measuring/loads.py) has the options of `wardlock-loadtest run` |
-| rounds | {results.round}, each with all loads in turn and a new Wardlock cluster for each load |
-
-A figure is the median of the rounds, with the lowest and the highest in brackets. The runs last seconds, so they do not show
-rare stalls. {bench.notes()} This took {results.seconds() / 60:.0f} minutes:
-
-```sh server
-apt-get install --no-install-recommends etcd-server zookeeper redis-server default-jre-headless
-{BUILD}
-loadtest/figures --write
-```
-"""
+""",
+    )
+    return done

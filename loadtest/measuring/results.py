@@ -39,7 +39,7 @@ class Results:
 
     def run_rounds(self, measurements: dict[str, Callable[[], Figures]], rounds: int, minutes: float) -> None:
         """Makes all measurements in each round. Every other round runs backwards, so a steady drift favours none."""
-        longest = 0.0
+        longest, self.round = 0.0, 0
         while measurements and self.round < rounds and (self.round == 0 or self.seconds() + longest < minutes * 60):
             self.round += 1
             print(f"round {self.round} of {rounds}", file=sys.stderr)
@@ -55,14 +55,25 @@ class Results:
         return spread(self.values[name][key].values())
 
     def ratio(self, name: str, base: str, key: str) -> str:
+        return spread(self.ratios(name, base, key).values())
+
+    def ratios(self, name: str, base: str, key: str) -> dict[int, float]:
         """Divides within each round, because the machine's speed differs between rounds."""
         above, below = self.values[name][key], self.values[base][key]
-        return spread(value / below[turn] for turn, value in above.items() if below.get(turn))
+        return {turn: value / below[turn] for turn, value in above.items() if below.get(turn)}
+
+    def rounds(self, name: str) -> set[int]:
+        """The rounds in which a measurement has succeeded."""
+        return {turn for by_round in self.values[name].values() for turn in by_round}
+
+    def unanswered(self, names: Iterable[str]) -> str:
+        """Lists the measurements with operations that got no response."""
+        missed = {name: sum(self.values[name]["unanswered"].values()) for name in names}
+        return ", ".join(f"{count:,.0f} in `{name}`" for name, count in missed.items() if count)
 
     def notes(self) -> list[str]:
         """Sentences about measurements that failed, and operations that got no response."""
-        missed = {name: sum(figures["unanswered"].values()) for name, figures in self.values.items()}
-        unanswered = ", ".join(f"{count:,.0f} in `{name}`" for name, count in missed.items() if count)
+        unanswered = self.unanswered(self.values)
         notes = [f"Failed measurements, which are left out: {', '.join(self.failed)}."] if self.failed else []
         if unanswered:
             return [*notes, f"Operations without a response: {unanswered}."]
@@ -82,7 +93,7 @@ def spread(values: Iterable[float]) -> str:
 
 def number(value: float) -> str:
     """Rounds to three significant digits, or to two below 1."""
-    rounded = float(f"{value:.3g}" if value >= 1 else f"{value:.2g}")
+    rounded = float(f"{value:.3g}" if abs(value) >= 1 else f"{value:.2g}")
     return f"{rounded:,.0f}" if rounded >= 100 else f"{rounded:g}"
 
 

@@ -1,17 +1,18 @@
-"""The measurements of FIGURES.md that are more than one load."""
+"""The measurements that are more than one load."""
 
 import os
 import statistics
 import time
 from pathlib import Path
 
-from . import clusters
+from . import clusters, counts
 from .bench import Bench
-from .loads import BRIEF
+from .loads import BRIEF, NODES, SPREAD, Load
 from .results import Figures
 from .shell import find, output
 
-SWEEP = "sweep --shards 3,16 --clients 256,1000,4000 --reads 0,80,100 --gateways --warmup 300ms --duration 1s"
+GRID = "--shards 3,16 --clients 256,1000,4000 --reads 0,80,100"
+SWEEP = f"sweep {GRID} {SPREAD} --gateways --warmup 300ms --duration 1s"
 PLAN = "--rate 100K --reads 80 --p99 50ms"
 FLEET = "fleet --clients 10000 --duration 5s"
 FAULTS = "faults --kills 4 --pauses 2 --cuts 2 --every 4s --reads 0"
@@ -50,8 +51,7 @@ def idle(bench: Bench, wardlock: str, shards: int) -> Figures:
         before = busy_ns(dev.pids)
         time.sleep(seconds)
         percent = (busy_ns(dev.pids) - before) / 1e7 / seconds / len(dev.pids)
-        kib = max(int(find(r"VmRSS:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())) for pid in dev.pids)
-    return {"% of a core": percent, "MB": kib * 1024 / 1e6}
+        return {"% of a core": percent, "MB": dev.memory_mb()}
 
 
 def plan(bench: Bench, wardlock: str) -> Figures:
@@ -78,6 +78,37 @@ def plan(bench: Bench, wardlock: str) -> Figures:
         "drift": r"by a factor of (\S+);",
     }
     return figures | {name: float(find(pattern, said)) for name, pattern in patterns.items()}
+
+
+def check_plan(bench: Bench, wardlock: str) -> Figures:
+    """What `plan` predicts from the saved sweep: for this round's runs on more nodes, and for the long runs' memory."""
+
+    def ask(*options: str) -> str:
+        sweep = str(bench.file("plan", wardlock, 0, "report"))
+        return output(bench.loadtest, "plan", "--sweep", sweep, *PLAN.split(), *options, accept=(0, 1))
+
+    figures: Figures = {}
+    for name in NODES:
+        if (report := bench.file(name, wardlock, bench.results.round, "report")).exists():
+            *_, model, error, _ = ask("--against", str(report)).split()
+            figures |= {f"{name} model": float(model), f"{name} error": float(error)}
+    for name, state in {"sustained": "--values=10000", "million": "--held-locks=1000000"}.items():
+        figures[f"{name} MB"] = float(find(r"memory +about (\d+) MB", ask(state, "--nodes-max=3")))
+    return figures
+
+
+def redis_front(bench: Bench, wardlock: str) -> Figures:
+    """Acquires locks with `SET NX PX` on 50 connections to one gateway. The locks expire after a second."""
+    with bench.nodes(wardlock, Load("", protocol="redis")) as cluster:
+        host, port = cluster.redis[0].split(":")
+        options = f"-h {host} -p {port} -c 50 -n {500 if bench.is_trial else 40_000} -r 100000000 --csv"
+        said = output("redis-benchmark", *options.split(), "SET", "load/__rand_int__", "holder", "NX", "PX", "1000")
+    return {"ops/s": float(find(r'"SET [^"]*","([\d.]+)"', said))}
+
+
+def socket_counts(bench: Bench, wardlock: str) -> Figures:
+    counted = counts.per_operation(wardlock, bench.loadtest)
+    return {"instructions": counted.instructions, "allocated bytes": counted.allocated_bytes}
 
 
 def fleet(bench: Bench, wardlock: str) -> Figures:

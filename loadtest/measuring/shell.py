@@ -7,9 +7,9 @@ import subprocess
 TIMEOUT = 150
 
 
-def output(*command: str, accept: tuple[int, ...] = (0,)) -> str:
+def output(*command: str, accept: tuple[int, ...] = (0,), timeout: float = TIMEOUT) -> str:
     """Runs a command that must exit with one of the statuses in `accept`, and returns its stdout."""
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT)
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout)
     if done.returncode not in accept:
         raise RuntimeError(f"{' '.join(command)}\n{done.stdout}{done.stderr}")
     return done.stdout
