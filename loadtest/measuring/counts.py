@@ -25,9 +25,12 @@ from .shell import find, output
 
 SOCKET = "--protocol socket --connections 10"
 HTTP = "--protocol http --connections per-client"
-CLIENTS, SHARDS = 1_000, 3
+# Ten clients for each lock, as in the planned load.
+CLIENTS, LOCKS, SHARDS = 1_000, 100, 3
+# The ended grants that a lock remembers.
+HISTORY = 32
 # The minimum number of operations before and during a measurement.
-WARM_UP, OPERATIONS = 8_000, 15_000
+WARM_UP, OPERATIONS = 5_000, 12_000
 # The maximum number of bursts that these may take.
 BURSTS = 20
 
@@ -120,9 +123,18 @@ class Load(contextlib.AbstractContextManager["Load"]):
     """A closed loop, whose sessions live so long that keep-alives do not count."""
 
     def __init__(self, cluster: Cluster, loadtest: str, load: str, scratch: Path) -> None:
-        options = f"run {load} --closed-loop --clients {CLIENTS} --sessions 300 --ttl 1h --duration 1h"
-        self.cluster, self.operations = cluster, 0
-        command = [*preloading(scratch, "slow_clock"), loadtest, *options.split(), "--target", cluster.target]
+        self.cluster = cluster
+        run = [loadtest, "run", *load.split(), "--closed-loop", f"--names={LOCKS}", "--target", cluster.target]
+        # A real load fills the locks' histories within seconds, but this one would take minutes under Valgrind.
+        for _ in range(BURSTS):
+            output(*run, "--workload=locks", f"--clients={LOCKS}", "--warmup=0s", "--duration=4s")
+            if self.answered()[200] >= 2 * HISTORY * LOCKS:
+                break
+        else:
+            raise RuntimeError("too few locks were granted: the machine may be too busy")
+        self.operations = self.answered().total()
+        options = [f"--clients={CLIENTS}", "--sessions=300", "--ttl=1h", "--duration=1h"]
+        command = [*preloading(scratch, "slow_clock"), *run, *options]
         self.process = subprocess.Popen(command, stdout=sys.stderr)
 
     def slow_down(self) -> None:
