@@ -20,6 +20,7 @@
 //! | `input` | reads a body or a query into a request type, and names the field that is wrong |
 //! | `code` | all error codes |
 //! | [`documents`] | the JSON of responses |
+//! | `json` | a faster way to write the most frequent of them |
 
 pub mod backend;
 pub(crate) mod call;
@@ -32,6 +33,7 @@ mod durations;
 mod entry;
 pub(crate) mod handlers;
 pub(crate) mod input;
+mod json;
 pub(crate) mod media_type;
 pub mod openapi;
 pub(crate) mod outcome;

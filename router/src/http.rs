@@ -167,7 +167,7 @@ async fn run<B: Backend>(
         }
         Ok(Some(body))
     };
-    let result = caller.run(route, call, read_body).await;
+    let result = caller.run(route, &mut call, read_body).await;
     if takes_body && let Some(body) = unread {
         Box::pin(body::discard(&head.headers, body)).await;
     }

@@ -57,10 +57,11 @@ impl<B: Backend> Caller<B> {
         &self.gateway
     }
 
-    /// Does the same as [`Api::call`] with this caller's credential.
-    pub(crate) async fn call(&self, route: Route, mut call: Call<'_>) -> Reply {
+    /// Does the same as [`Api::call`] with this caller's credential. The call is borrowed, because each future
+    /// on the way would otherwise store two copies of it.
+    pub(crate) async fn call(&self, route: Route, call: &mut Call<'_>) -> Reply {
         if route.is_audited() {
-            return Box::pin(self.gateway.call(self.credential.clone(), route, call)).await;
+            return Box::pin(self.gateway.call(self.credential.clone(), route, *call)).await;
         }
         if self.credential.proof == Proof::Nothing
             && let Err(error) = self.acting.check_token().await

@@ -59,7 +59,7 @@ impl<B: Backend> Api<B> {
     pub async fn call(&self, credential: Credential, route: Route, mut call: Call<'_>) -> Reply {
         call.is_remote = credential.proof != Proof::Local;
         let op = Op::of(&route, call.began);
-        let served = self.serve(credential, op, |caller| async move { caller.run(route, call, has_body).await });
+        let served = self.serve(credential, op, |caller| async move { caller.run(route, &mut call, has_body).await });
         served.await.unwrap_or_else(Reply::from)
     }
 
@@ -85,18 +85,18 @@ impl<B: Backend> Api<B> {
     pub(crate) async fn run<F: Future<Output = Result<Option<Bytes>, Problem>>>(
         &self,
         route: Route,
-        mut call: Call<'_>,
+        call: &mut Call<'_>,
         read_body: impl FnOnce(usize) -> F,
     ) -> CallResult {
         // A socket has applied its own limits.
         if let Some(limit) = route.body_limit().filter(|limit| !call.on_socket && call.body.len() > *limit) {
             return Err(Problem::too_large("body", limit));
         }
-        let mut read = self.shared.reads.begin(&route, &call);
-        if let Some(room) = read.wait(&mut call) {
+        let mut read = self.shared.reads.begin(&route, call);
+        if let Some(room) = read.wait(call) {
             room.await?;
         }
-        let _permit = self.admit(&route, &mut call).await?;
+        let _permit = self.admit(&route, call).await?;
         let body = match route.body_limit() {
             Some(limit) => read_body(limit).await?,
             None => None,

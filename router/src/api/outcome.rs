@@ -5,7 +5,7 @@ use wardlock_protocol::{Limit, Mode, Outcome};
 
 use super::{
     Code, Problem,
-    documents::{common::mode_members, deadlocks::steps, locks::blocked_members},
+    documents::{common::mode_members, deadlocks::steps},
 };
 use crate::{blocked_text, limit_text};
 
@@ -14,11 +14,11 @@ pub(crate) fn refusal(outcome: Outcome) -> Problem {
     match outcome {
         Outcome::Held(by) => {
             let detail = format!("the lock {}, and the request did not wait", blocked_text(&by));
-            refused(Code::Held, detail).with_all(blocked_members(&by))
+            refused(Code::Held, detail).blocked_by(by)
         }
         Outcome::WaitTimeout(by) => {
             let detail = format!("the wait timed out, and the lock {}", blocked_text(&by));
-            refused(Code::WaitTimeout, detail).with_all(blocked_members(&by))
+            refused(Code::WaitTimeout, detail).blocked_by(by)
         }
         Outcome::AlreadyHeld(grant) => {
             let detail = "this session already holds the lock, and locks are not reentrant; use the grant in \

@@ -8,12 +8,22 @@ use std::time::Duration;
 use http::{HeaderName, StatusCode, header};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_json::Value;
+use wardlock_protocol::Blocked;
 
-use super::{Code, Retry, consistency::Age, path::Unroutable};
+use super::{
+    Code, Retry,
+    consistency::Age,
+    documents::locks::BlockedMembers,
+    json::{Json, members, object},
+    path::Unroutable,
+};
 use crate::Error;
 
 /// The time before a retry, unless the cause suggests another.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The `type` of a problem, before its code.
+const TYPE: &str = "urn:wardlock:problem:";
 
 /// A refusal. It is boxed, so that results which can carry it stay small.
 #[derive(Clone, Debug)]
@@ -25,10 +35,17 @@ struct Inner {
     code: &'static str,
     title: &'static str,
     detail: String,
-    members: Vec<(&'static str, Value)>,
+    members: Vec<Member>,
     retry_after: Option<Duration>,
     header: Option<(HeaderName, &'static str)>,
     age: Age,
+}
+
+#[derive(Clone, Debug)]
+enum Member {
+    Value(&'static str, Value),
+    /// Most acquires of a busy lock are refused with these, so they skip the tree of a [`Value`].
+    Blocked(BlockedMembers),
 }
 
 impl Problem {
@@ -95,22 +112,28 @@ impl Problem {
 
     /// Adds a member.
     pub fn with(mut self, member: &'static str, value: impl Into<Value>) -> Problem {
-        self.0.members.push((member, value.into()));
+        self.0.members.push(Member::Value(member, value.into()));
         self
     }
 
     /// Adds members.
     pub fn with_all(mut self, members: impl IntoIterator<Item = (&'static str, Value)>) -> Problem {
-        self.0.members.extend(members);
+        self.0.members.extend(members.into_iter().map(|(name, value)| Member::Value(name, value)));
+        self
+    }
+
+    /// Adds the holders and waiters that block the request.
+    pub(crate) fn blocked_by(mut self, by: Blocked) -> Problem {
+        self.0.members.push(Member::Blocked(BlockedMembers(by)));
         self
     }
 
     /// Names the object, such as `locks[2]`, that contains the wrong field or is wrong as a whole.
     pub(crate) fn within(mut self, object: String) -> Problem {
         self.0.detail = format!("{object}: {}", self.0.detail);
-        match self.0.members.iter_mut().find(|(member, _)| *member == "field") {
-            Some((_, Value::String(field))) => *field = format!("{object}.{field}"),
-            _ => self.0.members.push(("field", object.into())),
+        match self.0.members.iter_mut().find(|member| matches!(member, Member::Value("field", _))) {
+            Some(Member::Value(_, Value::String(field))) => *field = format!("{object}.{field}"),
+            _ => self.0.members.push(Member::Value("field", object.into())),
         }
         self
     }
@@ -171,15 +194,43 @@ impl Serialize for Problem {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let Inner { status, code, title, detail, members, .. } = &*self.0;
         let mut map = to.serialize_map(None)?;
-        map.serialize_entry("type", &format_args!("urn:wardlock:problem:{code}"))?;
+        map.serialize_entry("type", &format_args!("{TYPE}{code}"))?;
         map.serialize_entry("title", title)?;
         map.serialize_entry("status", &status.as_u16())?;
         map.serialize_entry("detail", detail)?;
         map.serialize_entry("code", code)?;
-        for (member, value) in members {
-            map.serialize_entry(member, value)?;
+        for member in members {
+            match member {
+                Member::Value(name, value) => map.serialize_entry(name, value)?,
+                Member::Blocked(by) => by.serialize(&mut map)?,
+            }
         }
         map.end()
+    }
+}
+
+impl Json for Problem {
+    fn write(&self, to: &mut Vec<u8>) {
+        let Inner { status, code, title, detail, members, .. } = &*self.0;
+        object(to, |to| {
+            members!(to, "type": [TYPE, code].concat().as_str(), "title": title, "status": status.as_u16());
+            members!(to, "detail": detail.as_str(), "code": code);
+            for member in members {
+                match member {
+                    Member::Value(name, value) => {
+                        to.push(b',');
+                        name.write(to);
+                        to.push(b':');
+                        value.write(to);
+                    }
+                    Member::Blocked(by) => by.write(to),
+                }
+            }
+        });
+    }
+
+    fn capacity(&self) -> usize {
+        self.0.detail.len() + if self.0.members.is_empty() { 160 } else { 640 }
     }
 }
 

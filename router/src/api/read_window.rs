@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{Call, CallResult, Code, Problem, Reply, Route};
+use super::{Call, CallResult, Code, Problem, Reply, Route, handlers::locks::NO_FORECAST};
 
 /// An answer of up to this size is not charged.
 const SMALL_BYTES: usize = 64 << 10;
@@ -139,7 +139,9 @@ impl Default for ReadWindows {
 impl ReadWindows {
     /// Begins any call. Those that read nothing large pass freely.
     pub(super) fn begin(&self, route: &Route, call: &Call<'_>) -> Read<'_> {
-        let is_stale = || call.query.contains("consistency=stale") || call.query.contains("maxAge=");
+        let is_stale = || {
+            call.query != NO_FORECAST && (call.query.contains("consistency=stale") || call.query.contains("maxAge="))
+        };
         let reads = Class::of(route).map(|class| &self.reads[class as usize][usize::from(is_stale())]);
         let may_refuse = reads.is_some_and(|reads| reads.class != Class::Txn) || matches!(route, Route::Watch);
         Read { unsent: &self.unsent, reads, may_refuse, room: None }

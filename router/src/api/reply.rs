@@ -1,12 +1,12 @@
 //! The result of a call, before a front sends it or it becomes an item of a batch.
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use futures_util::stream::BoxStream;
 use http::StatusCode;
 use serde::Serialize;
 use wardlock_protocol::{Name, Version};
 
-use super::{Problem, consistency::Age, read_window::Unsent};
+use super::{Problem, consistency::Age, json::Json, read_window::Unsent};
 
 /// The type of a body.
 pub(crate) enum Content {
@@ -60,15 +60,15 @@ impl Reply {
     }
 
     /// Appends the fields that the reply has as an item of a batch or of a socket's message. The body must be JSON.
-    pub(crate) fn write_fields(&self, to: &mut Vec<u8>) {
-        to.extend_from_slice(br#""status":"#);
-        to.extend_from_slice(self.status.as_str().as_bytes());
+    pub(crate) fn write_fields(&self, to: &mut impl BufMut) {
+        to.put_slice(br#""status":"#);
+        to.put_slice(self.status.as_str().as_bytes());
         if let Some(age) = self.age.json() {
-            to.extend_from_slice(br#","ageMs":"#);
-            to.extend_from_slice(age.as_bytes());
+            to.put_slice(br#","ageMs":"#);
+            to.put_slice(age.as_bytes());
         }
-        to.extend_from_slice(br#","body":"#);
-        to.extend_from_slice(&self.body);
+        to.put_slice(br#","body":"#);
+        to.put_slice(&self.body);
     }
 
     fn new(status: StatusCode, content: Content, body: Vec<u8>) -> Reply {
@@ -78,6 +78,11 @@ impl Reply {
     /// 200 with a document.
     pub(crate) fn ok(document: &impl Serialize) -> Result<Reply, Problem> {
         Reply::json(StatusCode::OK, document)
+    }
+
+    /// Like [`Reply::ok`], but faster.
+    pub(super) fn frequent(document: &impl Json) -> Result<Reply, Problem> {
+        Ok(Reply::raw_json(document.to_json()))
     }
 
     /// A document.
@@ -147,8 +152,7 @@ pub(crate) fn segment(name: &Name) -> String {
 
 impl From<Problem> for Reply {
     fn from(problem: Problem) -> Reply {
-        // Serialization cannot fail: a problem only has strings, numbers and lists of them.
-        let body = to_json(&problem).unwrap_or_default();
+        let body = problem.to_json();
         let age = problem.age();
         Reply::new(problem.status(), Content::Problem(problem), body).aged(age)
     }

@@ -87,11 +87,14 @@ macro_rules! calls {
         impl<B: Backend> Api<B> {
             /// Reads a call's request, and starts its handler.
             pub(super) fn dispatch<'a>(&'a self, route: Route, call: &'a Call<'a>) -> Result<Running<'a>, Problem> {
-                match route {$($(
-                    Route::$route $(($($name),+))? => start(move || {
+                match route {
+                    Route::Lock(name) if call.query == locks::NO_FORECAST => {
+                        start(move || Ok(self.get_lock(name, locks::GetLockRequest::NO_FORECAST, call)))
+                    }
+                    $($(Route::$route $(($($name),+))? => start(move || {
                         Ok(self.$handler($($($name,)+)? $(input::$source::<$request>(call)?,)? call))
-                    }),
-                )+)+}
+                    }),)+)+
+                }
             }
         }
     };

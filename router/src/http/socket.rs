@@ -36,7 +36,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Interval, MissedTickBehavior, Sleep},
 };
-use tungstenite::protocol::frame::coding::{CloseCode, Data};
+use tungstenite::protocol::frame::coding::CloseCode;
 
 pub(crate) use self::budget::Budget;
 use self::{calls::Calls, frames::Frames};
@@ -254,7 +254,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
                 flushed => flushed?,
             }
             match self.calls.next_message() {
-                Some(message) => self.frames.send(Data::Text, &message),
+                Some(write) => self.frames.send_text(write),
                 None => return Poll::Ready(Ok(())),
             }
         }

@@ -94,6 +94,20 @@ async fn a_lock_has_a_forecast_of_its_release() {
 }
 
 #[tokio::test]
+async fn a_read_without_the_forecast_asks_for_no_history() {
+    let (fake, key) = (Fake::new(), Key::lock(name("a")));
+    for lock in [Some(object(key.clone(), grant(7), 5)), None] {
+        fake.answers(Answer::Object(lock.clone()));
+        let usual = send(&fake.gateway(), "GET", "/api/v1/locks/a", "").await;
+        for path in ["/api/v1/locks/a?forecast=false", "/api/v1/locks/a?history=false&forecast=0"] {
+            fake.answers(Answer::Object(lock.clone()));
+            assert_eq!(send(&fake.gateway(), "GET", path, "").await, usual);
+            assert_eq!(fake.queries.lock().unwrap().last(), Some(&Query::Object { key: key.clone() }));
+        }
+    }
+}
+
+#[tokio::test]
 async fn contended_locks_are_listed() {
     let fake = Fake::new();
     let lock = HotLock { name: name("orders/42"), waits: 1_204, waited: Millis(87_500), waiters: 3 };

@@ -15,10 +15,15 @@ const LAST_MS: u64 = 253_402_300_799_999;
 #[derive(Default)]
 pub(crate) struct Rfc3339(pub(crate) WallMs);
 
+impl Rfc3339 {
+    pub(crate) fn text(&self) -> humantime::Rfc3339Timestamp {
+        humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + Duration::from_millis(self.0.0.min(LAST_MS)))
+    }
+}
+
 impl Serialize for Rfc3339 {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let time = SystemTime::UNIX_EPOCH + Duration::from_millis(self.0.0.min(LAST_MS));
-        to.collect_str(&humantime::format_rfc3339_millis(time))
+        to.collect_str(&self.text())
     }
 }
 

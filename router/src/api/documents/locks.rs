@@ -1,7 +1,6 @@
 //! Documents of locks, with their holders and waiters.
 
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde::{Serialize, ser::SerializeMap};
 use wardlock_protocol::{
     Blocked, Grant, LockId, Metadata, Millis, Name, Object, Revision, SessionId, Token, Trail, Waiting, WallMs,
 };
@@ -9,9 +8,12 @@ use wardlock_protocol::{
 #[cfg(test)]
 use crate::api::types;
 use crate::{
-    api::documents::{
-        common::{Rfc3339, Seconds, Text, hierarchy, mode_name},
-        trees::IntentsDoc,
+    api::{
+        documents::{
+            common::{Rfc3339, Seconds, Text, hierarchy, mode_name},
+            trees::IntentsDoc,
+        },
+        json::{Json, members, object},
     },
     forecast::{Forecast, forecast},
 };
@@ -48,6 +50,16 @@ impl From<&Grant> for Granted {
             session_ttl: Seconds(grant.session_ttl),
             revision: grant.revision,
         }
+    }
+}
+
+impl Json for Granted {
+    fn write(&self, to: &mut Vec<u8>) {
+        object(to, |to| {
+            members!(to, "success": self.success, "lockId": self.lock_id, "expiresAt": self.expires_at);
+            members!(to, "fencingToken": self.fencing_token.0, "queuePosition": self.queue_position);
+            members!(to, "waitedMs": self.waited_ms.0, "sessionTtl": self.session_ttl, "revision": self.revision.0);
+        });
     }
 }
 
@@ -97,6 +109,19 @@ impl<'a> From<&'a Grant> for HolderDoc<'a> {
             candidate_id: grant.value.as_deref(),
             metadata: &grant.metadata,
         }
+    }
+}
+
+impl Json for HolderDoc<'_> {
+    fn write(&self, to: &mut Vec<u8>) {
+        object(to, |to| {
+            members!(to, "holder": self.holder, "sessionId": self.session_id, "lockId": self.lock_id);
+            members!(to, "fencingToken": self.fencing_token.0, "mode": self.mode);
+            members!(to, optional "permits": self.permits, "hierarchy": self.hierarchy);
+            members!(to, "acquiredAt": self.acquired_at, "expiresAt": self.expires_at, "sessionTtl": self.session_ttl);
+            members!(to, optional "candidateId": self.candidate_id);
+            members!(to, "metadata": self.metadata);
+        });
     }
 }
 
@@ -224,6 +249,10 @@ pub(crate) struct LockNow<'a> {
 }
 
 impl<'a> LockNow<'a> {
+    pub(crate) fn without_forecast(object: &'a Object) -> LockNow<'a> {
+        LockNow { lock: object.into(), expected_free_at: None, expected_free_by: None, based_on: 0 }
+    }
+
     pub(crate) fn new(object: &'a Object, trail: &Trail, now: WallMs) -> LockNow<'a> {
         let forecast = forecast(trail, now);
         let mut lock = LockDoc::from(object);
@@ -238,14 +267,52 @@ impl<'a> LockNow<'a> {
     }
 }
 
+impl Json for WaiterDoc<'_> {}
+impl Json for IntentsDoc<'_> {}
+
+impl Json for LockNow<'_> {
+    fn write(&self, to: &mut Vec<u8>) {
+        let lock = &self.lock;
+        object(to, |to| {
+            members!(to, "lockName": lock.lock_name.as_str(), "lockId": lock.lock_id, "holder": lock.holder);
+            members!(to, "acquiredAt": lock.acquired_at, "expiresAt": lock.expires_at, "sessionId": lock.session_id);
+            members!(to, "fencingToken": lock.fencing_token.map(|token| token.0), "mode": lock.mode);
+            members!(to, "holders": lock.holders, "holderCount": lock.holder_count);
+            members!(to, "queue": lock.queue, "queueLength": lock.queue_length);
+            members!(to, "lockDelayUntil": lock.lock_delay_until, "revision": lock.revision.0);
+            members!(to, optional "intents": lock.intents);
+            members!(to, "expectedFreeAt": self.expected_free_at, "expectedFreeBy": self.expected_free_by);
+            members!(to, "basedOn": self.based_on);
+        });
+    }
+
+    fn capacity(&self) -> usize {
+        896
+    }
+}
+
 /// The holders and waiters that block a request, as members of a problem.
-pub(crate) fn blocked_members(blocked: &Blocked) -> [(&'static str, Value); 5] {
-    let holders: Vec<HolderDoc<'_>> = blocked.holders.iter().map(HolderDoc::from).collect();
-    [
-        ("holder", json!(blocked.holders.first().map(|g| &g.holder))),
-        ("holders", json!(holders)),
-        ("holderCount", json!(blocked.holder_count)),
-        ("waiters", json!(blocked.waiters)),
-        ("lockDelayUntil", json!(blocked.lock_delay_until.map(Rfc3339))),
-    ]
+#[derive(Clone, Debug)]
+pub(crate) struct BlockedMembers(pub(crate) Blocked);
+
+impl BlockedMembers {
+    pub(crate) fn serialize<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+        let holders = self.holders();
+        map.serialize_entry("holder", &holders.first().map(|first| first.holder))?;
+        map.serialize_entry("holders", &holders)?;
+        map.serialize_entry("holderCount", &self.0.holder_count)?;
+        map.serialize_entry("waiters", &self.0.waiters)?;
+        map.serialize_entry("lockDelayUntil", &self.0.lock_delay_until.map(Rfc3339))
+    }
+
+    pub(crate) fn write(&self, to: &mut Vec<u8>) {
+        let holders = self.holders();
+        members!(to, "holder": holders.first().map(|first| first.holder), "holders": holders);
+        members!(to, "holderCount": self.0.holder_count, "waiters": self.0.waiters);
+        members!(to, "lockDelayUntil": self.0.lock_delay_until.map(Rfc3339));
+    }
+
+    fn holders(&self) -> Vec<HolderDoc<'_>> {
+        self.0.holders.iter().map(HolderDoc::from).collect()
+    }
 }

@@ -15,7 +15,7 @@ use crate::{
         consistency::Consistency,
         documents::{
             common::{CANCELLED, SUCCESS, Text},
-            locks::{Granted, HolderDoc, LockDoc, LockNow, blocked_members},
+            locks::{Granted, HolderDoc, LockDoc, LockNow},
         },
         outcome,
         types::{self, Optional},
@@ -89,8 +89,18 @@ pub(crate) struct BreakLockRequest {
 pub(crate) struct GetLockRequest {
     /// Shows the earlier holders, with times and reasons.
     history: Option<bool>,
+    /// `false` makes the read cheaper, and leaves the expected times null or absent. Refused up to 0.2.0.
+    forecast: Option<bool>,
     consistency: Option<types::Consistency>,
     max_age: Option<types::MaxAge>,
+}
+
+/// The query of the clients' most frequent call, which is recognized without parsing.
+pub(crate) const NO_FORECAST: &str = "forecast=false";
+
+impl GetLockRequest {
+    pub(crate) const NO_FORECAST: GetLockRequest =
+        GetLockRequest { history: None, forecast: Some(false), consistency: None, max_age: None };
 }
 
 #[derive(Deserialize)]
@@ -129,7 +139,7 @@ impl<B: Backend> Api<B> {
             return Box::pin(self.cancel_acquire(acquire, call.timeout)).await;
         }
         match self.write_acquire(acquire, call).await? {
-            Outcome::Granted(grant) => Reply::ok(&Granted::from(&grant)),
+            Outcome::Granted(grant) => Reply::frequent(&Granted::from(&grant)),
             other => Err(call.refusal(other)),
         }
     }
@@ -139,7 +149,7 @@ impl<B: Backend> Api<B> {
         let call = &call.numbered(request.seq, request.low)?;
         let request = self.request_id(call, "release", lock_id.session, &name, &lock_id);
         match self.release(request, Key::lock(name), lock_id, call).await? {
-            Outcome::Released => Reply::ok(&SUCCESS),
+            Outcome::Released => Reply::frequent(&SUCCESS),
             other => Err(call.refusal(other)),
         }
     }
@@ -154,7 +164,7 @@ impl<B: Backend> Api<B> {
             Outcome::Renewed(grant) if call.may_be_retried() && grant.lease < lease => {
                 Err(call.refusal(Outcome::TooOld))
             }
-            Outcome::Renewed(grant) => Reply::ok(&Granted::from(&grant)),
+            Outcome::Renewed(grant) => Reply::frequent(&Granted::from(&grant)),
             other => Err(call.refusal(other)),
         }
     }
@@ -169,7 +179,7 @@ impl<B: Backend> Api<B> {
             Outcome::Broken(grants) if grants.is_empty() => Err(not_held(&name)),
             Outcome::Held(by) => {
                 let detail = "this grant has ended, and other sessions hold the lock now; nothing was changed";
-                Err(outcome::refused(Code::Held, detail).with_all(blocked_members(&by)))
+                Err(outcome::refused(Code::Held, detail).blocked_by(by))
             }
             Outcome::Broken(grants) => {
                 Reply::ok(&Broken { success: true, broken: grants.iter().map(HolderDoc::from).collect() })
@@ -184,11 +194,17 @@ impl<B: Backend> Api<B> {
             // This is the most frequent call, so its future stays small.
             return Box::pin(self.history(Key::lock(name), consistency, call.timeout)).await;
         }
-        let (trail, age) = self.trail(Key::lock(name.clone()), 0, consistency, call.timeout).await?;
-        age.on(match &trail.object {
-            Some(object) => Reply::ok(&LockNow::new(object, &trail, history::now())),
-            None => Err(not_held(&name)),
-        })
+        let query = match request.forecast {
+            Some(false) => Query::Object { key: Key::lock(name.clone()) },
+            _ => Query::Trail { key: Key::lock(name.clone()), limit: 0 },
+        };
+        let (answer, age) = self.ask(query, consistency, call.timeout).await?;
+        let lock = match &answer {
+            Answer::Object(object) => object.as_ref().map(LockNow::without_forecast),
+            Answer::Trail(trail) => trail.object.as_ref().map(|object| LockNow::new(object, trail, history::now())),
+            _ => return Err(Problem::unexpected_answer()),
+        };
+        age.on(lock.as_ref().map_or_else(|| Err(not_held(&name)), Reply::frequent))
     }
 
     pub(crate) async fn list_locks(&self, request: ListLocksRequest, call: &Call<'_>) -> CallResult {

@@ -7,6 +7,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use bytes::{BufMut, BytesMut};
 use futures_util::{
     FutureExt, StreamExt,
     future::{AbortHandle, Abortable, BoxFuture},
@@ -102,12 +103,10 @@ impl<B: Backend> Calls<B> {
 
     /// Starts or refuses the calls of a message, and returns their number.
     pub(super) fn start(&mut self, message: &[u8]) -> usize {
-        let items = message::split(message).unwrap_or_else(|problem| {
-            self.refuse(None, problem);
-            Vec::new()
-        });
-        for item in &items {
-            match message::read(item) {
+        let mut items = 0;
+        message::parse(message, |item| {
+            items += 1;
+            match item {
                 Err(problem) => self.refuse(None, problem),
                 Ok((id, Ok(Item::Abandon))) => self.abandon(id),
                 Ok((id, _)) if self.in_flight.contains_key(&id) => {
@@ -116,8 +115,8 @@ impl<B: Backend> Calls<B> {
                 Ok((id, Ok(Item::Call(request)))) => self.start_call(id, request),
                 Ok((id, Err(problem))) => self.refuse(Some(id), problem),
             }
-        }
-        items.len()
+        });
+        items
     }
 
     fn start_call(&mut self, id: u64, request: Request<&str>) {
@@ -139,13 +138,12 @@ impl<B: Backend> Calls<B> {
         let Request { route, input } = request.into_owned();
         let (caller, windows) = (Arc::clone(&self.caller), Arc::clone(&self.windows));
         let run = async move {
-            match input.call() {
-                Ok(mut call) => {
-                    call.socket_windows = Some(&windows);
-                    (id, caller.call(route, call).await)
-                }
-                Err(problem) => (id, caller.gateway().refuse(problem)),
-            }
+            let mut call = match input.call() {
+                Ok(call) => call,
+                Err(problem) => return (id, caller.gateway().refuse(problem)),
+            };
+            call.socket_windows = Some(&windows);
+            (id, caller.call(route, &mut call).await)
         };
         let (abort, registration) = AbortHandle::new_pair();
         self.running.push(Abortable::new(run.boxed(), registration));
@@ -233,8 +231,8 @@ impl<B: Backend> Calls<B> {
         self.answers.push_back(Answer { id: Some(id), reply, charge });
     }
 
-    /// Takes the answers that fit into one message. Call it when the previous message is written.
-    pub(super) fn next_message(&mut self) -> Option<Vec<u8>> {
+    /// Returns a function that writes the answers that fit into one message. Call it when the previous message is sent.
+    pub(super) fn next_message(&mut self) -> Option<impl FnOnce(&mut BytesMut)> {
         self.account.refund(std::mem::take(&mut self.writing));
         let mut size = 0;
         let fitting = self.answers.iter().take_while(|answer| {
@@ -246,14 +244,15 @@ impl<B: Backend> Calls<B> {
             self.shrink();
             return None;
         }
-        let mut message = Vec::with_capacity(size);
-        for Answer { id, reply, charge } in self.answers.drain(..count) {
-            message.push(if message.is_empty() { b'[' } else { b',' });
-            message::write_answer(&mut message, id, &reply);
-            self.writing += charge;
-        }
-        message.push(b']');
-        Some(message)
+        Some(move |message: &mut BytesMut| {
+            message.reserve(size);
+            for (index, Answer { id, reply, charge }) in self.answers.drain(..count).enumerate() {
+                message.put_u8(if index == 0 { b'[' } else { b',' });
+                message::write_answer(message, id, &reply);
+                self.writing += charge;
+            }
+            message.put_u8(b']');
+        })
     }
 
     /// Frees the tables after a burst, because they are not charged.

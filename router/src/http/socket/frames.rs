@@ -38,6 +38,8 @@ const MESSAGE_BYTES: u64 = 5 << 20;
 const SMALL_BYTES: usize = 64 << 10;
 /// The maximum size of a control frame (RFC 6455, section 5.5).
 const CONTROL_BYTES: u64 = 125;
+/// The maximum size of a header without a mask.
+const HEADER_BYTES: usize = 10;
 /// The size of the buffer for reads.
 const READ_BYTES: usize = 16 << 10;
 /// The number of unsent pongs at which reading stops.
@@ -159,6 +161,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
         output.reserve(header.len(message.len() as u64) + message.len());
         header.format(message.len() as u64, &mut output.writer()).expect("a write to memory succeeds");
         output.extend_from_slice(message);
+    }
+
+    /// Queues a text message that `write` appends straight to the output, which must be flushed.
+    pub(super) fn send_text(&mut self, write: impl FnOnce(&mut BytesMut)) {
+        let output = &mut self.buffers.output;
+        assert!(output.is_empty(), "the unused room of a header can only be cut off at the front");
+        output.put_bytes(0, HEADER_BYTES);
+        write(output);
+        let length = (output.len() - HEADER_BYTES) as u64;
+        let header = FrameHeader { opcode: OpCode::Data(Data::Text), ..FrameHeader::default() };
+        output.advance(HEADER_BYTES - header.len(length));
+        header.format(length, &mut &mut output[..]).expect("the header has room");
     }
 
     /// Queues a ping.

@@ -1,17 +1,22 @@
 //! The JSON of messages: calls from the client, and answers to it.
+//!
+//! A message of well-formed calls is parsed in one pass. Any other is parsed again item by item, so that each error
+//! names its call and its field.
 
-use std::{fmt, io::Write, time::Duration};
+use std::{borrow::Cow, fmt, io::Write, marker::PhantomData, time::Duration};
 
+use bytes::{BufMut, BytesMut};
+use http::Method;
 use serde::{
     Deserialize, Deserializer,
-    de::{self, SeqAccess, Visitor},
+    de::{self, MapAccess, SeqAccess, Visitor, value::MapAccessDeserializer},
 };
 use serde_json::value::RawValue;
 
 use crate::api::{
     Call, Code, Problem, Reply, Route,
     handlers::batch::BatchMethod,
-    input::{Input, Object},
+    input::{Input, Object, read_field},
     path,
     types::{self, Optional},
 };
@@ -20,28 +25,95 @@ use crate::api::{
 const ITEMS: usize = 1_000;
 /// The maximum length of a path with its query, like that of an HTTP request's head.
 const PATH_BYTES: usize = 16 << 10;
+/// The length of a short call, from which the number of calls in a message is estimated.
+const USUAL_CALL_BYTES: usize = 64;
+
+/// An item with its `id`. The outer error is that of an item without an `id`, or of the whole message.
+pub(super) type Parsed<'a> = Result<(u64, Result<Item<'a>, Problem>), Problem>;
+
+/// Hands each item of a message to `take`.
+pub(super) fn parse(message: &[u8], mut take: impl FnMut(Parsed<'_>)) {
+    if let Some(calls) = plain_calls(message) {
+        return calls.iter().for_each(|InBraces(call)| take(Ok((call.id, call.request().map(Item::Call)))));
+    }
+    match split(message) {
+        Ok(items) => items.into_iter().for_each(|item| take(read(item))),
+        Err(problem) => take(Err(problem)),
+    }
+}
+
+fn plain_calls(message: &[u8]) -> Option<Vec<InBraces<'_>>> {
+    let mut json = serde_json::Deserializer::from_str(str::from_utf8(message).ok()?);
+    let calls = Vec::with_capacity((message.len() / USUAL_CALL_BYTES + 1).min(ITEMS));
+    json.deserialize_seq(Splitter(calls)).ok().filter(|_| json.end().is_ok())
+}
+
+/// A call that borrows from its message.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PlainCall<'a> {
+    id: u64,
+    method: &'a str,
+    #[serde(borrow)]
+    path: Cow<'a, str>,
+    body: Option<&'a RawValue>,
+    key: Option<&'a RawValue>,
+    timeout: Option<&'a RawValue>,
+}
+
+impl<'a> PlainCall<'a> {
+    fn request(&self) -> Result<Request<&'a str>, Problem> {
+        let method: BatchMethod = read_field("method", Input::Text(self.method.into()), PhantomData)?;
+        let key = self.key.map(|key| read_field("key", Input::Json(key), PhantomData)).transpose()?;
+        let timeout = self.timeout.map(|time| read_field("timeout", Input::Json(time), PhantomData)).transpose()?;
+        request(&method.into(), &self.path, self.body.map(RawValue::get), key, timeout)
+    }
+}
+
+/// Accepts only an object, whereas a derived struct also accepts an array.
+struct InBraces<'a>(PlainCall<'a>);
+
+impl<'a> Deserialize<'a> for InBraces<'a> {
+    fn deserialize<D: Deserializer<'a>>(from: D) -> Result<InBraces<'a>, D::Error> {
+        struct Braces;
+
+        impl<'a> Visitor<'a> for Braces {
+            type Value = InBraces<'a>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a JSON object")
+            }
+
+            fn visit_map<A: MapAccess<'a>>(self, map: A) -> Result<InBraces<'a>, A::Error> {
+                PlainCall::deserialize(MapAccessDeserializer::new(map)).map(InBraces)
+            }
+        }
+
+        from.deserialize_map(Braces)
+    }
+}
 
 /// Splits a message into its items.
-pub(super) fn split(message: &[u8]) -> Result<Vec<&RawValue>, Problem> {
+fn split(message: &[u8]) -> Result<Vec<&RawValue>, Problem> {
     let mut json = serde_json::Deserializer::from_slice(message);
-    let items = json.deserialize_seq(Splitter).and_then(|items| json.end().map(|()| items));
+    let items = json.deserialize_seq(Splitter(Vec::new())).and_then(|items| json.end().map(|()| items));
     items.map_err(|error| {
         let code = if error.is_data() { Code::InvalidJson } else { Code::MalformedJson };
         code.because(format!("no call of this message was run: {error}"))
     })
 }
 
-struct Splitter;
+struct Splitter<T>(Vec<T>);
 
-impl<'a> Visitor<'a> for Splitter {
-    type Value = Vec<&'a RawValue>;
+impl<'a, T: Deserialize<'a>> Visitor<'a> for Splitter<T> {
+    type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON array of calls")
     }
 
     fn visit_seq<A: SeqAccess<'a>>(self, mut array: A) -> Result<Self::Value, A::Error> {
-        let mut items = Vec::new();
+        let mut items = self.0;
         while let Some(item) = array.next_element()? {
             if items.len() == ITEMS {
                 return Err(de::Error::custom(format_args!("a message may have at most {ITEMS} calls")));
@@ -87,8 +159,7 @@ struct AbandonFields {
     abandon: bool,
 }
 
-/// Reads an item. The outer error is that of an item without an `id`.
-pub(super) fn read(item: &RawValue) -> Result<(u64, Result<Item<'_>, Problem>), Problem> {
+fn read(item: &RawValue) -> Parsed<'_> {
     const ID: &str = "each item must be an object whose id is a whole number, 0 or higher";
     if !item.get().starts_with('{') {
         return Err(Problem::field("id", ID));
@@ -116,10 +187,20 @@ fn read_call(mut fields: Object<'_>) -> Result<Request<&str>, Problem> {
     let body = take_json(&mut fields, "body");
     fields.take("abandon");
     let CallFields { method, path, key, timeout } = fields.read()?;
+    request(&method.into(), &path, body, key, timeout)
+}
+
+fn request<'a>(
+    method: &Method,
+    path: &str,
+    body: Option<&'a str>,
+    key: Option<types::IdempotencyKey>,
+    timeout: Option<types::Timeout>,
+) -> Result<Request<&'a str>, Problem> {
     if path.len() > PATH_BYTES {
         return Err(Problem::too_large("path", PATH_BYTES));
     }
-    let (route, query) = path::with_query(&method.into(), &path)?;
+    let (route, query) = path::with_query(method, path)?;
     if let Some(why) = route.not_on_socket() {
         return Err(Problem::field("path", why));
     }
@@ -177,14 +258,48 @@ impl Arguments<Box<str>> {
 }
 
 /// Appends an answer to a message.
-pub(super) fn write_answer(message: &mut Vec<u8>, id: Option<u64>, reply: &Reply) {
+pub(super) fn write_answer(message: &mut BytesMut, id: Option<u64>, reply: &Reply) {
     // Writes to memory cannot fail.
     message.extend_from_slice(br#"{"id":"#);
-    let _ = serde_json::to_writer(&mut *message, &id);
+    let _ = serde_json::to_writer(message.writer(), &id);
     if let Some(after) = reply.problem().and_then(Problem::retry_after) {
-        let _ = write!(message, r#","retryAfterMs":{}"#, after.as_millis());
+        let _ = write!(message.writer(), r#","retryAfterMs":{}"#, after.as_millis());
     }
-    message.push(b',');
+    message.put_u8(b',');
     reply.write_fields(message);
-    message.push(b'}');
+    message.put_u8(b'}');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn describe(parsed: Parsed<'_>) -> String {
+        match parsed {
+            Ok((id, Ok(Item::Call(Request { route, input: Arguments { query, body, key, timeout } })))) => {
+                format!("{:?}", (id, route, query, body, key, timeout))
+            }
+            other => format!("{:?}", other.map(|(id, item)| (id, item.err()))),
+        }
+    }
+
+    #[test]
+    fn one_pass_gives_the_same_calls_and_errors_as_item_by_item() {
+        let values =
+            r#"null true 0 -0 1.0 0.5 1e999 "" "1" "2s" "GET" "get" "G\u0045T" "/locks/\u0061?b" [] {"GET":null}"#;
+        let fields = [r#""id":1"#, r#""method":"POST""#, r#""path":"/sessions""#];
+        let mut messages = vec![r#"[[1,"GET","/locks/a",null,null,null]]"#.to_owned()];
+        for name in ["id", "method", "path", "body", "key", "timeout", "abandon", "other"] {
+            let others: Vec<_> = fields.into_iter().filter(|field| !field.contains(name)).collect();
+            for rest in [others.join(","), fields.join(",")] {
+                messages.extend(values.split(' ').map(|value| format!(r#"[{{"{name}":{value},{rest}}}]"#)));
+            }
+        }
+        assert!(messages.iter().filter(|message| plain_calls(message.as_bytes()).is_some()).count() > 100);
+        for message in messages {
+            let mut found = Vec::new();
+            parse(message.as_bytes(), |item| found.push(describe(item)));
+            assert_eq!(found, [describe(read(split(message.as_bytes()).unwrap()[0]))], "{message}");
+        }
+    }
 }
