@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -56,6 +57,8 @@ type Client struct {
 	ctx      context.Context // ends when Close is called
 	cancel   context.CancelCauseFunc
 	close    func() error
+
+	alwaysForecasts atomic.Bool // a gateway has refused forecast=false, as those of 0.2.0 do
 
 	mu       sync.Mutex
 	sessions map[*Session]struct{}

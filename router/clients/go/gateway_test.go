@@ -183,3 +183,20 @@ func TestAGapIsReportedAndACacheLoadsAgain(t *testing.T) {
 		return len(all) == 1 && all["new"] != nil
 	})
 }
+
+func TestHoldersAsksAnOldGatewayOnlyOnceToSkipTheForecast(t *testing.T) {
+	t.Parallel()
+	var refusals atomic.Int32
+	client := dial(t, wardlock.Dialer{}, gateway(t, func(c call) (int, string) {
+		if strings.HasSuffix(c.Path, "?forecast=false") {
+			refusals.Add(1)
+			return 422, `{"code":"unknown-parameter"}`
+		}
+		return 200, `{"holders":[{"fencingToken":7}]}`
+	}))
+	for range 2 {
+		if holders := must(client.Holders(ctx, "a")); len(holders) != 1 || refusals.Load() != 1 {
+			t.Fatalf("holders %v after %d refusals", holders, refusals.Load())
+		}
+	}
+}

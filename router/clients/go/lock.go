@@ -225,8 +225,19 @@ type Holder struct {
 // returns the first ones.
 func (c *Client) Holders(ctx context.Context, name string) ([]Holder, error) {
 	var lock struct{ Holders []Holder }
-	if err := c.get(ctx, lockPath(name), &lock); err != nil && codeOf(err) != "lock-free" {
+	if err := c.getLock(ctx, name, &lock); err != nil && codeOf(err) != "lock-free" {
 		return nil, err
 	}
 	return lock.Holders, nil
+}
+
+// getLock reads a lock, if possible without the forecast of its release, which is cheaper.
+func (c *Client) getLock(ctx context.Context, name string, lock any) error {
+	if !c.alwaysForecasts.Load() {
+		if err := c.get(ctx, lockPath(name)+"?forecast=false", lock); codeOf(err) != "unknown-parameter" {
+			return err
+		}
+		c.alwaysForecasts.Store(true)
+	}
+	return c.get(ctx, lockPath(name), lock)
 }

@@ -121,6 +121,8 @@ class Link:
     def __init__(self, runner: Runner, settings: Settings, timeout: float, connect_timeout: float) -> None:
         self.runner, self.settings = runner, settings
         self.timeout, self._connect_timeout = timeout, connect_timeout
+        # Whether a gateway has refused `forecast=false`, as those of 0.2.0 do.
+        self.always_forecasts = False
         self._addresses = itertools.cycle(settings.addresses)
         self._ids = itertools.count()
         self._open: set[Call] = set()

@@ -42,6 +42,8 @@ public final class Wardlock extends Locker implements AutoCloseable {
     private final Pool pool;
     private final String clientId;
     private final Duration timeout;
+    /** Whether a gateway has refused {@code forecast=false}, as those of 0.2.0 do. */
+    private volatile boolean alwaysForecasts;
 
     // These belong to the loop.
     private final Set<Pool> pools = new HashSet<>();
@@ -99,7 +101,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
 
     /** Returns the holders of a lock; none if it is free. */
     public List<Holder> holders(String lock) {
-        return find(HeldLock.path(lock), "lock-free").map(Holder::listOf).orElse(List.of());
+        return Futures.await(readLock(lock)).map(Holder::listOf).orElse(List.of());
     }
 
     /** Returns the leader of an election, if it has one. */
@@ -113,7 +115,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
      */
     public Cache<List<Holder>> cacheLocks(String prefix) {
         return Cache.open(this, new Cache.Source<>(Kind.LOCK, "/locks?held=true&", "locks", "lockName",
-                name -> read(HeldLock.path(name), "lock-free"), Holder::listOf), prefix);
+                this::readLock, Holder::listOf), prefix);
     }
 
     /** Opens an explicit session that expires {@code ttl} after its last keep-alive. */
@@ -197,6 +199,20 @@ public final class Wardlock extends Locker implements AutoCloseable {
                 throw WardlockException.from(error);
             }
             return Optional.ofNullable(document);
+        });
+    }
+
+    /** Reads a lock, if possible without the forecast of its release, which is cheaper. */
+    private CompletableFuture<Optional<JsonObject>> readLock(String name) {
+        if (alwaysForecasts) {
+            return read(HeldLock.path(name), "lock-free");
+        }
+        return read(HeldLock.path(name) + "?forecast=false", "lock-free").exceptionallyCompose(error -> {
+            if (!WardlockException.from(error).is("unknown-parameter")) {
+                throw WardlockException.from(error);
+            }
+            alwaysForecasts = true;
+            return readLock(name);
         });
     }
 
