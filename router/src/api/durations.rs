@@ -1,7 +1,7 @@
 //! The metric of the durations of requests.
 
 use std::{
-    collections::BTreeMap,
+    collections::HashMap,
     sync::{PoisonError, RwLock},
     time::Duration,
 };
@@ -11,11 +11,11 @@ use metrics::Histogram;
 
 /// The durations of requests by call and status. Each histogram is looked up by its labels once, at its first use.
 #[derive(Debug, Default)]
-pub(crate) struct Durations(RwLock<BTreeMap<(u16, &'static str), Histogram>>);
+pub(crate) struct Durations(RwLock<HashMap<(&'static str, u16), Histogram>>);
 
 impl Durations {
     pub(crate) fn record(&self, op: &'static str, status: StatusCode, took: Duration) {
-        let (key, seconds) = ((status.as_u16(), op), took.as_secs_f64());
+        let (key, seconds) = ((op, status.as_u16()), took.as_secs_f64());
         if let Some(known) = self.0.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
             return known.record(seconds);
         }
