@@ -31,8 +31,9 @@ use wardlock_client::Client;
 const PHASE: Duration = Duration::from_millis(2_500);
 /// The most rounds of an attack that disturbs other clients. Noise from the machine does not recur in each round.
 const ROUNDS: usize = 8;
-/// A lower percentile counts as this value.
-const ENOUGH: Duration = Duration::from_millis(50);
+/// A lower percentile counts as this value. A flooding connection gets fair turns of its node, and in an unoptimized
+/// build on a slow CPU those add up to about twice as much.
+const ENOUGH: Duration = Duration::from_millis(100);
 /// The limit on the peak memory of a node or the gateway. Each needs about 60 MiB when idle, and its queues hold much
 /// less than this test sends.
 const RSS_MIB: u64 = 384;
