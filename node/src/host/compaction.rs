@@ -46,8 +46,8 @@ const KEPT: usize = 256;
 const HELD: u64 = 8;
 /// A follower counts as catching up if it has answered within this time.
 const ANSWERED: Duration = Duration::from_secs(2);
-/// How long one snapshot may delay the next.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one snapshot may delay the next. This includes the time in which its thread rests.
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a group is left out after its snapshot has taken longer than that.
 const LEFT_OUT: Duration = Duration::from_secs(30);
 

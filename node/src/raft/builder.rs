@@ -27,11 +27,11 @@ use crate::{
 
 /// The thread works and rests for these times in turn.
 const WORK: Duration = Duration::from_millis(1);
-const REST: Duration = Duration::from_millis(2);
+const REST: Duration = Duration::from_millis(4);
 /// The thread stops resting after this time, or when the node's logs have grown by this much: the logs and the copies
 /// of changed entries stay in memory until it is done.
-const HURRY_AFTER: Duration = Duration::from_secs(2);
-const HURRY_BYTES: u64 = 4 << 20;
+const HURRY_AFTER: Duration = Duration::from_secs(6);
+const HURRY_BYTES: u64 = 8 << 20;
 /// Maximum duration of a simulated snapshot.
 const SIMULATED_MS: u64 = 200;
 

@@ -185,14 +185,17 @@ pub(crate) struct Entries<K, V>(SharedVec<Option<(K, V)>>);
 impl<K: Keyed, V: Clone> Entries<K, V> {
     /// All entries in the order of their keys: O(n log n).
     pub(crate) fn sorted(&self) -> Vec<&(K, V)> {
-        self.sorted_where(|_| true)
+        self.sorted_where(|_| true, || ())
     }
 
-    /// The same for some of them.
-    pub(crate) fn sorted_where(&self, is_wanted: fn(&V) -> bool) -> Vec<&(K, V)> {
+    /// The same for some of them. It calls `on_step` for each comparison.
+    pub(crate) fn sorted_where(&self, is_wanted: fn(&V) -> bool, mut on_step: impl FnMut()) -> Vec<&(K, V)> {
         let mut wanted = Vec::with_capacity(self.0.len());
         wanted.extend(self.0.iter().flatten().filter(|(_, value)| is_wanted(value)));
-        wanted.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        wanted.sort_unstable_by(|a, b| {
+            on_step();
+            a.0.cmp(&b.0)
+        });
         wanted
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct Owners {
 
 impl Owners {
     pub(crate) fn of(home: &HomeSessions, attached: &Entries<SessionId, AttachedSession>, hooks: &Hooks) -> Owners {
-        let attached = attached.sorted_where(|session| session.owner.is_some()).into_iter();
+        let attached = attached.sorted_where(|session| session.owner.is_some(), || ()).into_iter();
         Owners {
             home: home.iter().filter_map(|(id, session)| Some((id, session.owner.clone()?))).collect(),
             attached: attached.filter_map(|(id, session)| Some((*id, *session.owner.clone()?))).collect(),

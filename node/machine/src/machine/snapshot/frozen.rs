@@ -22,6 +22,8 @@ use crate::{
 
 /// Encoded bytes are passed on once there are this many.
 const PIECE_BYTES: usize = 16 << 10;
+/// While the locks are sorted, the sink is called after this many comparisons.
+const PIECE_COMPARISONS: u64 = 2_048;
 
 /// The state of a [`Machine`] at one moment, for a snapshot. Later commands do not affect it, and any thread can encode
 /// it. While it exists, the machine needs memory for a copy of each entry that changes.
@@ -71,7 +73,8 @@ impl Machine {
 }
 
 impl Frozen {
-    /// Passes the bytes of [`Machine::snapshot`] to `sink`, in small pieces.
+    /// Passes the bytes of [`Machine::snapshot`] to `sink`, in small pieces. It also gets empty ones while the locks
+    /// are sorted, so that it can slow down that work too.
     pub fn encode(self, sink: &mut dyn FnMut(&[u8])) {
         self.encode_as(OWNERLESS, sink);
     }
@@ -120,7 +123,14 @@ impl Pieces<'_> {
 
     /// Writes the locks in use. Returns the times of their renewed grants.
     fn put_locks(&mut self, locks: Entries<Key, Lock>) -> Vec<(Token, Stamp)> {
-        let (sorted, mut renewed) = (locks.sorted_where(|lock| !lock.is_idle()), Vec::new());
+        let mut comparisons = 0_u64;
+        let on_step = || {
+            comparisons += 1;
+            if comparisons.is_multiple_of(PIECE_COMPARISONS) {
+                self.flush();
+            }
+        };
+        let (sorted, mut renewed) = (locks.sorted_where(|lock| !lock.is_idle(), on_step), Vec::new());
         self.put(sorted.len());
         for entry @ (_, lock) in sorted {
             self.put(entry);
