@@ -260,15 +260,15 @@ impl Bench {
 
     /// Releases all locks, and waits up to `timeout` for the last answers (promise 3).
     async fn drain(&self, mut running: JoinSet<()>, end: Instant, timeout: Duration) {
-        // Releasing a million locks can take longer than the timeout.
-        self.release_all().await;
-        let deadline = Instant::now() + timeout;
-        while !running.is_empty() && Instant::now() < deadline {
+        let mut deadline = None;
+        while !running.is_empty() && deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            // The last answers come first, because collecting a million locks would add to their latency.
             let all = async { while running.join_next().await.is_some() {} };
-            // A timeout leads to the next round.
             let _ = tokio::time::timeout(SWEEP, all).await;
             // A release lets the next waiter get its lock, which the next round releases.
             self.release_all().await;
+            // Releasing them can take longer than the timeout.
+            deadline.get_or_insert_with(|| Instant::now() + timeout);
         }
         // A client that has finished stays in the set until it is joined.
         while running.try_join_next().is_some() {}

@@ -114,13 +114,13 @@ async fn an_observer_receives_every_operation() {
 
 #[tokio::test]
 async fn clients_that_finish_during_slow_releases_are_not_errors() {
-    let bench = Bench::over(Target::Fake(Fake::slow(20)), &options(&["--clients", "1"])).await.expect("sessions open");
+    let bench = Bench::over(Target::Fake(Fake::slow(300)), &options(&["--clients", "1"])).await.expect("sessions open");
     let (from, length) = (Instant::now(), Duration::from_secs(1));
     bench.load.state().recorder.begin(from, length);
     bench.load.state().holds.add(holds::HeldLock { session: 0, name: 0, grant: Default::default() }, None);
     let mut running = JoinSet::new();
     for _ in 0..10 {
-        running.spawn(async {});
+        running.spawn(tokio::time::sleep(2 * SWEEP));
     }
     running.spawn(std::future::pending());
     bench.drain(running, from + length, Duration::ZERO).await;
