@@ -271,6 +271,7 @@ impl Bench {
             deadline.get_or_insert_with(|| Instant::now() + timeout);
         }
         // A client that has finished stays in the set until it is joined.
+        tokio::task::yield_now().await;
         while running.try_join_next().is_some() {}
         let unanswered = running.len();
         running.shutdown().await;
