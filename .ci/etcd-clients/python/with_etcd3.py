@@ -31,6 +31,11 @@ def main() -> None:
             print("yes" if done else "no", flush=True)
         except (etcd3.Etcd3Exception, grpc.RpcError) as error:
             print("no", repr(str(error)), flush=True)
+        except AttributeError as error:
+            # If its connection breaks during a wait, the library takes the error for a response.
+            if not isinstance(error.obj, grpc.RpcError):
+                raise
+            print("no", repr(str(error.obj)), flush=True)
 
 
 if __name__ == "__main__":
