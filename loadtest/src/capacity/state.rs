@@ -1,4 +1,4 @@
-//! What the size of the state costs: shards, memory, and CPU time for snapshots.
+//! Estimates the shards, memory and snapshot CPU time that a state of a given size needs.
 //!
 //! The runs of a sweep end before their first snapshot, so these costs are constants, measured on a 2 GHz Xeon.
 //! `loadtest/figures` compares the memory with that of its long runs.
