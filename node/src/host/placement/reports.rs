@@ -58,15 +58,15 @@ impl PlacementLeader {
         let doubts_address = self.address.address_problem().is_some();
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         reports.retain(|node, heard| heard.is_fresh(now) || map.nodes.contains_key(node));
+        // Once its number is free, the last report of a removed node would admit a node that has stopped.
+        reports.retain(|node, _| !map.roster.removed.contains(node));
         if doubts_address {
             // This report is from the time before a peer could check the address.
             reports.remove(&self.cx.parts.node);
         }
         let mut observed = Observed { timeout_over, resting, ..Observed::default() };
         let mut oldest = None;
-        for (&node, heard) in
-            reports.iter().filter(|(node, heard)| heard.is_fresh(now) && !map.roster.removed.contains(node))
-        {
+        for (&node, heard) in reports.iter().filter(|(_, heard)| heard.is_fresh(now)) {
             let presence = &heard.presence;
             oldest = oldest.into_iter().chain([heard.at]).min();
             observed.alive.insert(node);
