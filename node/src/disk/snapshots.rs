@@ -11,9 +11,9 @@
 //! All calls block, so callers run them beside the runtime. A failed save is a disk error: the process must stop.
 
 mod chunks;
+mod storage;
 
 use std::{
-    fs::File,
     path::Path,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use wardlock_placement::GroupId;
 use wardlock_wire::raft::SnapshotMeta;
 
-use self::chunks::ChunkWriter;
+use self::{chunks::ChunkWriter, storage::PacedStorage};
 pub use super::log::DecodeError;
 use super::log::{
     SharedLog,
@@ -95,8 +95,6 @@ struct Record {
 #[derive(Debug)]
 pub struct Snapshots {
     pub(super) db: Database,
-    /// The database's file, if it has one.
-    file: Option<File>,
     /// The number of threads that wait for the database's only write transaction.
     waiting: AtomicUsize,
 }
@@ -107,12 +105,12 @@ impl Snapshots {
         let db = Database::builder()
             .set_cache_size(cache_bytes)
             .set_check_integrity_on_open(true)
-            .create_with_backend(backend)?;
+            .create_with_backend(PacedStorage::new(backend))?;
         let txn = db.begin_write()?;
         txn.open_table(METAS)?;
         txn.open_table(CHUNKS)?;
         txn.commit()?;
-        Ok(Snapshots { db, file: None, waiting: AtomicUsize::new(0) })
+        Ok(Snapshots { db, waiting: AtomicUsize::new(0) })
     }
 
     /// Opens or creates the snapshots in a data directory.
@@ -121,8 +119,7 @@ impl Snapshots {
             let new = redb::backends::FileBackend::new(new)?;
             redb::Database::builder().create_with_backend(new)?.close().map_err(SnapshotError::from)
         })?;
-        let backend = redb::backends::FileBackend::new(file.try_clone()?)?;
-        Ok(Snapshots { file: Some(file), ..Snapshots::open(backend, cache_bytes)? })
+        Snapshots::open(redb::backends::FileBackend::new(file)?, cache_bytes)
     }
 
     pub(super) fn begin_write(&self) -> Result<redb::WriteTransaction, redb::TransactionError> {
@@ -158,7 +155,7 @@ impl Snapshots {
             // Without a commit nothing changes.
             return Ok(None);
         }
-        let mut chunks = ChunkWriter::new(txn.open_table(CHUNKS)?, self.file.as_ref(), group, meta.clone());
+        let mut chunks = ChunkWriter::new(txn.open_table(CHUNKS)?, group, meta.clone());
         let mut written = Ok(());
         produce(&mut |piece| {
             if written.is_ok() {

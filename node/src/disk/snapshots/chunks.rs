@@ -1,21 +1,14 @@
 //! Cuts a snapshot into chunks while it is encoded, so that it is never in memory as a whole.
 
-use std::fs::File;
-
 use redb::Table;
 use wardlock_placement::GroupId;
 use wardlock_wire::raft::SnapshotMeta;
 
 use super::{CHUNK_BYTES, Record, SnapshotError, chunk_key, seal};
 
-/// The file is synced after this many chunks. The log shares the disk, and its fsync would wait behind one that writes
-/// a whole snapshot.
-const CHUNKS_PER_SYNC: u32 = 4;
-
 /// Replaces the chunks of a group, within one transaction.
 pub(super) struct ChunkWriter<'a> {
     table: Table<'a, (u32, u32), &'static [u8]>,
-    file: Option<&'a File>,
     group: GroupId,
     /// Describes the chunks so far.
     record: Record,
@@ -25,11 +18,10 @@ pub(super) struct ChunkWriter<'a> {
 impl<'a> ChunkWriter<'a> {
     pub(super) fn new(
         table: Table<'a, (u32, u32), &'static [u8]>,
-        file: Option<&'a File>,
         group: GroupId,
         meta: SnapshotMeta,
     ) -> ChunkWriter<'a> {
-        ChunkWriter { table, file, group, record: Record { meta, chunks: 0, bytes: 0, crc: 0 }, chunk: Vec::new() }
+        ChunkWriter { table, group, record: Record { meta, chunks: 0, bytes: 0, crc: 0 }, chunk: Vec::new() }
     }
 
     pub(super) fn write(&mut self, mut piece: &[u8]) -> Result<(), SnapshotError> {
@@ -59,10 +51,6 @@ impl<'a> ChunkWriter<'a> {
         self.table.insert((self.group.0, *chunks), self.chunk.as_slice())?;
         self.chunk.clear();
         *chunks += 1;
-        // redb's small cache has passed the earlier chunks to the file. Nothing refers to them before the commit.
-        if let Some(file) = self.file.filter(|_| chunks.is_multiple_of(CHUNKS_PER_SYNC)) {
-            file.sync_data()?;
-        }
         Ok(())
     }
 }

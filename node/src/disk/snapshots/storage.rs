@@ -1,0 +1,159 @@
+//! Passes the writes of the snapshots' database to the disk in small steps.
+//!
+//! The log shares the disk, and its fsync would wait behind one that writes a whole snapshot. So this syncs early and
+//! often. That is safe, because nothing refers to a page before the commit.
+//!
+//! In a commit, redb computes the checksum of each new page and then writes the page again, unchanged. Those writes
+//! are skipped here.
+
+use std::{collections::BTreeSet, io, ops::Bound, sync::Mutex};
+
+use redb::{BackendError, StorageBackend};
+
+use crate::disk::locked;
+
+/// The storage is synced after this many bytes.
+const SYNC_BYTES: usize = 512 << 10;
+/// Smaller writes are not worth a comparison.
+const MIN_SKIPPED_BYTES: usize = 64 << 10;
+
+#[derive(Debug)]
+pub(super) struct PacedStorage {
+    storage: Box<dyn StorageBackend>,
+    written: Mutex<Written>,
+}
+
+/// The writes since redb's last sync.
+#[derive(Debug, Default)]
+struct Written {
+    /// The offset and the length of each large one. Only these are skipped: after a disk error in an earlier process,
+    /// the kernel's cache can have bytes that the disk lacks.
+    pages: BTreeSet<(u64, usize)>,
+    unsynced_bytes: usize,
+}
+
+impl PacedStorage {
+    pub(super) fn new(storage: impl StorageBackend) -> PacedStorage {
+        PacedStorage { storage: Box::new(storage), written: Mutex::default() }
+    }
+
+    fn contains(&self, offset: u64, data: &[u8]) -> io::Result<bool> {
+        let mut stored = vec![0; data.len()];
+        self.storage.read(offset, &mut stored)?;
+        Ok(stored == data)
+    }
+}
+
+impl StorageBackend for PacedStorage {
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let mut written = locked(&self.written);
+        let is_rewrite = data.len() >= MIN_SKIPPED_BYTES && !written.pages.insert((offset, data.len()));
+        if is_rewrite && self.contains(offset, data)? {
+            return Ok(());
+        }
+        self.storage.write(offset, data)?;
+        written.unsynced_bytes += data.len();
+        if written.unsynced_bytes >= SYNC_BYTES {
+            written.unsynced_bytes = 0;
+            self.storage.sync_data()?;
+        }
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        *locked(&self.written) = Written::default();
+        self.storage.sync_data()
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.storage.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.storage.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.storage.set_len(len)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.storage.close()
+    }
+
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.storage.try_lock_range(start, end)
+    }
+
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.storage.unlock_range(start, end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use redb::backends::InMemoryBackend;
+    use wardlock_placement::GroupId;
+    use wardlock_wire::raft::{LogPos, Members, SnapshotMeta};
+
+    use super::*;
+    use crate::disk::snapshots::Snapshots;
+
+    /// Counts the bytes that each sync has to write.
+    #[derive(Debug)]
+    struct Counting(InMemoryBackend, Arc<Mutex<Vec<usize>>>);
+
+    impl StorageBackend for Counting {
+        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+            *locked(&self.1).last_mut().unwrap() += data.len();
+            self.0.write(offset, data)
+        }
+
+        fn sync_data(&self) -> io::Result<()> {
+            locked(&self.1).push(0);
+            Ok(())
+        }
+
+        fn len(&self) -> io::Result<u64> {
+            self.0.len()
+        }
+
+        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+            self.0.read(offset, out)
+        }
+
+        fn set_len(&self, len: u64) -> io::Result<()> {
+            self.0.set_len(len)
+        }
+    }
+
+    #[test]
+    fn a_snapshot_of_any_size_is_written_once_and_synced_in_small_steps() {
+        for size in [2 << 20, 20 << 20] {
+            let syncs = Arc::new(Mutex::new(vec![0]));
+            let snapshots = Snapshots::open(Counting(InMemoryBackend::new(), Arc::clone(&syncs)), 1 << 20).unwrap();
+            for index in 1..=2 {
+                *locked(&syncs) = vec![0];
+                let (last, data) = (Some(LogPos { term: 1, index }), vec![index as u8; size]);
+                let meta = SnapshotMeta { last, members_at: None, members: Members::default() };
+                snapshots.save(GroupId(1), &meta, &data).unwrap();
+                assert!(snapshots.load(GroupId(1)).unwrap().unwrap().1 == data);
+                let syncs = locked(&syncs).clone();
+                assert!(syncs.iter().all(|bytes| *bytes <= 2 * SYNC_BYTES), "{syncs:?}");
+                assert!(syncs.iter().sum::<usize>() < size + size / 4, "{size}: {syncs:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_page_that_has_changed_is_written_again() {
+        let (storage, page) = (PacedStorage::new(InMemoryBackend::new()), vec![1; MIN_SKIPPED_BYTES]);
+        storage.set_len(page.len() as u64).unwrap();
+        storage.write(0, &page).unwrap();
+        storage.write(9, &[2]).unwrap();
+        storage.write(0, &page).unwrap();
+        assert!(storage.contains(0, &page).unwrap());
+    }
+}
