@@ -170,12 +170,13 @@ impl Layout {
         self.groups.iter().filter(|(_, runs)| holds(runs)).map(|(group, _)| *group).collect()
     }
 
-    /// Forgets the oldest rows without live entries, at most `most` of them, and returns their keys (invariants 1 and
-    /// 2). The newest row stays, so that the keys rise after a restart, too.
-    pub(super) fn take_dead(&mut self, most: usize) -> Range<u64> {
-        let start = self.oldest;
-        let fewest = self.rows.len().saturating_sub(most).max(1);
+    /// Forgets the oldest rows without live entries, until it has `max_rows` or `enough_bytes`, and returns their keys
+    /// (invariants 1 and 2). The newest row stays, so that the keys rise after a restart, too.
+    pub(super) fn take_dead(&mut self, max_rows: usize, enough_bytes: u64) -> Range<u64> {
+        let (start, bytes) = (self.oldest, self.disk_bytes);
+        let fewest = self.rows.len().saturating_sub(max_rows).max(1);
         while self.rows.len() > fewest
+            && bytes - self.disk_bytes < enough_bytes
             && let Some(row) = self.rows.front()
             && row.live_runs == 0
         {
@@ -220,11 +221,11 @@ mod tests {
         row(&mut layout, &[(A, 2, 2)]);
         row(&mut layout, &[(A, 4, 1)]);
         layout.purge(A, 4);
-        assert_eq!(layout.take_dead(9), 1..1, "group 2 holds row 1, and row 2 must not go before it");
+        assert_eq!(layout.take_dead(9, 900), 1..1, "group 2 holds row 1, and row 2 must not go before it");
         assert_eq!(layout.holders_of_oldest(), [B]);
         layout.purge(B, 1);
-        assert_eq!(layout.take_dead(1), 1..2);
-        assert_eq!(layout.take_dead(9), 2..3);
+        assert_eq!(layout.take_dead(1, 900), 1..2);
+        assert_eq!(layout.take_dead(9, 900), 2..3);
         assert_eq!((layout.next_row(), layout.row_count()), (4, 1));
         assert_eq!((layout.disk_bytes(), layout.live_bytes()), (100, 10));
     }
@@ -247,14 +248,15 @@ mod tests {
         );
         layout.forget(A);
         assert_eq!(layout.live_bytes(), 0);
-        assert_eq!(layout.take_dead(9), 1..4);
+        assert_eq!(layout.take_dead(9, 101), 1..3);
+        assert_eq!(layout.take_dead(9, 900), 3..4);
     }
 
     #[test]
     fn the_newest_row_stays() {
         let mut layout = Layout::starting_at(7);
         row(&mut layout, &[]);
-        assert_eq!(layout.take_dead(9), 7..7);
+        assert_eq!(layout.take_dead(9, 900), 7..7);
         assert_eq!(layout.next_row(), 8);
     }
 }

@@ -37,6 +37,8 @@ use crate::{
 /// The most rows that one commit deletes. A snapshot can free thousands at once, and each takes some 20 µs, for which
 /// all groups wait. Between two flushes of the journal come a quarter as many rows.
 const DEAD_ROWS: usize = 128;
+/// redb reads a row to delete it. So a commit stops at this many bytes, plus twice the bytes that it adds.
+const DEAD_BYTES: u64 = 1 << 20;
 
 /// The reasons why a commit failed. It is not repeated.
 #[derive(Debug, thiserror::Error)]
@@ -251,7 +253,7 @@ impl LogWriter {
     /// Moves the journal's rows into the database, with the hard states of these groups, and deletes rows without live
     /// entries.
     fn flush_journal(&mut self, changed: &BTreeSet<GroupId>) -> Result<(), WriteError> {
-        let dead = self.layout.take_dead(DEAD_ROWS);
+        let dead = self.layout.take_dead(DEAD_ROWS, DEAD_BYTES + 2 * self.journaled_bytes());
         let mut txn = self.db.begin_write()?;
         txn.set_durability(Durability::Immediate)?;
         txn.set_two_phase_commit(self.options.two_phase);
@@ -280,6 +282,10 @@ impl LogWriter {
         self.journaled.clear();
         self.journal.clear();
         Ok(())
+    }
+
+    fn journaled_bytes(&self) -> u64 {
+        self.journaled.iter().map(|(_, row)| row.len() as u64).sum()
     }
 
     /// Confirms all operations, in the order of the calls.
