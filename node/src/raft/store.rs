@@ -39,6 +39,13 @@ use crate::disk::{
     snapshots::{SnapshotError, Snapshots},
 };
 
+/// A follower that is more than this many entries behind its log applies them in slices.
+const BACKLOG_ENTRIES: u64 = 8;
+/// The minimum size of a slice, which takes about half a millisecond.
+const SLICE_BYTES: u64 = 8 << 10;
+/// A slice is at least one part in this many of the backlog, so that a follower on a busy thread still keeps up.
+const MAX_SLICES: u64 = 256;
+
 /// The state machine that the library drives, with its snapshots.
 pub struct Store {
     replica: Arc<Replica>,
@@ -46,6 +53,8 @@ pub struct Store {
     snapshots: Arc<Snapshots>,
     writing: TaskTrackerToken,
     applied: Option<LogId>,
+    /// The bytes of a backlog that were applied since the last yield.
+    slice_bytes: u64,
     members: StoredMembership,
     maps: watch::Sender<Arc<ShardMap>>,
     on_fatal: OnFatal,
@@ -67,6 +76,7 @@ impl Store {
             snapshots,
             writing: TaskTracker::new().token(),
             applied: None,
+            slice_bytes: 0,
             members: StoredMembership::default(),
             maps,
             on_fatal,
@@ -116,6 +126,16 @@ impl Store {
                 }
                 newer
             });
+        }
+    }
+
+    /// Lets the thread's other groups run while a follower works off a backlog, as after a move or a restart.
+    async fn yield_in_backlog(&mut self, index: u64, entry_bytes: u64) {
+        let backlog = if self.replica.leading.load(Ordering::SeqCst) { 0 } else { self.log.count_after(index) };
+        self.slice_bytes = if backlog > BACKLOG_ENTRIES { self.slice_bytes + entry_bytes } else { 0 };
+        if self.slice_bytes >= SLICE_BYTES.max(backlog * entry_bytes / MAX_SLICES) {
+            self.slice_bytes = 0;
+            tokio::task::yield_now().await;
         }
     }
 
@@ -184,6 +204,8 @@ impl RaftStateMachine<Types> for Store {
             self.advance(Some(entry.log_id));
             if let Some(responder) = responder {
                 responder.send(answer);
+            } else if let EntryPayload::Normal(proposal) = &entry.payload {
+                self.yield_in_backlog(entry.log_id.index, proposal.0.len() as u64).await;
             }
         }
         self.replica.applied.notify_one();
@@ -257,8 +279,11 @@ pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + S
 
 #[cfg(test)]
 mod tests {
-    use futures_util::poll;
-    use openraft::RaftSnapshotBuilder;
+    use futures_util::{poll, stream};
+    use openraft::{
+        RaftSnapshotBuilder,
+        storage::{IOFlushed, RaftLogStorage},
+    };
     use redb::backends::InMemoryBackend;
     use wardlock_machine::{Command, Incarnation, Machine, RangeEpoch, Stamp, WallMs};
     use wardlock_wire::raft::LogPos;
@@ -306,6 +331,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_follower_applies_a_backlog_in_slices_and_a_leader_at_once() {
+        let proposal = Proposal(postcard::to_stdvec(&set_epoch(1)).unwrap().into());
+        let slice = SLICE_BYTES.div_ceil(proposal.0.len() as u64);
+        for (is_leader, count, first_step) in [(false, 3, 1), (false, 30, 1), (true, 3, 3)] {
+            let (mut store, replica) = store(&snapshots()).await;
+            replica.set_leading(is_leader);
+            let entry = |index| Entry {
+                log_id: pos_from_wire(LogPos { term: 1, index }),
+                payload: EntryPayload::Normal(proposal.clone()),
+            };
+            let entries = (0..count * slice).map(entry);
+            store.log.append(entries.clone(), IOFlushed::noop()).await.unwrap();
+            let mut applying = Box::pin(store.apply(stream::iter(entries.map(|entry| Ok((entry, None))))));
+            assert_eq!(poll!(&mut applying).is_ready(), is_leader);
+            assert_eq!(replica.applied_index() + 1, first_step * slice);
+        }
+    }
+
+    #[tokio::test]
     async fn a_build_that_is_late_leaves_the_installed_snapshot() {
         let snapshots = snapshots();
         let (mut store, replica) = store(&snapshots).await;
@@ -327,7 +371,7 @@ mod tests {
         let options = Options { journal_pages: 4, ..Options::default() };
         let (log, writer) = SharedLog::open(InMemoryBackend::new(), options, Arc::new(|_| ())).unwrap();
         let (mut store, _) = Store::open(log.group(G), Arc::clone(&snapshots), maps, Arc::new(|_| ())).await.unwrap();
-        openraft::storage::RaftLogStorage::truncate_after(&mut log.group(G), None).await.unwrap();
+        log.group(G).truncate_after(None).await.unwrap();
         let (meta, data) = state(7, 10);
         let mut installing = Box::pin(store.install_snapshot(&meta, SnapshotData::Received(data)));
         assert!(tokio::time::timeout(std::time::Duration::from_millis(300), &mut installing).await.is_err());

@@ -52,6 +52,11 @@ impl GroupLog {
         self.handle.queue.live_bytes.load(Relaxed)
     }
 
+    /// The number of entries after this index.
+    pub(crate) fn count_after(&self, index: u64) -> u64 {
+        locked(&self.group.state).last().map_or(0, |last| last.index.saturating_sub(index))
+    }
+
     /// Whether there are more live entries or bytes than these.
     pub fn exceeds(&self, entries: usize, bytes: u64) -> bool {
         let state = locked(&self.group.state);

@@ -77,7 +77,7 @@ impl Runner {
                         Some(refusal) => {
                             if let Op::KeepAlive { session } = request.op {
                                 leader.inherit_session(machine, session, now);
-leader.note_alive(session, now, wall);
+                                leader.note_alive(session, now, wall);
                             }
                             request.reply.send(Err(refusal));
                         }

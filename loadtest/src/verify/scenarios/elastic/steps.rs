@@ -29,6 +29,8 @@ const FAILOVER: Duration = Duration::from_secs(3);
 const KILL: &str = "kill, failover";
 /// The time after a node's restart in which it gets its leaderships back.
 const BETWEEN_RESTARTS: Duration = Duration::from_secs(4);
+/// The time after the last move in which new nodes get their leaderships. It belongs to the change, not to the rest.
+const REBALANCE: Duration = Duration::from_secs(2);
 
 /// The head of the table whose rows are [`Step`]s.
 pub(super) const HEAD: &str =
@@ -52,6 +54,7 @@ pub(super) async fn run(cluster: &mut Cluster, client: &Client, timeline: &Timel
     cluster.join().await?;
     cluster.join().await?;
     cluster.settle().await.context("with five nodes")?;
+    sleep(REBALANCE).await;
     timeline.begin("five nodes");
     sleep(STEADY).await;
 
@@ -68,6 +71,7 @@ pub(super) async fn run(cluster: &mut Cluster, client: &Client, timeline: &Timel
     timeline.begin("replace");
     let successor = cluster.join().await?;
     cluster.remove(busiest, Some(successor)).await.context("in the replacement")?;
+    sleep(REBALANCE).await;
     timeline.begin("four nodes");
     sleep(STEADY).await;
     timeline.end();
