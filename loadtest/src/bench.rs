@@ -264,7 +264,8 @@ impl Bench {
         while !running.is_empty() && deadline.is_none_or(|deadline| Instant::now() < deadline) {
             // The last answers come first, because collecting a million locks would add to their latency.
             let all = async { while running.join_next().await.is_some() {} };
-            let _ = tokio::time::timeout(SWEEP, all).await;
+            let collecting = Duration::from_micros(self.load.state().holds.len() as u64);
+            let _ = tokio::time::timeout(SWEEP.max(collecting), all).await;
             // A release lets the next waiter get its lock, which the next round releases.
             self.release_all().await;
             // Releasing them can take longer than the timeout.

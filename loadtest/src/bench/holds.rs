@@ -50,6 +50,10 @@ impl HeldLocks {
         HeldLocks { slots: Vec::with_capacity(locks), ..HeldLocks::default() }
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
     /// Adds a held lock, to be released at `until` if that is known.
     pub(crate) fn add(&mut self, lock: HeldLock, until: Option<Instant>) -> Id {
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -89,7 +93,7 @@ impl HeldLocks {
     pub(crate) fn renew_at(&mut self, id: Id, at: Instant) {
         self.renewals.push(Reverse((at, id)));
         // Most locks are released long before their renewal.
-        if self.renewals.len() > 1_024 + 4 * (self.slots.len() - self.free.len()) {
+        if self.renewals.len() > 1_024 + 4 * self.len() {
             let slots = &self.slots;
             let lives = |id: Id| slots.get(id.slot as usize).is_some_and(|entry| entry.generation == id.generation);
             self.renewals.retain(|Reverse((_, id))| lives(*id));
