@@ -363,7 +363,8 @@ impl<B: Backend> Locks<'_, B> {
         // short, and its answer shows that clock.
         let longest = lease(millis.max(0).saturating_add(whole.0 as i64))?;
         let Some(renewed) = self.renew(key, grant, longest).await? else { return Ok(false) };
-        let left = (expires.0 + longest.0).saturating_sub(renewed.expires.unwrap_or(expires).0);
+        // A wall clock that is past the end of a live lease has jumped, or belongs to a new leader. It tells nothing.
+        let left = (expires.0 + longest.0).checked_sub(renewed.expires.unwrap_or(expires).0).unwrap_or(whole.0);
         let exact = left.checked_add_signed(millis).filter(|sum| *sum > 0).unwrap_or(left);
         let exact = Millis(exact).clamp(limits::LEASE_MIN, longest);
         Ok(self.renew(key, grant, exact).await.map_err(|_| unknown())?.is_some())

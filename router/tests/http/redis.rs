@@ -168,15 +168,17 @@ async fn a_running_gateway_keeps_its_sessions_alive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn adding_to_an_expiry_does_not_depend_on_the_gateways_clock() {
-    let fake = Fake::new();
-    // By the leader's clock 4 of the 10 seconds have passed.
-    let renewed = |lease: u64| Outcome::Renewed(Grant { expires: Some(WallMs(4_000 + lease)), ..grant() });
-    fake.answers(held()).will(renewed(15_000)).will(renewed(11_000));
-    let extend = "EVALSHA f335028e570b0f7f958d558097d9857b8dd9b09b 1 a v 5000 0";
-    assert_eq!(Client::of(&fake).ask(extend).await, ":1");
-    assert!(matches!(fake.asked()[0], Command::Renew { lease: Some(Millis(15_000)), .. }), "it is never too short");
-    assert!(matches!(fake.asked()[1], Command::Renew { lease: Some(Millis(11_000)), .. }));
+async fn adding_to_an_expiry_trusts_only_a_plausible_clock_of_the_leader() {
+    // By the leader's clock, 4 of the lease's 10 seconds have passed, or an hour.
+    for (passed, expected) in [(4_000, 11_000), (3_600_000, 15_000)] {
+        let fake = Fake::new();
+        let renewed = |lease: u64| Outcome::Renewed(Grant { expires: Some(WallMs(passed + lease)), ..grant() });
+        fake.answers(held()).will(renewed(15_000)).will(renewed(expected));
+        let extend = "EVALSHA f335028e570b0f7f958d558097d9857b8dd9b09b 1 a v 5000 0";
+        assert_eq!(Client::of(&fake).ask(extend).await, ":1");
+        assert!(matches!(fake.asked()[0], Command::Renew { lease: Some(Millis(15_000)), .. }), "it is never too short");
+        assert!(matches!(fake.asked()[1], Command::Renew { lease, .. } if lease == Some(Millis(expected))));
+    }
 }
 
 #[tokio::test(start_paused = true)]
