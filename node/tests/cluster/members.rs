@@ -197,6 +197,24 @@ fn a_removed_node_that_returns_erases_its_data_and_disturbs_nothing() {
 }
 
 #[test]
+fn freeing_the_number_of_a_stopped_node_does_not_admit_it() {
+    paused(async {
+        let mut cluster = Cluster::of(4).await;
+        let client = cluster.client().await;
+        client.admin().change_membership(set(4, NodeState::Draining), TIMEOUT).await.expect("it is accepted");
+        settle(&cluster, &client).await;
+        cluster.stop_node(NodeId(4)).await;
+        // All this happens while its last report is still valid.
+        for state in [LEAVING, NodeState::Active] {
+            client.admin().change_membership(set(4, state), TIMEOUT).await.expect("it is accepted");
+            sleep(Duration::from_millis(600)).await;
+            client.raw().refresh_map().await.expect("a map");
+            assert!(!client.raw().shard_map().nodes.contains_key(&NodeId(4)), "{state:?}");
+        }
+    });
+}
+
+#[test]
 fn a_node_with_an_old_copy_of_its_disk_catches_up_or_gets_new_replicas() {
     paused(async {
         let mut cluster = Cluster::start().await;
