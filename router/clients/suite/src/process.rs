@@ -17,13 +17,15 @@ use tokio::{
 /// The time that a server has to start. It is long, because the machine may be busy.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Returns a command whose process the kernel kills if the suite dies. It inherits no setting of Wardlock.
+/// Returns a command whose process the kernel kills if the suite dies. Of Wardlock's settings it inherits only the
+/// number of worker threads.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).arg(program).stdin(Stdio::null()).process_group(0);
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"WARDLOCK_")) {
         command.env_remove(name);
     }
+    command.envs(std::env::vars_os().filter(|(name, _)| name == "WARDLOCK_THREADS"));
     command
 }
 
