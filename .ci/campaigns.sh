@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+#!/usr/bin/env bash
 # Runs the campaigns of `.ci/night` in parts, and keeps the output and the result of each part in target/night.
 
 logs=target/night
