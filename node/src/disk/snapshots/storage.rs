@@ -142,7 +142,7 @@ mod tests {
                 assert!(snapshots.load(GroupId(1)).unwrap().unwrap().1 == data);
                 let syncs = locked(&syncs).clone();
                 assert!(syncs.iter().all(|bytes| *bytes <= 2 * SYNC_BYTES), "{syncs:?}");
-                assert!(syncs.iter().sum::<usize>() < size + size / 4, "{size}: {syncs:?}");
+                assert!(syncs.iter().sum::<usize>() < size + size / 10 + (1 << 20), "{size}: {syncs:?}");
             }
         }
     }
