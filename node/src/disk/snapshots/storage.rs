@@ -6,7 +6,7 @@
 //! In a commit, redb computes the checksum of each new page and then writes the page again, unchanged. Those writes
 //! are skipped here.
 
-use std::{collections::BTreeSet, io, ops::Bound, sync::Mutex};
+use std::{collections::BTreeMap, io, ops::Bound, sync::Mutex};
 
 use redb::{BackendError, StorageBackend};
 
@@ -23,12 +23,11 @@ pub(super) struct PacedStorage {
     written: Mutex<Written>,
 }
 
-/// The writes since redb's last sync.
 #[derive(Debug, Default)]
 struct Written {
-    /// The offset and the length of each large one. Only these are skipped: after a disk error in an earlier process,
-    /// the kernel's cache can have bytes that the disk lacks.
-    pages: BTreeSet<(u64, usize)>,
+    /// The checksum of the last large write at each offset. Only writes of this process count: after a disk error in an
+    /// earlier one, the kernel's cache can have bytes that the disk lacks.
+    checksums: BTreeMap<u64, u32>,
     unsynced_bytes: usize,
 }
 
@@ -47,9 +46,11 @@ impl PacedStorage {
 impl StorageBackend for PacedStorage {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut written = locked(&self.written);
-        let is_rewrite = data.len() >= MIN_SKIPPED_BYTES && !written.pages.insert((offset, data.len()));
-        if is_rewrite && self.contains(offset, data)? {
-            return Ok(());
+        if data.len() >= MIN_SKIPPED_BYTES {
+            let checksum = crc32c::crc32c(data);
+            if written.checksums.insert(offset, checksum) == Some(checksum) && self.contains(offset, data)? {
+                return Ok(());
+            }
         }
         self.storage.write(offset, data)?;
         written.unsynced_bytes += data.len();
@@ -61,7 +62,7 @@ impl StorageBackend for PacedStorage {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        *locked(&self.written) = Written::default();
+        locked(&self.written).unsynced_bytes = 0;
         self.storage.sync_data()
     }
 
