@@ -24,7 +24,10 @@ use serde::{Deserialize, Serialize};
 use wardlock_placement::GroupId;
 use wardlock_wire::raft::SnapshotMeta;
 
-use self::{chunks::ChunkWriter, storage::PacedStorage};
+use self::{
+    chunks::ChunkWriter,
+    storage::{PacedStorage, RestHook},
+};
 pub use super::log::DecodeError;
 use super::log::{
     SharedLog,
@@ -95,6 +98,7 @@ struct Record {
 #[derive(Debug)]
 pub struct Snapshots {
     pub(super) db: Database,
+    rest: RestHook,
     /// The number of threads that wait for the database's only write transaction.
     waiting: AtomicUsize,
 }
@@ -102,15 +106,17 @@ pub struct Snapshots {
 impl Snapshots {
     /// Opens or creates the snapshots on any storage, and checks the structure of the file.
     pub fn open(backend: impl StorageBackend, cache_bytes: usize) -> Result<Snapshots, SnapshotError> {
+        let storage = PacedStorage::new(backend);
+        let rest = storage.rest.clone();
         let db = Database::builder()
             .set_cache_size(cache_bytes)
             .set_check_integrity_on_open(true)
-            .create_with_backend(PacedStorage::new(backend))?;
+            .create_with_backend(storage)?;
         let txn = db.begin_write()?;
         txn.open_table(METAS)?;
         txn.open_table(CHUNKS)?;
         txn.commit()?;
-        Ok(Snapshots { db, waiting: AtomicUsize::new(0) })
+        Ok(Snapshots { db, rest, waiting: AtomicUsize::new(0) })
     }
 
     /// Opens or creates the snapshots in a data directory.
@@ -137,14 +143,16 @@ impl Snapshots {
     /// Replaces the group's snapshot, unless the current one covers as much. When this returns, the snapshot that stays
     /// is on disk.
     pub fn save(&self, group: GroupId, meta: &SnapshotMeta, data: &[u8]) -> Result<(), SnapshotError> {
-        self.save_pieces(group, meta, |sink| sink(data)).map(drop)
+        self.save_pieces(group, meta, || (), |sink| sink(data)).map(drop)
     }
 
     /// The same for data that `produce` passes to a sink. Returns its size, or `None` if the current snapshot stays.
+    /// It calls `rest` between the steps of its work.
     pub(crate) fn save_pieces(
         &self,
         group: GroupId,
         meta: &SnapshotMeta,
+        mut rest: impl FnMut() + Send + 'static,
         produce: impl FnOnce(&mut dyn FnMut(&[u8])),
     ) -> Result<Option<u64>, SnapshotError> {
         let mut txn = self.begin_write()?;
@@ -160,6 +168,7 @@ impl Snapshots {
         produce(&mut |piece| {
             if written.is_ok() {
                 written = chunks.write(piece);
+                rest();
             }
         });
         let record = written.and_then(|()| chunks.finish())?;
@@ -167,7 +176,7 @@ impl Snapshots {
         seal(u64::from(group.0), &mut sealed);
         metas.insert(group.0, sealed.as_slice())?;
         drop(metas);
-        txn.commit()?;
+        self.rest.during(Box::new(rest), || txn.commit())?;
         Ok(Some(record.bytes))
     }
 
@@ -307,15 +316,20 @@ mod tests {
         let snapshots = Snapshots::open_dir(dir.path(), 1 << 20).unwrap();
         let (old, new) = (data(1, CHUNK_BYTES * 2), vec![7; CHUNK_BYTES * 9 + 5]);
         snapshots.save(G, &meta(1), &old).unwrap();
-        let saved = snapshots.save_pieces(G, &meta(2), |sink| {
-            for part in new.chunks(CHUNK_BYTES * 5 / 2) {
-                part.chunks(10_000).for_each(&mut *sink);
-                assert!(after_crash().1 == old && snapshots.load_meta(G).unwrap() == Some(meta(1)));
-            }
-            let file = std::fs::read(dir.path().join(FILE)).unwrap();
-            let written = 1_024 * file.chunks(1_024).filter(|block| **block == [7; 1_024]).count();
-            assert!(written > new.len() - (1 << 20), "only {written} bytes are written before the commit");
-        });
+        let saved = snapshots.save_pieces(
+            G,
+            &meta(2),
+            || (),
+            |sink| {
+                for part in new.chunks(CHUNK_BYTES * 5 / 2) {
+                    part.chunks(10_000).for_each(&mut *sink);
+                    assert!(after_crash().1 == old && snapshots.load_meta(G).unwrap() == Some(meta(1)));
+                }
+                let file = std::fs::read(dir.path().join(FILE)).unwrap();
+                let written = 1_024 * file.chunks(1_024).filter(|block| **block == [7; 1_024]).count();
+                assert!(written > new.len() - (1 << 20), "only {written} bytes are written before the commit");
+            },
+        );
         assert_eq!(saved.unwrap(), Some(new.len() as u64));
         assert!(after_crash() == (meta(2), new.into()));
     }

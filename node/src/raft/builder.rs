@@ -25,9 +25,9 @@ use crate::{
     metrics,
 };
 
-/// The thread works and rests for these times in turn.
+/// The thread works and rests for these times in turn. The rests get shorter until [`HURRY_AFTER`].
 const WORK: Duration = Duration::from_millis(1);
-const REST: Duration = Duration::from_millis(4);
+const REST: Duration = Duration::from_millis(12);
 /// The thread stops resting after this time, or when the node's logs have grown by this much: the logs and the copies
 /// of changed entries stay in memory until it is done.
 const HURRY_AFTER: Duration = Duration::from_secs(6);
@@ -58,13 +58,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
         }
         let (snapshots, log, meta) = (Arc::clone(&self.snapshots), self.log.clone(), snapshot_to_wire(&self.meta));
         let save = move || {
-            let mut throttle = Throttle::new(&snapshots, &log);
-            snapshots.save_pieces(group, &meta, |sink| {
-                state.encode(&mut |piece| {
-                    sink(piece);
-                    throttle.rest_if_due();
-                });
-            })
+            let mut throttle = Throttle::new(Arc::clone(&snapshots), log);
+            snapshots.save_pieces(group, &meta, move || throttle.rest_if_due(), |sink| state.encode(sink))
         };
         if let Some(bytes) = run_blocking(save).await?.map_err(|error| fatal(&self.on_fatal, group, error))? {
             self.replica.snapshot_bytes.store(bytes, Ordering::Relaxed);
@@ -75,23 +70,23 @@ impl RaftSnapshotBuilder<Types> for Builder {
 }
 
 /// Slows down the thread that writes a snapshot, while nothing waits for it.
-struct Throttle<'a> {
-    snapshots: &'a Snapshots,
-    log: &'a GroupLog,
+struct Throttle {
+    snapshots: Arc<Snapshots>,
+    log: GroupLog,
     log_bytes: u64,
     began: Instant,
     rested: Instant,
 }
 
-impl<'a> Throttle<'a> {
-    fn new(snapshots: &'a Snapshots, log: &'a GroupLog) -> Throttle<'a> {
+impl Throttle {
+    fn new(snapshots: Arc<Snapshots>, log: GroupLog) -> Throttle {
         let now = Instant::now();
-        Throttle { snapshots, log, log_bytes: log.node_bytes(), began: now, rested: now }
+        Throttle { snapshots, log_bytes: log.node_bytes(), log, began: now, rested: now }
     }
 
     fn rest_if_due(&mut self) {
         if self.rested.elapsed() >= WORK && !self.must_hurry() && !random::is_seeded() {
-            std::thread::sleep(REST);
+            std::thread::sleep(REST.saturating_sub(REST.mul_f64(self.began.elapsed().div_duration_f64(HURRY_AFTER))));
             self.rested = Instant::now();
         }
     }

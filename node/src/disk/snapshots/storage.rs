@@ -4,9 +4,14 @@
 //! often. That is safe, because nothing refers to a page before the commit.
 //!
 //! In a commit, redb computes the checksum of each new page and then writes the page again, unchanged. Those writes
-//! are skipped here.
+//! are skipped here. They are also the only points at which the committing thread can rest.
 
-use std::{collections::BTreeMap, io, ops::Bound, sync::Mutex};
+use std::{
+    collections::BTreeMap,
+    fmt, io,
+    ops::Bound,
+    sync::{Arc, Mutex},
+};
 
 use redb::{BackendError, StorageBackend};
 
@@ -17,8 +22,31 @@ const SYNC_BYTES: usize = 512 << 10;
 /// Smaller writes are not worth a comparison.
 const MIN_SKIPPED_BYTES: usize = 64 << 10;
 
+/// The function that lets the committing thread rest, if there is one.
+#[derive(Clone, Default)]
+pub(super) struct RestHook(Arc<Mutex<Option<Rest>>>);
+
+type Rest = Box<dyn FnMut() + Send>;
+
+impl RestHook {
+    /// Calls `rest` before each write of `commit`.
+    pub(super) fn during<T>(&self, rest: Rest, commit: impl FnOnce() -> T) -> T {
+        *locked(&self.0) = Some(rest);
+        let result = commit();
+        *locked(&self.0) = None;
+        result
+    }
+}
+
+impl fmt::Debug for RestHook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RestHook")
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct PacedStorage {
+    pub(super) rest: RestHook,
     storage: Box<dyn StorageBackend>,
     written: Mutex<Written>,
 }
@@ -33,7 +61,7 @@ struct Written {
 
 impl PacedStorage {
     pub(super) fn new(storage: impl StorageBackend) -> PacedStorage {
-        PacedStorage { storage: Box::new(storage), written: Mutex::default() }
+        PacedStorage { rest: RestHook::default(), storage: Box::new(storage), written: Mutex::default() }
     }
 
     fn contains(&self, offset: u64, data: &[u8]) -> io::Result<bool> {
@@ -45,6 +73,9 @@ impl PacedStorage {
 
 impl StorageBackend for PacedStorage {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if let Some(rest) = &mut *locked(&self.rest.0) {
+            rest();
+        }
         let mut written = locked(&self.written);
         if data.len() >= MIN_SKIPPED_BYTES {
             let checksum = crc32c::crc32c(data);
@@ -93,8 +124,6 @@ impl StorageBackend for PacedStorage {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use redb::backends::InMemoryBackend;
     use wardlock_placement::GroupId;
     use wardlock_wire::raft::{LogPos, Members, SnapshotMeta};
@@ -139,7 +168,9 @@ mod tests {
                 *locked(&syncs) = vec![0];
                 let (last, data) = (Some(LogPos { term: 1, index }), vec![index as u8; size]);
                 let meta = SnapshotMeta { last, members_at: None, members: Members::default() };
-                snapshots.save(GroupId(1), &meta, &data).unwrap();
+                let (rested, rests) = std::sync::mpsc::channel();
+                snapshots.save_pieces(GroupId(1), &meta, move || rested.send(()).unwrap(), |sink| sink(&data)).unwrap();
+                assert!(rests.iter().count() >= size / SYNC_BYTES, "the commit rests, too");
                 assert!(snapshots.load(GroupId(1)).unwrap().unwrap().1 == data);
                 let syncs = locked(&syncs).clone();
                 assert!(syncs.iter().all(|bytes| *bytes <= 2 * SYNC_BYTES), "{syncs:?}");
