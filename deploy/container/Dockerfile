@@ -1,4 +1,4 @@
-# From the top of the repository: docker build -f deploy/container/Dockerfile -t wardlock:0.2.0 .
+# From the top of the repository: docker build -f deploy/container/Dockerfile -t wardlock:0.3.0 .
 FROM docker.io/library/rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .

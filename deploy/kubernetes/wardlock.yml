@@ -152,7 +152,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: wardlock}
       containers:
         - name: wardlock
-          image: "wardlock:0.2.0"
+          image: "wardlock:0.3.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -270,7 +270,7 @@ spec:
       serviceAccountName: wardlock-certs
       containers:
         - name: wardlock
-          image: "wardlock:0.2.0"
+          image: "wardlock:0.3.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -323,7 +323,7 @@ spec:
           serviceAccountName: wardlock-certs
           containers:
             - name: wardlock
-              image: "wardlock:0.2.0"
+              image: "wardlock:0.3.0"
               imagePullPolicy: IfNotPresent
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
