@@ -111,6 +111,10 @@ type Running = FuturesUnordered<Pin<Box<dyn Future<Output = (u64, Event)> + Send
 
 struct State {
     role: Role,
+    /// Whether this replica knew a leader at the last turn.
+    knows_leader: bool,
+    /// When it saw an election begin, while requests wait for the result.
+    election_since: Option<Duration>,
     running: Running,
     /// Calls to other shards. They are dropped with their leader.
     shard_calls: Running,
@@ -139,6 +143,8 @@ impl Runner {
         let mut leadership = self.group.raft.leadership();
         let mut state = State {
             role: Role::Follower,
+            knows_leader: false,
+            election_since: None,
             running: FuturesUnordered::new(),
             shard_calls: FuturesUnordered::new(),
             proposals: Vec::new(),
@@ -404,7 +410,7 @@ impl Runner {
     /// How long the task may sleep.
     fn next_wake(&self, state: &State) -> Option<Duration> {
         let leader = match &state.role {
-            Role::Follower => return None,
+            Role::Follower => return state.election_since.map(|_| RETRY),
             Role::Establishing(..) => return Some(RETRY),
             Role::Leading(_) if state.is_broken || state.lost_quorum => return Some(RETRY),
             Role::Leading(leader) => leader,

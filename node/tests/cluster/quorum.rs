@@ -3,11 +3,13 @@
 use std::{cell::Cell, sync::Arc, time::Duration};
 
 use crate::support::{Cluster, TIMEOUT, acquire, holder_count, key, lock_request, open_session, paused};
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
-use wardlock_machine::{Answer, Command, Millis, Outcome, Query};
+use wardlock_link::{CallError, memory::LinkConditions};
+use wardlock_machine::{Answer, Command, Millis, Outcome, Query, RangeEpoch};
 use wardlock_node::{disk::log::SharedLog, host::Host};
-use wardlock_placement::NodeId;
-use wardlock_wire::{Body, Response};
+use wardlock_placement::{GroupId, NodeId};
+use wardlock_wire::{Body, Lane, Op, Refusal, Response};
 
 #[test]
 fn a_minority_answers_nothing_until_the_majority_returns() {
@@ -82,10 +84,10 @@ fn a_leader_that_is_cut_off_serves_no_stale_reads() {
             let read = async {
                 while released.get().is_none_or(|at: Instant| at.elapsed() < Duration::from_secs(1)) {
                     let is_released = released.get().is_some();
-                    let op = wardlock_wire::Op::Read(Query::Object { key: key("cut") });
-                    let epoch = wardlock_machine::RangeEpoch(map.groups[&group].epoch.0);
+                    let op = Op::Read(Query::Object { key: key("cut") });
+                    let epoch = RangeEpoch(map.groups[&group].epoch.0);
                     let body = Body::Shard { group, epoch, timeout_ms: 1_000, op };
-                    let answer = direct.call(old, wardlock_wire::Lane::Client, body).await;
+                    let answer = direct.call(old, Lane::Client, body).await;
                     let is_held = matches!(answer, Ok(Response::Answer(Answer::Object(Some(_)))));
                     assert!(!(is_released && is_held), "a read after the release shows the old grant");
                     sleep(Duration::from_millis(2)).await;
@@ -182,4 +184,33 @@ fn all_shards_accept_writes_soon_after_a_partition_heals() {
             assert!(took < Duration::from_secs(3), "away for {away} ms: writes go on after {took:?}");
         });
     }
+}
+
+/// A client follows a hint at once, but backs off after a refusal without one.
+#[test]
+fn a_follower_names_a_leader_throughout_a_transfer() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        sleep(Duration::from_secs(10)).await;
+        let group = GroupId(1);
+        let epoch = RangeEpoch(client.raw().shard_map().groups[&group].epoch.0);
+        let old = cluster.leader(group);
+        let [new, follower] = [0, 1].map(|step| NodeId((old.0 + step) % 3 + 1));
+        cluster.network.set_conditions(LinkConditions { delay: Duration::from_millis(5), ..Default::default() });
+        let direct = cluster.network.attach_client(5_000);
+        let ask = async |millis| {
+            sleep(Duration::from_millis(millis)).await;
+            let body = Body::Shard { group, epoch, timeout_ms: 1_000, op: Op::Read(Query::Object { key: key("any") }) };
+            match direct.call(follower, Lane::Client, body).await {
+                Err(CallError::Refused(Refusal::NotLeader { hint })) => hint,
+                other => panic!("{other:?}"),
+            }
+        };
+        let transfer = client.admin().transfer_leadership(group, new, TIMEOUT);
+        let (mut hints, transferred) = tokio::join!(join_all((0..500).map(ask)), transfer);
+        transferred.unwrap();
+        hints.dedup();
+        assert_eq!(hints[..2], [Some(old), Some(new)]);
+    });
 }

@@ -11,6 +11,10 @@ use crate::raft::Leadership;
 
 impl Runner {
     pub(super) fn follow_leadership(&mut self, state: &mut State, leadership: Leadership) {
+        let knows_leader = leadership.leader.is_some();
+        if std::mem::replace(&mut state.knows_leader, knows_leader) != knows_leader {
+            state.election_since = (!knows_leader).then(|| self.clock.now());
+        }
         let known = match &state.role {
             Role::Follower => None,
             Role::Establishing(term, ..) => Some(*term),

@@ -13,10 +13,15 @@ use crate::access::Caller;
 
 /// How long requests wait for a new leader's first entry before they are refused.
 const ESTABLISHING: Duration = Duration::from_millis(250);
+/// How long requests wait for the result of an election. Most elections take a few milliseconds, and a refusal that
+/// names no leader makes the client back off for longer than that.
+const MAX_ELECTION_WAIT: Duration = Duration::from_millis(100);
 
 impl Runner {
     pub(super) fn take_requests(&mut self, state: &mut State) {
+        state.election_since.take_if(|since| self.clock.now().saturating_sub(*since) >= MAX_ELECTION_WAIT);
         match state.role {
+            Role::Follower if state.election_since.is_some() => {}
             Role::Follower => {
                 let leader = self.group.raft.leadership().current().leader;
                 let hint = leader.and_then(|id| self.group.raft.node_of(id));
