@@ -62,18 +62,6 @@ def headlines(readme: str, results: Results, measured: list[Section]) -> str:
             f" A single client acquires in {median('everyday 1', 'acquire p50')} ms.",
         ),
         (
-            "each-1k-etcd",
-            "over HTTP",
-            f"**{median('each-1k', 'ops/s')} operations/s over HTTP,** from 1,000 clients with a connection each"
-            f" ({median('each-1k', 'refused %')} % of acquires refused). etcd reaches {median('each-1k-etcd', 'ops/s')}.",
-        ),
-        (
-            "shared-etcd",
-            "shared Rust client",
-            f"**{median('shared', 'ops/s')} operations/s through one shared Rust client,** for the same load."
-            f" etcd reaches {median('shared-etcd', 'ops/s')}, and ZooKeeper {median('shared-zookeeper', 'ops/s')}.",
-        ),
-        (
             "faults",
             "Failover",
             f"**Failover in {median('faults', 'kill median')} seconds** when a node is killed, and your locks stay held.",
