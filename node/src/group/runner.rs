@@ -410,7 +410,9 @@ impl Runner {
     /// How long the task may sleep.
     fn next_wake(&self, state: &State) -> Option<Duration> {
         let leader = match &state.role {
-            Role::Follower => return state.election_since.map(|_| RETRY),
+            Role::Follower => {
+                return Some((state.election_since? + requests::MAX_ELECTION_WAIT).saturating_sub(self.clock.now()));
+            }
             Role::Establishing(..) => return Some(RETRY),
             Role::Leading(_) if state.is_broken || state.lost_quorum => return Some(RETRY),
             Role::Leading(leader) => leader,

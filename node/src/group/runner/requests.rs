@@ -15,7 +15,7 @@ use crate::access::Caller;
 const ESTABLISHING: Duration = Duration::from_millis(250);
 /// How long requests wait for the result of an election. Most elections take a few milliseconds, and a refusal that
 /// names no leader makes the client back off for longer than that.
-const MAX_ELECTION_WAIT: Duration = Duration::from_millis(100);
+pub(super) const MAX_ELECTION_WAIT: Duration = Duration::from_millis(100);
 
 impl Runner {
     pub(super) fn take_requests(&mut self, state: &mut State) {
