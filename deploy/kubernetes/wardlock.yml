@@ -244,7 +244,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: wardlock-certs-887f9d15
+  name: wardlock-certs-8173f128
   namespace: "wardlock"
   labels:
     app.kubernetes.io/part-of: wardlock
