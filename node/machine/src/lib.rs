@@ -108,7 +108,8 @@ pub use backup::{Footprint, HolderTimes, Saved, SavedHook, SavedValue};
 pub use effects::{AnsweredWaiter, Contended, Effects};
 pub use hooks::HookWork;
 pub use machine::{
-    Attachment, CountCursor, Cut, CutPage, Frozen, Holdings, LimitUse, Machine, RestoreError, Usage, UsageScan,
+    Attachment, CountCursor, Cut, CutPage, Frozen, Holdings, LimitUse, Machine, RestoreError, SnapshotSink, Usage,
+    UsageScan,
 };
 pub use viewer::{SeesAll, Viewer};
 pub use wardlock_protocol::*;

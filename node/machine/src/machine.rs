@@ -47,7 +47,7 @@ mod waits;
 pub use cut::{Cut, CutPage};
 pub use holdings::{CountCursor, Holdings};
 pub(crate) use lazy_outcome::{LazyFailure, LazyOutcome};
-pub use snapshot::{Frozen, RestoreError};
+pub use snapshot::{Frozen, RestoreError, SnapshotSink};
 pub use usage::{LimitUse, Usage, UsageScan};
 
 /// The replicated state of one shard. See the crate's documentation.

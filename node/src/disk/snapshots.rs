@@ -14,13 +14,18 @@ mod chunks;
 mod storage;
 
 use std::{
+    collections::BTreeSet,
     path::Path,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use bytes::Bytes;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use serde::{Deserialize, Serialize};
+use wardlock_machine::SnapshotSink;
 use wardlock_placement::GroupId;
 use wardlock_wire::raft::SnapshotMeta;
 
@@ -29,15 +34,18 @@ use self::{
     storage::{PacedStorage, RestHook},
 };
 pub use super::log::DecodeError;
-use super::log::{
-    SharedLog,
-    row::{checksum, unseal},
+use super::{
+    locked,
+    log::{
+        SharedLog,
+        row::{checksum, unseal},
+    },
 };
 
 /// The snapshots' file in the data directory.
 pub const FILE: &str = "snapshots.redb";
 
-/// The data of one chunk. redb rounds a page up to a power of two, so this leaves room for its header.
+/// The maximum data of a chunk. redb rounds a page up to a power of two, so this leaves room for its header.
 const CHUNK_BYTES: usize = 255 << 10;
 const VERSION: u8 = 1;
 
@@ -101,6 +109,9 @@ pub struct Snapshots {
     rest: RestHook,
     /// The number of threads that wait for the database's only write transaction.
     waiting: AtomicUsize,
+    /// The groups whose snapshots this process has written. Only their chunks are reused: after a disk error in an
+    /// earlier process, the kernel's cache can have bytes that the disk lacks.
+    written: Mutex<BTreeSet<GroupId>>,
 }
 
 impl Snapshots {
@@ -116,7 +127,7 @@ impl Snapshots {
         txn.open_table(METAS)?;
         txn.open_table(CHUNKS)?;
         txn.commit()?;
-        Ok(Snapshots { db, rest, waiting: AtomicUsize::new(0) })
+        Ok(Snapshots { db, rest, waiting: AtomicUsize::new(0), written: Mutex::default() })
     }
 
     /// Opens or creates the snapshots in a data directory.
@@ -143,7 +154,7 @@ impl Snapshots {
     /// Replaces the group's snapshot, unless the current one covers as much. When this returns, the snapshot that stays
     /// is on disk.
     pub fn save(&self, group: GroupId, meta: &SnapshotMeta, data: &[u8]) -> Result<(), SnapshotError> {
-        self.save_pieces(group, meta, || (), |sink| sink(data)).map(drop)
+        self.save_pieces(group, meta, || (), |sink| sink.write(data)).map(drop)
     }
 
     /// The same for data that `produce` passes to a sink. Returns its size, or `None` if the current snapshot stays.
@@ -153,7 +164,7 @@ impl Snapshots {
         group: GroupId,
         meta: &SnapshotMeta,
         mut rest: impl FnMut() + Send + 'static,
-        produce: impl FnOnce(&mut dyn FnMut(&[u8])),
+        produce: impl FnOnce(&mut dyn SnapshotSink),
     ) -> Result<Option<u64>, SnapshotError> {
         let mut txn = self.begin_write()?;
         txn.set_durability(Durability::Immediate)?;
@@ -163,20 +174,16 @@ impl Snapshots {
             // Without a commit nothing changes.
             return Ok(None);
         }
-        let mut chunks = ChunkWriter::new(txn.open_table(CHUNKS)?, group, meta.clone());
-        let mut written = Ok(());
-        produce(&mut |piece| {
-            if written.is_ok() {
-                written = chunks.write(piece);
-                rest();
-            }
-        });
-        let record = written.and_then(|()| chunks.finish())?;
+        let reuses = locked(&self.written).contains(&group);
+        let mut chunks = ChunkWriter::new(txn.open_table(CHUNKS)?, group, meta.clone(), reuses, &mut rest);
+        produce(&mut chunks);
+        let record = chunks.finish()?;
         let mut sealed = postcard::to_extend(&record, vec![VERSION]).expect("plain data in memory always encodes");
         seal(u64::from(group.0), &mut sealed);
         metas.insert(group.0, sealed.as_slice())?;
         drop(metas);
         self.rest.during(Box::new(rest), || txn.commit())?;
+        locked(&self.written).insert(group);
         Ok(Some(record.bytes))
     }
 
@@ -322,7 +329,7 @@ mod tests {
             || (),
             |sink| {
                 for part in new.chunks(CHUNK_BYTES * 5 / 2) {
-                    part.chunks(10_000).for_each(&mut *sink);
+                    part.chunks(10_000).for_each(|piece| sink.write(piece));
                     assert!(after_crash().1 == old && snapshots.load_meta(G).unwrap() == Some(meta(1)));
                 }
                 let file = std::fs::read(dir.path().join(FILE)).unwrap();

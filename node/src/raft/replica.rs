@@ -9,7 +9,7 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use wardlock_machine::{Effects, Frozen, Machine, Millis};
+use wardlock_machine::{Effects, Frozen, Machine, Millis, SnapshotSink};
 use wardlock_placement::{GroupId, Level, Placement, ShardMap, StoredPolicy};
 
 /// The state that a group replicates.
@@ -69,11 +69,11 @@ pub(super) enum FrozenState {
 
 impl FrozenState {
     /// Passes the bytes of [`StateMachine::encode`] to `sink`.
-    pub(super) fn encode(self, sink: &mut dyn FnMut(&[u8])) {
+    pub(super) fn encode(self, sink: &mut dyn SnapshotSink) {
         match self {
             FrozenState::Shard(frozen, Level::FIRST) => frozen.encode_oldest(sink),
             FrozenState::Shard(frozen, _) => frozen.encode(sink),
-            FrozenState::Encoded(bytes) => sink(&bytes),
+            FrozenState::Encoded(bytes) => sink.write(&bytes),
         }
     }
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-pub use self::frozen::Frozen;
+pub use self::frozen::{Frozen, SnapshotSink};
 use crate::{
     collections::{shared_map::SharedMap, table::LockHandle},
     config::{txns::Txns, values::Configs},
@@ -91,7 +91,7 @@ impl Machine {
 
     /// Appends a [snapshot](Machine::snapshot) to a buffer, which may have room for it already.
     pub fn snapshot_into(&self, mut buffer: Vec<u8>) -> Vec<u8> {
-        self.to_frozen().encode(&mut |piece| buffer.extend_from_slice(piece));
+        self.to_frozen().encode(&mut |piece: &[u8]| buffer.extend_from_slice(piece));
         buffer
     }
 
@@ -99,7 +99,7 @@ impl Machine {
     /// of grants by wall clocks, no reasons of breaks, and later ends of silent sessions. Owners prove that no
     /// such release is in the cluster, so a state with owners gets the newest form.
     pub fn oldest_snapshot_into(&self, mut buffer: Vec<u8>) -> Vec<u8> {
-        self.to_frozen().encode_oldest(&mut |piece| buffer.extend_from_slice(piece));
+        self.to_frozen().encode_oldest(&mut |piece: &[u8]| buffer.extend_from_slice(piece));
         buffer
     }
 

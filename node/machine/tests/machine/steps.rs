@@ -79,7 +79,7 @@ fn steps(size: u64) -> Steps {
     let (at_once, mut state, mut pieces) = (machine.snapshot(), None, Vec::new());
     let freezing = allocated(|| state = Some(machine.freeze()));
     let frozen = longest_command(&mut machine, size - size / 40..size + 10, 3);
-    state.unwrap().encode(&mut |piece| pieces.push(piece.to_vec()));
+    state.unwrap().encode(&mut |piece: &[u8]| pieces.push(piece.to_vec()));
     assert!(pieces.concat() == at_once, "later commands have changed the snapshot");
     assert!(pieces.iter().filter(|piece| piece.is_empty()).count() as u64 >= size / 2_000, "the sort cannot pause");
     let thawing = longest_command(&mut machine, size - size / 20..size + 20, 4);

@@ -75,7 +75,7 @@ fn a_frozen_state_keeps_a_transaction_that_ends_later() {
     shard.one(prepare(1, vec![step("a", Act::Put(content(b"new")))]));
     let (before, frozen, mut bytes) = (shard.machine.snapshot(), shard.machine.freeze(), Vec::new());
     shard.one(finish(1));
-    frozen.encode(&mut |piece| bytes.extend_from_slice(piece));
+    frozen.encode(&mut |piece: &[u8]| bytes.extend_from_slice(piece));
     assert_eq!(bytes, before);
     assert_eq!((Machine::restore(&bytes).unwrap().counts().prepared, shard.machine.counts().prepared), (1, 0));
 }

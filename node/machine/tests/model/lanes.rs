@@ -112,7 +112,7 @@ impl Lanes {
     fn encode_frozen(&mut self) -> TestCaseResult {
         for (frozen, at_once) in self.frozen.drain(..) {
             let mut bytes = Vec::new();
-            frozen.encode(&mut |piece| bytes.extend_from_slice(piece));
+            frozen.encode(&mut |piece: &[u8]| bytes.extend_from_slice(piece));
             prop_assert!(bytes == at_once, "later commands have changed a frozen state");
         }
         Ok(())

@@ -47,6 +47,10 @@ impl Saved {
         let mut random = Random::new(self.last.index << 20 | self.last.term);
         let mut data: Vec<u8> = (0..self.bytes.div_ceil(8)).flat_map(|_| random.any().to_le_bytes()).collect();
         data.truncate(self.bytes);
+        // The large snapshots of a term start alike, so that they reuse a stored chunk.
+        if let Some(start) = data.get_mut(..256 << 10) {
+            start.fill(!(self.last.term as u8));
+        }
         data
     }
 

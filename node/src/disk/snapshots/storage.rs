@@ -125,6 +125,7 @@ impl StorageBackend for PacedStorage {
 #[cfg(test)]
 mod tests {
     use redb::backends::InMemoryBackend;
+    use wardlock_machine::SnapshotSink;
     use wardlock_placement::GroupId;
     use wardlock_wire::raft::{LogPos, Members, SnapshotMeta};
 
@@ -169,7 +170,9 @@ mod tests {
                 let (last, data) = (Some(LogPos { term: 1, index }), vec![index as u8; size]);
                 let meta = SnapshotMeta { last, members_at: None, members: Members::default() };
                 let (rested, rests) = std::sync::mpsc::channel();
-                snapshots.save_pieces(GroupId(1), &meta, move || rested.send(()).unwrap(), |sink| sink(&data)).unwrap();
+                snapshots
+                    .save_pieces(GroupId(1), &meta, move || rested.send(()).unwrap(), |sink| sink.write(&data))
+                    .unwrap();
                 assert!(rests.iter().count() >= size / SYNC_BYTES, "the commit rests, too");
                 assert!(snapshots.load(GroupId(1)).unwrap().unwrap().1 == data);
                 let syncs = locked(&syncs).clone();
@@ -177,6 +180,34 @@ mod tests {
                 assert!(syncs.iter().sum::<usize>() < size + size / 10 + (1 << 20), "{size}: {syncs:?}");
             }
         }
+    }
+
+    #[test]
+    fn unchanged_values_are_not_written_again_while_the_locks_vary() {
+        const MIB: usize = 1 << 20;
+        let syncs = Arc::new(Mutex::new(vec![0]));
+        let snapshots = Snapshots::open(Counting(InMemoryBackend::new(), Arc::clone(&syncs)), MIB).unwrap();
+        let written = |index: u64, lock_bytes: usize, values: &[u8]| {
+            *locked(&syncs) = vec![0];
+            let (last, locks) = (Some(LogPos { term: 1, index }), vec![index as u8; lock_bytes]);
+            let meta = SnapshotMeta { last, members_at: None, members: Members::default() };
+            let produce = |sink: &mut dyn SnapshotSink| {
+                sink.write(&locks);
+                sink.begin_values();
+                sink.write(values);
+            };
+            snapshots.save_pieces(GroupId(1), &meta, || (), produce).unwrap();
+            assert!(snapshots.load(GroupId(1)).unwrap().unwrap().1 == [&locks, values].concat());
+            locked(&syncs).iter().sum::<usize>()
+        };
+        let mut values: Vec<u8> = (0..8 * MIB).map(|at| (at % 251) as u8).collect();
+        assert!(written(1, 100, &values) > values.len());
+        assert!(written(2, MIB, &values) < 2 * MIB);
+        values[5 * MIB] ^= 1;
+        assert!(written(3, 7, &values) < 2 * MIB);
+        locked(&snapshots.written).clear();
+        assert!(written(4, 7, &values) > values.len(), "a new process writes everything");
+        assert!(written(5, 5 * MIB, &values) > values.len(), "the values have moved");
     }
 
     #[test]

@@ -25,6 +25,21 @@ const PIECE_BYTES: usize = 16 << 10;
 /// While the locks are sorted, the sink is called after this many comparisons.
 const PIECE_COMPARISONS: u64 = 2_048;
 
+/// Receives the bytes of a snapshot.
+pub trait SnapshotSink {
+    /// Appends a piece.
+    fn write(&mut self, piece: &[u8]);
+
+    /// Marks the start of the configuration values. They are often most of a snapshot, and the same as in the last one.
+    fn begin_values(&mut self) {}
+}
+
+impl<F: FnMut(&[u8])> SnapshotSink for F {
+    fn write(&mut self, piece: &[u8]) {
+        self(piece);
+    }
+}
+
 /// The state of a [`Machine`] at one moment, for a snapshot. Later commands do not affect it, and any thread can encode
 /// it. While it exists, the machine needs memory for a copy of each entry that changes.
 #[derive(Debug)]
@@ -75,18 +90,18 @@ impl Machine {
 impl Frozen {
     /// Passes the bytes of [`Machine::snapshot`] to `sink`, in small pieces. It also gets empty ones while the locks
     /// are sorted, so that it can slow down that work too.
-    pub fn encode(self, sink: &mut dyn FnMut(&[u8])) {
+    pub fn encode(self, sink: &mut dyn SnapshotSink) {
         self.encode_as(OWNERLESS, sink);
     }
 
     /// The same for [`Machine::oldest_snapshot_into`].
-    pub fn encode_oldest(self, sink: &mut dyn FnMut(&[u8])) {
+    pub fn encode_oldest(self, sink: &mut dyn SnapshotSink) {
         self.encode_as(OLDEST, sink);
     }
 
     /// Writes tables in the order of their keys, because their own order differs between replicas. Each part is dropped
     /// once it is written, so that the machine stops copying it.
-    fn encode_as(self, ownerless: u16, sink: &mut dyn FnMut(&[u8])) {
+    fn encode_as(self, ownerless: u16, sink: &mut dyn SnapshotSink) {
         let Frozen { counters, locks, pending, attached, home, configs, events, services, hooks, sets, txns, trails } =
             self;
         let mut out = Pieces { buffer: Vec::new(), sink };
@@ -98,6 +113,8 @@ impl Frozen {
         drop(attached);
         let silent = home.ends();
         out.put(home);
+        out.flush();
+        out.sink.begin_values();
         out.put(configs);
         out.put((events, services, hooks, sets, txns, &trails));
         if version > OLDEST {
@@ -113,7 +130,7 @@ impl Frozen {
 /// Collects encoded fields into pieces.
 struct Pieces<'a> {
     buffer: Vec<u8>,
-    sink: &'a mut dyn FnMut(&[u8]),
+    sink: &'a mut dyn SnapshotSink,
 }
 
 impl Pieces<'_> {
@@ -141,7 +158,7 @@ impl Pieces<'_> {
     }
 
     fn flush(&mut self) {
-        (self.sink)(&self.buffer);
+        self.sink.write(&self.buffer);
         self.buffer.clear();
     }
 }
