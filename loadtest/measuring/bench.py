@@ -92,7 +92,8 @@ class Bench:
         """Runs the nodes that a load needs."""
         if not self.certs.exists():
             clusters.make_certificates(wardlock, self.certs)
-        return clusters.nodes(wardlock, load.shards, self.certs, load.nodes, has_redis=load.protocol == "redis")
+        has_redis = load.protocol == "redis"
+        return clusters.nodes(wardlock, load.shards, self.certs, load.nodes, has_redis, load.nice)
 
     def measure(self, load: Load, wardlock: str) -> Figures:
         """Runs a load, on a new cluster if it is one of Wardlock. A build without the socket has no figures for it."""

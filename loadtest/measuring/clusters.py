@@ -83,7 +83,9 @@ def dev(wardlock: str, shards: int, http: str = "127.0.0.1:0") -> Iterator[Clust
 
 
 @contextlib.contextmanager
-def nodes(wardlock: str, shards: int, certs: Path, count: int = NODES, has_redis: bool = False) -> Iterator[Cluster]:
+def nodes(
+    wardlock: str, shards: int, certs: Path, count: int = NODES, has_redis: bool = False, nice: int = 0
+) -> Iterator[Cluster]:
     """Runs nodes with a gateway each."""
     quic, tcp = free_addresses(socket.SOCK_DGRAM, count), free_addresses(socket.SOCK_STREAM, 2 * count)
     http, redis = {node: tcp[node] for node in quic}, {node: tcp[count + node] for node in quic if has_redis}
@@ -99,7 +101,7 @@ def nodes(wardlock: str, shards: int, certs: Path, count: int = NODES, has_redis
             config = directory / f"{node}.toml"
             lines = "".join(f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in settings.items())
             config.write_text(f"{lines}[peers]\n{peers}")
-            command = [wardlock, "node", "--config", str(config), "--exit-with-stdin"]
+            command = ["nice", "-n", str(nice), wardlock, "node", "--config", str(config), "--exit-with-stdin"]
             process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log))
             # The data is thrown away, so draining would only cost time.
             stack.callback(process.kill)

@@ -21,6 +21,8 @@ class Load:
     nodes: int = 3
     # Whether the cluster is that of `wardlock dev --processes`, not nodes with a gateway each.
     is_dev: bool = False
+    # The nice value of the nodes, relative to the generator.
+    nice: int = 0
 
     def on(self, system: str) -> "Load":
         """The same load on another system."""
@@ -46,12 +48,15 @@ MEMORY = Load(
 )
 # The numbers of shards whose costs are compared.
 SHARDS = (3, 4, 6, 8, 12, 16)
-# The planned load on the planned data.
-FLEET = "--profile fleet --clients 10000 --values 10000 --warmup 3s"
+# Latency counts from the moment at which an operation is due, so a generator that waits for a core looks like a stall of
+# the cluster. Its one thread can need more than an equal share of two cores, so it gets priority over the nodes.
+NODES_NICE = 10
+# The planned load on the planned data. The warm-up outlasts the snapshots that follow the storing of the values.
+FLEET = Load("--profile fleet --clients 10000 --values 10000 --warmup 10s", nice=NODES_NICE)
 FLEET_RATE = 100_000
 # The runs that last for many snapshots. The second ends with a million held locks.
 SUSTAINED = {
-    "sustained": Load(f"{FLEET} --duration 150s"),
+    "sustained": FLEET.plus("--duration 150s"),
     "million": Load("--workload locks --rate 15000 --sessions 10000 --names 4000000 --hold 1h --duration 80s"),
 }
 # Hardly any acquire is refused, and few sessions have to reach all shards.

@@ -156,7 +156,7 @@ These runs last long enough for every shard to take snapshots. They use one shar
 from the moment at which an operation was due.
 
 - **Planned load:** 10,000 sessions send {bench.rate:,} operations/s to 1,000 locks for 150 s, 80 % of them reads, and hold a lock for 20 ms
-  on average. The cluster also stores 10,000 values of 10 KB.{other_rate}
+  on average. The cluster also stores 10,000 values of 10 KB. The nodes run under `nice`, so that the generator sends on time.{other_rate}
 - **A million locks:** 10,000 sessions send 15,000 acquires a second for 80 s and release nothing, so the run ends with a million held locks.
 
 ![The p99 of each second under the planned load](p99.svg)
