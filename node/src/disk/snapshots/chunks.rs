@@ -77,10 +77,10 @@ impl SnapshotSink for ChunkWriter<'_> {
         if self.error.is_some() {
             return;
         }
-        while let Some((fitting, rest)) = piece.split_at_checked(CHUNK_BYTES - self.chunk.len()) {
+        while let Some((fitting, remainder)) = piece.split_at_checked(CHUNK_BYTES - self.chunk.len()) {
             self.chunk.extend_from_slice(fitting);
             self.end_chunk();
-            piece = rest;
+            piece = remainder;
         }
         self.chunk.extend_from_slice(piece);
         (self.rest)();

@@ -183,3 +183,30 @@ impl Flavor for &mut Pieces<'_> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Starts a new part at each mark.
+    struct Parts(Vec<Vec<u8>>);
+
+    impl SnapshotSink for Parts {
+        fn write(&mut self, piece: &[u8]) {
+            self.0.last_mut().unwrap().extend_from_slice(piece);
+        }
+
+        fn begin_values(&mut self) {
+            self.0.push(Vec::new());
+        }
+    }
+
+    #[test]
+    fn the_values_begin_right_after_the_locks_and_sessions() {
+        let (state, mut parts) = (Machine::new().freeze(), Parts(vec![Vec::new()]));
+        let Frozen { counters, locks, pending, attached, home, .. } = &state;
+        let before = postcard::to_stdvec(&(OWNERLESS, counters, locks.sorted(), pending, attached.sorted(), home));
+        state.encode(&mut parts);
+        assert_eq!((parts.0.len(), &parts.0[0]), (2, &before.unwrap()));
+    }
+}
