@@ -3,9 +3,9 @@
 //! A pause makes waves larger and cheaper, but it also slows down clients that wait for one answer before they send
 //! their next request. So a node pauses only where that pays:
 //!
-//! 1. With fewer than [`COMPANY`] operations under way it never pauses.
-//! 2. Below [`LIGHT`] operations a second it pauses for a fixed time. Without that, a light load keeps it as busy as a
-//!    heavy one. The load may be light only because of the pause, so some waves leave it out ([`PROBES`]).
+//! 1. With fewer than [`MIN_OPERATIONS_TO_PAUSE`] operations under way it never pauses.
+//! 2. Below [`MAX_LIGHT_RATE`] operations a second it pauses for a fixed time. Without that, a light load keeps it as
+//!    busy as a heavy one. The load may be light only because of the pause, so some waves leave it out ([`PROBES`]).
 //! 3. If rounds or entries take longer than they can, they queue for a processor or a disk. Then the pause is a
 //!    multiple of that delay. The time that a distant node or a slow disk always takes causes no pause.
 //! 4. While entries pause, those of the next wave also wait for those of the last, but not for a group that hangs.
@@ -15,12 +15,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The least number of operations under way for a pause.
-const COMPANY: f64 = 3.0;
+const MIN_OPERATIONS_TO_PAUSE: f64 = 3.0;
 /// The operations a second up to which a node's load is light. From 10,000 on, the pause would hold back 200 clients in a
 /// closed loop, which `tests/costs.rs` shows.
-const LIGHT: f64 = 8_000.0;
-/// The same for commands alone. Entries have the longer pause, so clients that only write would never get past [`LIGHT`].
-const LIGHT_COMMANDS: f64 = LIGHT / 5.0;
+const MAX_LIGHT_RATE: f64 = 8_000.0;
+/// The same for commands alone. Entries have the longer pause, so clients that only write would never get past
+/// [`MAX_LIGHT_RATE`].
+const MAX_LIGHT_COMMAND_RATE: f64 = MAX_LIGHT_RATE / 5.0;
 /// So many waves of so many have no fixed pause: enough for the moving averages to follow.
 const PROBES: (u64, u64) = (24, 512);
 
@@ -28,7 +29,7 @@ const PROBES: (u64, u64) = (24, 512);
 const ROUNDS: Pauses = Pauses { fixed: Duration::from_millis(2), per_delay: 3, most: Duration::from_millis(4) };
 const ENTRIES: Pauses = Pauses { fixed: Duration::from_millis(5), per_delay: 2, most: Duration::from_millis(15) };
 /// A shorter pause is left out, because a timer of the runtime may fire a millisecond late.
-const SHORTEST: Duration = Duration::from_micros(1_500);
+const MIN_PAUSE: Duration = Duration::from_micros(1_500);
 
 struct Pauses {
     fixed: Duration,
@@ -138,13 +139,13 @@ impl Schedule {
 
     fn pause(&self, pauses: &Pauses, delay: Delay) -> Duration {
         let pause = (delay.mean * pauses.per_delay).min(pauses.most);
-        let is_light = self.size < LIGHT * self.interval
-            && self.commands < LIGHT_COMMANDS * self.interval
+        let is_light = self.size < MAX_LIGHT_RATE * self.interval
+            && self.commands < MAX_LIGHT_COMMAND_RATE * self.interval
             && self.wave % PROBES.1 >= PROBES.0;
         match () {
-            () if self.load < COMPANY => Duration::ZERO,
+            () if self.load < MIN_OPERATIONS_TO_PAUSE => Duration::ZERO,
             () if is_light => pause.max(pauses.fixed),
-            () if pause < SHORTEST => Duration::ZERO,
+            () if pause < MIN_PAUSE => Duration::ZERO,
             () => pause,
         }
     }
@@ -156,7 +157,7 @@ impl Schedule {
         let peak = std::mem::replace(&mut self.peak, self.operations);
         let average = |mean: &mut f64, next: f64| *mean += (next - *mean) / 8.0;
         // Bounded, so that a burst or a silence is soon forgotten.
-        average(&mut self.load, (peak as f64).min(4.0 * COMPANY));
+        average(&mut self.load, (peak as f64).min(4.0 * MIN_OPERATIONS_TO_PAUSE));
         average(&mut self.interval, (now - self.at).min(ENTRIES.most).as_secs_f64());
         average(&mut self.size, std::mem::take(&mut self.begun) as f64);
         average(&mut self.commands, std::mem::take(&mut self.begun_commands) as f64);
