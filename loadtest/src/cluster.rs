@@ -348,6 +348,8 @@ impl Cluster {
     async fn drained(&mut self) {
         // An error means that the process is already gone.
         if let Some(dev) = &mut self.dev {
+            // A wait closes stdin, after which older releases take TERM for a second signal.
+            let _stdin = dev.stdin.take();
             let _ = dev.wait().await;
         }
         for node in self.nodes.values_mut() {

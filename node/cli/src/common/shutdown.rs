@@ -8,11 +8,13 @@ use std::{
 
 use super::{failure::Code, output, signals::Signals};
 
-/// Runs `drain` to its end. If another signal comes meanwhile, runs `forced` and ends the process with 128 + N.
+/// Runs `drain` to its end. If a second signal comes meanwhile, runs `forced` and ends the process with 128 + N.
+///
+/// The end of stdin does not count as the first signal: a parent often sends TERM and closes the pipe at the same time.
 pub async fn drain<T>(signals: &mut Signals, drain: impl Future<Output = T>, forced: impl FnOnce()) -> T {
     tokio::select! {
         done = drain => done,
-        signal = signals.next() => {
+        signal = signals.repeated() => {
             output::complain("wardlock: stopped without draining\n");
             forced();
             wardlock_link::log_queue::flush();

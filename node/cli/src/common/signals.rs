@@ -30,6 +30,7 @@ pub(crate) const SUSPENDING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::
 #[derive(Debug)]
 pub struct Signals {
     caught: Vec<(Signal, tokio::signal::unix::Signal)>,
+    has_received: bool,
 }
 
 impl Signals {
@@ -74,7 +75,7 @@ impl Signals {
             Ok(stream) => Ok((kind, stream)),
             Err(e) => Err(Failure::error(format!("cannot catch {kind:?}: {e}"))),
         };
-        Ok(Signals { caught: kinds.into_iter().map(catch).collect::<Result<_, _>>()? })
+        Ok(Signals { caught: kinds.into_iter().map(catch).collect::<Result<_, _>>()?, has_received: false })
     }
 
     /// Waits for the next signal. Cancel-safe.
@@ -82,9 +83,18 @@ impl Signals {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
+    /// Waits for a signal that is not the first one. Cancel-safe.
+    pub(crate) async fn repeated(&mut self) -> Signal {
+        if !self.has_received {
+            self.next().await;
+        }
+        self.next().await
+    }
+
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Signal> {
         for (kind, stream) in &mut self.caught {
             if let Poll::Ready(Some(())) = stream.poll_recv(cx) {
+                self.has_received = true;
                 return Poll::Ready(*kind);
             }
         }

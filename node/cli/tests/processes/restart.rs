@@ -105,6 +105,21 @@ fn term_drains_processes_and_leaves_nothing() {
 }
 
 #[test]
+fn one_signal_after_the_end_of_stdin_does_not_skip_the_drain() {
+    let _place = place();
+    let (mut dev, mut lines) = fixture("-o json --processes --shards 1 --listen-http 127.0.0.1:0");
+    let ready: Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
+    let [paused, other] = [0, 1].map(|node| ready["nodes"][node]["pid"].as_u64().unwrap() as u32);
+    // The drain lasts for as long as this node is paused.
+    send(paused, Signal::STOP);
+    drop(dev.stdin.take());
+    wait_until("the drain has begun", Duration::from_secs(30), || !runs(other));
+    send(dev.id(), Signal::TERM);
+    send(paused, Signal::CONT);
+    assert_eq!(dev.wait().unwrap().code(), Some(0));
+}
+
+#[test]
 fn nodes_end_when_dev_is_killed() {
     let _place = place();
     let dir = tempfile::tempdir().unwrap();
