@@ -87,6 +87,7 @@ fn describe_syntax(report: &str) -> String {
 ///
 /// # Errors
 /// [`Error::File`] or [`Error::Shape`].
+#[inline]
 pub fn layer(file: Option<&Path>, flags: &Fields) -> Result<Fields, Error> {
     layer_text(read(file)?.as_deref(), flags)
 }
@@ -103,10 +104,14 @@ fn read(file: Option<&Path>) -> Result<Option<String>, Error> {
 ///
 /// # Errors
 /// [`Error::Shape`].
+#[inline]
 pub fn layer_text(text: Option<&str>, flags: &Fields) -> Result<Fields, Error> {
     layer_over(Figment::from(Toml::string(text.unwrap_or_default())), flags)
 }
 
+/// The functions that parse or print the fields are `#[inline]`, so that their large generic code is compiled in the CLI,
+/// which is not optimized.
+#[inline]
 fn layer_over(file: Figment, flags: &Fields) -> Result<Fields, Error> {
     let layers = Figment::from(Serialized::defaults(Fields::defaults())).merge(file);
     // The flag's list of peers replaces the file's. `figment` would merge the two.

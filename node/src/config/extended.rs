@@ -92,6 +92,7 @@ impl NodeFields {
     ///
     /// # Errors
     /// [`Error::File`] or [`Error::Shape`].
+    #[inline]
     pub fn layer(&self, file: Option<&Path>) -> Result<NodeFields, Error> {
         let shape = |error| Error::Shape(Box::new(error));
         let file = Figment::from(Toml::string(&read(file)?.unwrap_or_default()));
@@ -113,6 +114,7 @@ impl NodeFields {
     }
 
     /// The configuration file with these settings, and with the defaults that follow from them.
+    #[inline]
     pub fn effective_toml(&self) -> String {
         let added = self.max_session_ttl_s.map(|seconds| format!("{MAX_SESSION_TTL} = {seconds}\n"));
         let key_file =

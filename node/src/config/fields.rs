@@ -291,6 +291,7 @@ impl Fields {
     }
 
     /// The configuration file with the same settings.
+    #[inline]
     pub fn to_toml(&self) -> String {
         to_toml(self)
     }
