@@ -276,14 +276,15 @@ fn a_learner_leads_nothing_and_needs_one_snapshot_however_much_is_written_meanwh
         let client = cluster.client().await;
         settle(&cluster, &client).await;
         let shard = fill(&cluster, &client, 32).await;
-        // The snapshot takes four seconds, in which the log grows by more than its size.
+        // The snapshot takes four seconds, in which the log grows by more than its size. Larger values would wait for
+        // the write budget.
         cluster.network.set_conditions(LinkConditions { delay: Duration::from_millis(60), ..Default::default() });
         let writer = client.clone();
         let writing = tokio::spawn(async move {
-            for n in 0..1_000 {
+            for n in 0..3_000 {
                 let (writer, path) = (writer.clone(), format!("{{big}}/hot/{}", n % 8));
-                tokio::spawn(async move { writer.config(path).put("text/plain", &[b'x'; VALUE_BYTES / 8]).await });
-                sleep(Duration::from_millis(7)).await;
+                tokio::spawn(async move { writer.config(path).put("text/plain", &[b'x'; 3_800]).await });
+                sleep(Duration::from_millis(1)).await;
             }
         });
         let (order, learner) = follower_move(&cluster, &client, shard);
