@@ -294,7 +294,7 @@ impl Leader {
                 match blocked {
                     BlockedRequest::Write(request) => self.admit_since(machine, request, since, now, wall),
                     // Its round is complete, so an answer from the state of now is linearizable.
-                    BlockedRequest::Read(read) => self.answer(machine, None, read, since, now),
+                    BlockedRequest::Read(read) => self.answer(machine, None, read.cost(machine), read, since, now),
                 }
             }
         }

@@ -9,6 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The capacity up to which a deque keeps its memory.
 const KEPT: usize = 64;
+/// The capacity up to which a deque moves back into its owner when it is empty. A larger one will soon be needed again.
+const MAX_CAPACITY_TO_FREE: usize = 4;
 
 /// It is encoded like a deque.
 #[derive(Clone, Debug)]
@@ -70,7 +72,11 @@ impl<T> SmallDeque<T> {
                 if all.capacity() > KEPT && all.len() < all.capacity() / 4 {
                     all.shrink_to(2 * all.len());
                 }
-                all.remove(index)
+                let removed = all.remove(index);
+                if all.is_empty() && all.capacity() <= MAX_CAPACITY_TO_FREE {
+                    *self = SmallDeque::default();
+                }
+                removed
             }
         }
     }
@@ -112,5 +118,20 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for SmallDeque<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<SmallDeque<T>, D::Error> {
         let mut all = VecDeque::deserialize(from)?;
         Ok(if all.len() > 1 { SmallDeque::Heap(Box::new(all)) } else { SmallDeque::Inline(all.pop_front()) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_deque_that_was_long_stays_on_the_heap() {
+        for len in [2, MAX_CAPACITY_TO_FREE, MAX_CAPACITY_TO_FREE + 1] {
+            let mut deque = SmallDeque::default();
+            (0..len).for_each(|index| deque.insert(index, index));
+            assert!(std::iter::from_fn(|| deque.remove(0)).eq(0..len));
+            assert_eq!(matches!(deque, SmallDeque::Heap(_)), len > MAX_CAPACITY_TO_FREE);
+        }
     }
 }

@@ -64,6 +64,8 @@ impl Machine {
         };
         let same_priority = |a: i32, b: i32| a.min(UPGRADE_PRIORITY - 1) == b.min(UPGRADE_PRIORITY - 1);
         Some(match command {
+            // The usual case needs no lookup of the lock.
+            Command::Acquire(_) if attached.entries() == 0 => return None,
             Command::Acquire(ask) => {
                 let fixed = |first| has_terms(first, ask.mode, ask.lock_delay, &ask.metadata);
                 let changing = |first: &LockRequest| lease(first) == ask.lease && first.value() == ask.value.as_ref();

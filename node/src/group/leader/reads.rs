@@ -62,7 +62,7 @@ impl Read {
         self.query().map_or(0, Query::size)
     }
 
-    fn cost(&self, machine: &Machine) -> usize {
+    pub(super) fn cost(&self, machine: &Machine) -> usize {
         self.query().map_or(0, |query| machine.query_cost(query))
     }
 }
@@ -89,7 +89,7 @@ impl Leader {
             let cost = read.cost(machine);
             if cost == 0 || left > 0 {
                 left = left.saturating_sub(cost);
-                self.answer(machine, Some(applied), read, now, now);
+                self.answer(machine, Some(applied), cost, read, now, now);
             } else if self.deferred.len() < DEFERRED {
                 self.deferred.push_back(read);
             } else {
@@ -110,12 +110,13 @@ impl Leader {
     /// Continues the takeover and answers deferred reads, about a page of each.
     pub fn serve_deferred(&mut self, machine: &Machine, now: Duration) {
         self.take_over(machine, now);
-        let mut cost = 0;
-        while cost < limits::PAGE
+        let mut spent = 0;
+        while spent < limits::PAGE
             && let Some(read) = self.deferred.pop_front()
         {
-            cost += read.cost(machine);
-            self.answer(machine, None, read, now, now);
+            let cost = read.cost(machine);
+            spent += cost;
+            self.answer(machine, None, cost, read, now, now);
         }
     }
 
@@ -125,6 +126,7 @@ impl Leader {
         &mut self,
         machine: &Machine,
         applied: Option<u64>,
+        cost: usize,
         read: Read,
         since: Duration,
         now: Duration,
@@ -133,7 +135,7 @@ impl Leader {
             return self.txn_waiters.hold(by, BlockedRequest::Read(read), since, now);
         }
         // An expensive answer is not built only to be refused. The search for deadlocks must go on under any load.
-        if read.cost(machine) > 0 && read.reply().is_congested() && !matches!(read.query(), Some(Query::Waits { .. })) {
+        if cost > 0 && read.reply().is_congested() && !matches!(read.query(), Some(Query::Waits { .. })) {
             return read.into_reply().send(Err(Refusal::Overloaded));
         }
         match read {
