@@ -46,6 +46,8 @@ pub(crate) struct Setup {
     pub(crate) spares: u32,
     /// An earlier release of the program, with which the nodes start.
     pub(crate) old: Option<PathBuf>,
+    /// The nice value of the nodes, relative to this program.
+    pub(crate) nice: u8,
     pub(crate) proxies: bool,
     pub(crate) disks: bool,
     pub(crate) clocks: bool,
@@ -59,6 +61,7 @@ pub(super) struct Layout {
     old: Option<PathBuf>,
     /// The nodes that start with the old program.
     pub(super) outdated: BTreeSet<u32>,
+    nice: u8,
     shards: u32,
     listen: BTreeMap<u32, SocketAddr>,
     pub(super) public: BTreeMap<u32, SocketAddr>,
@@ -76,7 +79,8 @@ impl Layout {
             Some(old) => format!("env -u {} {}", node::THREADS.join(" -u "), quoted(old)),
             None => quoted(&self.program),
         };
-        format!("{program} node --config {}", quoted(&dir.join(format!("node-{id}.toml"))))
+        let nice = if self.nice > 0 { format!("nice -n {} ", self.nice) } else { String::new() };
+        format!("{nice}{program} node --config {}", quoted(&dir.join(format!("node-{id}.toml"))))
     }
 
     /// Writes a node's configuration and returns the node, which does not run yet. Without `founders` it joins.
@@ -124,7 +128,7 @@ impl Cluster {
     /// If there is no program, or the cluster does not start or become healthy. On a signal, after the cluster has
     /// ended.
     pub(crate) async fn start_apart(local: &Local, setup: Setup) -> anyhow::Result<Cluster> {
-        let Setup { nodes, shards, seed, .. } = setup;
+        let Setup { nodes, shards, nice, seed, .. } = setup;
         let program = program::find(local.wardlock.as_deref())?;
         let old = setup.old.as_deref().map(program::old).transpose()?;
         let data = create_data_dir(local.data_dir.as_deref())?;
@@ -145,7 +149,7 @@ impl Cluster {
         let public = net.as_ref().map_or(&listen, Net::public).clone();
         let server = public.values().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
         let outdated = (1..=nodes).filter(|_| old.is_some()).collect();
-        let layout = Layout { program, old, outdated, shards, listen, public, operator: None, _claims: claims };
+        let layout = Layout { program, old, outdated, nice, shards, listen, public, operator: None, _claims: claims };
         let mut all = BTreeMap::new();
         for id in 1..=nodes {
             let mut node = layout.prepare(data.path(), id, nodes)?;
@@ -267,6 +271,7 @@ mod tests {
             program: "new".into(),
             old: Some("old".into()),
             outdated: [1].into(),
+            nice: 0,
             shards: 8,
             listen: [(1, at(8)), (2, at(9)), (3, at(10))].into(),
             public: [(1, at(71)), (2, at(72)), (3, at(73))].into(),

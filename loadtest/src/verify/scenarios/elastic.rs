@@ -49,6 +49,9 @@ const LONGEST: Duration = Duration::from_secs(1_800);
 /// The number of concurrent operations. Those that wait for one shard must not hold up the others.
 const CLIENTS: u32 = 10_000;
 const SESSIONS: u32 = 1_000;
+/// The nice value of the nodes. Beside five of them it leaves the generator the third of the CPU time that it needs.
+/// With an equal share it falls behind its schedule, and the delay counts as the cluster's latency.
+const NODES_NICE: u8 = 4;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -117,7 +120,7 @@ struct Outcome {
 pub(crate) async fn command(options: &ElasticArgs) -> anyhow::Result<ExitCode> {
     let ElasticArgs { locks, waiters, shards, .. } = *options;
     ensure!(waiters <= locks, "{waiters} waiters need as many locks, and there are {locks}: lower --waiters");
-    let setup = Setup { nodes: 3, shards, spares: 3, old: options.old.clone(), ..Setup::default() };
+    let setup = Setup { nodes: 3, shards, spares: 3, old: options.old.clone(), nice: NODES_NICE, ..Setup::default() };
     let starting = Cluster::start_apart(&options.local, setup);
     let scenario = scenarios::run(options.json.as_deref(), starting, async |cluster, client| {
         let outcome = elastic(options, cluster, client).await?;

@@ -21,6 +21,8 @@ use crate::{
     verify::scenarios::HEALTHY,
 };
 
+/// The time before the first step, in which the sessions attach to the shards.
+const WARMUP: Duration = Duration::from_secs(2);
 /// The length of a step in which nothing changes.
 const STEADY: Duration = Duration::from_secs(5);
 /// The time after a kill in which the shards elect leaders and work off their backlog.
@@ -38,6 +40,7 @@ pub(super) const HEAD: &str =
 
 /// Executes all steps.
 pub(super) async fn run(cluster: &mut Cluster, client: &Client, timeline: &Timeline) -> anyhow::Result<()> {
+    sleep(WARMUP).await;
     timeline.begin("three nodes");
     sleep(STEADY).await;
     if !cluster.outdated().is_empty() {
