@@ -46,7 +46,7 @@ type Record = Arc<Mutex<BTreeMap<Key, Told>>>;
 
 #[test]
 fn acknowledged_grants_and_releases_survive_kills() {
-    let _places = crate::support::most_places();
+    let _places = crate::support::half_of_the_places();
     let dir = tempfile::tempdir().unwrap();
     let mut dev = crate::support::Dev::start(dir.path(), &["--processes", "--shards", "8"]);
     assert_eq!(dev.nodes.len(), 3, "three processes were announced: {:?}", dev.said);

@@ -11,7 +11,7 @@ use std::{
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::support::{Dev, Signal, most_places, place, wait_until};
+use crate::support::{Dev, Signal, half_of_the_places, place, wait_until};
 
 /// The TTL of the instances that the test keeps alive itself. It must outlast the delays of a busy machine.
 const KEPT: Duration = Duration::from_secs(6);
@@ -81,7 +81,7 @@ fn keep_half(dev: &Dev, service: &str, registered: &AtomicUsize, over: &Cancella
 
 #[test]
 fn dead_instances_expire_and_live_ones_survive_the_loss_of_a_node() {
-    let _places = most_places();
+    let _places = half_of_the_places();
     let dev = Dev::anywhere(&["--shards", "8", "--processes"]);
     let session = dev.open("web-1", 600.0);
     let services = ["web-0", "web-1", "web-2", "web-3"];

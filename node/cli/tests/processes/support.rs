@@ -31,7 +31,7 @@ pub use http::{Answer, exchange};
 pub use socket::Socket;
 
 /// How many clusters run at a time. Most tests mostly wait; more clusters would starve each other.
-const MAX_CLUSTERS: usize = 6;
+const MAX_CLUSTERS: usize = 8;
 
 static FREE: (Mutex<usize>, Condvar) = (Mutex::new(MAX_CLUSTERS), Condvar::new());
 
@@ -49,9 +49,9 @@ pub fn place() -> Place {
     take(1)
 }
 
-/// Waits until at most two other clusters run, for tests that take much CPU time.
-pub fn most_places() -> Place {
-    take(MAX_CLUSTERS - 2)
+/// Takes half of the places, for tests that take much CPU time.
+pub fn half_of_the_places() -> Place {
+    take(MAX_CLUSTERS / 2)
 }
 
 /// Waits until no other cluster runs, for a test that compares latencies.
