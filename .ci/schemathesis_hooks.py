@@ -14,12 +14,16 @@ An Idempotency-Key or a `seq` belongs to one request. The hooks make each unique
 If the variable ANSWERS names a file, each answer is appended to it as a line of JSON. TARGET is the URL for all webhooks.
 """
 
+import gc
 import itertools
 import json
 import os
 import re
 
 import schemathesis
+
+# The generators keep many objects, which each full garbage collection visits.
+gc.set_threshold(200_000, 50, 100)
 
 LONGEST = 0.2
 TIMEOUT = 20

@@ -14,8 +14,7 @@ from promises import promises
 HERE = Path(__file__).resolve().parent
 
 
-def document(metadata: Json, published: list[Json]) -> Exports:
-    libraries = [target["name"] for package in published for target in package["targets"] if "lib" in target["kind"]]
+def document(metadata: Json, published: list[Json], libraries: list[str]) -> Path:
     folder = Path(metadata["target_directory"], "doc")
     for name in libraries:
         (folder / f"{name}.json").unlink(missing_ok=True)
@@ -25,20 +24,24 @@ def document(metadata: Json, published: list[Json]) -> Exports:
     skipped = " ".join(package["name"] for package in metadata["packages"] if package not in published)
     environment = os.environ | {"RUSTDOC": str(HERE / "rustdoc"), "SKIPPED_PACKAGES": skipped}
     subprocess.run(["cargo", "doc", "--workspace", "--no-deps", "--quiet"], env=environment, check=True)
-    return Exports([folder / f"{name}.json" for name in libraries])
+    return folder
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog=".ci/api")
     parser.add_argument("--record", action="store_true", help="save the API of this checkout as that of its version")
-    record = parser.parse_args().record
+    parser.add_argument("--from", dest="folder", type=Path, help="read rustdoc's JSON from this folder")
+    arguments = parser.parse_args()
+    record = arguments.record
     metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version", "1"]))
     published = [package for package in metadata["packages"] if package["publish"] != []]
     features = {f"{package['name']} has the feature {name}" for package in published for name in package["features"]}
     own = HERE / f"{published[0]['version']}.txt.gz"
     if record and own.exists():
         sys.exit(f"{own} exists, and the API of a release does not change")
-    exports = document(metadata, published)
+    libraries = [target["name"] for package in published for target in package["targets"] if "lib" in target["kind"]]
+    folder = arguments.folder or document(metadata, published, libraries)
+    exports = Exports([folder / f"{name}.json" for name in libraries])
     if record:
         own.write_bytes(gzip.compress("".join(f"{line}\n" for line in sorted(promises(exports) | features)).encode(), mtime=0))
 

@@ -63,8 +63,8 @@ def document(version: str) -> Exports:
     with tempfile.TemporaryDirectory() as folder:
         for crate, command in [
             ("base", ["rustc", "--emit=metadata", "--cap-lints=allow"]),
-            ("base", [rustdoc]),
-            ("facade", [rustdoc, "--extern=base=libbase.rmeta"]),
+            ("base", [rustdoc, "--cap-lints=allow"]),
+            ("facade", [rustdoc, "--cap-lints=allow", "--extern=base=libbase.rmeta"]),
         ]:
             options = ["--edition=2024", "--crate-type=lib", f"--crate-name={crate}", "-"]
             subprocess.run(command + options, input=sources[crate], text=True, cwd=folder, check=True)
