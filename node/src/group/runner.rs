@@ -115,6 +115,8 @@ struct State {
     knows_leader: bool,
     /// When it saw an election begin, while requests wait for the result.
     election_since: Option<Duration>,
+    /// How much longer requests wait for the end of a transfer of the leadership.
+    paused_for: Option<Duration>,
     running: Running,
     /// Calls to other shards. They are dropped with their leader.
     shard_calls: Running,
@@ -145,6 +147,7 @@ impl Runner {
             role: Role::Follower,
             knows_leader: false,
             election_since: None,
+            paused_for: None,
             running: FuturesUnordered::new(),
             shard_calls: FuturesUnordered::new(),
             proposals: Vec::new(),
@@ -244,7 +247,7 @@ impl Runner {
             _ => {}
         }
         state.lost_quorum = lost_quorum;
-        if state.is_broken || lost_quorum {
+        if state.is_broken || lost_quorum || state.paused_for.is_some() {
             return;
         }
         let stalled = state.proposals.first().is_some_and(|(_, since)| now.saturating_sub(*since) > STALLED);
@@ -410,6 +413,7 @@ impl Runner {
     /// How long the task may sleep.
     fn next_wake(&self, state: &State) -> Option<Duration> {
         let leader = match &state.role {
+            _ if state.paused_for.is_some() => return state.paused_for,
             Role::Follower => {
                 return Some((state.election_since? + requests::MAX_ELECTION_WAIT).saturating_sub(self.clock.now()));
             }
@@ -445,7 +449,7 @@ fn ready(running: &mut Running) -> Option<(u64, Event)> {
 /// The least wave in which the leader can start something.
 fn wanted_wave(state: &State) -> Option<Wave> {
     match &state.role {
-        _ if state.is_broken || state.lost_quorum => None,
+        _ if state.is_broken || state.lost_quorum || state.paused_for.is_some() => None,
         Role::Leading(leader) if leader.has_reads() && state.rounds < ROUNDS => Some(Wave::Reads),
         Role::Leading(leader) if leader.has_commands() && state.proposals.len() < PROPOSALS => Some(Wave::Full),
         _ => None,

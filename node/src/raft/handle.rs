@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     ops::Deref,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -44,6 +44,15 @@ pub(super) struct Shared {
     /// Notified when this replica hears a leader after a silence.
     pub(super) news: watch::Sender<()>,
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
+    transfer: Mutex<Option<Transfer>>,
+}
+
+/// A transfer of the leadership that this replica has begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Transfer {
+    term: Term,
+    pub(crate) to: ReplicaId,
+    pub(crate) began: Instant,
 }
 
 /// The leader of a group, as one replica knows it.
@@ -119,6 +128,7 @@ impl Raft {
             liveness: Mutex::default(),
             news: watch::Sender::new(()),
             metrics: library.metrics(),
+            transfer: Mutex::default(),
         });
         Ok(Raft { library, shared })
     }
@@ -281,7 +291,14 @@ impl Raft {
         if let Some(leading) = self.liveness().leading(term) {
             leading.wake(Instant::now());
         }
+        let transfer = Transfer { term: Term(term), to: replica, began: Instant::now() };
+        *self.shared.transfer.lock().unwrap_or_else(PoisonError::into_inner) = Some(transfer);
         self.library.trigger().transfer_leader(replica.0).await.is_ok()
+    }
+
+    /// The last transfer that this replica has begun as the leader of `term`.
+    pub(crate) fn transfer(&self, term: Term) -> Option<Transfer> {
+        self.shared.transfer.lock().unwrap_or_else(PoisonError::into_inner).filter(|transfer| transfer.term == term)
     }
 
     /// Takes a snapshot that covers the entry `applied`.

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use wardlock_link::{CallError, memory::LinkConditions};
 use wardlock_machine::{Answer, Command, Millis, Outcome, Query, RangeEpoch};
 use wardlock_node::{disk::log::SharedLog, host::Host};
-use wardlock_placement::{GroupId, NodeId};
+use wardlock_placement::{GroupId, NodeId, hash_name};
 use wardlock_wire::{Body, Lane, Op, Refusal, Response};
 
 #[test]
@@ -212,5 +212,34 @@ fn a_follower_names_a_leader_throughout_a_transfer() {
         transferred.unwrap();
         hints.dedup();
         assert_eq!(hints[..2], [Some(old), Some(new)]);
+    });
+}
+
+#[test]
+fn a_leader_redirects_the_writes_that_arrive_during_a_transfer_to_its_successor() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        sleep(Duration::from_secs(10)).await;
+        let map = client.raw().shard_map();
+        let group = map.owner(hash_name(&map.hash_key, "any")).unwrap();
+        let epoch = RangeEpoch(map.groups[&group].epoch.0);
+        let old = cluster.leader(group);
+        let new = NodeId(old.0 % 3 + 1);
+        cluster.network.set_conditions(LinkConditions { delay: Duration::from_millis(5), ..Default::default() });
+        let direct = cluster.network.attach_client(5_000);
+        let write = async |millis| {
+            sleep(Duration::from_millis(millis)).await;
+            let op = Op::Write(Command::Break { key: key("any"), reason: "a test".into() });
+            direct.call(old, Lane::Client, Body::Shard { group, epoch, timeout_ms: 1_000, op }).await.map(drop)
+        };
+        let transfer = async {
+            sleep(Duration::from_millis(100)).await;
+            client.admin().transfer_leadership(group, new, TIMEOUT).await
+        };
+        let (mut answers, transferred) = tokio::join!(join_all((0..200).map(write)), transfer);
+        transferred.unwrap();
+        answers.dedup();
+        assert_eq!(answers, [Ok(()), Err(CallError::Refused(Refusal::NotLeader { hint: Some(new) }))]);
     });
 }

@@ -1,5 +1,7 @@
 //! How a replica becomes its shard's leader, and how it stops being that.
 
+use std::time::Duration;
+
 use wardlock_machine::{Command, Incarnation, RangeEpoch};
 use wardlock_wire::Refusal;
 
@@ -8,6 +10,10 @@ use super::{
     RETRY, Role, Runner, State,
 };
 use crate::raft::Leadership;
+
+/// How long a leader that has begun a transfer holds requests, so that it can redirect them to its successor. The library
+/// refuses proposals during a transfer, and their clients would back off for longer than the transfer takes.
+const MAX_TRANSFER_WAIT: Duration = Duration::from_millis(250);
 
 impl Runner {
     pub(super) fn follow_leadership(&mut self, state: &mut State, leadership: Leadership) {
@@ -20,10 +26,18 @@ impl Runner {
             Role::Establishing(term, ..) => Some(*term),
             Role::Leading(leader) => Some(leader.term),
         };
+        let transfer = known.and_then(|term| self.group.raft.transfer(term));
         if leadership.own == known {
+            state.paused_for = transfer.and_then(|transfer| MAX_TRANSFER_WAIT.checked_sub(transfer.began.elapsed()));
+            state.paused_for.take_if(|left| left.is_zero());
             return;
         }
-        let hint = leadership.leader.and_then(|id| self.group.raft.node_of(id));
+        // The successor is a candidate by now, so it holds requests until it is elected.
+        let next = leadership.leader.or(transfer.map(|transfer| transfer.to));
+        let hint = next.and_then(|id| self.group.raft.node_of(id));
+        if state.paused_for.take().is_some() {
+            self.refuse_all(state, &Refusal::NotLeader { hint });
+        }
         self.step_down(state, &Refusal::NotLeader { hint });
         self.metrics.leader_changed();
         if let Some(term) = leadership.own {

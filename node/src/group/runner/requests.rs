@@ -21,6 +21,7 @@ impl Runner {
     pub(super) fn take_requests(&mut self, state: &mut State) {
         state.election_since.take_if(|since| self.clock.now().saturating_sub(*since) >= MAX_ELECTION_WAIT);
         match state.role {
+            _ if state.paused_for.is_some() => {}
             Role::Follower if state.election_since.is_some() => {}
             Role::Follower => {
                 let leader = self.group.raft.leadership().current().leader;
