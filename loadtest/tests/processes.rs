@@ -11,9 +11,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Waits until fewer than three other tests run. More clusters under load would starve each other on a small machine.
+/// Waits until fewer than five other tests run. More clusters under load would starve each other on a small machine.
 fn turn() -> SemaphorePermit<'static> {
-    static TURNS: Semaphore = Semaphore::const_new(3);
+    static TURNS: Semaphore = Semaphore::const_new(5);
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(TURNS.acquire()).unwrap()
 }
 

@@ -238,6 +238,8 @@ mod tests {
         let begin = |watches: &mut Watches, machine: &Machine, known| {
             watches.subscribe(machine, ask(known), HOLD, Duration::ZERO, Replier::new(replies.clone(), 1, 1));
         };
+        // A revision that is too old stays so, which leaves only its last moment to check.
+        let can_resume = |machine: &Machine, known| matches!(machine.query(&ask(known)), Answer::Events(Ok(_)));
         begin(&mut watches, &machine, known);
         for request in 0..3 * limits::EVENTS as u128 {
             let change = Change::Put(Content { content_type: "t/t".into(), value: Blob::new(b"v") });
@@ -249,13 +251,14 @@ mod tests {
                     panic!("{reply:?}");
                 };
                 assert!(events.is_empty() && upto > known, "{known} → {upto}");
+                assert!(can_resume(&machine, known), "{known} is too old");
                 (known, answers) = (upto, answers + 1);
             }
             if watches.is_empty() {
                 begin(&mut watches, &machine, known);
             }
-            assert!(matches!(machine.query(&ask(known)), Answer::Events(Ok(_))), "{known} is too old");
         }
+        assert!(can_resume(&machine, known), "{known} is too old");
         assert!(answers < 60, "{answers} answers: more than the bound on events asks for");
     }
 }

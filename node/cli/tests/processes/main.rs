@@ -1,6 +1,7 @@
 //! The real program as its users meet it: clusters of processes, over HTTP, from a shell, from one start to the next.
 //!
-//! Each test starts its own cluster, and first takes a place for it ([`support::place`]).
+//! Each test starts its own cluster, and first takes a place for it ([`support::place`]). Tests start in the order of
+//! their names, so a long one near the end of the alphabet makes the whole run longer.
 
 mod access;
 mod api_contract;
@@ -10,11 +11,13 @@ mod certificates;
 mod cli_config;
 mod cli_durations;
 mod cli_help;
+mod cli_support_bundle;
 mod cli_usage;
 mod config;
 mod connections;
 mod copies;
 mod credentials;
+mod data_loss;
 mod deploy;
 mod elect_run;
 mod faults;
@@ -37,14 +40,12 @@ mod services;
 mod socket;
 mod stalled_output;
 mod support;
-mod support_bundle;
 mod threads;
 mod trail;
 mod trees;
 mod txn;
 mod watch;
 mod webhooks;
-mod wiped;
 mod without_udp;
 
 use std::time::{Duration, SystemTime};

@@ -31,7 +31,7 @@ pub use http::{Answer, exchange};
 pub use socket::Socket;
 
 /// How many clusters run at a time. Most tests mostly wait; more clusters would starve each other.
-const MAX_CLUSTERS: usize = 8;
+const MAX_CLUSTERS: usize = 10;
 
 static FREE: (Mutex<usize>, Condvar) = (Mutex::new(MAX_CLUSTERS), Condvar::new());
 
@@ -44,17 +44,25 @@ fn take(places: usize) -> Place {
     Place(places)
 }
 
+/// Lets no other test overtake this one, which would otherwise get several places only when all others have ended.
+fn take_in_turn(places: usize) -> Place {
+    static QUEUE: Mutex<()> = Mutex::new(());
+    let _first = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    take(places)
+}
+
 /// Waits until this test may run a cluster, beside others.
 pub fn place() -> Place {
-    take(1)
+    take_in_turn(1)
 }
 
 /// Takes half of the places, for tests that take much CPU time.
 pub fn half_of_the_places() -> Place {
-    take(MAX_CLUSTERS / 2)
+    take_in_turn(MAX_CLUSTERS / 2)
 }
 
-/// Waits until no other cluster runs, for a test that compares latencies.
+/// Waits until no other cluster runs, for a test that compares latencies. It lets the others go first, so that the
+/// machine runs empty only once.
 pub fn all_places() -> Place {
     take(MAX_CLUSTERS)
 }
