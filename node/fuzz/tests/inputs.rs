@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, env, fs, path::Path};
 
-use wardlock_fuzz::{TARGETS, random::Random};
+use wardlock_fuzz::{TARGETS, Target, random::Random};
 
 /// The number of mutated seeds for each target. `WARDLOCK_FUZZ_TRIES` replaces it.
 const TRIES: usize = 1_500;
@@ -54,18 +54,24 @@ fn each_regression_is_of_a_target_and_each_target_has_a_binary() {
 #[test]
 fn mutated_seeds_pass() {
     let tries = env::var("WARDLOCK_FUZZ_TRIES").ok().and_then(|tries| tries.parse().ok()).unwrap_or(TRIES);
-    for target in TARGETS {
-        let seeds = (target.seeds)();
-        // Targets that open whole files take a hundred times as long.
-        let tries = if target.name.starts_with("log_i") || target.name == "log_replay" { tries / 20 } else { tries };
-        for number in 0..tries {
-            let mut random = Random::new(number as u64);
-            let mut bytes = seeds[random.below(seeds.len())].clone();
-            random.mutate(&mut bytes);
-            let shown = Shown(target.name, &bytes);
-            (target.run)(&bytes);
-            drop(shown);
+    std::thread::scope(|scope| {
+        for target in TARGETS {
+            scope.spawn(move || run_mutated_seeds(target, tries));
         }
+    });
+}
+
+fn run_mutated_seeds(target: &Target, tries: usize) {
+    let seeds = (target.seeds)();
+    // Targets that open whole files take a hundred times as long.
+    let tries = if target.name.starts_with("log_i") || target.name == "log_replay" { tries / 20 } else { tries };
+    for number in 0..tries {
+        let mut random = Random::new(number as u64);
+        let mut bytes = seeds[random.below(seeds.len())].clone();
+        random.mutate(&mut bytes);
+        let shown = Shown(target.name, &bytes);
+        (target.run)(&bytes);
+        drop(shown);
     }
 }
 
