@@ -13,7 +13,7 @@
 use std::{
     io,
     sync::{Arc, atomic::Ordering},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -45,6 +45,12 @@ const BACKLOG_ENTRIES: u64 = 8;
 const SLICE_BYTES: u64 = 8 << 10;
 /// A slice is at least one part in this many of the backlog, so that a follower on a busy thread still keeps up.
 const MAX_SLICES: u64 = 256;
+/// A new replica pauses this long after each slice. Nothing waits for its state yet, and at full speed it would take the
+/// CPU from the requests of a busy machine.
+const SLICE_PAUSE: Duration = Duration::from_millis(2);
+/// The maximum number of these pauses. They add up to less than the second for which a learner must keep up before it
+/// is promoted, and can be made the leader.
+const MAX_SLICE_PAUSES: u32 = 300;
 
 /// The state machine that the library drives, with its snapshots.
 pub struct Store {
@@ -55,6 +61,7 @@ pub struct Store {
     applied: Option<LogId>,
     /// The bytes of a backlog that were applied since the last yield.
     slice_bytes: u64,
+    pauses_left: u32,
     members: StoredMembership,
     maps: watch::Sender<Arc<ShardMap>>,
     on_fatal: OnFatal,
@@ -72,6 +79,7 @@ impl Store {
         let replica = Replica::new(group, StateMachine::empty(group));
         let mut store = Store {
             replica: Arc::clone(&replica),
+            pauses_left: if log.is_blank() { MAX_SLICE_PAUSES } else { 0 },
             log,
             snapshots,
             writing: TaskTracker::new().token(),
@@ -135,7 +143,12 @@ impl Store {
         self.slice_bytes = if backlog > BACKLOG_ENTRIES { self.slice_bytes + entry_bytes } else { 0 };
         if self.slice_bytes >= SLICE_BYTES.max(backlog * entry_bytes / MAX_SLICES) {
             self.slice_bytes = 0;
-            tokio::task::yield_now().await;
+            if self.pauses_left > 0 {
+                self.pauses_left -= 1;
+                tokio::time::sleep(SLICE_PAUSE).await;
+            } else {
+                tokio::task::yield_now().await;
+            }
         }
     }
 
@@ -346,6 +359,26 @@ mod tests {
             let mut applying = Box::pin(store.apply(stream::iter(entries.map(|entry| Ok((entry, None))))));
             assert_eq!(poll!(&mut applying).is_ready(), is_leader);
             assert_eq!(replica.applied_index() + 1, first_step * slice);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_replica_pauses_in_its_backlog_for_a_limited_time_and_a_restarted_one_never() {
+        let batch = set_epoch(1);
+        let batch = Batch { commands: vec![batch.commands[0].clone(); SLICE_BYTES as usize / 4], ..batch };
+        let proposal = Proposal(postcard::to_stdvec(&batch).unwrap().into());
+        let entries = (0..u64::from(3 * MAX_SLICE_PAUSES / 2)).map(|index| Entry {
+            log_id: pos_from_wire(LogPos { term: 1, index }),
+            payload: EntryPayload::Normal(proposal.clone()),
+        });
+        let (mut new, _) = store(&snapshots()).await;
+        new.log.append(entries.clone(), IOFlushed::noop()).await.unwrap();
+        let reopened = Store::open(new.log.clone(), snapshots(), new.maps.clone(), Arc::clone(&new.on_fatal));
+        let (restarted, _) = reopened.await.unwrap();
+        for (mut store, pauses) in [(new, MAX_SLICE_PAUSES), (restarted, 0)] {
+            let began = tokio::time::Instant::now();
+            store.apply(stream::iter(entries.clone().map(|entry| Ok((entry, None))))).await.unwrap();
+            assert_eq!(began.elapsed(), pauses * SLICE_PAUSE);
         }
     }
 
