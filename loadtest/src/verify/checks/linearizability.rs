@@ -172,15 +172,15 @@ pub(crate) enum Verdict {
     Linearizable,
     /// The history is not linearizable. The text shows a small part of it that is not linearizable either.
     Violation(String),
-    /// The search reached its limit.
-    Undecided,
+    /// The search reached its limit. The text shows the whole history, because it may hide a violation.
+    Undecided(String),
 }
 
 /// Checks a history. The search visits at most `budget` configurations.
 pub(crate) fn check<W: Model>(history: &History<W>, budget: usize) -> Verdict {
     match search::search(history, budget) {
         search::Found::Order => Verdict::Linearizable,
-        search::Found::None => Verdict::Violation(text::text(&shrink::smallest(history, budget))),
-        search::Found::TooMuch => Verdict::Undecided,
+        search::Found::None => Verdict::Violation(text::of_violation(&shrink::smallest(history, budget))),
+        search::Found::TooMuch => Verdict::Undecided(text::of_undecided(history)),
     }
 }

@@ -359,7 +359,7 @@ async fn inject_faults(
     };
     while (Instant::now() < until || Instant::now() < at_most && missing(progress)) && !kinds.is_empty() {
         if checker.found().is_bad() || is_broken(context) {
-            eprintln!("{:>7.1} s  a guarantee was broken", injector.probes.now().as_secs_f64());
+            eprintln!("{:>7.1} s  a check has failed", injector.probes.now().as_secs_f64());
             return Ok(());
         }
         if is_mixed && Instant::now() + options.duration * 2 / 3 >= until {

@@ -142,7 +142,9 @@ impl Model for LockOp {
 
 impl LockState {
     fn step(&self, op: &Op, ends: &Ends, horizon: At) -> Step<LockState> {
-        let free = self.holder.as_ref().is_none_or(|holder| holder.ends <= horizon);
+        // The grant of an unknown acquire must be named by an answer before it ends. One that no answer names explains
+        // no more than a hidden grant does, and the search would try every subset of such acquires.
+        let free = self.holder.as_ref().is_none_or(|holder| holder.token.is_some() && holder.ends <= horizon);
         let token = self.holder.as_ref().and_then(|holder| holder.token);
         match op.what {
             LockOp::Granted { token, lease } if free && token > self.last => {

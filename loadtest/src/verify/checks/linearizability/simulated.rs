@@ -27,6 +27,8 @@ struct Simulation {
     users: Vec<User>,
     history: History,
     left: usize,
+    lost_percent: f64,
+    token_step: u64,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -60,6 +62,12 @@ enum Event {
 
 /// Makes a history of `ops` operations by `users` users. It depends on the seed alone.
 pub(super) fn history(seed: u64, users: usize, ops: usize) -> History {
+    lossy_history(seed, users, ops, 5.0, 3)
+}
+
+/// The same with this percentage of lost answers, and with tokens that rise by up to `token_step`, as they do when a
+/// shard has other locks.
+pub(super) fn lossy_history(seed: u64, users: usize, ops: usize, lost_percent: f64, token_step: u64) -> History {
     let mut simulation = Simulation {
         rng: FastRng::new(seed),
         now: 1,
@@ -72,6 +80,8 @@ pub(super) fn history(seed: u64, users: usize, ops: usize) -> History {
         users: vec![User::default(); users],
         history: History { name: "simulated".to_owned(), ..History::default() },
         left: ops,
+        lost_percent,
+        token_step,
     };
     for user in 0..users {
         simulation.reopen(user);
@@ -165,7 +175,7 @@ impl Simulation {
             _ => LockOp::Granted { token: 0, lease },
         };
         let op = Op { session, invoked: ms(self.now), returned: None, what };
-        let lost = self.rng.percent(5.0);
+        let lost = self.rng.percent(self.lost_percent);
         self.after(0, 20, Event::Arrives { user, op, lost });
     }
 
@@ -204,7 +214,7 @@ impl Simulation {
                 Some((session, token, _)) if session == op.session => LockOp::Holds { token },
                 Some((_, token, _)) => LockOp::Refused { by: self.rng.percent(80.0).then_some(token) },
                 None => {
-                    self.last += 1 + self.rng.below(3);
+                    self.last += 1 + self.rng.below(self.token_step);
                     let until = lease.map_or(u64::MAX, |lease| self.now + lease.as_millis() as u64);
                     self.holder = Some((op.session, self.last, until));
                     LockOp::Granted { token: self.last, lease }

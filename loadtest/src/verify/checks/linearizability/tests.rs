@@ -3,7 +3,10 @@
 
 use proptest::prelude::*;
 
-use super::{simulated::history, *};
+use super::{
+    simulated::{history, lossy_history},
+    *,
+};
 
 const BUDGET: usize = 200_000;
 
@@ -35,7 +38,7 @@ fn is_right(ops: &[Op]) -> bool {
             assert!(text.contains("session"), "{text}");
             false
         }
-        Verdict::Undecided => panic!("a few operations are decided"),
+        Verdict::Undecided(_) => panic!("a few operations are decided"),
     }
 }
 
@@ -162,7 +165,9 @@ fn a_violation_shows_only_the_relevant_operations() {
 
 #[test]
 fn a_search_beyond_its_limit_is_undecided() {
-    assert_eq!(check(&history(1, 8, 300), 3), Verdict::Undecided);
+    let history = history(1, 8, 300);
+    let Verdict::Undecided(text) = check(&history, 3) else { panic!("three configurations are too few") };
+    assert_eq!(text.matches(" s  session ").count(), history.ops.len(), "{text}");
 }
 
 #[test]
@@ -170,6 +175,13 @@ fn long_histories_of_many_users_need_few_configurations() {
     let many = history(11, 100, 5_000);
     assert!(many.ops.len() > 4_000, "{}", many.ops.len());
     assert_eq!(check(&many, 20_000), Verdict::Linearizable);
+}
+
+#[test]
+fn many_acquires_with_an_unknown_outcome_need_few_configurations() {
+    for seed in 0..40 {
+        assert_eq!(check(&lossy_history(seed, 12, 200, 40.0, 100), 20_000), Verdict::Linearizable, "seed {seed}");
+    }
 }
 
 /// Finds the verdict by trying every order, and every time at which a grant may end.
@@ -274,8 +286,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn correct_histories_pass(seed in any::<u64>(), users in 1..12_usize, ops in 1..250_usize) {
-        let history = history(seed, users, ops);
+    fn correct_histories_pass(seed in any::<u64>(), users in 1..12_usize, ops in 1..250_usize, lost in 0.0..30.0) {
+        let history = lossy_history(seed, users, ops, lost, 3);
         prop_assert_eq!(check(&history, BUDGET), Verdict::Linearizable);
     }
 
@@ -287,7 +299,7 @@ proptest! {
         match check(&history, BUDGET) {
             Verdict::Linearizable => prop_assert!(right),
             Verdict::Violation(text) => prop_assert!(!right, "{}", text),
-            Verdict::Undecided => prop_assert!(false, "undecided"),
+            Verdict::Undecided(_) => prop_assert!(false, "undecided"),
         }
     }
 

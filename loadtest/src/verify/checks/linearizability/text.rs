@@ -4,13 +4,22 @@ use std::fmt::Write;
 
 use super::{History, LockOp, Model, Session};
 
-/// The largest number of operations that are shown.
+/// The maximum number of operations that are shown of a violation.
 const LINES: usize = 40;
 
 /// Describes a history without an order.
-pub(super) fn text<W: Model>(history: &History<W>) -> String {
-    let mut text = format!("{} {}: no order of these operations is possible\n", W::KIND, history.name);
-    for op in history.ops.iter().take(LINES) {
+pub(super) fn of_violation<W: Model>(history: &History<W>) -> String {
+    list(history, "no order of these operations is possible", LINES)
+}
+
+/// Describes a history without a verdict.
+pub(super) fn of_undecided<W: Model>(history: &History<W>) -> String {
+    list(history, "the search for an order of these operations reached its limit", usize::MAX)
+}
+
+fn list<W: Model>(history: &History<W>, title: &str, lines: usize) -> String {
+    let mut text = format!("{} {}: {title}\n", W::KIND, history.name);
+    for op in history.ops.iter().take(lines) {
         let returned = match op.returned {
             Some(at) => format!("{:>12.6}", at.as_secs_f64()),
             None => format!("{:>12}", "…"),
@@ -23,13 +32,13 @@ pub(super) fn text<W: Model>(history: &History<W>) -> String {
             op.what.describe(op.returned.is_some())
         );
     }
-    if history.ops.len() > LINES {
-        let _ = writeln!(text, "  and {} more", history.ops.len() - LINES);
+    if history.ops.len() > lines {
+        let _ = writeln!(text, "  and {} more", history.ops.len() - lines);
     }
     let mut sessions: Vec<Session> = history.ops.iter().map(|op| op.session).collect();
     sessions.sort_unstable();
     sessions.dedup();
-    for session in sessions.into_iter().take(LINES) {
+    for session in sessions.into_iter().take(lines) {
         if let Some(until) = history.sessions.get(&session) {
             let _ = writeln!(text, "  session {} cannot end before {:.6} s", name(session), until.as_secs_f64());
         }

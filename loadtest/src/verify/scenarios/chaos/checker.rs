@@ -12,8 +12,8 @@ use crate::verify::checks::linearizability::{self, History, Verdict, path};
 
 /// The number of configurations that the search for one verdict may visit.
 const BUDGET: usize = 300_000;
-/// The number of violations that are described.
-const EXAMPLES: usize = 3;
+/// The number of violations that are described, and likewise of histories without a verdict.
+const EXAMPLES: u64 = 3;
 /// The number of histories that may wait for the checker.
 const WAITING: usize = 256;
 
@@ -27,7 +27,7 @@ pub(super) struct Checked {
     pub(super) undecided: u64,
     /// The longest time for one verdict, in milliseconds.
     pub(super) slowest_ms: f64,
-    /// Descriptions of the first violations.
+    /// Descriptions of the first violations and histories without a verdict.
     pub(super) examples: Vec<String>,
 }
 
@@ -36,15 +36,14 @@ impl Checked {
         self.histories += 1;
         self.operations += operations as u64;
         self.slowest_ms = self.slowest_ms.max(took.as_secs_f64() * 1e3);
-        match verdict {
-            Verdict::Linearizable => {}
-            Verdict::Undecided => self.undecided += 1,
-            Verdict::Violation(text) => {
-                self.violations += 1;
-                if self.examples.len() < EXAMPLES {
-                    self.examples.push(text);
-                }
-            }
+        let (count, text) = match verdict {
+            Verdict::Linearizable => return,
+            Verdict::Undecided(text) => (&mut self.undecided, text),
+            Verdict::Violation(text) => (&mut self.violations, text),
+        };
+        *count += 1;
+        if *count <= EXAMPLES {
+            self.examples.push(text);
         }
     }
 }

@@ -44,7 +44,7 @@ fn is_right(ops: &[Op<PathOp>]) -> bool {
             assert!(text.contains("path a"), "{text}");
             false
         }
-        Verdict::Undecided => panic!("a few operations are decided"),
+        Verdict::Undecided(_) => panic!("a few operations are decided"),
     }
 }
 
