@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeSet,
     ops::RangeInclusive,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -147,8 +147,14 @@ impl Worker {
     }
 }
 
+/// Connects on the worker's runtime. A client on a background thread would outlive the worker, and close its sessions or
+/// keep them alive.
+async fn connect(server: &str, certs: &Path) -> anyhow::Result<Client> {
+    Client::builder().on_current_runtime().certs(certs).connect_at(server).await.context("a worker cannot connect")
+}
+
 async fn run_clients(work: &Work, numbers: &[u32]) -> anyhow::Result<()> {
-    let client = Client::at(&work.server, Some(&work.certs)).await.context("a worker cannot connect")?;
+    let client = connect(&work.server, &work.certs).await?;
     join_all(numbers.iter().map(|number| run_client(work, &client, *number))).await;
     // The last releases may still be on their way.
     sleep(Duration::from_millis(200)).await;
@@ -260,5 +266,35 @@ async fn verify(work: &Work, client: &Client, holding: &Holding) {
             guard.name(),
             guard.lock_id()
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, net::UdpSocket, pin::pin};
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_worker_sends_only_while_its_runtime_runs() {
+        let dir = tempfile::tempdir().unwrap();
+        let made = rcgen::generate_simple_self_signed(["client".to_owned()]).unwrap();
+        let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        for (file, content) in [("ca.pem", &certificate), ("client.pem", &certificate), ("client.key", &key)] {
+            fs::write(dir.path().join(file), content).unwrap();
+        }
+        let node = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let server = node.local_addr().unwrap().to_string();
+        let mut connecting = pin!(connect(&server, dir.path()));
+        assert!(connecting.as_mut().now_or_never().is_none());
+
+        node.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+        assert!(node.recv(&mut [0; 2048]).is_err(), "a packet was sent while the runtime was blocked");
+
+        node.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let received = tokio::task::spawn_blocking(move || node.recv(&mut [0; 2048]));
+        received.await.unwrap().expect("a packet once the runtime runs");
     }
 }
