@@ -29,3 +29,15 @@ async fn the_refusal_of_the_victim_has_the_cycle() {
     assert_eq!((status, &problem["code"], &problem["success"]), (409, &json!("deadlock"), &json!(false)));
     assert_eq!((&problem["circle"][0]["waitsFor"], &problem["circleLength"]), (&json!("a"), &json!(3)));
 }
+
+#[tokio::test]
+async fn the_description_allows_the_empty_cycle_that_a_retry_gets() {
+    let fake = Fake::new();
+    fake.will(Outcome::Deadlock(Circle::default()));
+    let ask = body(json!({"sessionId": SID, "wait": 60}));
+    let (status, problem) = send(&fake.gateway(), "POST", "/api/v1/locks/a/acquire", ask).await;
+    assert_eq!((status, &problem["circle"]), (409, &json!([])));
+    let (_, document) = send(&fake.gateway(), "GET", "/openapi.json", "").await;
+    let schema = &document["components"]["schemas"]["Problem"]["properties"]["circleLength"];
+    assert_eq!(problem["circleLength"], schema["minimum"]);
+}

@@ -6,9 +6,10 @@
 //! it waits for. So a cycle dissolves.
 //!
 //! # A run fails if
-//! 1. a cycle has no victim or several, or the victim's answer does not name the whole cycle;
+//! 1. a cycle has no victim or several, or the victim's answer names a part of the cycle only;
 //! 2. the victim is refused later than [`SOON`] after the last session of its cycle began to wait;
-//! 3. another session of a cycle does not get its lock, or a session in a chain is refused.
+//! 3. another session of a cycle does not get its lock, or a session in a chain is refused;
+//! 4. more than a tenth of the victims get no cycle. A retry gets none, and a stall of the machine can cause one.
 
 use std::{
     collections::BTreeMap,
@@ -66,18 +67,26 @@ pub(crate) struct DeadlocksArgs {
     scenario: ScenarioArgs,
 }
 
-/// For each length of cycles, how long the victims waited until they were refused; and what went wrong.
-type Measured = (BTreeMap<u32, Vec<f64>>, Vec<String>);
+/// The refusal of a cycle's victim.
+#[derive(Clone, Copy)]
+struct Refusal {
+    after: Duration,
+    has_cycle: bool,
+}
+
+/// The refusals for each length of cycles, and what went wrong.
+type Measured = (BTreeMap<u32, Vec<Refusal>>, Vec<String>);
 
 pub(crate) async fn command(options: &DeadlocksArgs) -> anyhow::Result<ExitCode> {
     options.scenario.run(async |_, client| run(options, &client).await.map(|seen| result(options, seen))).await
 }
 
-fn result(options: &DeadlocksArgs, (refused_after, failures): Measured) -> ScenarioResult {
+fn result(options: &DeadlocksArgs, (refusals, mut failures): Measured) -> ScenarioResult {
     let mut text = String::new();
     let mut figures = BTreeMap::new();
-    for (length, after) in refused_after {
-        let waited = Spread::of(after);
+    failures.extend(missing_cycles(refusals.values().flatten()));
+    for (length, refusals) in refusals {
+        let waited = Spread::of(refusals.iter().map(|refusal| refusal.after.as_secs_f64()).collect());
         let (median, worst) = (or_dash(waited.median, 2), or_dash(waited.max, 2));
         text += &format!(
             "{} cycles of {length:>3}: the victim was refused after p50 {median} s, worst {worst} s\n",
@@ -90,6 +99,11 @@ fn result(options: &DeadlocksArgs, (refused_after, failures): Measured) -> Scena
     }
     let figures = json!({"rounds": options.rounds, "toldAfterS": figures, "failures": failures});
     ScenarioResult { text, figures: figures.to_string(), failures }
+}
+
+fn missing_cycles<'a>(refusals: impl Iterator<Item = &'a Refusal> + Clone) -> Option<String> {
+    let (all, missing) = (refusals.clone().count(), refusals.filter(|refusal| !refusal.has_cycle).count());
+    (missing * 10 > all).then(|| format!("{missing} of {all} victims were not told their cycle"))
 }
 
 async fn run(options: &DeadlocksArgs, client: &Client) -> anyhow::Result<Measured> {
@@ -109,14 +123,14 @@ async fn run(options: &DeadlocksArgs, client: &Client) -> anyhow::Result<Measure
             }));
         }
     }
-    let (mut refused_after, mut failures) = (BTreeMap::<u32, Vec<f64>>::new(), Vec::new());
+    let (mut refusals, mut failures) = (BTreeMap::<u32, Vec<Refusal>>::new(), Vec::new());
     let mut progress = Progress::new("cycles", u64::from(options.rounds) * options.cycles.len() as u64);
     let mut done = 0;
     for round in 0..options.rounds {
         for length in &options.cycles {
             let name = format!("cycle-{length}-{round}");
             match cycle(client, &name, *length as usize).await? {
-                Ok(after) => refused_after.entry(*length).or_default().push(after.as_secs_f64()),
+                Ok(refusal) => refusals.entry(*length).or_default().push(refusal),
                 Err(why) if failures.len() < 5 => failures.push(format!("{name}: {why}")),
                 Err(_) => {}
             }
@@ -132,7 +146,7 @@ async fn run(options: &DeadlocksArgs, client: &Client) -> anyhow::Result<Measure
             Err(error) => failures.push(format!("a chain, which has no cycle: {error}")),
         }
     }
-    Ok((refused_after, failures))
+    Ok((refusals, failures))
 }
 
 /// Opens sessions that hold one lock each: `{name}/0`, `{name}/1` and so on.
@@ -146,9 +160,9 @@ async fn hold(client: &Client, name: &str, count: usize) -> anyhow::Result<Vec<(
     try_join_all(holders).await
 }
 
-/// Closes a cycle of sessions, and waits until all of its requests are answered. Returns how long the victim waited
-/// until it was refused, or what went wrong.
-async fn cycle(client: &Client, name: &str, length: usize) -> anyhow::Result<Result<Duration, String>> {
+/// Closes a cycle of sessions, and waits until all of its requests are answered. Returns the victim's refusal, or
+/// what went wrong.
+async fn cycle(client: &Client, name: &str, length: usize) -> anyhow::Result<Result<Refusal, String>> {
     let waits = hold(client, name, length).await?.into_iter().enumerate().map(|(at, (session, own))| async move {
         let wanted = format!("{name}/{}", (at + 1) % length);
         if at + 1 == length {
@@ -166,10 +180,11 @@ async fn cycle(client: &Client, name: &str, length: usize) -> anyhow::Result<Res
         match how {
             Ok(()) => {}
             Err(LockError::Deadlock(cycle)) => {
-                if cycle.length as usize != length {
+                let has_cycle = cycle.length > 0;
+                if has_cycle && cycle.length as usize != length {
                     wrong = Some(format!("session {at} was refused for a cycle of {}: {cycle}", cycle.length));
                 }
-                victims.push(after);
+                victims.push(Refusal { after, has_cycle });
             }
             Err(LockError::Call(error)) => bail!("{name}/{at}: {error}"),
             Err(error) => wrong = Some(format!("session {at} was refused: {error}")),
@@ -177,8 +192,23 @@ async fn cycle(client: &Client, name: &str, length: usize) -> anyhow::Result<Res
     }
     Ok(match (victims.as_slice(), wrong) {
         (_, Some(wrong)) => Err(wrong),
-        ([after], None) if *after <= SOON => Ok(*after),
-        ([after], None) => Err(format!("the victim was refused only after {after:.2?}")),
+        ([victim], None) if victim.after <= SOON => Ok(*victim),
+        ([victim], None) => Err(format!("the victim was refused only after {:.2?}", victim.after)),
         (victims, None) => Err(format!("the cycle had {} victims", victims.len())),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_few_victims_may_get_no_cycle() {
+        let failure = |missing| {
+            let refusals: Vec<_> = (0..20).map(|nth| Refusal { after: SOON, has_cycle: nth >= missing }).collect();
+            missing_cycles(refusals.iter())
+        };
+        assert_eq!(failure(2), None);
+        assert_eq!(failure(3).as_deref(), Some("3 of 20 victims were not told their cycle"));
+    }
 }

@@ -82,7 +82,11 @@ pub(super) fn schemas() -> [(String, Value); 2] {
                 }},
             },
             "circle": {"type": "array", "items": {"$ref": "#/components/schemas/DeadlockStep"}},
-            "circleLength": {"type": "integer", "minimum": 2},
+            "circleLength": {
+                "type": "integer",
+                "minimum": 0,
+                "description": "The number of sessions in the cycle, or 0 if the deadlock is reported to a retry.",
+            },
             "hierarchy": {"type": "boolean", "description": "The lock is in use in a hierarchy."},
             "lockId": {"type": "string"},
             "sessionId": {"type": "string"},
