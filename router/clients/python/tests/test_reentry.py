@@ -5,6 +5,7 @@ import contextlib
 import gc
 import random
 import sys
+import traceback
 import warnings
 from collections.abc import Callable, Iterator
 from types import FrameType
@@ -20,6 +21,11 @@ class Interrupt(BaseException):
     pass
 
 
+def is_in_finalizer(frame: FrameType) -> bool:
+    """The garbage collector can finalize another test's client at any point, and ignores exceptions there."""
+    return any(caller.f_code.co_name == "__del__" for caller, _ in traceback.walk_stack(frame))
+
+
 @contextlib.contextmanager
 def at_instruction(number: int, action: Callable[[], object]) -> Iterator[list[bool]]:
     """Act like a signal handler before one instruction of the package. Give a list that says whether it was reached."""
@@ -27,7 +33,7 @@ def at_instruction(number: int, action: Callable[[], object]) -> Iterator[list[b
 
     def trace(frame: FrameType, event: str, _: object) -> object:
         nonlocal number
-        if frame.f_globals.get("__package__") != "wardlock" or frame.f_code.co_name == "__del__":
+        if frame.f_globals.get("__package__") != "wardlock" or (event == "call" and is_in_finalizer(frame)):
             return None
         frame.f_trace, frame.f_trace_opcodes = trace, True
         if event in ("call", "opcode") and (number := number - 1) == -1:
@@ -49,6 +55,15 @@ def interrupt() -> None:
 
 def held(client: Client, prefix: str) -> list[object]:
     return client.call("GET", f"/locks?prefix={prefix}")["locks"]
+
+
+def test_no_interrupt_is_injected_into_a_finalizer(wardlock_url: str) -> None:
+    garbage = [Client(wardlock_url)]
+    garbage[0].close()
+    with at_instruction(0, interrupt) as reached:
+        garbage.clear()
+        gc.collect()
+    assert not reached
 
 
 def test_an_exception_at_any_instruction_leaves_nothing_held(client: Client, name: str) -> None:
