@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use wardlock_machine::*;
 use wardlock_wire::{Lane, Message, Response, frame::encode};
 
+pub(crate) use self::history::held;
 pub use self::{history::commands, query::queries};
 use crate::within;
 

@@ -3,7 +3,7 @@
 use wardlock_machine::*;
 
 use crate::{
-    machine::{Pair, objects},
+    machine::{Pair, held, objects},
     within,
 };
 
@@ -13,7 +13,7 @@ const NO_TIMES: usize = 3;
 /// Restores a shard from `data`.
 ///
 /// A restored machine gives a snapshot that restores to an equal machine, answers every query, and applies ticks,
-/// releases, breaks, new grants and the end of every session.
+/// releases, breaks, new grants and the end of every session. Its new grants have higher tokens than the restored ones.
 pub fn snapshots(data: &[u8]) {
     let restored = within(crate::wire::ample(data.len()), "restoring a machine", || Machine::restore(data));
     let Ok(machine) = restored else { return };
@@ -24,6 +24,7 @@ pub fn snapshots(data: &[u8]) {
     assert!(bytes.len() <= data.len() + added, "the restored state has a larger snapshot");
     assert!(Machine::restore(&bytes).as_ref() == Ok(&machine), "the snapshot of a restored machine differs");
 
+    let tokens = held(&machine);
     let mut pair = Pair::new(machine);
     let epoch = pair.asked.epoch();
     let objects = objects(&pair.asked);
@@ -61,6 +62,8 @@ pub fn snapshots(data: &[u8]) {
         [(now, steps), (now.saturating_add(5_000), vec![Command::Tick]), (u64::MAX, vec![Command::Tick])]
     {
         pair.apply(Term(1), Batch { at: Stamp(at), wall: WallMs(at), epoch, commands });
+        let lowest = held(&pair.asked).difference(&tokens).next().copied();
+        assert!(lowest.is_none_or(|new| Some(&new) > tokens.last()), "invariant 2: {lowest:?} after {tokens:?}");
     }
     pair.check();
     let ends = sessions.iter().take(40).flat_map(|session| {
@@ -79,4 +82,18 @@ pub fn snapshots(data: &[u8]) {
     let commands = ends.chain([next, Command::Tick]).collect();
     pair.apply(Term(1), Batch { at: Stamp(u64::MAX), wall: WallMs(0), epoch, commands });
     pair.check();
+}
+
+#[cfg(test)]
+mod tests {
+    /// A fuzzer can take minutes to change just one number of a snapshot, such as a holder's token.
+    #[test]
+    fn each_byte_of_a_snapshot_may_be_wrong() {
+        let snapshot = crate::machine::furnished().snapshot();
+        for at in 0..snapshot.len() {
+            let mut damaged = snapshot.clone();
+            damaged[at] ^= 0x40;
+            super::snapshots(&damaged);
+        }
+    }
 }

@@ -8,7 +8,7 @@ use wardlock_machine::*;
 use super::{Pair, TREE, configure, health, holder, hook, instance, key, objects, register, session, shard};
 
 /// The tokens of all grants.
-fn held(machine: &Machine) -> BTreeSet<Token> {
+pub(crate) fn held(machine: &Machine) -> BTreeSet<Token> {
     let objects = objects(machine);
     objects.iter().flat_map(|object| object.holders.iter().map(|grant| grant.lock_id.token)).collect()
 }
