@@ -37,6 +37,9 @@ pub mod snapshots;
 pub mod space;
 pub mod starts;
 
+/// Snapshots and backups are synced after this many bytes, because the log's fsync would wait behind a larger one.
+pub(crate) const SYNC_BYTES: usize = 512 << 10;
+
 /// Called once, with the reason, when the process must stop. Nothing is acknowledged after that.
 pub type OnFatal = Arc<dyn Fn(&str) + Send + Sync>;
 

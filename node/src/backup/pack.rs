@@ -15,6 +15,7 @@ use futures_util::future::LocalBoxFuture;
 use wardlock_client::Client;
 
 use super::{FileError, Progress, SaveError, Summary, Target, keys::Recipient, unpack::Unpacked};
+use crate::disk::SYNC_BYTES;
 
 /// Maximum number of recipients. Their header fits into [`super::unpack::AGE_HEADER_BYTES`].
 const RECIPIENTS: usize = 256;
@@ -127,10 +128,32 @@ trait Layer: Write {
 }
 
 fn bare(file: &File) -> io::Result<Box<dyn Layer>> {
-    Ok(Box::new(Crc32cWriter::new(file.try_clone()?)))
+    Ok(Box::new(Crc32cWriter::new(PacedFile { file: file.try_clone()?, unsynced_bytes: 0 })))
 }
 
-impl Layer for Crc32cWriter<File> {
+/// Syncs a file in small steps, because it may share the disk with a node's log.
+struct PacedFile {
+    file: File,
+    unsynced_bytes: usize,
+}
+
+impl Write for PacedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced_bytes == SYNC_BYTES {
+            self.file.sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+        let written = self.file.write(&bytes[..bytes.len().min(SYNC_BYTES - self.unsynced_bytes)])?;
+        self.unsynced_bytes += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl Layer for Crc32cWriter<PacedFile> {
     fn close(self: Box<Self>) -> io::Result<u32> {
         Ok(self.crc32c())
     }
@@ -177,6 +200,26 @@ mod tests {
             Unpacked::open(Box::new(file), keys).unwrap().content.read_to_end(&mut content).unwrap();
             assert_eq!(content, backup);
         });
+    }
+
+    #[test]
+    fn a_large_write_arrives_whole() {
+        let (mut file, mut content) = (memory_file().unwrap(), Vec::new());
+        let bytes: Vec<u8> = (0..3 * SYNC_BYTES + 7).map(|at| (at % 251) as u8).collect();
+        let mut layer = bare(&file).unwrap();
+        layer.write_all(&bytes).unwrap();
+        assert_eq!(layer.close().unwrap(), crc32c::crc32c(&bytes));
+        file.rewind().and_then(|()| file.read_to_end(&mut content)).unwrap();
+        assert!(content == bytes);
+    }
+
+    #[test]
+    fn the_file_is_synced_after_one_step_and_a_failed_sync_is_reported() {
+        // This device takes every write, and refuses every sync.
+        let mut layer = bare(&File::options().write(true).open("/dev/null").unwrap()).unwrap();
+        layer.write_all(&[0; 100]).unwrap();
+        assert_eq!(layer.write(&vec![0; 2 * SYNC_BYTES]).unwrap(), SYNC_BYTES - 100);
+        assert_eq!(layer.write(&[0]).unwrap_err().kind(), io::ErrorKind::InvalidInput);
     }
 
     #[test]

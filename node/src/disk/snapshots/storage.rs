@@ -15,10 +15,8 @@ use std::{
 
 use redb::{BackendError, StorageBackend};
 
-use crate::disk::locked;
+use crate::disk::{SYNC_BYTES, locked};
 
-/// The storage is synced after this many bytes.
-const SYNC_BYTES: usize = 512 << 10;
 /// Smaller writes are not worth a comparison.
 const MIN_SKIPPED_BYTES: usize = 64 << 10;
 
