@@ -2,7 +2,9 @@
 FROM docker.io/library/rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN RUSTFLAGS='' cargo build --locked --profile dist && deploy/container/root target/dist/wardlock /image
+# The flag avoids a miscompilation: see deploy/optimize.
+RUN RUSTFLAGS=-Cllvm-args=-opt-disable=memcpyopt cargo build --locked --profile dist \
+    && deploy/container/root target/dist/wardlock /image
 
 FROM scratch
 COPY --from=build /image /
