@@ -7,6 +7,7 @@ mod builder;
 mod catch_up;
 mod config;
 pub mod contacts;
+mod duty_cycle;
 pub mod followers;
 mod handle;
 mod hibernation;
@@ -19,6 +20,7 @@ pub mod replica;
 pub mod runtime;
 pub mod snapshot;
 pub mod store;
+mod throttle;
 pub mod types;
 
 pub use self::{

@@ -15,6 +15,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use wardlock_link::random;
 
 use super::{
+    duty_cycle::DutyCycle,
     replica::{FrozenState, Replica},
     snapshot::SnapshotData,
     store::{fatal, run_blocking},
@@ -25,9 +26,6 @@ use crate::{
     metrics,
 };
 
-/// The thread works and rests for these times in turn. The rests get shorter until [`HURRY_AFTER`].
-const WORK: Duration = Duration::from_millis(1);
-const REST: Duration = Duration::from_millis(12);
 /// The thread stops resting after this time, or when the node's logs have grown by this much: the logs and the copies
 /// of changed entries stay in memory until it is done.
 const HURRY_AFTER: Duration = Duration::from_secs(6);
@@ -58,42 +56,14 @@ impl RaftSnapshotBuilder<Types> for Builder {
         }
         let (snapshots, log, meta) = (Arc::clone(&self.snapshots), self.log.clone(), snapshot_to_wire(&self.meta));
         let save = move || {
-            let mut throttle = Throttle::new(Arc::clone(&snapshots), log);
-            snapshots.save_pieces(group, &meta, move || throttle.rest_if_due(), |sink| state.encode(sink))
+            let (mut cycle, log_bytes, disk) = (DutyCycle::new(HURRY_AFTER), log.node_bytes(), Arc::clone(&snapshots));
+            let must_hurry = move || log.node_bytes() > log_bytes + HURRY_BYTES || disk.has_waiting_writer();
+            snapshots.save_pieces(group, &meta, move || cycle.rest_if_due(&must_hurry), |sink| state.encode(sink))
         };
         if let Some(bytes) = run_blocking(save).await?.map_err(|error| fatal(&self.on_fatal, group, error))? {
             self.replica.snapshot_bytes.store(bytes, Ordering::Relaxed);
             metrics::snapshot_saved(began.elapsed());
         }
         Ok(Snapshot { meta: self.meta.clone(), snapshot: SnapshotData::Stored(Arc::clone(&self.snapshots), group) })
-    }
-}
-
-/// Slows down the thread that writes a snapshot, while nothing waits for it.
-struct Throttle {
-    snapshots: Arc<Snapshots>,
-    log: GroupLog,
-    log_bytes: u64,
-    began: Instant,
-    rested: Instant,
-}
-
-impl Throttle {
-    fn new(snapshots: Arc<Snapshots>, log: GroupLog) -> Throttle {
-        let now = Instant::now();
-        Throttle { snapshots, log_bytes: log.node_bytes(), log, began: now, rested: now }
-    }
-
-    fn rest_if_due(&mut self) {
-        if self.rested.elapsed() >= WORK && !self.must_hurry() && !random::is_seeded() {
-            std::thread::sleep(REST.saturating_sub(REST.mul_f64(self.began.elapsed().div_duration_f64(HURRY_AFTER))));
-            self.rested = Instant::now();
-        }
-    }
-
-    fn must_hurry(&self) -> bool {
-        self.began.elapsed() > HURRY_AFTER
-            || self.log.node_bytes() > self.log_bytes + HURRY_BYTES
-            || self.snapshots.has_waiting_writer()
     }
 }

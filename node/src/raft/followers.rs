@@ -18,10 +18,10 @@ use openraft::raft::{StreamAppendError, StreamAppendResult};
 use tokio::time::Instant;
 use wardlock_placement::ReplicaId;
 
-use super::types::Types;
+use super::{store::SLOW_RESTORE, throttle::Throttle, types::Types};
 
 /// A snapshot counts as on its way for this time after its last part, while the receiver installs it.
-const INSTALLING: Duration = Duration::from_secs(3);
+const INSTALLING: Duration = Duration::from_secs(3).saturating_add(SLOW_RESTORE);
 
 /// The other replicas of one group. This state outlives the connections to them.
 #[derive(Debug, Default)]
@@ -29,7 +29,11 @@ pub struct Followers(Mutex<BTreeMap<ReplicaId, Arc<Follower>>>);
 
 /// Another replica.
 #[derive(Debug, Default)]
-pub struct Follower(Mutex<Known>, Mutex<Option<Sending>>);
+pub struct Follower {
+    known: Mutex<Known>,
+    sending: Mutex<Option<Sending>>,
+    pub(super) throttle: Throttle,
+}
 
 /// A snapshot on its way to another replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +74,7 @@ impl Followers {
 
     /// The snapshot that is on its way to a replica.
     pub fn sending(&self, replica: ReplicaId) -> Option<Sending> {
-        let sending = *lock(&lock(&self.0).get(&replica)?.1);
+        let sending = *lock(&lock(&self.0).get(&replica)?.sending);
         sending.filter(|sending| sending.at.elapsed() < INSTALLING)
     }
 
@@ -82,7 +86,7 @@ impl Followers {
     /// The replicas that lack entries which they acknowledged in this term, each with the last such entry.
     pub fn lost_entries(&self, term: u64) -> BTreeMap<ReplicaId, u64> {
         let lost = |follower: &Follower| {
-            let known = *lock(&follower.0);
+            let known = *lock(&follower.known);
             known.acknowledged.filter(|_| known.lost && known.term == term)
         };
         lock(&self.0).iter().filter_map(|(id, follower)| Some((*id, lost(follower)?))).collect()
@@ -92,19 +96,19 @@ impl Followers {
 impl Follower {
     /// Notes the progress of a snapshot for the follower.
     pub fn sending(&self, last: u64, sent: u64, total: u64) {
-        *lock(&self.1) = Some(Sending { last, sent, total, at: Instant::now() });
+        *lock(&self.sending) = Some(Sending { last, sent, total, at: Instant::now() });
     }
 
     /// The last entry that the follower has acknowledged to the leader of this term.
     pub fn acknowledged(&self, term: u64) -> Option<u64> {
-        let known = lock(&self.0);
+        let known = lock(&self.known);
         known.acknowledged.filter(|_| known.term == term)
     }
 
     /// Judges an answer to an append of this term. `before` is what the follower had acknowledged when the append was
     /// sent.
     pub fn judge(&self, term: u64, before: Option<u64>, answer: &StreamAppendResult<Types>) -> Meaning {
-        let mut known = lock(&self.0);
+        let mut known = lock(&self.known);
         if known.term < term {
             *known = Known { term, ..Known::default() };
         }
@@ -129,7 +133,7 @@ impl Follower {
 
     /// Notes that the follower has installed a snapshot of this term's leader, up to this entry.
     pub fn installed(&self, term: u64, last: Option<u64>) {
-        let mut known = lock(&self.0);
+        let mut known = lock(&self.known);
         if known.term <= term {
             let before = known.acknowledged.filter(|_| known.term == term);
             *known = Known { term, acknowledged: before.max(last), lost: false };

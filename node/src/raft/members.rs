@@ -39,6 +39,10 @@ impl Raft {
         let last_membership_log_id = self.membership().log_id().filter(|log_id| log_id.index == next.at);
         let members = members_from_wire(Members { configs: next.voters, nodes: next.nodes })?;
         self.shared.followers.retain(|id| members.get_node(&id.0).is_some());
+        for (id, _) in members.nodes() {
+            let is_learner = members.learner_ids().any(|learner| learner == *id);
+            self.shared.followers.of(ReplicaId(*id)).throttle.set_learner(self.term(), is_learner);
+        }
         self.wake().await;
         let condition = [Precondition::LastMembershipLogId { last_membership_log_id }];
         let appended = self.library.append_membership(members, EntryPayload::Blank, condition).await;

@@ -33,6 +33,7 @@ use super::{
     contacts::{Contact, Contacts},
     followers::{Follower, Followers, Meaning},
     snapshot::{PART_BYTES, PART_TIME, SnapshotData, Traffic},
+    throttle::throttled,
     types::*,
 };
 
@@ -221,7 +222,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let (client, follower) = (self.clone(), Arc::clone(&self.follower));
-        let answers = merge_empty_appends(input)
+        let answers = throttled(Box::pin(merge_empty_appends(input)), Arc::clone(&follower))
             .map(move |rpc| {
                 let mut client = client.clone();
                 let option = option.clone();

@@ -50,13 +50,22 @@ impl StateMachine {
 
     /// The state in a snapshot.
     pub fn restore(group: GroupId, data: &[u8]) -> io::Result<StateMachine> {
+        StateMachine::restore_in_steps(group, data, &mut || ())
+    }
+
+    /// See [`Machine::restore_in_steps`].
+    pub(super) fn restore_in_steps(
+        group: GroupId,
+        data: &[u8],
+        after_step: &mut dyn FnMut(),
+    ) -> io::Result<StateMachine> {
         match group == wardlock_placement::PLACEMENT {
             true => Placement::restore(data)
                 .map(|placement| StateMachine::Placement(Box::new(placement)))
                 .map_err(io::Error::other),
-            false => {
-                Machine::restore(data).map(|machine| StateMachine::Shard(Box::new(machine))).map_err(io::Error::other)
-            }
+            false => Machine::restore_in_steps(data, after_step)
+                .map(|machine| StateMachine::Shard(Box::new(machine)))
+                .map_err(io::Error::other),
         }
     }
 }

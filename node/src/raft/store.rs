@@ -29,6 +29,7 @@ use wardlock_placement::{Change, GroupId, ShardMap};
 
 pub use super::builder::Builder;
 use super::{
+    duty_cycle::DutyCycle,
     replica::{Replica, StateMachine, exclusive, lock},
     snapshot::SnapshotData,
     types::*,
@@ -45,12 +46,8 @@ const BACKLOG_ENTRIES: u64 = 8;
 const SLICE_BYTES: u64 = 8 << 10;
 /// A slice is at least one part in this many of the backlog, so that a follower on a busy thread still keeps up.
 const MAX_SLICES: u64 = 256;
-/// A new replica pauses this long after each slice. Nothing waits for its state yet, and at full speed it would take the
-/// CPU from the requests of a busy machine.
-const SLICE_PAUSE: Duration = Duration::from_millis(2);
-/// The maximum number of these pauses. They add up to less than the second for which a learner must keep up before it
-/// is promoted, and can be made the leader.
-const MAX_SLICE_PAUSES: u32 = 300;
+/// A new replica restores its first snapshot slowly for at most this time. Any other one may be needed for a majority.
+pub(super) const SLOW_RESTORE: Duration = Duration::from_secs(2);
 
 /// The state machine that the library drives, with its snapshots.
 pub struct Store {
@@ -61,7 +58,6 @@ pub struct Store {
     applied: Option<LogId>,
     /// The bytes of a backlog that were applied since the last yield.
     slice_bytes: u64,
-    pauses_left: u32,
     members: StoredMembership,
     maps: watch::Sender<Arc<ShardMap>>,
     on_fatal: OnFatal,
@@ -79,7 +75,6 @@ impl Store {
         let replica = Replica::new(group, StateMachine::empty(group));
         let mut store = Store {
             replica: Arc::clone(&replica),
-            pauses_left: if log.is_blank() { MAX_SLICE_PAUSES } else { 0 },
             log,
             snapshots,
             writing: TaskTracker::new().token(),
@@ -90,7 +85,7 @@ impl Store {
             on_fatal,
         };
         if let Some((meta, data)) = store.load().await? {
-            store.replace_state(&meta, data).await?;
+            store.replace_state(&meta, data, Duration::ZERO).await?;
         }
         Ok((store, replica))
     }
@@ -106,10 +101,12 @@ impl Store {
         loaded.map(|(meta, data)| Ok((snapshot_from_wire(meta).map_err(io::Error::other)?, data))).transpose()
     }
 
-    async fn replace_state(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
+    async fn replace_state(&mut self, meta: &SnapshotMeta, data: Bytes, slow_for: Duration) -> io::Result<()> {
         let group = self.replica.group;
         self.replica.snapshot_bytes.store(data.len() as u64, Ordering::Relaxed);
-        let restored = run_blocking(move || StateMachine::restore(group, &data)).await??;
+        let mut cycle = DutyCycle::new(slow_for);
+        let restore = move || StateMachine::restore_in_steps(group, &data, &mut || cycle.rest_if_due(|| false));
+        let restored = run_blocking(restore).await??;
         self.replica.state.replace(restored);
         self.members = meta.last_membership.clone();
         self.advance(meta.last_log_id);
@@ -143,12 +140,7 @@ impl Store {
         self.slice_bytes = if backlog > BACKLOG_ENTRIES { self.slice_bytes + entry_bytes } else { 0 };
         if self.slice_bytes >= SLICE_BYTES.max(backlog * entry_bytes / MAX_SLICES) {
             self.slice_bytes = 0;
-            if self.pauses_left > 0 {
-                self.pauses_left -= 1;
-                tokio::time::sleep(SLICE_PAUSE).await;
-            } else {
-                tokio::task::yield_now().await;
-            }
+            tokio::task::yield_now().await;
         }
     }
 
@@ -244,7 +236,8 @@ impl RaftStateMachine<Types> for Store {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let data = data.load(meta.last_log_id.map(pos_to_wire)).await?;
         let data = data.ok_or_else(|| io::Error::other("the snapshot to install is gone"))?;
-        self.replace_state(meta, data.clone()).await?;
+        let slow_for = if self.applied.is_none() { SLOW_RESTORE } else { Duration::ZERO };
+        self.replace_state(meta, data.clone(), slow_for).await?;
         // The library has just truncated the entries that conflict with the snapshot. If a crash brought them back
         // beside it, the replica would not start.
         self.log.flush().await?;
@@ -359,26 +352,6 @@ mod tests {
             let mut applying = Box::pin(store.apply(stream::iter(entries.map(|entry| Ok((entry, None))))));
             assert_eq!(poll!(&mut applying).is_ready(), is_leader);
             assert_eq!(replica.applied_index() + 1, first_step * slice);
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_new_replica_pauses_in_its_backlog_for_a_limited_time_and_a_restarted_one_never() {
-        let batch = set_epoch(1);
-        let batch = Batch { commands: vec![batch.commands[0].clone(); SLICE_BYTES as usize / 4], ..batch };
-        let proposal = Proposal(postcard::to_stdvec(&batch).unwrap().into());
-        let entries = (0..u64::from(3 * MAX_SLICE_PAUSES / 2)).map(|index| Entry {
-            log_id: pos_from_wire(LogPos { term: 1, index }),
-            payload: EntryPayload::Normal(proposal.clone()),
-        });
-        let (mut new, _) = store(&snapshots()).await;
-        new.log.append(entries.clone(), IOFlushed::noop()).await.unwrap();
-        let reopened = Store::open(new.log.clone(), snapshots(), new.maps.clone(), Arc::clone(&new.on_fatal));
-        let (restarted, _) = reopened.await.unwrap();
-        for (mut store, pauses) in [(new, MAX_SLICE_PAUSES), (restarted, 0)] {
-            let began = tokio::time::Instant::now();
-            store.apply(stream::iter(entries.clone().map(|entry| Ok((entry, None))))).await.unwrap();
-            assert_eq!(began.elapsed(), pauses * SLICE_PAUSE);
         }
     }
 

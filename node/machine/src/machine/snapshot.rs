@@ -5,6 +5,7 @@
 //! they come from disks and peers.
 
 mod frozen;
+mod steps;
 
 use std::collections::BTreeSet;
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
 pub use self::frozen::{Frozen, SnapshotSink};
+use self::steps::Steps;
 use crate::{
     collections::{shared_map::SharedMap, table::LockHandle},
     config::{txns::Txns, values::Configs},
@@ -105,11 +107,18 @@ impl Machine {
 
     /// Decodes a state that [`Machine::snapshot`] wrote.
     pub fn restore(bytes: &[u8]) -> Result<Machine, RestoreError> {
+        Machine::restore_in_steps(bytes, &mut || ())
+    }
+
+    /// Like [`Machine::restore`], but calls `after_step` often while it decodes the state and indexes its locks, so
+    /// that the caller can pause.
+    pub fn restore_in_steps(bytes: &[u8], after_step: &mut dyn FnMut()) -> Result<Machine, RestoreError> {
+        let mut steps = Steps::new(after_step);
         let (version, rest) = postcard::take_from_bytes::<u16>(bytes)?;
         if !(OLDEST..=VERSION).contains(&version) {
             return Err(RestoreError::Version(version));
         }
-        let (restored, rest) = postcard::take_from_bytes::<Restored>(rest)?;
+        let (restored, rest) = steps.decode::<Restored>(rest)?;
         let (times, rest) = if version == OLDEST {
             (None, rest)
         } else {
@@ -131,8 +140,8 @@ impl Machine {
         ensure(events.is_sound(counters.revision), "the events")?;
         let mut manager = LockManager { counters, pending, events, ..LockManager::default() };
         check_counters(&manager.counters)?;
-        restore_attachments(attachments, &mut manager)?;
-        let mut locks = check_locks(locks, &mut manager)?;
+        restore_attachments(attachments, &mut manager, &mut steps)?;
+        let mut locks = check_locks(locks, &mut manager, &mut steps)?;
         check_renewed(renewed, &mut locks, &manager)?;
         ensure(
             sets.restore(&mut locks, &manager.attached, manager.counters.now),
@@ -180,11 +189,13 @@ fn rising<K: Ord, V>(pairs: &[(K, V)]) -> bool {
 fn restore_attachments(
     attachments: Vec<(SessionId, AttachedSession)>,
     manager: &mut LockManager,
+    steps: &mut Steps<'_>,
 ) -> Result<(), RestoreError> {
     let Counters { nonce, token, now, .. } = manager.counters;
     ensure(rising(&attachments), "the attached sessions are out of order")?;
     ensure(attachments.len() + manager.pending.len() <= limits::ATTACHMENTS, "too many sessions are attached")?;
     for (session, attachment) in attachments {
+        steps.count_item();
         ensure(attachment.is_sound(nonce, token), "an attached session is impossible")?;
         let mut keys = BTreeSet::new();
         for answer in attachment.answers.keyed() {
@@ -202,12 +213,17 @@ fn restore_attachments(
 }
 
 /// Checks each lock before it enters the indexes, because those assert.
-fn check_locks(stored: Vec<(Key, Lock)>, manager: &mut LockManager) -> Result<Locks, RestoreError> {
+fn check_locks(
+    stored: Vec<(Key, Lock)>,
+    manager: &mut LockManager,
+    steps: &mut Steps<'_>,
+) -> Result<Locks, RestoreError> {
     let Counters { token, now, revision, arrival, .. } = manager.counters;
     ensure(rising(&stored), "the locks are out of order")?;
     let mut arrivals = BTreeSet::new();
     let mut locks = Locks::default();
     for (key, lock) in stored {
+        steps.count_item();
         ensure(!lock.is_idle(), "invariant 8: an idle lock is stored")?;
         ensure(lock.is_sound(), "invariants 1, 2, 4: incompatible holders or waiters")?;
         ensure(lock.revision <= revision, "a lock changed in the future")?;

@@ -98,6 +98,16 @@ fn the_longest_step_of_a_snapshot_is_the_same_at_ten_times_the_size() {
 }
 
 #[test]
+fn a_restore_can_pause_every_few_kilobytes() {
+    let mut machine = shard();
+    longest_command(&mut machine, 0..SMALL, 1);
+    let (snapshot, mut steps) = (machine.snapshot(), 0);
+    let restored = Machine::restore_in_steps(&snapshot, &mut || steps += 1).unwrap();
+    assert!(restored.snapshot() == snapshot);
+    assert!(snapshot.len() / steps < 4 << 10, "{steps} steps for {} bytes", snapshot.len());
+}
+
+#[test]
 fn a_table_grows_in_small_steps() {
     const LOCKS: u64 = 100_000;
     let mut machine = shard();
