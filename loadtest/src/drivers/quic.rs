@@ -94,6 +94,8 @@ impl Quic {
             }
             // The other holder may be another client of the same session.
             Ok(Outcome::Held(_) | Outcome::AlreadyHeld(_)) => Ok(Acquired::Held),
+            // The retry of an `AlreadyHeld`, after that client's release. This request's own grant would not expire.
+            Ok(Outcome::Expired) if options.lease.is_none() && options.wait.is_zero() => Ok(Acquired::Held),
             Ok(Outcome::WaitTimeout(_)) => Ok(Acquired::TimedOut),
             Ok(other) => Err(unexpected(&other)),
             Err(error) => {
