@@ -133,6 +133,8 @@ async fn a_client_that_never_reads_is_disconnected() {
     let server = Endpoint::bind(here(), &identity, CLUSTER, NodeId(1), Arc::new(Talkative), config).unwrap();
     let mut transport = TransportConfig::default();
     transport.keep_alive_interval(Some(Duration::from_millis(100)));
+    // QUIC does not deliver the reason for a close reliably, so the replies must not congest the path.
+    transport.stream_receive_window(1_024_u32.into());
     let (_endpoint, connection) = bare(&authority.client(), &server, transport).await;
     let _urgent = say_hello(&connection, None).await;
     let mut stream = connection.open_uni().await.unwrap();
@@ -141,6 +143,8 @@ async fn a_client_that_never_reads_is_disconnected() {
         if stream.write_all(&framed(&Message::Call { id, body: done() })).await.is_err() {
             break;
         }
+        // A burst would keep the server's thread busy until QUIC's closing period is over, with the reason unsent.
+        tokio::time::sleep(Duration::from_millis(2)).await;
     }
     let reason = closed(&connection).await;
     assert!(reason.contains("not being read"), "{reason}");
