@@ -301,6 +301,34 @@ fn a_learner_leads_nothing_and_needs_one_snapshot_however_much_is_written_meanwh
     });
 }
 
+#[test]
+fn a_learner_gets_its_backlog_at_a_limited_rate() {
+    let time_to_move = |entries: usize| {
+        paused(async {
+            let cluster = Cluster::of(4).await;
+            let client = cluster.client().await;
+            settle(&cluster, &client).await;
+            for n in 0..entries {
+                client.config(format!("{{big}}/{n}")).put("text/plain", &[b'x'; 3 << 10]).await.expect("it is stored");
+            }
+            let shard = shard_of(&client, "{big}");
+            let (order, learner) = follower_move(&cluster, &client, shard);
+            client.admin().change_membership(order, TIMEOUT).await.expect("it is accepted");
+            let began = Instant::now();
+            while client.admin().membership(TIMEOUT).await.expect("an answer").moves.contains_key(&shard) {
+                assert!(began.elapsed() < Duration::from_secs(30), "the move does not end");
+                sleep(Duration::from_millis(50)).await;
+            }
+            assert!(cluster.hosts[&learner].0.stored_groups().contains(&shard));
+            assert_eq!(cluster.calls.snapshots.load(Relaxed), 0);
+            began.elapsed()
+        })
+    };
+    // 1,500 KiB at 500 KiB a second.
+    let extra = time_to_move(500).saturating_sub(time_to_move(0));
+    assert!(extra.abs_diff(Duration::from_secs(3)) < Duration::from_secs(1), "the backlog takes {extra:?}");
+}
+
 /// With one voter dead, a learner that voted before it has the log would stop the group.
 #[test]
 fn a_learner_that_dies_costs_no_quorum() {
