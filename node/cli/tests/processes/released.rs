@@ -108,15 +108,39 @@ fn data_of_0_2_0_keeps_its_access_rules() {
 }
 
 #[test]
+fn data_of_0_3_0_is_whole() {
+    opens_whole("0.3.0");
+}
+
+#[test]
+fn data_of_0_3_0_keeps_its_access_rules() {
+    opens_whole("0.3.0-access");
+}
+
+#[test]
 fn a_backup_of_0_2_0_restores_every_value_with_its_versions() {
+    restores_whole("0.2.0-config", None);
+}
+
+#[test]
+fn an_encrypted_backup_of_0_3_0_restores_every_value_with_its_versions() {
+    restores_whole("0.3.0-config", Some("0.3.0-config.identity"));
+}
+
+fn restores_whole(name: &str, identity: Option<&str>) {
     let mut fleet = Fleet::unstarted();
-    std::fs::copy(sample("0.2.0-config.backup"), fleet.dir.path().join("saved")).unwrap();
-    let summary: Value = serde_json::from_str(&fleet.ok("backup inspect saved -o json")).unwrap();
-    let contents = contents("0.2.0-config");
+    std::fs::copy(sample(&format!("{name}.backup")), fleet.dir.path().join("saved")).unwrap();
+    let mut source = "saved";
+    if let Some(identity) = identity {
+        std::fs::copy(sample(identity), fleet.dir.path().join("key")).unwrap();
+        source = "saved --identity key";
+    }
+    let summary: Value = serde_json::from_str(&fleet.ok(&format!("backup inspect {source} -o json"))).unwrap();
+    let contents = contents(name);
     let values = contents.as_object().unwrap();
     assert_eq!(summary["values"], values.len());
 
-    fleet.ok("backup restore saved --data-dir d1 --stopped-at now --wait 0");
+    fleet.ok(&format!("backup restore {source} --data-dir d1 --stopped-at now --wait 0"));
     fleet.start(1, &format!("--cluster {} --data-dir d1", summary["cluster"].as_str().unwrap()));
     for (path, expected) in values {
         let get = |query: &str| fleet.http(1, "GET", &format!("/config/{path}{query}"), &Value::Null).json();
