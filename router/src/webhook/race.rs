@@ -1,13 +1,11 @@
 //! Connects to a target that has several addresses, of which some may be dead (RFC 8305, "Happy Eyeballs").
 
-use std::{future::Future, net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use tokio::time::timeout;
+use tokio::sync::Semaphore;
+use wardlock_link::race::{NEXT_ADDRESS_DELAY, first_success};
 
-/// How long an address can take before the next one is tried in parallel.
-const STAGGER: Duration = Duration::from_millis(250);
-/// The most parallel attempts, because each takes a socket.
+/// Maximum number of parallel attempts, because each takes a socket.
 pub(crate) const ABREAST: usize = 4;
 
 /// Returns the first connection that succeeds. If none does, returns the error of the last attempt to fail.
@@ -15,22 +13,12 @@ pub(super) async fn first<C, E, F>(addresses: &[SocketAddr], connect: impl Fn(So
 where
     F: Future<Output = Result<C, E>>,
 {
-    let (mut rest, mut tried, mut last) = (alternate(addresses).into_iter(), FuturesUnordered::new(), None);
-    loop {
-        tried.extend(rest.next().map(&connect));
-        let ended = if rest.len() > 0 && tried.len() < ABREAST {
-            let Ok(ended) = timeout(STAGGER, tried.next()).await else { continue };
-            ended
-        } else {
-            tried.next().await
-        };
-        match ended {
-            Some(Ok(connection)) => return Ok(connection),
-            // Try the next address at once.
-            Some(Err(error)) => last = Some(error),
-            None => return Err(last),
-        }
-    }
+    let (sockets, connect) = (&Semaphore::new(ABREAST), &connect);
+    let attempts = alternate(addresses).into_iter().map(|address| async move {
+        let _socket = sockets.acquire().await;
+        connect(address).await.map_err(Some)
+    });
+    first_success(attempts, NEXT_ADDRESS_DELAY, None).await
 }
 
 /// Alternates between IPv6 and IPv4 addresses, each in the resolver's order, and begins with the resolver's first.
@@ -49,9 +37,9 @@ fn alternate(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use std::{sync::Mutex, time::Duration};
 
-    use tokio::time::{Instant, sleep};
+    use tokio::time::{Instant, sleep, timeout};
 
     use super::*;
 
