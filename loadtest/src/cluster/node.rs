@@ -142,8 +142,7 @@ impl fmt::Display for Node {
 
 /// Whether a process runs. A zombie does not.
 pub(super) fn runs(pid: u32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
+    crate::proc::start_time(pid).is_some()
 }
 
 /// Removes the environment variables that are meant for clients, because they would override the configuration of the

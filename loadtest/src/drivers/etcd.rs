@@ -21,20 +21,20 @@
 //! 3. etcd has leases of whole seconds, at least 2, so lengths are rounded up.
 
 mod link;
-mod wire;
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-use self::{
-    link::{Error, Link},
-    wire::{
-        ASCENDING, Answer, BY_CREATION, CREATION, Compare, DESCENDING, Delete, Deleted, Done, Lease, LeaseGrant,
-        LeaseGranted, Op, Operation, Put, Range, Ranged, Txn, TxnDone,
-    },
+use bytes::Bytes;
+use wardlock_router::internal::etcd::{
+    ASCEND, BY_CREATE, CREATE, Compare, DESCEND, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, IdRequest,
+    LeaseGrantRequest, LeaseResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest,
+    TxnResponse,
 };
+
+use self::link::{Error, Link};
 use super::{
     AcquireOptions, Acquired, ConnectionCount, Failure, Grant, PREFIX, Population, TargetArgs, TargetInfo,
     slots::{Slots, addresses, per_member},
@@ -131,7 +131,7 @@ impl Etcd {
     }
 
     pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
-        let ranged: Ranged = self.link(session).call(RANGE, first_of(name)).await?;
+        let ranged: RangeResponse = self.link(session).call(RANGE, first_of(name)).await?;
         Ok(ranged.kvs.first().map(|kv| token(kv.create_revision)))
     }
 
@@ -176,23 +176,29 @@ impl Ticket {
         Grant { token: token(revision), id: u128::from(self.lease as u64) << 64 | u128::from(self.attempt) }
     }
 
-    fn key(self) -> String {
-        format!("{PREFIX}{}/{:x}-{:x}", self.name, self.lease, self.attempt)
+    fn key(self) -> Bytes {
+        format!("{PREFIX}{}/{:x}-{:x}", self.name, self.lease, self.attempt).into()
     }
 
     async fn take(self, link: &Link, session: u32, wait: Duration) -> Result<Acquired, Failure> {
-        let put = Op::Put(Put { key: self.key(), value: format!("load-{session}"), lease: self.lease });
-        let (compare, success) = match wait.is_zero() {
-            true => (vec![is_free(self.name)], vec![operation(put)]),
-            false => (Vec::new(), vec![operation(put), operation(Op::Range(first_of(self.name)))]),
+        let put = PutRequest {
+            key: self.key(),
+            value: format!("load-{session}").into(),
+            lease: self.lease,
+            ..Default::default()
         };
-        let done: TxnDone = link.call(TXN, Txn { compare, success }).await?;
+        let put = RequestOp { put: Some(put), ..Default::default() };
+        let (compare, success) = match wait.is_zero() {
+            true => (vec![is_free(self.name)], vec![put]),
+            false => (Vec::new(), vec![put, get(first_of(self.name))]),
+        };
+        let done: TxnResponse = link.call(TXN, TxnRequest { compare, success, failure: Vec::new() }).await?;
         let revision = revision(&done)?;
         if !done.succeeded {
             return Ok(Acquired::Held);
         }
         let grant = self.grant(revision);
-        if wait.is_zero() || created(done.answers.get(1)) == Some(revision) {
+        if wait.is_zero() || created(done.responses.get(1)) == Some(revision) {
             return Ok(Acquired::Granted { grant, queued: false });
         }
         match tokio::time::timeout(wait, self.queue(link, revision)).await {
@@ -204,14 +210,14 @@ impl Ticket {
     /// Waits until all keys that were created before this one are deleted.
     async fn queue(self, link: &Link, own: i64) -> Result<(), Failure> {
         loop {
-            let mine = Range { key: self.key(), keys_only: true, ..Range::default() };
-            let before = Range { sort_order: DESCENDING, max_create_revision: own - 1, ..first_of(self.name) };
-            let look = vec![operation(Op::Range(mine)), operation(Op::Range(before))];
-            let done: TxnDone = link.call(TXN, Txn { compare: Vec::new(), success: look }).await?;
-            if created(done.answers.first()) != Some(own) {
+            let mine = RangeRequest { key: self.key(), keys_only: true, ..Default::default() };
+            let before = RangeRequest { sort_order: DESCEND, max_create_revision: own - 1, ..first_of(self.name) };
+            let look = vec![get(mine), get(before)];
+            let done: TxnResponse = link.call(TXN, TxnRequest { success: look, ..Default::default() }).await?;
+            if created(done.responses.first()) != Some(own) {
                 return Err(Failure::new("session gone"));
             }
-            let before = done.answers.get(1).and_then(|answer| answer.range.as_ref()?.kvs.first());
+            let before = done.responses.get(1).and_then(|answer| answer.range.as_ref()?.kvs.first());
             match before {
                 None => return Ok(()),
                 Some(kv) => link.deleted(kv.key.clone(), revision(&done)? + 1).await?,
@@ -224,14 +230,15 @@ impl Ticket {
         if self.lease != of_session {
             return revoke(link, self.lease).await;
         }
-        let deleted: Deleted = link.call(DELETE, Delete { key: self.key() }).await?;
+        let deleted: DeleteRangeResponse =
+            link.call(DELETE, DeleteRangeRequest { key: self.key(), ..Default::default() }).await?;
         Ok(deleted.deleted > 0)
     }
 }
 
 async fn grant(link: &Link, length: Duration) -> Result<i64, Failure> {
     let ttl_s = i64::try_from(length.as_millis().div_ceil(1000)).unwrap_or(i64::MAX).max(1);
-    let granted: LeaseGranted = link.call(GRANT, LeaseGrant { ttl_s }).await?;
+    let granted: LeaseResponse = link.call(GRANT, LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?;
     match granted.id {
         0 => Err(Failure::new("a lease without a number")),
         id => Ok(id),
@@ -240,47 +247,47 @@ async fn grant(link: &Link, length: Duration) -> Result<i64, Failure> {
 
 /// Revokes a lease. Returns false if it no longer existed.
 async fn revoke(link: &Link, id: i64) -> Result<bool, Failure> {
-    match link.ask::<_, Done>(REVOKE, Lease { id }).await {
-        Ok(Done {}) => Ok(true),
+    match link.ask::<_, HeaderResponse>(REVOKE, IdRequest { id, keys: false }).await {
+        Ok(_) => Ok(true),
         Err(Error::NotFound) => Ok(false),
         Err(Error::Failed(failure)) => Err(failure),
     }
 }
 
 /// Selects the key of a lock that was created first.
-fn first_of(name: u64) -> Range {
-    Range {
-        key: format!("{PREFIX}{name}/"),
+fn first_of(name: u64) -> RangeRequest {
+    RangeRequest {
+        key: format!("{PREFIX}{name}/").into(),
         range_end: end_of(name),
         limit: 1,
-        sort_order: ASCENDING,
-        sort_target: BY_CREATION,
+        sort_order: ASCEND,
+        sort_target: BY_CREATE,
         keys_only: true,
-        max_create_revision: 0,
+        ..Default::default()
     }
 }
 
 /// Returns a condition that holds if a lock has no key.
 fn is_free(name: u64) -> Compare {
-    let key = format!("{PREFIX}{name}/");
-    Compare { target: CREATION, key, create_revision: Some(0), range_end: end_of(name) }
+    let key = format!("{PREFIX}{name}/").into();
+    Compare { target: CREATE, key, create_revision: 0, range_end: end_of(name), ..Default::default() }
 }
 
 /// Returns the end of the range of a lock's keys: `0` follows `/`.
-fn end_of(name: u64) -> String {
-    format!("{PREFIX}{name}0")
+fn end_of(name: u64) -> Bytes {
+    format!("{PREFIX}{name}0").into()
 }
 
-fn operation(op: Op) -> Operation {
-    Operation { op: Some(op) }
+fn get(range: RangeRequest) -> RequestOp {
+    RequestOp { range: Some(range), ..Default::default() }
 }
 
-fn revision(done: &TxnDone) -> Result<i64, Failure> {
-    done.header.map(|header| header.revision).ok_or_else(|| Failure::new("an answer without a revision"))
+fn revision(done: &TxnResponse) -> Result<i64, Failure> {
+    done.header.as_ref().map(|header| header.revision).ok_or_else(|| Failure::new("an answer without a revision"))
 }
 
 /// Returns the revision that created the key of an answer.
-fn created(answer: Option<&Answer>) -> Option<i64> {
+fn created(answer: Option<&ResponseOp>) -> Option<i64> {
     Some(answer?.range.as_ref()?.kvs.first()?.create_revision)
 }
 
@@ -304,7 +311,7 @@ mod tests {
 
     #[test]
     fn the_range_of_a_lock_has_only_its_own_keys() {
-        let inside = |name: u64, key: &str| *key >= *first_of(name).key && *key < *end_of(name);
+        let inside = |name: u64, key: &[u8]| *key >= *first_of(name).key && *key < *end_of(name);
         let key = Ticket { name: 42, lease: 1, attempt: 2 }.key();
         assert!(inside(42, &key));
         assert!(!inside(4, &key) && !inside(420, &key) && !inside(43, &key));

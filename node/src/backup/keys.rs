@@ -1,11 +1,12 @@
 //! The age keys of backups, as `age-keygen` writes them.
 //!
-//! No error quotes its input, because that may be a private key.
+//! Letter case does not matter. No error quotes its input, because that may be a private key.
+
+#![expect(deprecated, reason = "age prefers post-quantum keys, but `age-keygen` writes X25519 keys by default")]
 
 use std::{fs::File, io::Read, path::Path};
 
 use age::x25519;
-use bech32::FromBase32;
 
 const PRIVATE_PREFIX: &str = "AGE-SECRET-KEY-";
 /// Maximum size of a file of keys.
@@ -32,7 +33,7 @@ impl Recipient {
     }
 
     fn parse(text: &str) -> Result<Recipient, &'static str> {
-        let key = text.trim().parse().map_err(|_| match text {
+        let key = text.trim().to_ascii_lowercase().parse().map_err(|_| match text {
             _ if starts_with(text, PRIVATE_PREFIX) => {
                 "this is a private key: give its public key, which `age-keygen -y` prints"
             }
@@ -56,7 +57,7 @@ impl Recipient {
 
 impl Identity {
     fn parse(text: &str) -> Result<Identity, &'static str> {
-        text.parse().map(Identity).map_err(|_| match text {
+        text.to_ascii_uppercase().parse().map(Identity).map_err(|_| match text {
             _ if starts_with(text, "AGE1") => "this is a public key: give the file that `age-keygen` wrote",
             _ if is_of_other_kind(text) || starts_with(text, "AGE-ENCRYPTION") => {
                 "only unencrypted X25519 keys are supported: pipe the backup through `age -d`, and give - as the file"
@@ -74,9 +75,8 @@ impl Identity {
 
 /// With such a key, every shared secret is zero, and `age` panics. It shows a key's bytes only in the encoded form.
 fn has_low_order(key: &x25519::Recipient) -> bool {
-    let (_, digits, _) = bech32::decode(&key.to_string()).expect("age writes Bech32");
-    let point = Vec::from_base32(&digits).ok().and_then(|bytes| bytes.try_into().ok()).expect("a key has 32 bytes");
-    x25519_dalek::x25519([1; 32], point) == [0; 32]
+    let (_, point) = bech32::decode(&key.to_string()).expect("age writes Bech32");
+    x25519_dalek::x25519([1; 32], point.try_into().expect("a key has 32 bytes")) == [0; 32]
 }
 
 fn starts_with(text: &str, prefix: &str) -> bool {
@@ -107,4 +107,20 @@ fn read_keys<K>(path: &Path, parse: fn(&str) -> Result<K, &'static str>) -> Resu
         .map(|(number, line)| parse(line).map_err(|why| format!("{name}, line {number}: {why}")))
         .collect::<Result<_, _>>()?;
     if keys.is_empty() { Err(format!("{name} has no key")) } else { Ok(keys) }
+}
+
+#[cfg(test)]
+mod tests {
+    use age::secrecy::ExposeSecret;
+
+    use super::*;
+
+    #[test]
+    fn keys_are_read_in_either_case() {
+        let key = x25519::Identity::generate();
+        for case in [str::to_lowercase, str::to_uppercase] {
+            assert_eq!(Recipient::parse(&case(&key.to_public().to_string())).unwrap().0, key.to_public());
+            assert_eq!(Identity::parse(&case(key.to_string().expose_secret())).unwrap().0.to_public(), key.to_public());
+        }
+    }
 }

@@ -182,6 +182,7 @@ mod tests {
 
     /// Calls `test` for each combination of layers, with the key that opens them.
     fn for_each_packing(test: impl Fn(Packer<'_>, &[u8], &[Identity])) {
+        #[expect(deprecated, reason = "backups use X25519 keys")]
         let keys = [Identity(age::x25519::Identity::generate())];
         for (compress, recipients) in [(false, 0), (true, 0), (false, 1), (true, 1)] {
             let packing = Packing::new(compress, vec![Recipient(keys[0].0.to_public()); recipients]).unwrap();

@@ -1,4 +1,5 @@
-//! A minimal etcd client and the requests of Go's recipes, for the tests, the simulator and the fuzzer.
+//! A minimal etcd client and the requests of Go's recipes, for the tests, the simulator and the fuzzer. The load
+//! generator uses its messages.
 
 use bytes::Bytes;
 use h2::{

@@ -12,6 +12,8 @@ use std::{
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal};
 
+use crate::proc::start_time;
+
 /// How long a member may take to end before it is killed.
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -30,12 +32,12 @@ pub(super) struct Process {
 impl Process {
     /// Records a new process.
     pub(super) fn started(system: &str, number: u32, pid: u32, address: &str) -> anyhow::Result<Self> {
-        let start = start_of(pid).with_context(|| format!("{system}-{number} ended as it started"))?;
+        let start = start_time(pid).with_context(|| format!("{system}-{number} ended as it started"))?;
         Ok(Self { system: system.to_owned(), number, pid, start, address: address.to_owned(), fresh: true })
     }
 
     fn lives(&self) -> bool {
-        start_of(self.pid) == Some(self.start)
+        start_time(self.pid) == Some(self.start)
     }
 
     fn signal(&self, signal: Signal) {
@@ -56,18 +58,6 @@ impl Process {
             address: fields.next()?.to_owned(),
             fresh: false,
         })
-    }
-}
-
-/// Returns the start time of a process, or `None` if it does not run or only waits to be reaped.
-fn start_of(pid: u32) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name in parentheses may contain anything, so count the fields from its end.
-    let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace();
-    let state = fields.next()?;
-    match state {
-        "Z" | "X" => None,
-        _ => fields.nth(18)?.parse().ok(),
     }
 }
 

@@ -3,9 +3,9 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use anyhow::Context;
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::uri::PathAndQuery;
-use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{
     Code, Request, Status,
@@ -13,11 +13,11 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 use tonic_prost::ProstCodec;
-
-use super::{
-    super::{Failure, TIMEOUT},
-    wire::{DELETED, Lease, LeaseKept, NO_PUTS, Watch, WatchCreate, Watched},
+use wardlock_router::internal::etcd::{
+    DELETE, IdRequest, LeaseResponse, Message, PUT, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+
+use crate::drivers::{Failure, TIMEOUT};
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -118,18 +118,18 @@ impl Link {
     }
 
     /// Waits until a key is deleted, at this revision or later.
-    pub(super) async fn deleted(&self, key: String, start_revision: i64) -> Result<(), Failure> {
-        let create = Some(WatchCreate { key, start_revision, filters: vec![NO_PUTS] });
+    pub(super) async fn deleted(&self, key: Bytes, start_revision: i64) -> Result<(), Failure> {
+        let create = Some(WatchCreateRequest { key, start_revision, filters: vec![PUT], ..Default::default() });
         // The server ends the watch with the request stream, so keep that stream open.
-        let asked = stream::once(std::future::ready(Watch { create })).chain(stream::pending());
+        let asked = stream::once(std::future::ready(WatchRequest { create, cancel: None })).chain(stream::pending());
         let mut grpc = Grpc::new(self.channel.clone());
         grpc.ready().await.map_err(|_| Failure::new("no node answers"))?;
         let path = PathAndQuery::from_static(WATCH);
-        let codec = ProstCodec::<Watch, Watched>::default();
+        let codec = ProstCodec::<WatchRequest, WatchResponse>::default();
         let watched = grpc.streaming(Request::new(asked), path, codec).await;
         let mut watched = watched.map_err(|status| failure(&status))?.into_inner();
         while let Some(news) = watched.message().await.map_err(|status| failure(&status))? {
-            if news.events.iter().any(|event| event.kind == DELETED) {
+            if news.events.iter().any(|event| event.kind == DELETE) {
                 return Ok(());
             }
             if news.canceled {
@@ -159,7 +159,7 @@ async fn serve_stream(channel: &Channel, asked: &mut mpsc::Receiver<Ask>, waitin
     // `waiting` never exceeds the capacity, so the channel cannot be full.
     let (send, mut requests) = mpsc::channel(DEPTH);
     for (id, _) in waiting.iter() {
-        let _ = send.try_send(Lease { id: *id });
+        let _ = send.try_send(IdRequest { id: *id, keys: false });
     }
     let mut grpc = Grpc::new(channel.clone());
     if grpc.ready().await.is_err() {
@@ -167,7 +167,7 @@ async fn serve_stream(channel: &Channel, asked: &mut mpsc::Receiver<Ask>, waitin
     }
     let requests = stream::poll_fn(move |context| requests.poll_recv(context));
     let path = PathAndQuery::from_static(KEEP_ALIVE);
-    let codec = ProstCodec::<Lease, LeaseKept>::default();
+    let codec = ProstCodec::<IdRequest, LeaseResponse>::default();
     // The headers arrive with the first answer.
     let mut answers = match grpc.streaming(Request::new(requests), path, codec).await {
         Ok(answers) => answers.into_inner(),
@@ -176,8 +176,8 @@ async fn serve_stream(channel: &Channel, asked: &mut mpsc::Receiver<Ask>, waitin
     loop {
         tokio::select! {
             answer = answers.message() => match answer {
-                Ok(Some(LeaseKept { id, ttl_s })) => match waiting.pop_front() {
-                    Some((asked_for, answer)) if asked_for == id => drop(answer.send(Ok(ttl_s > 0))),
+                Ok(Some(LeaseResponse { id, ttl, .. })) => match waiting.pop_front() {
+                    Some((asked_for, answer)) if asked_for == id => drop(answer.send(Ok(ttl > 0))),
                     _ => return Failure::new("keep-alives out of order"),
                 },
                 Ok(None) => return Failure::new("connection lost"),
@@ -185,7 +185,7 @@ async fn serve_stream(channel: &Channel, asked: &mut mpsc::Receiver<Ask>, waitin
             },
             ask = asked.recv(), if waiting.len() < DEPTH => {
                 let Some(ask) = ask else { return Failure::new("connection closed") };
-                let _ = send.try_send(Lease { id: ask.0 });
+                let _ = send.try_send(IdRequest { id: ask.0, keys: false });
                 waiting.push_back(ask);
             }
         }

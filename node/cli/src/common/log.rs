@@ -30,8 +30,7 @@ pub(crate) fn is_json() -> bool {
 
 /// Logs to stderr as `WARDLOCK_LOG` says. The default is `info`, but only errors of the consensus library: it warns
 /// at each attempt to reach each replica, while [`wardlock_node::host`] reports an unreachable replica once. Two of its modules
-/// report a normal shutdown as an error. A release build has no level below `info`, because the library's finer traces
-/// cost CPU time even if they are off.
+/// report a normal shutdown as an error.
 pub(crate) fn start_for_server() {
     stderr::never_block();
     start(wardlock_node::raft::LOG_FILTER);
@@ -39,21 +38,13 @@ pub(crate) fn start_for_server() {
 
 /// Logs to stderr with this filter, unless `WARDLOCK_LOG` has another. A log that has started before stays.
 pub(crate) fn start(default: &str) {
+    let filter = EnvFilter::try_from_env(FILTER_VARIABLE).unwrap_or_else(|_| EnvFilter::new(default));
     if is_json() {
-        let filter = filter_without_warning().unwrap_or_else(|| EnvFilter::new(default));
         let _ = tracing_subscriber::registry().with(json::JsonLayer).with(filter).try_init();
         return;
     }
-    let filter = EnvFilter::try_from_env(FILTER_VARIABLE).unwrap_or_else(|_| EnvFilter::new(default));
     let ansi = std::io::stderr().is_terminal();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(ansi).with_writer(record::stderr).try_init();
-}
-
-/// `EnvFilter::try_from_env` prints plain text if the variable asks for a level that the build lacks.
-fn filter_without_warning() -> Option<EnvFilter> {
-    let directives = std::env::var(FILTER_VARIABLE).ok()?;
-    let mut directives = directives.split(',').filter(|directive| !directive.is_empty());
-    directives.try_fold(EnvFilter::default(), |filter, directive| Some(filter.add_directive(directive.parse().ok()?)))
 }
 
 /// Formats an error that is printed whatever the filter says.

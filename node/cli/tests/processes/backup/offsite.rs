@@ -1,5 +1,7 @@
 //! Compressed, encrypted and uploaded backups. `.ci/backup` tries them with the real `age`, rclone and an S3 server.
 
+#![expect(deprecated, reason = "backups use X25519 keys")]
+
 use std::fs;
 
 use age::{secrecy::ExposeSecret, x25519::Identity};
