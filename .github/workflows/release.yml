@@ -31,7 +31,7 @@ jobs:
       - name: Install the other tools
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          .ci/need dpkg-shlibdeps:dpkg-dev mvn:maven python3-venv
+          .ci/lib/need dpkg-shlibdeps:dpkg-dev mvn:maven python3-venv
           rustup component add llvm-tools
       - name: Build the release
         run: deploy/release/build --tag "$GITHUB_REF_NAME" --out target/files

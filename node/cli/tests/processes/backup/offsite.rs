@@ -1,4 +1,4 @@
-//! Compressed, encrypted and uploaded backups. `.ci/backup` tries them with the real `age`, rclone and an S3 server.
+//! Compressed, encrypted and uploaded backups. `.ci/tests/backup` tries them with the real `age`, rclone and an S3 server.
 
 #![expect(deprecated, reason = "backups use X25519 keys")]
 
