@@ -2,7 +2,7 @@
 # Runs the campaigns of `.ci/night` in parts, and keeps the output and the result of each part in target/night.
 
 logs=target/night
-only='' resume='' deadline=''
+only='' resume='' deadline='' partition=1 partitions=1 seen=0
 # The stems of the parts' files, in the order of the script.
 parts=()
 
@@ -13,6 +13,7 @@ campaign() {
     [[ ! $1 =~ ^([0-9]+)x$ ]] || { count=${BASH_REMATCH[1]}; shift; }
     local command=${*:2}
     for number in $(seq "$count"); do
+        [ $((seen++ % partitions + 1)) -eq "$partition" ] || continue
         stem=$logs/$(tr -cs 'A-Za-z0-9.\n' - <<<"${command#.}" | cut -c1-120).$number
         parts+=("$stem")
         [ -e "$stem.tsv" ] || printf '%s\t0\t\t\tnot run\n' "$command" >"$stem.tsv"

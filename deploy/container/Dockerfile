@@ -1,10 +1,9 @@
 # From the top of the repository: docker build -f deploy/container/Dockerfile -t wardlock:0.3.0 .
 FROM docker.io/library/rust:1.95-bookworm AS build
+RUN rustup component add llvm-tools
 WORKDIR /src
 COPY . .
-# The flag avoids a miscompilation: see deploy/optimize.
-RUN RUSTFLAGS=-Cllvm-args=-opt-disable=memcpyopt cargo build --locked --profile dist \
-    && deploy/container/root target/dist/wardlock /image
+RUN deploy/optimize && deploy/container/root target/dist/wardlock /image
 
 FROM scratch
 COPY --from=build /image /

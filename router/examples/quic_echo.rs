@@ -4,7 +4,7 @@
 //! message at a time. There is no Raft, no disk and no routing.
 //!
 //! ```text
-//! cargo run --profile dist -p wardlock-router --example quic_echo
+//! cargo run --release -p wardlock-router --example quic_echo
 //! ```
 
 use std::{

@@ -12,6 +12,7 @@ from exports import Exports, Json
 from promises import promises
 
 HERE = Path(__file__).resolve().parent
+UNRELEASED = HERE / "unreleased.txt"
 
 
 def document(metadata: Json, published: list[Json], libraries: list[str]) -> Path:
@@ -20,17 +21,28 @@ def document(metadata: Json, published: list[Json], libraries: list[str]) -> Pat
         (folder / f"{name}.json").unlink(missing_ok=True)
         # Cargo runs rustdoc only if this page is missing or out of date.
         (folder / name / "index.html").unlink(missing_ok=True)
-    # `--exclude` would select other features, and so rebuild the dependencies.
+    # With the packages and features of Clippy's step in CI, the dependencies are checked only once.
     skipped = " ".join(package["name"] for package in metadata["packages"] if package not in published)
     environment = os.environ | {"RUSTDOC": str(HERE / "rustdoc"), "SKIPPED_PACKAGES": skipped}
-    subprocess.run(["cargo", "doc", "--workspace", "--no-deps", "--quiet"], env=environment, check=True)
+    command = ["cargo", "doc", "--workspace", "--no-deps", "--features", "wardlock-loadtest/peers", "--quiet"]
+    subprocess.run(command, env=environment, check=True)
     return folder
+
+
+def check_additions(added: set[str], accept: bool) -> None:
+    """The next release freezes each addition, so a review must see it."""
+    if accept:
+        UNRELEASED.write_text("".join(f"{line}\n" for line in sorted(added)))
+    if differences := added ^ set(UNRELEASED.read_text().splitlines()):
+        for line in sorted(differences):
+            print("+" if line in added else "-", line)
+        sys.exit(f"{UNRELEASED.name} differs: make new items private or `internal`, or rerun with --accept if users need them")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog=".ci/lint/api/run")
     parser.add_argument("--record", action="store_true", help="save the API of this checkout as that of its version")
-    parser.add_argument("--from", dest="folder", type=Path, help="read rustdoc's JSON from this folder")
+    parser.add_argument("--accept", action="store_true", help=f"list the additions since the last release in {UNRELEASED.name}")
     arguments = parser.parse_args()
     record = arguments.record
     metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version", "1"]))
@@ -40,12 +52,12 @@ def main() -> None:
     if record and own.exists():
         sys.exit(f"{own} exists, and the API of a release does not change")
     libraries = [target["name"] for package in published for target in package["targets"] if "lib" in target["kind"]]
-    folder = arguments.folder or document(metadata, published, libraries)
+    folder = document(metadata, published, libraries)
     exports = Exports([folder / f"{name}.json" for name in libraries])
     if record:
         own.write_bytes(gzip.compress("".join(f"{line}\n" for line in sorted(promises(exports) | features)).encode(), mtime=0))
 
-    releases = sorted(HERE.glob("*.txt.gz"))
+    releases = sorted(HERE.glob("*.txt.gz"), key=lambda file: [int(part) for part in file.name.split(".")[:3]])
     if not releases:
         sys.exit(f"{HERE} has no recorded release")
     for file in releases:
@@ -59,6 +71,7 @@ def main() -> None:
                 print("-" if line in broken else "+", line)
             sys.exit(f'this breaks programs written for {version}: see "Keep releases compatible" in .github/CONTRIBUTING.md')
         print(f"public API: all {len(released)} promises of {version} hold")
+    check_additions(current - released, arguments.accept or record)
 
 
 if __name__ == "__main__":

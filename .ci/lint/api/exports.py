@@ -36,7 +36,7 @@ class Exports:
         defined: dict[tuple[str, ...], Item] = {}
         for name, crate in crates.items():
             if crate["format_version"] != FORMAT_VERSION:
-                sys.exit(f"rustdoc writes format {crate['format_version']}, not {FORMAT_VERSION}: see .ci/lib/rust-toolchain.toml")
+                sys.exit(f"rustdoc writes format {crate['format_version']}, not {FORMAT_VERSION}: see .ci/lib/toolchain.sh")
             for key, raw in crate["index"].items():
                 if raw["crate_id"] == 0:
                     item = Item(name, raw["name"], *tagged(raw["inner"]), "non_exhaustive" in raw["attrs"])

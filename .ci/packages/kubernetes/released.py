@@ -47,7 +47,7 @@ def _manifest() -> str:
 def _install(k: Cluster) -> Path:
     """Follows the manual of 0.2.0, and returns the directory of the certificates."""
     if not k.released:
-        raise Failure('this step needs --old "$(.ci/lib/released)"')
+        raise Failure('this step needs --old "$(.ci/lib/released 0.2.0)"')
     k.reset()
     certs = Path(mkdtemp(dir=k.dir))
     run(k.released, "certs", "--dir", certs, "--client", *(f"--node={node}=api.wardlock.svc" for node in (1, 2, 3)))

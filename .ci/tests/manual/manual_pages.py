@@ -16,8 +16,7 @@ FENCED = re.compile(r"^ *(?P<fence>`{3,}|~{3,})(?P<kind>[^\n]*)\n(?P<code>.*?)(^
 # For each language: the file that a block is saved as, the command that builds it, and the one that runs it.
 PROGRAMS = {
     "python": ("main.py", "", "python main.py"),
-    # With the flags of the Go client's `check`, the packages of Kubernetes come from its build cache.
-    "go": ("main.go", "go build -gcflags='k8s.io/...=-N -l -dwarf=false' -ldflags=-w -o main main.go", "./main"),
+    "go": ("main.go", "go build -o main main.go", "./main"),
     "java": ("Main.java", "javac -Xlint:all -Werror -cp '*' Main.java", "java -cp '.:*' Main"),
     "js": ("main.mjs", "", "node --experimental-websocket main.mjs"),
     "ts": ("main.mts", "tsc --module nodenext --target es2022 --strict --skipLibCheck main.mts", "node main.mjs"),

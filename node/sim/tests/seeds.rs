@@ -1,4 +1,4 @@
-//! Short runs of the simulated cluster, each made twice, as a first check. CI runs hundreds of seeds with the release build:
+//! Short runs of the simulated cluster, each made twice, as a first check. `.ci/night` runs thousands of seeds:
 //! `cargo run --release -p wardlock-sim -- --seeds 300`.
 
 use std::time::Duration;

@@ -156,6 +156,20 @@ fn no_secret_is_collected_from_a_node_that_logs_json() {
 }
 
 #[test]
+fn debug_records_are_redacted_whole() {
+    let fleet = Fleet::unstarted();
+    let json = r#"{"timestamp":"now","level":"TRACE","target":"h2","message":"frame planted"}"#;
+    write(
+        &fleet,
+        "log",
+        format!("now DEBUG span{{name=planted}}: openraft: planted\n{json}\nnow  INFO wardlock: ready\n"),
+    );
+    let bundle = stdout(&mut command(&fleet, "- --log log"));
+    assert_has(&bundle, "log from log", &["DEBUG [redacted]", "TRACE [redacted]", "wardlock: ready"]);
+    assert!(!bundle.contains(PLANTED), "{bundle}");
+}
+
+#[test]
 fn no_secret_is_collected_from_a_wrong_configuration_or_its_errors() {
     let fleet = Fleet::unstarted();
     let start = format!("node --bootstrap --node 1 --certs certs --data-dir d1 --listen-quic {}", fleet.address(1));

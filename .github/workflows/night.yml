@@ -1,0 +1,50 @@
+name: Night
+
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  night:
+    strategy:
+      fail-fast: false
+      # A hosted job ends after six hours, so several share the campaigns.
+      matrix:
+        partition: [1, 2, 3, 4, 5]
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # The tests create namespaces and mounts, and leave orphans to be reaped.
+      options: --privileged --init
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # The upgrade tests build earlier releases.
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - run: .ci/night --partition ${{ matrix.partition }}/${{ strategy.job-total }}
+      - if: always()
+        uses: actions/upload-artifact@v6
+        with:
+          name: night-${{ matrix.partition }}
+          path: |
+            target/night/*.log
+            target/night/totals.md
+            node/fuzz/artifacts
+
+  advisories:
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: .ci/lint/dependencies advisories
