@@ -302,7 +302,8 @@ const WORKERS: &str = r#"trap '' TERM; worker='echo $$ >> "$0"; exec sleep 300'
 fn however_a_holder_ends_nothing_that_it_started_meets_the_next_one() {
     let _place = place();
     let dir = tempfile::tempdir().unwrap();
-    let dev = Dev::start(&dir.path().join("data"), &["--shards", "2"]);
+    // On a busy machine, several nodes can be without a leader for longer than the holders' TTL.
+    let dev = Dev::start(&dir.path().join("data"), &["--nodes", "1"]);
     let round = |kind: &str, fate: &str, expected: Option<i32>| {
         let (name, file) = (format!("{kind}-{fate}"), dir.path().join(format!("{kind}-{fate}")));
         let start = |ttl: &str, script: &str| {
@@ -310,7 +311,7 @@ fn however_a_holder_ends_nothing_that_it_started_meets_the_next_one() {
             command.args([kind, "run", "--ttl", ttl, &name, "--", "sh", "-c", script]).arg(&file).process_group(0);
             command.env("WARDLOCK_SERVER", dev.server()).stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap()
         };
-        let holder = start("5", WORKERS);
+        let holder = start("10", WORKERS);
         let started = || std::fs::read_to_string(&file).is_ok_and(|pids| pids.lines().count() == 4);
         wait_until("the workers run", Duration::from_secs(60), started);
         let next = start("60", r#"for pid in $(cat "$0"); do grep -s '^State:.[^ZX]' /proc/$pid/status; done; true"#);

@@ -3,7 +3,7 @@
 //! Each role has one rule, for the prefix `t.`. It tries each right on a name with that prefix, and its own right on
 //! another name, too.
 
-use std::path::Path;
+use std::{path::Path, time::Instant};
 
 use serde_json::json;
 use tokio::runtime::Runtime;
@@ -13,9 +13,13 @@ use wardlock_machine::*;
 use wardlock_placement::Order;
 
 use super::*;
+use crate::support::Answer;
 
 /// A verb and a kind.
 type Right = (&'static str, &'static str);
+
+/// The error is an outage, which a busy machine can cause. It says nothing about the rules.
+type Answered<T> = Result<T, String>;
 
 #[derive(Clone, Copy, Debug)]
 enum Entrance {
@@ -79,7 +83,24 @@ struct Attempt {
 }
 
 impl Tester<'_> {
-    fn attempt(&self, right: Right, entrance: Entrance, prefix: &str, victim: &str) -> Attempt {
+    /// Tries a right until the cluster answers. Each attempt has new names, because a lost one may have had its effect.
+    fn verdict(&self, right: Right, entrance: Entrance, prefix: &str, victim: &str) -> Option<bool> {
+        let began = Instant::now();
+        loop {
+            let attempt = self.attempt(right, entrance, &format!("{prefix}{}-", began.elapsed().as_micros()), victim);
+            match attempt.and_then(|attempt| self.passes(right, entrance, &attempt).transpose()) {
+                Ok(passes) => return passes,
+                Err(outage) => assert!(began.elapsed() < 2 * TIMEOUT, "{right:?} {entrance:?}: {outage}"),
+            }
+        }
+    }
+
+    fn http(&self, token: &str, call: &str, body: &Value) -> Answered<Answer> {
+        let answer = self.guarded.http(token, call, body);
+        if matches!(answer.status, 503 | 504) { Err(answer.body) } else { Ok(answer) }
+    }
+
+    fn attempt(&self, right: Right, entrance: Entrance, prefix: &str, victim: &str) -> Answered<Attempt> {
         let name = format!("{prefix}{}-{}-{entrance:?}", self.role, right.0);
         let session = json!({"clientId": "tester", "ttl": 600});
         let own = match entrance {
@@ -90,12 +111,12 @@ impl Tester<'_> {
                 session.to_string()
             }
             Entrance::Http | Entrance::Batch | Entrance::Socket if right.0 == "write" => {
-                let opened = self.guarded.http(&self.token, "POST /sessions", &session).json();
+                let opened = self.http(&self.token, "POST /sessions", &session)?.json();
                 opened["sessionId"].as_str().map_or("0001".repeat(8), str::to_owned)
             }
             _ => "0001".repeat(8),
         };
-        let make = |call: &str, body: Value, field| self.guarded.http(victim, call, &body).text(field);
+        let make = |call: &str, body: Value, field| self.http(victim, call, &body).map(|made| made.text(field));
         let foreign = match (right, entrance) {
             (
                 _,
@@ -105,24 +126,27 @@ impl Tester<'_> {
                 | Entrance::QuicWatch
                 | Entrance::Webhook,
             ) => String::new(),
-            (("read" | "break", "session"), _) => make("POST /sessions", session, "sessionId"),
+            (("read" | "break", "session"), _) => make("POST /sessions", session, "sessionId")?,
             (("read" | "break", "webhook"), _) => {
-                make("POST /webhooks", json!({"url": self.guarded.target, "lock": "quiet"}), "webhookId")
+                make("POST /webhooks", json!({"url": self.guarded.target, "lock": "quiet"}), "webhookId")?
             }
-            (("break", "service"), _) => make(&format!("PUT /services/{name}/instances/one"), instance(), "instanceId"),
+            (("break", "service"), _) => {
+                make(&format!("PUT /services/{name}/instances/one"), instance(), "instanceId")?
+            }
             _ => String::new(),
         };
-        Attempt { name, own, foreign }
+        Ok(Attempt { name, own, foreign })
     }
 
     /// Whether the call has its effect. `None`: the entrance has no such call.
-    fn passes(&self, right: Right, entrance: Entrance, attempt: &Attempt) -> Option<bool> {
+    fn passes(&self, right: Right, entrance: Entrance, attempt: &Attempt) -> Option<Answered<bool>> {
         let Attempt { name, foreign, .. } = attempt;
         // Another's session or webhook is answered like one that does not exist.
         let by_status = |status: u64| match status {
-            200..300 => true,
-            403 => false,
-            404 => foreign.is_empty(),
+            200..300 => Ok(true),
+            403 => Ok(false),
+            404 => Ok(foreign.is_empty()),
+            503 | 504 => Err(format!("status {status}")),
             _ => panic!("{right:?} {entrance:?}: {status}"),
         };
         let http =
@@ -141,9 +165,8 @@ impl Tester<'_> {
                 let call = if right == ("read", "config") { format!("GET /config?prefix={name}") } else { call };
                 let (method, path) = call.split_once(' ')?;
                 let batch = json!({"requests": [{"method": method, "path": path, "body": body}]});
-                by_status(
-                    self.guarded.http(&self.token, "POST /batch", &batch).json()["responses"][0]["status"].as_u64()?,
-                )
+                self.http(&self.token, "POST /batch", &batch)
+                    .and_then(|answer| by_status(answer.json()["responses"][0]["status"].as_u64().unwrap()))
             }
             Entrance::Socket => {
                 let (call, body) = self.http_call(right, attempt);
@@ -164,8 +187,8 @@ impl Tester<'_> {
             Entrance::HttpWatch => http(&self.token, &format!("GET /watch?{}={name}&wait=0", right.1), Value::Null),
             Entrance::SocketWatch => socket(&format!("GET /watch?{}={name}&wait=0", right.1), Value::Null),
             Entrance::QuicWatch => match self.runtime.block_on(self.client.watch().name(kind(right), name).open()) {
-                Err(WatchError::Cluster(Error::Denied(_))) => false,
-                opened => opened.map(|_| true).unwrap(),
+                Err(WatchError::Cluster(error)) => by_error(error),
+                opened => Ok(opened.map(|_| true).unwrap()),
             },
             Entrance::Webhook => {
                 http(&self.hooking, "POST /webhooks", json!({"url": self.guarded.target, right.1: name}))
@@ -201,7 +224,7 @@ impl Tester<'_> {
         }
     }
 
-    async fn quic(&self, right: Right, Attempt { name, own, foreign }: &Attempt) -> bool {
+    async fn quic(&self, right: Right, Attempt { name, own, foreign }: &Attempt) -> Answered<bool> {
         let (client, request) = (&self.client, wardlock_link::random::any());
         let key = || Key { kind: kind(right), name: Name::new(name).unwrap() };
         let (session, hook) = (own.parse().unwrap(), || Key::hook(Name::new(foreign).unwrap()));
@@ -271,13 +294,14 @@ impl Tester<'_> {
             _ => unreachable!("{right:?}"),
         };
         match answer {
-            Ok(text) => !["UnknownSession", "Session(Err(Unknown))", "NoHook", "Hook(None)"].contains(&text.as_str()),
-            Err(Error::Denied(_)) => false,
-            Err(error) => panic!("{right:?}: {error}"),
+            Ok(text) => {
+                Ok(!["UnknownSession", "Session(Err(Unknown))", "NoHook", "Hook(None)"].contains(&text.as_str()))
+            }
+            Err(error) => by_error(error),
         }
     }
 
-    fn command_line(&self, right: Right, Attempt { name, foreign, .. }: &Attempt) -> bool {
+    fn command_line(&self, right: Right, Attempt { name, foreign, .. }: &Attempt) -> Answered<bool> {
         let words = match right {
             ("read", "lock") => format!("lock who {name}"),
             ("write", "lock") => format!("lock run {name} -- true"),
@@ -301,10 +325,23 @@ impl Tester<'_> {
         };
         let output = run_with(self.guarded, &self.certs, &words);
         let said = String::from_utf8_lossy(&output.stderr);
+        let outages =
+            ["unavailable", "no node answers", "does not answer", "outcome unknown", "is lost", "about to be lost"];
+        if !output.status.success() && outages.iter().any(|outage| said.contains(outage)) {
+            return Err(said.into_owned());
+        }
         let is_hidden = matches!(right.1, "session" | "webhook") && !foreign.is_empty();
         let is_answered = output.status.success() || said.contains("is not held");
         assert!(is_answered || said.contains("access denied") || is_hidden, "{words}: {said}");
-        is_answered
+        Ok(is_answered)
+    }
+}
+
+fn by_error(error: Error) -> Answered<bool> {
+    match error {
+        Error::Denied(_) => Ok(false),
+        Error::Unavailable { .. } | Error::Unreachable { .. } | Error::OutcomeUnknown => Err(error.to_string()),
+        _ => panic!("{error}"),
     }
 }
 
@@ -368,7 +405,7 @@ fn every_verb_on_every_kind_by_every_role_at_every_entrance() {
                 }
                 let tries_outside = allows(role, right) && has_names(right);
                 for (prefix, victim) in &victims[..1 + usize::from(tries_outside)] {
-                    let passes = tester.passes(right, entrance, &tester.attempt(right, entrance, prefix, victim));
+                    let passes = tester.verdict(right, entrance, prefix, victim);
                     if passes.is_some_and(|passes| passes != (allows(role, right) && *prefix == "t.")) {
                         wrong.push(format!("{role:?} tries {right:?} on {prefix} by {entrance:?}: {passes:?}"));
                     }
