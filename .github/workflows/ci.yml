@@ -18,7 +18,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, .ci/lint/msrv, .ci/lint/dependencies advisories]
+        command: [.ci/run, .ci/tests/simulation, .ci/lint/msrv, .ci/lint/dependencies advisories]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
