@@ -4,6 +4,8 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
+    sync::LazyLock,
+    thread::available_parallelism,
     time::{Duration, Instant},
 };
 
@@ -11,9 +13,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Waits until fewer than five other tests run. More clusters under load would starve each other on a small machine.
+/// Lets one test run for every two cores. More unoptimized clusters under load would starve each other on a busy machine.
 fn turn() -> SemaphorePermit<'static> {
-    static TURNS: Semaphore = Semaphore::const_new(5);
+    static TURNS: LazyLock<Semaphore> =
+        LazyLock::new(|| Semaphore::new(available_parallelism().unwrap().get().div_ceil(2)));
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(TURNS.acquire()).unwrap()
 }
 
