@@ -1,4 +1,4 @@
-"""The checks and measurements of `.ci/tests/etcd-clients/run`, which prepares the programs and describes the arguments."""
+"""The checks and measurements of `run`, which prepares the programs and describes the arguments."""
 
 import itertools
 import statistics

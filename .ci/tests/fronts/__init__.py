@@ -1,1 +1,1 @@
-"""What `.ci/tests/redis-clients/run` and `.ci/tests/etcd-clients/run` share: a cluster, programs that take locks, and rounds of faults."""
+"""What the tests of the Redis and etcd libraries share: a cluster, programs that take locks, and rounds of faults."""

@@ -1,4 +1,4 @@
-"""The checks and measurements of `.ci/tests/redis-clients/run`, which prepares the programs and describes the arguments."""
+"""The checks and measurements of `run`, which prepares the programs and describes the arguments."""
 
 import os
 import shlex
