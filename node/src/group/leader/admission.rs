@@ -78,9 +78,9 @@ impl Leader {
         }
         match op {
             Op::Write(
-                command @ (Command::Acquire(Acquire { session, .. })
-                | Command::Register(Register { session, .. })
-                | Command::Reserve(Reserve { session, .. })),
+                command @ Command::Acquire(Acquire { session, .. })
+                | command @ Command::Register(Register { session, .. })
+                | command @ Command::Reserve(Reserve { session, .. }),
             ) => self.queue_when_attached(machine, session, command, reply, until),
             Op::Write(command @ Command::Convert(_)) => self.queue_for_client(command, reply),
             Op::Write(command @ Command::DropSession { session, .. }) => {
