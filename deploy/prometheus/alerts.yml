@@ -125,6 +125,16 @@ groups:
           node: *node
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdiskfull
 
+      # A leak fills the last fifth quickly, and then every client is refused.
+      - alert: WardlockMemoryFull
+        expr: wardlock_memory_used_bytes / wardlock_memory_budget_bytes >= 0.8
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockmemoryfull
+
       # In the last fifth of a certificate's lifetime, as in `wardlock doctor`. An earlier release does not report that time.
       - alert: WardlockCertificateEnds
         expr: |

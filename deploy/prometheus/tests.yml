@@ -159,6 +159,18 @@ tests:
       - {eval_time: 30m, expr: *fired, exp_samples: []}
       - {eval_time: 32m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockSessionsAtRisk"}', value: 1}]}
 
+  - name: the memory fills
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_memory_budget_bytes{job="wardlock", cluster="c", instance="n1"}'
+        values: 100x60
+      - series: 'wardlock_memory_used_bytes{job="wardlock", cluster="c", instance="n1"}'
+        values: 40+1x60
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: []}
+      - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockMemoryFull"}', value: 1}]}
+
   - name: the disk fills
     interval: 15s
     input_series:

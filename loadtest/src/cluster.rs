@@ -21,6 +21,7 @@ mod clocks;
 mod dev_output;
 mod disks;
 pub(crate) mod fault;
+mod hardware;
 pub(crate) mod health;
 mod inject;
 pub(crate) mod interrupt;
@@ -63,6 +64,7 @@ use self::{
 };
 pub(crate) use self::{
     fault::FaultKind,
+    hardware::Hardware,
     isolated::{NotIsolated, Setup},
 };
 use crate::{bench::workload::FastRng, drivers::TargetArgs};

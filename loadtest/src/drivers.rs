@@ -9,14 +9,14 @@
 //! 3. A lock that a failed [`Target::acquire`] may have got is released in the background if the target allows it, and
 //!    otherwise ends with its session.
 
-mod connections;
+pub(crate) mod connections;
 #[cfg(feature = "peers")]
 mod etcd;
 #[cfg(test)]
 pub(crate) mod fake;
 pub(crate) mod http;
 mod keys;
-mod quic;
+pub(crate) mod quic;
 #[cfg(feature = "peers")]
 mod redis;
 mod session_table;

@@ -34,8 +34,8 @@ use self::{
     capacity::{plan, ramp, sweep},
     report::{compare, page},
     verify::scenarios::{
-        bank, chaos, config, deadlocks, elastic, elections, faults, fleet, services, sets, top, watch, watch_through,
-        webhooks,
+        bank, chaos, config, deadlocks, elastic, elections, faults, fleet, leaks, overload, services, sets, top, watch,
+        watch_through, webhooks,
     },
 };
 
@@ -52,6 +52,8 @@ These start a cluster of their own:
   wardlock-loadtest faults --kills 3 --pauses 3 --cuts 3 --rolling 1
   wardlock-loadtest chaos --duration 60s
   wardlock-loadtest elastic
+  wardlock-loadtest overload --html overload.html
+  wardlock-loadtest leaks --memory-mib 512
   wardlock-loadtest fleet --clients 10000 --waiters 5000
   wardlock-loadtest watch-through --changes 100000 --kills 10 --reconnects 3
   wardlock-loadtest config --fill 10000
@@ -79,6 +81,8 @@ enum Command {
     Chaos(Box<chaos::ChaosArgs>),
     Elastic(Box<elastic::ElasticArgs>),
     Fleet(Box<fleet::FleetArgs>),
+    Overload(Box<overload::OverloadArgs>),
+    Leaks(Box<leaks::LeaksArgs>),
     Watch(Box<watch::WatchArgs>),
     Webhooks(Box<webhooks::WebhooksArgs>),
     WatchThrough(Box<watch_through::WatchThroughArgs>),
@@ -112,6 +116,8 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Chaos(options) => chaos::command(&options).await,
         Command::Elastic(options) => elastic::command(&options).await,
         Command::Fleet(options) => fleet::command(&options).await,
+        Command::Overload(options) => overload::command(&options).await,
+        Command::Leaks(options) => leaks::command(&options).await,
         Command::Watch(options) => watch::command(&options).await,
         Command::Webhooks(options) => webhooks::command(&options).await,
         Command::WatchThrough(options) => watch_through::command(&options).await,

@@ -96,6 +96,6 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Locks, also after a panic elsewhere, because no guarded section here leaves its data half-changed.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,17 +4,23 @@
 //! become one entry of the log, and the linearizable reads share one round, in which the leader asks a majority. The
 //! next batch forms until the [pacer](crate::pacer) starts it, so batches grow under load and hold one request when idle.
 //!
+//! Writes that do not fit into the next entry wait in the `backlog`, which sheds load.
+//!
 //! [`leader::Leader`] holds the state that a leader does not log: the deadlines of sessions, the connections of
 //! waiters, the calls to other shards. It is built from the machine's state alone when the first entry of the leader's
 //! term is applied, and dropped when the leadership ends.
 
+mod backlog;
+mod batch_limit;
 mod breaks;
+mod fair_queue;
 pub mod freshness;
 pub mod heat;
 pub mod inbox;
 pub mod leader;
 mod numbered;
 pub(crate) mod range_check;
+mod room;
 pub mod runner;
 pub mod sessions;
 pub mod shard_calls;
@@ -41,6 +47,9 @@ use crate::{
     disk::log::GroupLog,
     raft::{Raft, replica::Replica},
 };
+
+/// A log of this size is never full: it may consist of entries that are not committed yet.
+const SMALL_LOG_BYTES: u64 = 4 << 20;
 
 /// An operation that a client or another shard has sent.
 pub struct GroupRequest {
@@ -79,6 +88,11 @@ impl Group {
     /// Whether this replica leads a shard and has applied all entries of earlier leaders.
     pub fn is_serving(&self) -> bool {
         self.leader_view.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// Whether the log must wait for a snapshot before it grows.
+    pub(crate) fn is_log_full(&self) -> bool {
+        self.log.node_bytes() > self.replica.memory.for_logs() && self.log.bytes() > SMALL_LOG_BYTES
     }
 
     /// The use of the shard's limits. The node serves its calls between the steps of the count. `None` for the placement

@@ -20,6 +20,7 @@
 //! [`dispatch`] hands each incoming call to its part. These tasks run beside the groups, and share no state of their own:
 //! - [`heartbeat`] sends the heartbeats of all groups at once.
 //! - [`compaction`] takes snapshots, one at a time, and purges the logs.
+//! - [`budget`] works out how much each shard may grow, and trims histories.
 //! - [`report`] tells the placement group's nodes which groups this node leads.
 //! - [`trouble`] logs failures between the replicas.
 //! - [`large_answers`] sends large answers, with pauses between them.
@@ -29,6 +30,7 @@
 mod address_check;
 mod admission;
 mod backup;
+mod budget;
 mod compaction;
 mod context;
 mod dispatch;
@@ -79,6 +81,7 @@ use crate::{
         snapshots::{SnapshotError, Snapshots},
     },
     hooks,
+    memory::Memory,
 };
 
 /// The maximum number of requests that wait here for a newer shard map.
@@ -183,6 +186,7 @@ impl Host {
         cx.spawn(Arc::clone(&large_answers).run());
         cx.spawn(heartbeat::run(cx.clone(), succession.clone()));
         cx.spawn(compaction::run(cx.clone()));
+        cx.spawn(budget::run(cx.clone()));
         cx.spawn(address_check::run(address.clone()));
         cx.spawn(report::run(cx.clone(), replicas.clone(), address.clone(), succession.clone()));
         cx.spawn(trouble::run(cx.clone(), replicas.clone()));
@@ -217,6 +221,16 @@ impl Host {
 
     pub(crate) fn client(&self) -> &Client {
         &self.cx.parts.client
+    }
+
+    pub(crate) fn memory(&self) -> &Arc<Memory> {
+        &self.cx.memory
+    }
+
+    /// See [`Memory::set`]. It takes effect at once.
+    pub(crate) fn set_memory(&self, limit: Option<u64>, budget: Option<u64>) {
+        self.cx.memory.set(limit, budget);
+        budget::set_ceilings(&self.cx);
     }
 
     pub(crate) fn restrictions(&self) -> &restrictions::Restrictions {

@@ -20,6 +20,7 @@ pub mod gateway;
 pub mod group;
 pub mod hooks;
 pub mod host;
+mod memory;
 pub mod metrics;
 pub mod node;
 pub mod notify;
@@ -27,3 +28,24 @@ pub mod pacer;
 pub mod raft;
 pub mod recover;
 pub mod threads;
+
+/// For Wardlock's own crates. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    use crate::{host::Host, memory};
+
+    /// Sets the memory limit of a host's process and its budget, in bytes.
+    pub fn set_memory(host: &Host, limit: Option<u64>, budget: Option<u64>) {
+        host.set_memory(limit, budget);
+    }
+
+    /// The bytes that count towards a host's budget.
+    pub fn memory_used(host: &Host) -> u64 {
+        host.memory().state.get()
+    }
+
+    /// The default budget of a node that has this process for itself, in bytes.
+    pub fn default_memory_budget() -> u64 {
+        memory::limit() / memory::LIMIT_PER_BUDGET
+    }
+}

@@ -57,7 +57,7 @@ use crate::{
     dns::DnsThread,
     gateway::Fronts,
     host::{Host, HostError, HostService, Parts, Start},
-    metrics,
+    memory, metrics,
     threads::Workers,
 };
 
@@ -149,7 +149,7 @@ impl Node {
     }
 
     async fn assemble(
-        NodeSettings { base: settings, etcd_listen, backup, max_session_ttl }: NodeSettings,
+        NodeSettings { base: settings, etcd_listen, backup, max_session_ttl, memory_budget }: NodeSettings,
     ) -> Result<Node, StartError> {
         let exporter = metrics::install();
         metrics::start_at_zero();
@@ -232,6 +232,8 @@ impl Node {
         })
         .await?;
         host.restrictions().cap_session_ttl(max_session_ttl);
+        host.set_memory(Some(memory::limit()), memory_budget);
+        spawn(Box::pin(Arc::clone(host.memory()).follow_limit(memory_budget)));
         let guard = split_brain::Guard::new(&settings, Arc::clone(&host), Arc::clone(&endpoint));
         spawn(Box::pin(guard.run(levels.clone())));
         service.open(Arc::clone(&host));

@@ -8,6 +8,7 @@ mod catch_up;
 mod config;
 pub mod contacts;
 mod duty_cycle;
+mod entry;
 pub mod followers;
 mod handle;
 mod hibernation;
@@ -23,6 +24,7 @@ pub mod store;
 mod throttle;
 pub mod types;
 
+pub(crate) use self::entry::begin_entry;
 pub use self::{
     config::{Config, config},
     handle::{LeaderNews, Leadership, LeadershipWatch, LogEnds, Raft, Voter},

@@ -108,7 +108,8 @@ impl Survivor {
             match entry.payload {
                 Payload::Members(members) => end.members = members,
                 Payload::Data(data) if id != PLACEMENT => {
-                    end.changed = postcard::from_bytes::<Batch>(&data).ok().map(|batch| batch.wall);
+                    let batch = postcard::from_bytes::<Batch>(&data).ok().filter(|batch| !batch.commands.is_empty());
+                    end.changed = batch.map(|batch| batch.wall).or(end.changed);
                 }
                 Payload::Data(_) | Payload::Blank => {}
             }
@@ -119,8 +120,8 @@ impl Survivor {
     /// The state after all entries, committed or not.
     fn replay(&self, id: GroupId) -> Result<StateMachine, Error> {
         let path = self.dir.path();
-        let (mut state, covered) = match self.snapshots.load(id).map_err(unusable(path))? {
-            Some((meta, data)) => (StateMachine::restore(id, &data).map_err(unusable(path))?, meta.last),
+        let (mut state, covered) = match self.snapshots.reader(id).map_err(unusable(path))? {
+            Some(mut reader) => (StateMachine::read(id, &mut reader).map_err(unusable(path))?, reader.meta().last),
             None => (StateMachine::empty(id), None),
         };
         for entry in self.log.group(id).entries() {
@@ -128,7 +129,8 @@ impl Survivor {
             match &mut state {
                 _ if covered.is_some_and(|covered| entry.pos.index <= covered.index) => {}
                 StateMachine::Shard(machine) => {
-                    machine.follow(Term(entry.pos.term), postcard::from_bytes(&data).map_err(unusable(path))?);
+                    let batch = crate::raft::begin_entry(machine, &data).map_err(unusable(path))?;
+                    machine.follow(Term(entry.pos.term), batch);
                 }
                 // A refused change is refused on every replica.
                 StateMachine::Placement(placement) => {

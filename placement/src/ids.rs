@@ -75,12 +75,15 @@ impl Level {
     /// Calls about health and about copies of nodes. It adds no command and no snapshot form, so only connections have
     /// this level, never a map or a data directory.
     pub const HEALTH: Level = Level(4);
+    /// Memory budgets: the nodes' reports to each other, and log entries that trim a shard's history. A cluster gets
+    /// this level when it first has to trim.
+    pub const BUDGET: Level = Level(5);
     /// The highest level of a map or a data directory.
-    pub const STORED: Level = Level::ACCESS;
+    pub const STORED: Level = Level::BUDGET;
     /// The level that a cluster gets by itself, once all its nodes read it.
     pub const UPGRADED: Level = Level::ELASTIC;
     /// The level of this program.
-    pub const LATEST: Level = Level::HEALTH;
+    pub const LATEST: Level = Level::BUDGET;
 }
 
 impl Default for Level {

@@ -45,6 +45,7 @@ use wardlock_protocol::LockId;
 use wardlock_wire::access::Proof;
 
 use self::connection::Connection;
+pub(crate) use self::keys::CLIENT;
 use crate::{
     LogThrottle,
     api::{Api, Backend},

@@ -1,4 +1,4 @@
-//! The fronts of a gateway without listeners, for the simulator. This module can change in any release.
+//! The parts of a gateway that the node and the simulator need. This module can change in any release.
 
 #[allow(missing_docs, reason = "the names are those of etcd's API")]
 pub mod etcd;
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::io::DuplexStream;
+use wardlock_protocol::Metadata;
 use wardlock_wire::access::{Credential, Proof};
 
 use crate::{
@@ -60,4 +61,9 @@ impl Fronts {
         self.api.stopping().cancel();
         self.etcd.stopping.cancel();
     }
+}
+
+/// The connection of a Redis or etcd client, from the metadata of its request.
+pub fn front_client(metadata: &Metadata) -> Option<&String> {
+    metadata.get(redis::CLIENT).or_else(|| metadata.get(crate::etcd::CLIENT))
 }

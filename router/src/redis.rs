@@ -44,6 +44,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wardlock_wire::access::Proof;
 
+pub(crate) use self::locks::CLIENT;
 pub use self::scripts::ScriptInfo;
 use self::{acquires::Acquires, connection::Connection, refusals::Refusals, scripts::Scripts, sessions::Sessions};
 use crate::{

@@ -89,6 +89,17 @@ def little_space(cluster):
     cluster.restart(1, "--disk-low-mark-mib", str(shutil.disk_usage(cluster.folder).free // 3 >> 20))
 
 
+@fault("MemoryFull")
+def leaked_memory(cluster):
+    cluster.restart(1, "--memory-budget-mib", "8")
+    session = cluster.session()
+    for first in range(0, 1_280, 64):
+        locks = [{"lockName": f"n{first + n}"} for n in range(64)]
+        cluster.call("/locks:acquire", {"sessionId": session, "locks": locks, "metadata": {"trace": "x" * 3_800}})
+    yield
+    cluster.command("session", "close", session)
+
+
 @fault("BackupOld")
 def lost_backup_directory(cluster):
     directory = cluster.folder / "backups"

@@ -20,7 +20,7 @@ use tokio::{
 use wardlock_client::Client;
 
 use super::{
-    Cluster, Local, READY, clocks, create_data_dir,
+    Cluster, Hardware, Local, READY, clocks, create_data_dir,
     disks::Disks,
     health,
     interrupt::interruptible,
@@ -52,6 +52,9 @@ pub(crate) struct Setup {
     pub(crate) disks: bool,
     pub(crate) clocks: bool,
     pub(crate) seed: u64,
+    pub(crate) hardware: Hardware,
+    /// Whether the nodes serve HTTP, Redis and etcd.
+    pub(crate) gateways: bool,
 }
 
 /// The places of all nodes, spares included, and their programs.
@@ -61,7 +64,9 @@ pub(super) struct Layout {
     old: Option<PathBuf>,
     /// The nodes that start with the old program.
     pub(super) outdated: BTreeSet<u32>,
-    nice: u8,
+    /// The words in front of each command.
+    prefix: String,
+    gateways: bool,
     shards: u32,
     listen: BTreeMap<u32, SocketAddr>,
     pub(super) public: BTreeMap<u32, SocketAddr>,
@@ -79,8 +84,7 @@ impl Layout {
             Some(old) => format!("env -u {} {}", node::THREADS.join(" -u "), quoted(old)),
             None => quoted(&self.program),
         };
-        let nice = if self.nice > 0 { format!("nice -n {} ", self.nice) } else { String::new() };
-        format!("{nice}{program} node --config {}", quoted(&dir.join(format!("node-{id}.toml"))))
+        format!("{}{program} node --config {}", self.prefix, quoted(&dir.join(format!("node-{id}.toml"))))
     }
 
     /// Writes a node's configuration and returns the node, which does not run yet. Without `founders` it joins.
@@ -101,6 +105,10 @@ impl Layout {
             self.shards,
             path("certs"),
         );
+        if self.gateways {
+            let [http, redis, etcd] = gateway(self.listen[&id]);
+            let _ = writeln!(text, "listen_http = \"{http}\"\nredis_listen = \"{redis}\"\netcd_listen = \"{etcd}\"");
+        }
         if founders == 0 {
             let seeds: Vec<String> = self.public.values().map(SocketAddr::to_string).collect();
             return text + &format!("join = {seeds:?}\n");
@@ -149,7 +157,20 @@ impl Cluster {
         let public = net.as_ref().map_or(&listen, Net::public).clone();
         let server = public.values().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
         let outdated = (1..=nodes).filter(|_| old.is_some()).collect();
-        let layout = Layout { program, old, outdated, nice, shards, listen, public, operator: None, _claims: claims };
+        let nice = if nice > 0 { format!("nice -n {nice} ") } else { String::new() };
+        let (prefix, gateways) = (nice + &setup.hardware.prefix(data.path())?, setup.gateways);
+        let layout = Layout {
+            program,
+            old,
+            outdated,
+            prefix,
+            gateways,
+            shards,
+            listen,
+            public,
+            operator: None,
+            _claims: claims,
+        };
         let mut all = BTreeMap::new();
         for id in 1..=nodes {
             let mut node = layout.prepare(data.path(), id, nodes)?;
@@ -218,6 +239,11 @@ impl Cluster {
         &self.server
     }
 
+    /// The addresses of a node's HTTP, Redis and etcd listeners.
+    pub(crate) fn gateway(&self, node: u32) -> anyhow::Result<[SocketAddr; 3]> {
+        Ok(gateway(self.layout()?.listen[&node]))
+    }
+
     /// The directory of the certificates.
     pub(crate) fn certs(&self) -> PathBuf {
         self.data.path().join("certs")
@@ -239,6 +265,11 @@ fn ports(nodes: u32) -> anyhow::Result<(BTreeMap<u32, SocketAddr>, Vec<TcpListen
         bail!("there are no {nodes} free ports from {} to {}", PORTS.start(), PORTS.end());
     }
     Ok(((1..).zip(addresses).collect(), claims))
+}
+
+/// The listeners use the port that the node has claimed, at other loopback addresses.
+fn gateway(quic: SocketAddr) -> [SocketAddr; 3] {
+    [2, 3, 4].map(|last| SocketAddr::from(([127, 0, 0, last], quic.port())))
 }
 
 async fn make_certificates(program: &Path, dir: &Path, nodes: impl Iterator<Item = &u32>) -> anyhow::Result<()> {
@@ -271,7 +302,7 @@ mod tests {
             program: "new".into(),
             old: Some("old".into()),
             outdated: [1].into(),
-            nice: 0,
+            prefix: String::new(), gateways: false,
             shards: 8,
             listen: [(1, at(8)), (2, at(9)), (3, at(10))].into(),
             public: [(1, at(71)), (2, at(72)), (3, at(73))].into(),

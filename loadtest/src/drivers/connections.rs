@@ -33,7 +33,7 @@ const READ_BYTES: usize = 1 << 10;
 pub(super) const OPENING: usize = 256;
 
 /// The connections to some servers.
-pub(super) struct Connections {
+pub(crate) struct Connections {
     servers: Vec<String>,
     count: u32,
     /// One permit for each free slot.
@@ -138,7 +138,7 @@ fn is_silent(stream: &TcpStream) -> bool {
     stream.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
-pub(super) async fn connect(server: &str) -> io::Result<TcpStream> {
+pub(crate) async fn connect(server: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(server).await?;
     // Requests are small and complete, so waiting for more data would only delay them.
     stream.set_nodelay(true)?;

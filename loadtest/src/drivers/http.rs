@@ -268,7 +268,7 @@ async fn statuses(gateways: &[String], path: &str) -> anyhow::Result<Vec<StatusC
     Ok(statuses)
 }
 
-async fn open_connections(gateways: &[String], count: u32) -> Result<Connections, Failure> {
+pub(crate) async fn open_connections(gateways: &[String], count: u32) -> Result<Connections, Failure> {
     let connections = Connections::new(gateways.to_vec(), count);
     // A gateway soon closes a connection without a first request.
     let probe = || async { send(&connections, Method::GET, "/api/v1/livez", "", TIMEOUT, |_| ()).await.map(drop) };
@@ -277,7 +277,7 @@ async fn open_connections(gateways: &[String], count: u32) -> Result<Connections
 }
 
 /// Sends a request, and hands the body of the response to `decode`. The path needs no escapes.
-async fn send<T>(
+pub(crate) async fn send<T>(
     connections: &Connections,
     method: Method,
     path: &str,

@@ -189,7 +189,7 @@ fn check_ended(outcome: &Outcome) -> Result<bool, Failure> {
 }
 
 /// Converts an unexpected outcome to a stable text.
-fn unexpected(outcome: &Outcome) -> Failure {
+pub(crate) fn unexpected(outcome: &Outcome) -> Failure {
     Failure::new(match outcome {
         Outcome::Expired => "granted and lost before the answer",
         Outcome::Ended | Outcome::Closing | Outcome::UnknownSession | Outcome::NotAttached => "session gone",
@@ -203,7 +203,7 @@ fn unexpected(outcome: &Outcome) -> Failure {
     })
 }
 
-fn failure(error: Error) -> Failure {
+pub(crate) fn failure(error: Error) -> Failure {
     match error {
         Error::Unavailable { why, .. } => Failure(why),
         Error::Unreachable { .. } => Failure::new("no node answers"),

@@ -18,6 +18,7 @@ mod format;
 mod heat;
 mod load_curve;
 mod over_time;
+pub(crate) mod overload;
 mod percentiles;
 mod plot;
 mod runs;
@@ -32,6 +33,9 @@ use crate::report::Report;
 /// Up to this number of runs, all are shown unfolded.
 const UNFOLDED: usize = 3;
 
+/// The end of a page.
+const FOOT: &str = concat!("<script>\n", include_str!("page/hover.js"), "</script>\n</body>\n</html>\n");
+
 /// Returns the page.
 pub(crate) fn html(reports: &[Report]) -> String {
     let names = runs::names(reports);
@@ -40,14 +44,7 @@ pub(crate) fn html(reports: &[Report]) -> String {
         [one] => format!("Load test of {} over {}", one.env.system, one.env.protocol),
         many => format!("Load test: {} runs", many.len()),
     };
-    let mut page = format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}</title>\n<style>\n{}</style>\n</head>\n\
-         <body>\n<header><h1>{title}</h1>",
-        include_str!("page/style.css"),
-        title = format::escape(&title),
-    );
+    let mut page = head(&title);
     match reports {
         [] => page.push_str("<p class=\"lead\">There is no run to show.</p></header>\n"),
         [report] => {
@@ -56,8 +53,19 @@ pub(crate) fn html(reports: &[Report]) -> String {
         }
         many => overview(many, &names, &mut page),
     }
-    let _ = write!(page, "<script>\n{}</script>\n</body>\n</html>\n", include_str!("page/hover.js"));
-    page
+    page + FOOT
+}
+
+/// The start of a page, up to its title.
+fn head(title: &str) -> String {
+    format!(
+        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+         <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'\">\n\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}</title>\n<style>\n{}</style>\n</head>\n\
+         <body>\n<header><h1>{title}</h1>",
+        include_str!("page/style.css"),
+        title = format::escape(title),
+    )
 }
 
 /// Adds a comparison of all runs, and then each run.

@@ -9,6 +9,8 @@ pub(crate) mod elastic;
 pub(crate) mod elections;
 pub(crate) mod faults;
 pub(crate) mod fleet;
+pub(crate) mod leaks;
+pub(crate) mod overload;
 pub(crate) mod services;
 pub(crate) mod sets;
 pub(crate) mod top;
@@ -31,7 +33,7 @@ use wardlock_protocol::{Blob, Change, Command, Configure, Content, Key, Kind, Na
 
 use crate::{
     bench::run::{writable, write},
-    cluster::{Cluster, Local, health, interrupt::interruptible},
+    cluster::{Cluster, Local, Setup, health, interrupt::interruptible},
     report::Report,
 };
 
@@ -72,6 +74,16 @@ impl ScenarioArgs {
     ) -> anyhow::Result<ExitCode> {
         let json = self.json.as_deref();
         run(json, Cluster::start(&self.local, self.nodes, self.shards), scenario).await
+    }
+
+    /// The same for a cluster that is [set up node by node](Cluster::start_apart).
+    async fn run_apart(
+        &self,
+        setup: Setup,
+        scenario: impl AsyncFnOnce(&mut Cluster, Client) -> anyhow::Result<ScenarioResult>,
+    ) -> anyhow::Result<ExitCode> {
+        let setup = Setup { nodes: self.nodes, shards: self.shards, ..setup };
+        run(self.json.as_deref(), Cluster::start_apart(&self.local, setup), scenario).await
     }
 }
 

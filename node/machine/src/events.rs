@@ -95,6 +95,21 @@ impl Events {
         if locks { self.locks.newest() } else { self.others.newest() }
     }
 
+    /// The size of all events, which is more than they take in memory.
+    pub(crate) fn weight(&self) -> usize {
+        self.locks.events.weight() + self.others.events.weight()
+    }
+
+    /// Drops the oldest events of each class beyond these bytes, and frees their memory.
+    pub(crate) fn trim_to(&mut self, bytes: usize) {
+        for ring in [&mut self.locks, &mut self.others] {
+            while ring.events.weight() > bytes {
+                ring.drop_oldest();
+            }
+            ring.events.shrink();
+        }
+    }
+
     pub(crate) fn push(&mut self, event: Event) {
         match event.key.kind {
             Kind::Lock => self.locks.push(&event, LOCKS),

@@ -158,6 +158,10 @@ pub(crate) struct Hooks {
 }
 
 impl Hooks {
+    pub(crate) fn heap_bytes(&self) -> usize {
+        2 * (self.bytes + self.dead_bytes)
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

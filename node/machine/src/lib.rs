@@ -82,7 +82,7 @@
 //!
 //! Each module uses only modules before it in this list; `tests/machine/order.rs` checks that.
 //!
-//! - shared parts: `collections` `counters` `effects` `budget` `viewer` `backup`
+//! - shared parts: `collections` `counters` `effects` `budget` `heap` `viewer` `backup`
 //! - state: `sessions` `events` `config` `hooks` `locks` `services`
 //! - the whole, with the code behind each command and query: `machine`
 //!
@@ -97,6 +97,7 @@ mod config;
 mod counters;
 mod effects;
 mod events;
+mod heap;
 mod hooks;
 mod locks;
 mod machine;
@@ -113,6 +114,15 @@ pub use machine::{
 };
 pub use viewer::{SeesAll, Viewer};
 pub use wardlock_protocol::*;
+
+/// For Wardlock's own crates. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::machine::{
+        memory::{MemoryUsers, added_memory, client_id, history_bytes, memory_bytes, name_prefix, trim_history},
+        restore_from,
+    };
+}
 
 /// The earlier name of [`ClientInfo`].
 #[deprecated = "renamed to `ClientInfo`"]

@@ -29,6 +29,7 @@ mod floor;
 mod grants;
 mod holdings;
 mod lazy_outcome;
+pub(crate) mod memory;
 mod numbered;
 mod owners;
 mod reserve;
@@ -47,7 +48,7 @@ mod waits;
 pub use cut::{Cut, CutPage};
 pub use holdings::{CountCursor, Holdings};
 pub(crate) use lazy_outcome::{LazyFailure, LazyOutcome};
-pub use snapshot::{Frozen, RestoreError, SnapshotSink};
+pub use snapshot::{Frozen, RestoreError, SnapshotSink, restore_from};
 pub use usage::{LimitUse, Usage, UsageScan};
 
 /// The replicated state of one shard. See the crate's documentation.
@@ -285,12 +286,16 @@ impl Machine {
             self.locks.rest(at);
         }
         while self.manager.trails.is_too_much() {
-            let key = self.manager.trails.forget_oldest();
-            if let Some(at) = self.locks.find(&key) {
-                self.locks.entry_mut(at).1.trail = RingAt::default();
-            }
+            self.forget_oldest_trail();
         }
         result
+    }
+
+    fn forget_oldest_trail(&mut self) {
+        let key = self.manager.trails.forget_oldest();
+        if let Some(at) = self.locks.find(&key) {
+            self.locks.entry_mut(at).1.trail = RingAt::default();
+        }
     }
 
     /// The shard's clock.

@@ -12,7 +12,7 @@ use std::ops::Bound;
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-use crate::{collections::shared_map::SharedMap, locks::manager::LockManager, sessions::dedup::DedupTable};
+use crate::{collections::shared_map::SharedMap, heap, locks::manager::LockManager, sessions::dedup::DedupTable};
 
 mod sample;
 
@@ -106,6 +106,9 @@ pub(crate) struct Services {
     /// Index: the size of all instances.
     #[serde(skip)]
     pub(crate) bytes: usize,
+    /// Index: their memory.
+    #[serde(skip)]
+    pub(crate) heap_bytes: usize,
 }
 
 impl Services {
@@ -145,6 +148,7 @@ impl Services {
 
     pub(crate) fn count(&mut self, service: &Name, id: &Name, instance: &Instance) {
         self.bytes += instance.spec.bytes(service, id);
+        self.heap_bytes += heap::instance(service, id, &instance.spec);
         *self.tally.of_mut(instance.health) += 1;
     }
 
@@ -157,6 +161,7 @@ impl Services {
             self.services.remove(service);
         }
         self.bytes -= instance.spec.bytes(service, id);
+        self.heap_bytes -= heap::instance(service, id, &instance.spec);
         *self.tally.of_mut(instance.health) -= 1;
         Some(instance)
     }

@@ -90,7 +90,7 @@ pub struct Cluster {
     /// The node and the disk on which each replica has run.
     homes: BTreeMap<ReplicaId, (NodeId, u32)>,
     last_node: u32,
-    run_log: Arc<RunLog>,
+    pub(crate) run_log: Arc<RunLog>,
     operator: Arc<dyn Transport>,
     /// Nodes whose process has ended by itself because of a disk error.
     failed: (mpsc::UnboundedSender<NodeId>, mpsc::UnboundedReceiver<NodeId>),

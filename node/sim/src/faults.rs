@@ -8,6 +8,7 @@ use wardlock_link::memory::LinkConditions;
 use wardlock_placement::{GroupId, NodeId, PLACEMENT};
 
 use crate::{
+    bursts::{self, Bursts},
     cluster::{Cluster, Stop},
     disk::Failure,
     event::Event,
@@ -37,6 +38,8 @@ pub enum Kind {
     DiskBroken,
     Transfer,
     Compact,
+    SmallBudget,
+    Burst,
     Join,
     Empty,
     Remove,
@@ -52,7 +55,7 @@ pub const ELASTIC: [Kind; 8] =
     [Kind::Join, Kind::Empty, Kind::Remove, Kind::Replace, Kind::Wipe, Kind::Move, Kind::Resize, Kind::KillDriver];
 
 /// All other kinds.
-pub const ALL: [Kind; 18] = [
+pub const ALL: [Kind; 20] = [
     Kind::Drain,
     Kind::Kill,
     Kind::PowerOff,
@@ -71,6 +74,8 @@ pub const ALL: [Kind; 18] = [
     Kind::DiskBroken,
     Kind::Transfer,
     Kind::Compact,
+    Kind::SmallBudget,
+    Kind::Burst,
 ];
 
 impl Kind {
@@ -95,6 +100,8 @@ impl Kind {
             Kind::DiskBroken => "fault: disk broken",
             Kind::Transfer => "fault: transfer",
             Kind::Compact => "fault: compact",
+            Kind::SmallBudget => "fault: small budget",
+            Kind::Burst => "fault: burst",
             Kind::Join => "fault: join",
             Kind::Empty => "fault: drain replicas",
             Kind::Remove => "fault: remove",
@@ -139,6 +146,7 @@ pub struct Injector {
     /// The operator.
     pub operator: Operator,
     conditions: LinkConditions,
+    bursts: Bursts,
     /// The nodes that are down, each with the time of its restart.
     down: BTreeMap<NodeId, Duration>,
 }
@@ -161,7 +169,7 @@ impl Injector {
     /// An injector that has done nothing yet.
     pub fn new(cluster: &Cluster, operator: Operator) -> Injector {
         cluster.network.set_conditions(CALM);
-        Injector { operator, conditions: CALM, down: BTreeMap::new() }
+        Injector { operator, conditions: CALM, bursts: Bursts::default(), down: BTreeMap::new() }
     }
 
     /// Starts the nodes whose time has come, and plans the restart of those that have failed.
@@ -246,6 +254,8 @@ impl Injector {
                 cluster.transfer(shard, node);
             }
             Kind::Compact => cluster.compact(node),
+            Kind::SmallBudget => bursts::limit_memory(cluster, node, random),
+            Kind::Burst => self.bursts.start(&self.operator.client, cluster),
             Kind::Join => drop(self.operator.join(cluster, random).await),
             Kind::Empty => self.operator.drain(cluster, node),
             Kind::Remove => self.operator.remove(node),
@@ -333,6 +343,7 @@ impl Injector {
         }
         let down: Vec<NodeId> = cluster.nodes.keys().copied().filter(|node| !cluster.runs(*node)).collect();
         self.down.clear();
+        self.bursts.end(cluster);
         for node in down {
             self.start(cluster, run_log, node).await;
         }

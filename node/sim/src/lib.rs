@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+mod bursts;
 pub mod checks;
 pub mod clients;
 pub mod clock;

@@ -18,12 +18,12 @@ use wardlock_node::config::Timing;
 use wardlock_placement::NodeId;
 
 use crate::{
-    access,
+    access, bursts,
     checks::{FinalState, Verdict},
     clients::{self, ClientContext, Phase, backups, diners, hasty, observers, stale, tellers, watchers},
     cluster::{Cluster, Shape},
     event::Event,
-    faults::{Injector, Mix},
+    faults::{Injector, Kind, Mix},
     operator::Operator,
     restore,
     run_log::{Record, RunLog},
@@ -208,6 +208,11 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     let last_backup = backups::save(&operator, &run_log).await;
     if last_backup.is_none() {
         run_log.violation("no backup can be saved in a healthy cluster".to_owned());
+    }
+    if mix.kinds.contains(&Kind::SmallBudget)
+        && let Err(why) = bursts::leak_and_recover(&operator, &cluster, random).await
+    {
+        run_log.violation(why);
     }
     probe(&operator, &run_log).await;
     isolate_one(&mut injector, &cluster, &run_log, random).await;

@@ -20,6 +20,7 @@ use crate::backup::ScheduleOptions;
 const ETCD_LISTEN: &str = "etcd_listen";
 const LOG_FORMAT: &str = "log_format";
 const KEY_FILE: &str = "key_file";
+const MEMORY_BUDGET: &str = "memory_budget_mib";
 const MAX_SESSION_TTL: &str = "max_session_ttl_s";
 
 /// All settings of a node, as the file, the environment and the flags give them.
@@ -51,11 +52,16 @@ pub struct NodeFields {
     /// long a restore must wait. Use the same value on each node. [default: 24h]
     #[arg(long, env = "WARDLOCK_MAX_SESSION_TTL_S", value_name = "DURATION", value_parser = duration::seconds::<u64>)]
     pub max_session_ttl_s: Option<u64>,
+    /// Memory for locks, sessions and values, at which new ones are refused. The node needs up to four times as much.
+    /// [default: a quarter of the RAM, or of the process's limit]
+    #[arg(long, env = "WARDLOCK_MEMORY_BUDGET_MIB", value_name = "MIB")]
+    pub memory_budget_mib: Option<u32>,
 }
 
 /// The keys of the file that [`Fields`] does not know.
 #[derive(Deserialize)]
 struct Added {
+    memory_budget_mib: Option<u32>,
     etcd_listen: Option<SocketAddr>,
     log_format: Option<LogFormat>,
     key_file: Option<PathBuf>,
@@ -74,6 +80,8 @@ pub struct NodeSettings {
     pub(crate) backup: ScheduleOptions,
     /// The longest TTL of a new session, in whole seconds.
     pub max_session_ttl: Millis,
+    /// The memory budget in bytes. Without one, it follows the process's limit.
+    pub memory_budget: Option<u64>,
 }
 
 impl From<Settings> for NodeSettings {
@@ -83,6 +91,7 @@ impl From<Settings> for NodeSettings {
             etcd_listen: None,
             backup: ScheduleOptions::default(),
             max_session_ttl: limits::SESSION_TTL_MAX,
+            memory_budget: None,
         }
     }
 }
@@ -103,6 +112,7 @@ impl NodeFields {
         others.retain(|key, _| !BackupFields::KEYS.contains(&key.as_str()));
         others.remove(ETCD_LISTEN);
         others.remove(MAX_SESSION_TTL);
+        others.remove(MEMORY_BUDGET);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
             etcd_listen: self.etcd_listen.or(added.etcd_listen),
@@ -110,6 +120,7 @@ impl NodeFields {
             log_format: self.log_format.or(added.log_format),
             key_file: self.key_file.clone().or(added.key_file),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
+            memory_budget_mib: self.memory_budget_mib.or(added.memory_budget_mib),
         })
     }
 
@@ -121,7 +132,9 @@ impl NodeFields {
             self.key_file.as_ref().map(|path| format!("{KEY_FILE} = {}\n", serde_json::json!(path.to_string_lossy())));
         let format = self.log_format.map(|format| format!("{LOG_FORMAT} = {}\n", serde_json::json!(format)));
         let etcd = self.etcd_listen.map(|address| format!("{ETCD_LISTEN} = \"{address}\"\n"));
+        let budget = self.memory_budget_mib.map(|mib| format!("{MEMORY_BUDGET} = {mib}\n"));
         added.unwrap_or_default()
+            + &budget.unwrap_or_default()
             + &etcd.unwrap_or_default()
             + &format.unwrap_or_default()
             + &key_file.unwrap_or_default()
@@ -142,12 +155,19 @@ impl NodeFields {
                 why: "must be between 1 second and 24 hours".to_owned(),
             });
         }
+        if self.memory_budget_mib == Some(0) {
+            return Err(Error::Field {
+                field: MEMORY_BUDGET,
+                why: "must be at least 1; leave it out for the default".to_owned(),
+            });
+        }
         let backup = self.backup.check(self.base.backup_dir.is_some())?;
         Ok(NodeSettings {
             base: self.base.check_with_key(bootstrap, self.key_file.as_deref())?,
             etcd_listen: self.etcd_listen,
             backup,
             max_session_ttl,
+            memory_budget: self.memory_budget_mib.map(|mib| u64::from(mib) << 20),
         })
     }
 }

@@ -11,6 +11,7 @@
 //! All calls block, so callers run them beside the runtime. A failed save is a disk error: the process must stop.
 
 mod chunks;
+mod reader;
 mod storage;
 
 use std::{
@@ -29,6 +30,7 @@ use wardlock_machine::SnapshotSink;
 use wardlock_placement::GroupId;
 use wardlock_wire::raft::SnapshotMeta;
 
+pub(crate) use self::reader::Reader;
 use self::{
     chunks::ChunkWriter,
     storage::{PacedStorage, RestHook},
@@ -196,25 +198,10 @@ impl Snapshots {
 
     /// The group's snapshot.
     pub fn load(&self, group: GroupId) -> Result<Option<(SnapshotMeta, Bytes)>, SnapshotError> {
-        let txn = self.db.begin_read()?;
-        let metas = txn.open_table(METAS)?;
-        let Some(value) = metas.get(group.0)? else { return Ok(None) };
-        let record = read_record(group, value.value())?;
-        let chunks = txn.open_table(CHUNKS)?;
+        let Some(mut reader) = self.reader(group)? else { return Ok(None) };
         let mut data = Vec::new();
-        for at in 0..record.chunks {
-            let damaged = |fault| SnapshotError::Damaged { group, part: format!("chunk {at}"), fault };
-            let value = chunks.get((group.0, at))?.ok_or_else(|| damaged(DecodeError::Short))?;
-            data.extend_from_slice(unseal(chunk_key(group, at), value.value()).map_err(damaged)?);
-        }
-        let damaged = |fault| SnapshotError::Damaged { group, part: "as a whole".into(), fault };
-        if data.len() as u64 != record.bytes {
-            return Err(damaged(DecodeError::Short));
-        }
-        if crc32c::crc32c(&data) != record.crc {
-            return Err(damaged(DecodeError::Checksum));
-        }
-        Ok(Some((record.meta, data.into())))
+        while reader.read(&mut data)? {}
+        Ok(Some((reader.meta().clone(), data.into())))
     }
 
     /// The groups with a snapshot, in order.

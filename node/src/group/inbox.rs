@@ -3,7 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Notify;
-use wardlock_wire::Refusal;
+use wardlock_wire::internal::is_urgent;
+use wardlock_wire::{Op, Refusal};
 
 use super::{GroupRequest, weight};
 
@@ -38,11 +39,12 @@ impl Arrived {
 }
 
 impl Inbox {
-    /// Adds a request, or refuses it if the queue is full.
+    /// Adds a request, or refuses it if the queue is full. Urgent ones have more room, and keep-alives most.
     pub fn push(&self, request: GroupRequest) {
         let bytes = weight::op(&request.op);
+        let room = 1 + usize::from(is_urgent(&request.op)) + usize::from(matches!(request.op, Op::KeepAlive { .. }));
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        if queue.requests.len() >= CAPACITY || queue.bytes + bytes > CAPACITY_BYTES {
+        if queue.requests.len() >= room * CAPACITY || queue.bytes + bytes > room * CAPACITY_BYTES {
             drop(queue);
             return request.reply.send(Err(Refusal::Overloaded));
         }

@@ -26,10 +26,14 @@ use wardlock_machine::{
     ClientInfo, Command, Effects, Machine, Millis, Outcome, RequestId, SessionId, Stamp, Term, TxnId, WallMs, limits,
 };
 use wardlock_placement::{Level, MapVersion};
+use wardlock_wire::internal::is_urgent;
 use wardlock_wire::{Commits, KeptAlive, Refusal, Response};
 
+pub(super) use self::large_writes::is_large;
 pub use self::reads::Read;
 use super::{
+    backlog::Backlog,
+    batch_limit::{self, BatchLimit},
     heat::HeatTracker,
     numbered::NumberedRequests,
     sessions::Deadlines,
@@ -47,8 +51,6 @@ const CLOCK_PERIOD: Duration = Duration::from_secs(2);
 /// The shortest such period. A new leader logs the clock more often, so that a series of short leaderships loses at
 /// most a tenth of its time.
 const CLOCK_PERIOD_MIN: Duration = Duration::from_millis(100);
-/// The most bytes of commands in one entry, roughly: well under the frame's bound.
-const BATCH_BYTES: usize = 1 << 20;
 
 /// The recipient of a proposed command's outcome.
 pub enum Recipient {
@@ -113,6 +115,9 @@ pub struct Leader {
     /// The last applied stamp when the leader began.
     base: Stamp,
     began: Duration,
+    pub(super) backlog: Backlog,
+    pub(super) batch_limit: BatchLimit,
+    /// The commands of the next entry.
     queue: VecDeque<(Command, Recipient)>,
     /// The weight of the queue.
     queue_bytes: usize,
@@ -151,6 +156,8 @@ impl Leader {
             commits: Commits::default(),
             base: machine.now(),
             began: now,
+            backlog: Backlog::default(),
+            batch_limit: BatchLimit::default(),
             queue: VecDeque::new(),
             queue_bytes: 0,
             large: large_writes::LargeWrites::default(),
@@ -205,7 +212,7 @@ impl Leader {
         let count = self.queue.len().min(limits::BATCH_COMMANDS);
         let (mut commands, mut recipients, mut bytes) = (Vec::with_capacity(count), Vec::with_capacity(count), 0);
         let mut cost = 0;
-        while bytes < BATCH_BYTES && cost < limits::PAGE && commands.len() < limits::BATCH_COMMANDS {
+        while bytes < batch_limit::MAX && cost < limits::PAGE && commands.len() < limits::BATCH_COMMANDS {
             let Some((command, recipient)) = self.queue.pop_front() else { break };
             bytes += command.size();
             cost += machine.command_cost(&command);
@@ -303,6 +310,8 @@ impl Leader {
     /// Cleans up after a connection that has ended.
     pub fn closed(&mut self, connection: u64, now: Duration) {
         self.waiters.closed(connection, now);
+        // An acquire that began to wait later would never become an orphan.
+        self.backlog.refuse_where(&Refusal::Overloaded, |it| it.reply.connection() == connection && !is_urgent(&it.op));
         self.watches.closed(connection);
         self.txn_waiters.closed(connection);
         self.unattached.closed(connection);
@@ -314,6 +323,7 @@ impl Leader {
         self.watches.refuse_all();
         self.txn_waiters.refuse_all(&refusal);
         self.large.refuse_all(&refusal);
+        self.backlog.refuse_where(&refusal, |_| true);
         self.backups.refuse_all(&refusal);
         for read in self.take_reads().into_iter().chain(self.deferred.drain(..)) {
             read.into_reply().send(Err(refusal.clone()));
@@ -382,7 +392,7 @@ impl Leader {
     pub fn next_tick(&self, machine: &Machine) -> Option<Duration> {
         let next =
             [self.sessions.next(), self.waiters.next(), self.watches.next(), self.backups.next(), self.reviewed.again];
-        let mut next = next.into_iter().flatten().min();
+        let mut next = next.into_iter().flatten().chain(self.backlog.next_check()).min();
         let (blocked, in_doubt) = self.txn_waiters.next(machine);
         let in_doubt = in_doubt.map(|at| self.began + Duration::from_millis(at.since(self.base).0));
         for at in blocked.into_iter().chain(in_doubt) {
@@ -409,6 +419,7 @@ impl Leader {
         }
         self.unattached.refuse_all(refusal);
         self.large.refuse_all(refusal);
+        self.backlog.refuse_where(refusal, |_| true);
         self.backups.refuse_all(refusal);
         for read in self.reads.into_iter().chain(self.deferred) {
             read.into_reply().send(Err(refusal.clone()));

@@ -18,7 +18,7 @@ use std::{
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{sync::watch, time::Instant};
 use wardlock_client::Client;
-use wardlock_machine::{Batch, Outcome, Term};
+use wardlock_machine::{Batch, Command, Outcome, Term};
 use wardlock_placement::ShardMap;
 use wardlock_wire::Refusal;
 
@@ -34,6 +34,7 @@ use crate::{
     clock::Clock,
     disk::OnFatal,
     hooks::Leads,
+    memory::Charge,
     metrics::ShardMetrics,
     pacer::{Allowance, Pacer, Wave},
 };
@@ -109,6 +110,14 @@ enum Event {
 /// Futures of a leader, with its number. An event for an earlier leader is dropped.
 type Running = FuturesUnordered<Pin<Box<dyn Future<Output = (u64, Event)> + Send>>>;
 
+struct Proposal {
+    number: u64,
+    began: Duration,
+    bytes: usize,
+    /// The memory that it will add to the state.
+    _reserved: Charge,
+}
+
 struct State {
     role: Role,
     /// Whether this replica knew a leader at the last turn.
@@ -120,8 +129,8 @@ struct State {
     running: Running,
     /// Calls to other shards. They are dropped with their leader.
     shard_calls: Running,
-    /// The numbers and start times of the proposals under way, oldest first.
-    proposals: Vec<(u64, Duration)>,
+    /// The proposals under way, oldest first.
+    proposals: Vec<Proposal>,
     last_proposal: u64,
     /// Since when commands wait to be proposed.
     queued_since: Option<Duration>,
@@ -137,6 +146,9 @@ struct State {
     /// The quorum is lost, and the clients that waited have been refused.
     lost_quorum: bool,
     drained: Arrived,
+    /// The memory that the next entry will add to the state, and that of the requests which wait.
+    reserved: Charge,
+    requests: Charge,
 }
 
 impl Runner {
@@ -159,6 +171,8 @@ impl Runner {
             is_broken: false,
             lost_quorum: false,
             drained: Arrived::default(),
+            reserved: self.group.replica.memory.state.charge(),
+            requests: self.group.replica.memory.requests.charge(),
         };
         // These outlive the turns of the loop, because each new one would cost a registration.
         let mut stopped = pin!(self.group.stop.clone().cancelled_owned());
@@ -250,7 +264,7 @@ impl Runner {
         if state.is_broken || lost_quorum || state.paused_for.is_some() {
             return;
         }
-        let stalled = state.proposals.first().is_some_and(|(_, since)| now.saturating_sub(*since) > STALLED);
+        let stalled = state.proposals.first().is_some_and(|first| now.saturating_sub(first.began) > STALLED);
         self.group.replica.machine(|machine| {
             leader.advance_backups(machine, now, self.clock.wall());
             leader.tick(machine, now, stalled);
@@ -280,8 +294,8 @@ impl Runner {
     }
 
     async fn propose(&mut self, state: &mut State, now: Duration) {
-        let Role::Leading(leader) = &mut state.role else { return };
         while state.proposals.len() < PROPOSALS
+            && let Role::Leading(leader) = &mut state.role
             && let Some((commands, recipients)) =
                 self.group.replica.machine(|machine| leader.take_batch(machine)).flatten()
         {
@@ -289,7 +303,9 @@ impl Runner {
             let batch = Batch { at: leader.stamp(now), wall: self.clock.wall(), epoch, commands };
             leader.proposed(now);
             state.last_proposal += 1;
-            state.proposals.push((state.last_proposal, now));
+            let reserved = std::mem::replace(&mut state.reserved, self.group.replica.memory.state.charge());
+            let bytes = batch.commands.iter().map(Command::size).sum();
+            state.proposals.push(Proposal { number: state.last_proposal, began: now, bytes, _reserved: reserved });
             let (proposal, number) = (state.last_proposal, state.leader);
             self.metrics.proposed(recipients.len());
             let since = state.queued_since.take().unwrap_or(now);
@@ -305,6 +321,7 @@ impl Runner {
                 }
                 (number, Event::Proposed(proposal, since, recipients, outcome))
             }));
+            self.admit(state);
         }
     }
 
@@ -354,7 +371,10 @@ impl Runner {
         };
         match event {
             Event::Proposed(proposal, since, recipients, result) => {
-                state.proposals.retain(|(other, _)| *other != proposal);
+                for done in state.proposals.extract_if(.., |other| other.number == proposal).filter(|_| result.is_ok())
+                {
+                    leader.batch_limit.committed(done.bytes, self.clock.now().saturating_sub(done.began));
+                }
                 match result {
                     Ok(outcomes) => {
                         let latency = self.clock.now().saturating_sub(since);
@@ -404,10 +424,13 @@ impl Runner {
     }
 
     fn publish(&self, state: &State) {
-        *self.group.leader_view.lock().unwrap_or_else(PoisonError::into_inner) = match &state.role {
-            Role::Leading(leader) => Some(leader.view(state.proposals.len())),
-            Role::Follower | Role::Establishing(..) => None,
-        };
+        let leader = if let Role::Leading(leader) = &state.role { Some(leader) } else { None };
+        *self.group.leader_view.lock().unwrap_or_else(PoisonError::into_inner) =
+            leader.map(|leader| leader.view(state.proposals.len()));
+        state.requests.set(leader.map_or(0, |leader| leader.request_bytes() as u64));
+        if !leader.is_some_and(|leader| leader.has_commands()) {
+            state.reserved.set(0);
+        }
     }
 
     /// How long the task may sleep.

@@ -66,7 +66,7 @@ pub struct TxnWaiters {
     /// By transaction, each with the time at which it began to wait for any transaction.
     waiting: random::Map<TxnId, Vec<(Duration, BlockedRequest)>>,
     count: usize,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// When each hold ends.
     ends: BinaryHeap<Reverse<(Duration, TxnId)>>,
     /// The transactions whose decision was asked for.

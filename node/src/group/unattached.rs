@@ -30,8 +30,8 @@ use wardlock_wire::{Refusal, Response};
 
 /// The most requests of one session.
 const PER_SESSION: usize = 1_024;
-/// The most requests in all.
-const MOST: usize = 16_384;
+/// The memory for all requests: 16,384 small ones.
+const BYTES: usize = 8 << 20;
 /// How often the requests whose clients have stopped waiting are dropped.
 const CHECK: Duration = Duration::from_millis(500);
 
@@ -62,8 +62,8 @@ struct Contact {
 #[derive(Default)]
 pub struct UnattachedRequests {
     contacts: random::Map<SessionId, Contact>,
-    /// The number of requests.
-    count: usize,
+    /// The memory of the requests.
+    bytes: usize,
     checked: Duration,
 }
 
@@ -90,8 +90,8 @@ impl UnattachedRequests {
         for request in std::mem::take(&mut contact.requests) {
             match rebuff(&request.1) {
                 Some(answer) => {
+                    self.bytes -= memory(&request);
                     request.1.send(answer);
-                    self.count -= 1;
                 }
                 None => contact.requests.push(request),
             }
@@ -103,15 +103,19 @@ impl UnattachedRequests {
         self.contacts.len()
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Holds a request until the session's home has answered. Returns false if there is no room and the request was
     /// refused.
     pub fn hold(&mut self, session: SessionId, request: UnattachedRequest) -> bool {
         let waiting = self.contacts.get(&session).map_or(0, |contact| contact.requests.len());
-        if waiting >= PER_SESSION || self.count >= MOST {
+        if waiting >= PER_SESSION || self.bytes >= BYTES {
             request.1.send(Err(Refusal::Overloaded));
             return false;
         }
-        self.count += 1;
+        self.bytes += memory(&request);
         // Most sessions come with one request.
         let first = || Contact { requests: Vec::with_capacity(1), ..Contact::default() };
         self.contacts.entry(session).or_insert_with(first).requests.push(request);
@@ -129,14 +133,14 @@ impl UnattachedRequests {
     pub fn admit(&mut self, session: SessionId) -> Option<Vec<UnattachedRequest>> {
         let contact = self.contacts.get_mut(&session).filter(|contact| contact.stage == Stage::Asked)?;
         contact.stage = Stage::Admitted;
-        self.count -= contact.requests.len();
+        self.bytes -= contact.requests.iter().map(memory).sum::<usize>();
         Some(std::mem::take(&mut contact.requests))
     }
 
     /// Ends the first contact, and returns the requests that still wait.
     pub fn end(&mut self, session: SessionId) -> Vec<UnattachedRequest> {
         let requests = self.contacts.remove(&session).unwrap_or_default().requests;
-        self.count -= requests.len();
+        self.bytes -= requests.iter().map(memory).sum::<usize>();
         requests
     }
 
@@ -150,12 +154,12 @@ impl UnattachedRequests {
         for (_, reply, _) in self.contacts.values_mut().flat_map(|contact| contact.requests.drain(..)) {
             reply.send(Err(refusal.clone()));
         }
-        self.count = 0;
+        self.bytes = 0;
     }
 
     /// Drops the requests whose clients have stopped waiting, from time to time.
     pub fn drop_expired(&mut self, now: Duration) {
-        if self.count > 0 && now.saturating_sub(self.checked) >= CHECK {
+        if self.bytes > 0 && now.saturating_sub(self.checked) >= CHECK {
             self.checked = now;
             // A dropped replier reports an unknown outcome, but the client has stopped listening.
             self.retain(|(_, _, until)| *until > now);
@@ -164,13 +168,14 @@ impl UnattachedRequests {
 
     fn retain(&mut self, keep: impl Fn(&UnattachedRequest) -> bool) {
         for Contact { requests, .. } in self.contacts.values_mut() {
-            let before = requests.len();
-            requests.retain(&keep);
-            self.count -= before - requests.len();
+            self.bytes -= requests.extract_if(.., |request| !keep(request)).map(|it| memory(&it)).sum::<usize>();
         }
     }
 }
 
+fn memory(request: &UnattachedRequest) -> usize {
+    request.0.size().max(512)
+}
 #[cfg(test)]
 mod tests {
     use super::*;

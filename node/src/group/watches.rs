@@ -37,6 +37,8 @@ pub struct Watches {
     last_id: u64,
     /// The last event for which subscriptions were looked up.
     seen: Revision,
+    /// The memory of the subscriptions.
+    pub(super) bytes: usize,
 }
 
 struct Subscription {
@@ -56,6 +58,7 @@ impl Watches {
             ends: BinaryHeap::new(),
             by_revision: Default::default(),
             last_id: 0,
+            bytes: 0,
             seen: machine.revision(),
         }
     }
@@ -96,11 +99,13 @@ impl Watches {
             self.ends = ends.collect();
         }
         self.ends.push(Reverse((until, id)));
+        self.bytes += memory(&patterns);
         self.subscriptions.insert(id, Subscription { after, patterns, limit, until, reply });
     }
 
     fn remove(&mut self, id: u64) -> Option<Subscription> {
         let subscription = self.subscriptions.remove(&id)?;
+        self.bytes -= memory(&subscription.patterns);
         for by_revision in &mut self.by_revision {
             by_revision.remove(&(subscription.after, id));
         }
@@ -177,6 +182,7 @@ impl Watches {
         self.by_pattern.clear();
         self.by_revision.iter_mut().for_each(BTreeSet::clear);
         self.ends.clear();
+        self.bytes = 0;
     }
 
     /// Drops the subscriptions of a connection that has ended.
@@ -203,6 +209,10 @@ impl Watches {
     }
 }
 
+/// The memory of a subscription, whose patterns are in the index, too.
+fn memory(patterns: &[Pattern]) -> usize {
+    256 + patterns.iter().map(|pattern| 128 + 2 * pattern.name.len()).sum::<usize>()
+}
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};

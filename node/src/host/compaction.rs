@@ -2,14 +2,14 @@
 //!
 //! # Promises
 //! 1. A group whose log has not grown gets no snapshot.
-//! 2. The groups share the memory for their logs. A group gets a snapshot when its share is half full. Below the
-//!    snapshot at most an eighth of the share stays, for followers that lag. Entries that no snapshot can cover yet are
-//!    not bounded here.
+//! 2. The groups share the memory for their logs, by the sizes of their snapshots. A group gets a snapshot when its
+//!    share is half full. Below the snapshot at most an eighth of the share stays, for followers that lag. If snapshots
+//!    are slower than the writes, [`Group::is_log_full`] stops those.
 //! 3. A group whose snapshot fails or takes long is left out for a while, so that the others get theirs.
 //! 4. While no snapshot is overdue, there is one for each period. Groups under the same load are due at the same time,
 //!    and this spreads them.
-//! 5. A leader keeps the entries that a follower needs which is catching up, within [`HELD`] shares. Otherwise a
-//!    snapshot that takes long would be followed by the next one, for ever.
+//! 5. A leader keeps the entries that a follower needs which is catching up, in whatever memory the other logs leave.
+//!    Otherwise a snapshot that takes long would be followed by the next one, for ever.
 //! 6. The replicas of a group have equal logs, but are due at different sizes. So a majority rarely writes snapshots at
 //!    the same time.
 
@@ -17,6 +17,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wardlock_placement::GroupId;
+use wardlock_wire::Finding;
 
 use super::context::Context;
 use crate::{group::Group, raft::Voter};
@@ -42,10 +43,10 @@ const PURGE_STEP: u64 = 2_048;
 const PURGE_PAUSE: Duration = Duration::from_millis(10);
 /// The most entries that stay below a snapshot.
 const KEPT: usize = 256;
-/// The most shares that a log may fill for a follower that is catching up.
-const HELD: u64 = 8;
+/// A follower that needs a log of more than this many snapshots, and more than [`NODE_BYTES`], is slower than the writes.
+const HELD_SNAPSHOTS: u64 = 4;
 /// A follower counts as catching up if it has answered within this time.
-const ANSWERED: Duration = Duration::from_secs(2);
+const ANSWERED: Duration = Duration::from_secs(5);
 /// How long one snapshot may delay the next. This includes the time in which its thread rests.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a group is left out after its snapshot has taken longer than that.
@@ -60,12 +61,14 @@ pub(super) async fn run(cx: Arc<Context>) {
         timer.tick().await;
         loop {
             let count = cx.groups.len();
-            let share = |group: &Group| share(count, group.replica.snapshot_bytes());
+            let snapshots = cx.groups.iter().map(|group| group.replica.snapshot_bytes()).sum();
+            let memory = NODE_BYTES.min(cx.memory.for_logs() / 2);
+            let share = |group: &Group| share(memory, count, snapshots, group.replica.snapshot_bytes());
             let long = cx.groups.iter().filter(|group| group.log.exceeds(KEPT, SHARE_MIN / 8));
             let groups: Vec<Group> = long.map(|group| group.clone()).collect();
             let worth =
                 |group: &Group| (group.id, gain(group, share(group)).staggered(rank(group)).worth(share(group)));
-            left_out.retain(|_, until| *until > Instant::now());
+            left_out.retain(|id, until| *until > Instant::now() && !cx.group(*id).is_some_and(|it| it.is_log_full()));
             let next = choose(groups.iter().map(worth), &left_out);
             for group in &groups {
                 purge(group, share(group)).await;
@@ -90,9 +93,10 @@ pub(super) async fn compact(cx: &Context, group: GroupId) -> bool {
 
 /// The memory for the log of a group. Within its bounds, a snapshot is due when the log has three quarters of the size of
 /// the last one. A longer log would save snapshots, but it stays in memory.
-fn share(groups: usize, snapshot_bytes: u64) -> u64 {
-    let part = |bytes: u64| (bytes / groups.max(1) as u64).clamp(SHARE_MIN, SHARE_MAX);
-    (snapshot_bytes + snapshot_bytes / 2).clamp(part(NODE_BYTES_MIN), part(NODE_BYTES))
+fn share(memory: u64, groups: usize, all_snapshots: u64, snapshot: u64) -> u64 {
+    let per_byte = (memory as f64 / all_snapshots as f64).min(1.5);
+    let least = (NODE_BYTES_MIN / groups.max(1) as u64).clamp(SHARE_MIN, SHARE_MAX);
+    ((snapshot as f64 * per_byte) as u64).clamp(least, SHARE_MAX)
 }
 
 /// The entries that a new snapshot would cover and the last one does not.
@@ -150,8 +154,9 @@ async fn snapshot(group: &Group) -> bool {
 
 /// Purges the entries that the snapshot covers, except those that followers may still need.
 async fn purge(group: &Group, share: u64) {
-    if let Some(upto) = group.log.surplus(covered(group), KEPT, share / 8) {
-        let held = needed(group).filter(|_| group.log.bytes() < HELD * share);
+    let surplus = group.log.surplus(covered(group), KEPT, share / 8);
+    let held = group.raft.followers().iter().filter_map(|follower| hold(group, follower, surplus, share)).min();
+    if let Some(upto) = surplus {
         let upto = held.map_or(upto, |held| held.min(upto));
         let mut step = group.log.purged().map_or(0, |purged| purged.index) + PURGE_STEP;
         // If the group has stopped, its runner reports that.
@@ -162,15 +167,47 @@ async fn purge(group: &Group, share: u64) {
     }
 }
 
-/// The last entry that all followers which are catching up have, or will have from a snapshot.
-fn needed(group: &Group) -> Option<u64> {
-    let purged = group.log.purged().map(|purged| purged.index);
-    let has = |follower: Voter| {
-        let answers = !follower.lost && follower.answered.is_some_and(|ago| ago < ANSWERED);
-        let matched = follower.matched.filter(|matched| answers && Some(*matched) >= purged);
-        follower.sending.map(|snapshot| snapshot.last).max(matched)
-    };
-    group.raft.followers().into_iter().filter_map(has).min()
+/// The entry after which the log stays for a follower that is catching up: the last that it has, or will have from a
+/// snapshot. Without followers, the log could be purged up to `surplus`.
+fn hold(group: &Group, voter: &Voter, surplus: Option<u64>, share: u64) -> Option<u64> {
+    let (follower, bytes) = (group.raft.follower(voter.replica), group.log.bytes());
+    follower.set_hurry(bytes > share);
+    if has_caught_up(group, voter) {
+        follower.has_caught_up();
+    }
+    let matched = voter.matched.filter(|matched| Some(*matched) >= group.log.purged().map(|purged| purged.index));
+    let sent = voter.sending.map(|snapshot| snapshot.last);
+    let is_too_long = bytes > NODE_BYTES.max(HELD_SNAPSHOTS * group.replica.snapshot_bytes())
+        || bytes > share && group.log.node_bytes() > group.replica.memory.for_logs() * 3 / 4;
+    if is_too_long && sent.max(matched).is_some_and(|has| Some(has) < surplus) {
+        let why = format!("it fell {} MiB behind the writes, which is more log than the leader can keep", bytes >> 20);
+        follower.fails_to_catch_up(group.id, voter.node, why);
+        follower.restart_stream();
+        return None;
+    }
+    sent.max(matched.filter(|_| answers(voter)))
+}
+
+fn answers(voter: &Voter) -> bool {
+    !voter.lost && voter.answered.is_some_and(|ago| ago < ANSWERED)
+}
+
+fn has_caught_up(group: &Group, voter: &Voter) -> bool {
+    voter.matched >= Some(covered(group))
+}
+
+/// The finding about the followers of this node's groups that cannot catch up.
+pub(super) fn finding(cx: &Context) -> Option<Finding> {
+    let mut failures = Vec::new();
+    for group in cx.leading() {
+        for voter in group.raft.followers().iter().filter(|voter| !has_caught_up(&group, voter)) {
+            let why = group.raft.follower(voter.replica).obstacle();
+            failures.extend(why.map(|why| format!("shard {} cannot catch up on node {}: {why}", group.id, voter.node)));
+        }
+    }
+    let why = "the replica gets one snapshot after another, and the shard has one copy less meanwhile";
+    let act = "check the disk and the network of both nodes, give them more memory, or slow down the shard's writers";
+    (!failures.is_empty()).then(|| Finding::new("catch-up-fails", failures.join("; "), why, act).truncated())
 }
 
 #[cfg(test)]
@@ -212,17 +249,17 @@ mod tests {
 
     #[test]
     fn the_shares_of_many_groups_stay_within_the_node() {
-        assert_eq!(share(0, 1 << 30), SHARE_MAX);
-        assert_eq!(share(4, 1 << 30), SHARE_MAX);
+        let of_equal = |groups: u64| share(NODE_BYTES, groups as usize, groups << 30, 1 << 30);
+        assert_eq!((of_equal(4), of_equal(100_000)), (SHARE_MAX, SHARE_MIN));
         for groups in [8, 17, 100, 256] {
-            assert!(share(groups, 1 << 30) * groups as u64 <= NODE_BYTES, "{groups}");
+            assert!(of_equal(groups) * groups <= NODE_BYTES, "{groups}");
         }
-        assert_eq!(share(100_000, 1 << 30), SHARE_MIN);
     }
 
     #[test]
-    fn a_small_state_gets_a_small_share() {
-        assert_eq!(share(16, 0), NODE_BYTES_MIN / 16);
-        assert_eq!(share(16, 6 << 20), 9 << 20);
+    fn a_share_follows_the_size_of_the_state() {
+        assert_eq!(share(NODE_BYTES, 16, 0, 0), NODE_BYTES_MIN / 16);
+        assert_eq!(share(NODE_BYTES, 16, 96 << 20, 6 << 20), 9 << 20);
+        assert_eq!(share(NODE_BYTES, 128, 51 << 20, 50 << 20), SHARE_MAX, "idle groups leave their part");
     }
 }

@@ -12,8 +12,8 @@ use wardlock_placement::{GroupId, Level, NodeId, PLACEMENT, ReplicaId, ShardMap,
 use wardlock_router::findings::Findings;
 use wardlock_wire::Refusal;
 
-use super::{Parts, Start, restrictions::Restrictions};
-use crate::{access::Gate, group::Group};
+use super::{Parts, Start, budget::Budgets, restrictions::Restrictions};
+use crate::{access::Gate, group::Group, memory::Memory};
 
 /// A leader counts as gone after a silence of this many times the longest election timeout. So a failover that succeeds
 /// at once raises no alarm.
@@ -28,6 +28,8 @@ pub(super) struct Context {
     pub(super) gate: Arc<Gate>,
     pub(super) findings: Findings,
     pub(super) restrictions: Restrictions,
+    pub(super) memory: Arc<Memory>,
+    pub(super) budgets: Budgets,
     /// Notified when this node has something to report at once.
     pub(super) report_now: Notify,
     operator_calls: Arc<Semaphore>,
@@ -42,6 +44,8 @@ impl Context {
             gate: Arc::new(Gate::new(parts.node, Arc::clone(&parts.clock))),
             findings: Findings::default(),
             restrictions: Restrictions::default(),
+            memory: Arc::default(),
+            budgets: Budgets::default(),
             report_now: Notify::new(),
             operator_calls: Arc::new(Semaphore::new(OPERATOR_CALLS)),
             tasks: TaskTracker::new(),

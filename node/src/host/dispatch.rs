@@ -12,7 +12,7 @@ use wardlock_placement::{GroupId, MapVersion, NodeId, PLACEMENT, ReplicaId};
 use wardlock_wire::{
     Body, LeaderAnswer, LeaderQuery, LeadershipClaim, Op, Refusal, Response, Standing,
     backup::BackupCall,
-    raft::{RaftReply, RaftRequest},
+    raft::{Payload, RaftReply, RaftRequest},
 };
 
 use super::{Host, admission::only_nodes, heartbeat, large_answers::may_be_large};
@@ -100,6 +100,14 @@ impl Host {
             {
                 reply.send(Ok(Response::Raft(RaftReply::TransferRefused("clients cannot dial the node".to_owned()))));
             }
+            // A new leader's first entry passes, or the entries before it could not be committed and purged.
+            Body::Raft { group, request: RaftRequest::Append { entries, .. }, .. }
+                if !entries.is_empty()
+                    && entries.iter().all(|entry| matches!(entry.payload, Payload::Data(_)))
+                    && self.cx.groups.get(&group).is_some_and(|group| group.is_log_full()) =>
+            {
+                reply.send(Err(Refusal::Overloaded));
+            }
             Body::Raft { group, from, to, request } => match self.raft(group, to) {
                 Some(raft) => {
                     // The first poll is here, before the next request is read. In tasks of their own, appends could
@@ -138,6 +146,9 @@ impl Host {
             Body::Status => reply.send(Ok(Response::Status(self.status()))),
             Body::Clients => reply.send(Ok(Response::Clients(self.cx.parts.transport.clients()))),
             Body::Health => self.health.answer(reply),
+            Body::Findings(findings) if peer.node.is_some_and(|node| self.cx.budgets.receive(node, &findings)) => {
+                reply.send(Ok(Response::Done));
+            }
             Body::Findings(findings) => reply.send(self.health.routers.put(peer, findings, self.cx.parts.clock.now())),
         }
     }

@@ -17,6 +17,8 @@ impl Host {
         let (map, now) = (self.cx.map(), self.cx.parts.clock.now());
         sample.max("wardlock_node_info", &[("node", &self.cx.parts.node.to_string())], 1.0);
         sample.add("wardlock_log_bytes", &[], self.cx.parts.log.bytes() as f64);
+        sample.add("wardlock_memory_used_bytes", &[], self.cx.memory.state.get() as f64);
+        sample.add("wardlock_memory_budget_bytes", &[], self.cx.memory.budget() as f64);
         // A node without replicas or leaderships reports zeros.
         sample.add("wardlock_shards_without_leader", &[], 0.0);
         sample_shard(sample, &Machine::new(), Machine::new().usage(), None, now);

@@ -13,7 +13,8 @@ use wardlock_placement::{MapVersion, NodeId};
 use wardlock_router::findings::Findings;
 use wardlock_wire::{Body, Finding, Lane, LimitFill, NodeHealth, Refusal, Response};
 
-use super::{context::Context, readiness::Readiness};
+use super::{budget, compaction, context::Context, readiness::Readiness};
+use crate::access::{Caller, needs::ADMINISTER};
 
 /// How long another node may take to answer before its link counts as broken.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -89,21 +90,23 @@ impl HealthReport {
     pub(super) fn answer(self: &Arc<Self>, reply: Replier) {
         let report = Arc::clone(self);
         self.cx.answer_later(reply, async move |reply| {
-            reply.send(Ok(Response::Health(Box::new(report.health().await))));
+            let with_names = Caller::of(&reply).is_none_or(|caller| !caller.is_enforced() || caller.has(&ADMINISTER));
+            reply.send(Ok(Response::Health(Box::new(report.health(with_names).await))));
         });
     }
 
-    async fn health(&self) -> NodeHealth {
+    async fn health(&self, with_names: bool) -> NodeHealth {
         let map = self.cx.map();
         let others = map.nodes.keys().copied().filter(|node| *node != self.cx.parts.node);
         let probes = others.map(|node| async move { Some((node, self.probe(node).await.err()?)) });
         let unreachable = join_all(probes).await.into_iter().flatten().collect();
         let limits = self.nearly_full_limits().await;
+        let of_shards = budget::finding(&self.cx, with_names).await.into_iter().chain(compaction::finding(&self.cx));
         NodeHealth {
             not_ready: self.readiness.not_ready(),
             unreachable,
             limits,
-            findings: [self.cx.findings.collect(), Findings::process().collect()].concat(),
+            findings: [of_shards.collect(), self.cx.findings.collect(), Findings::process().collect()].concat(),
             routers: self.routers.all(self.cx.parts.clock.now()),
         }
     }

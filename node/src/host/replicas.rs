@@ -68,7 +68,7 @@ impl Replicas {
                 Arc::clone(&parts.clock),
                 Arc::clone(&cx.gate),
             ),
-            traffic: Arc::default(),
+            traffic: Arc::new(Traffic::within(Arc::clone(&cx.memory))),
             contacts: Contacts::default(),
             disk: OnceLock::new(),
             awaited: watch::Sender::default(),
@@ -123,8 +123,13 @@ impl Replicas {
         founders: Vec<Replica>,
     ) -> Result<(), HostError> {
         let (log, snapshots) = (self.cx.parts.log.group(id), Arc::clone(&self.cx.parts.snapshots));
-        let opened =
-            Store::open(log.clone(), snapshots, self.cx.parts.maps.clone(), Arc::clone(&self.cx.parts.on_fatal));
+        let opened = Store::open_within(
+            Arc::clone(&self.cx.memory),
+            log.clone(),
+            snapshots,
+            self.cx.parts.maps.clone(),
+            Arc::clone(&self.cx.parts.on_fatal),
+        );
         let network = Network {
             transport: Arc::clone(&self.cx.parts.transport),
             group: id,

@@ -55,6 +55,7 @@ pub struct ShardMetrics {
     leader_changes: Counter,
     committed: Counter,
     failed: Counter,
+    shed: Counter,
     commits: Histogram,
     commands: Histogram,
     grants: Counter,
@@ -81,6 +82,7 @@ impl ShardMetrics {
             leader_changes: leader_changes(group),
             committed: counter!("wardlock_raft_proposals_committed_total", "shard" => group.to_string()),
             failed: counter!("wardlock_raft_proposals_failed_total", "shard" => group.to_string()),
+            shed: counter!("wardlock_requests_shed_total"),
             commits: histogram!("wardlock_commit_duration_seconds"),
             margins: histogram!("wardlock_session_keepalive_margin_ratio"),
             fences: [true, false]
@@ -108,6 +110,11 @@ impl ShardMetrics {
     /// Counts an entry whose outcome is unknown.
     pub fn failed(&self) {
         self.failed.increment(1);
+    }
+
+    /// Counts requests that were refused as overloaded.
+    pub(crate) fn shed(&self, count: u64) {
+        self.shed.increment(count);
     }
 
     /// Counts a keep-alive by the part of its session's TTL that was left.

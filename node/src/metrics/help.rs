@@ -64,6 +64,9 @@ pub(super) fn describe() {
         "Time to write a snapshot, while its shard keeps serving"
     );
     describe_histogram!("wardlock_snapshot_pause_seconds", "Time for which a snapshot keeps its shard from applying");
+    describe_gauge!("wardlock_memory_used_bytes", "Estimated memory of the state of this node's shards");
+    describe_gauge!("wardlock_memory_budget_bytes", "Memory of the state at which this node's shards refuse new data");
+    describe_counter!("wardlock_requests_shed_total", "Requests that leaders refused as overloaded");
     describe_gauge!("wardlock_disk_free_bytes", "Free space of the data directory's file system");
     describe_gauge!("wardlock_disk_low_bytes", "Free space below which this node refuses new data");
     describe_histogram!("wardlock_lock_wait_seconds", "Time in the queue of a lock, by outcome");

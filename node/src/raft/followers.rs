@@ -16,12 +16,18 @@ use std::{
 
 use openraft::raft::{StreamAppendError, StreamAppendResult};
 use tokio::time::Instant;
-use wardlock_placement::ReplicaId;
+use wardlock_placement::{GroupId, NodeId, ReplicaId};
 
-use super::{store::SLOW_RESTORE, throttle::Throttle, types::Types};
+use super::{throttle::Throttle, types::Types};
 
-/// A snapshot counts as on its way for this time after its last part, while the receiver installs it.
-const INSTALLING: Duration = Duration::from_secs(3).saturating_add(SLOW_RESTORE);
+/// A snapshot counts as on its way for this time after its last progress.
+const ON_ITS_WAY: Duration = Duration::from_secs(5);
+
+/// The backoff after a snapshot for which the receiver has no room.
+const REFUSED_BACKOFF: Duration = Duration::from_secs(10);
+/// How long an append may take at first. A follower's slow disk is no reason to restart the stream, and a dead
+/// connection ends the wait by itself.
+pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The other replicas of one group. This state outlives the connections to them.
 #[derive(Debug, Default)]
@@ -33,6 +39,18 @@ pub struct Follower {
     known: Mutex<Known>,
     sending: Mutex<Option<Sending>>,
     pub(super) throttle: Throttle,
+    lag: Mutex<Lag>,
+}
+
+/// How a replica that is behind is treated.
+#[derive(Debug, Default)]
+struct Lag {
+    must_hurry: bool,
+    must_restart: bool,
+    next_snapshot: Option<Instant>,
+    /// The longest recent append, even if it has timed out.
+    append: Duration,
+    obstacle: Option<String>,
 }
 
 /// A snapshot on its way to another replica.
@@ -75,7 +93,7 @@ impl Followers {
     /// The snapshot that is on its way to a replica.
     pub fn sending(&self, replica: ReplicaId) -> Option<Sending> {
         let sending = *lock(&lock(&self.0).get(&replica)?.sending);
-        sending.filter(|sending| sending.at.elapsed() < INSTALLING)
+        sending.filter(|sending| sending.at.elapsed() < ON_ITS_WAY)
     }
 
     /// Keeps the members, and the replicas to which the library holds a connection. Drops the others.
@@ -94,6 +112,56 @@ impl Followers {
 }
 
 impl Follower {
+    /// Sets whether a snapshot goes at full speed, because the log that is kept for the follower grows.
+    pub(crate) fn set_hurry(&self, must_hurry: bool) {
+        lock(&self.lag).must_hurry = must_hurry;
+    }
+
+    pub(super) fn must_hurry(&self) -> bool {
+        lock(&self.lag).must_hurry
+    }
+
+    /// Fails the next append. The library purges no entry that a running stream has yet to send.
+    pub(crate) fn restart_stream(&self) {
+        lock(&self.lag).must_restart = true;
+    }
+
+    /// The timeout of the next append, or `None` if the stream must restart. It grows with the time that appends take:
+    /// those of many groups can queue on a slow link, where sending them again would only lengthen the queue.
+    pub(super) fn begin_append(&self) -> Option<Duration> {
+        let mut lag = lock(&self.lag);
+        (!std::mem::take(&mut lag.must_restart)).then(|| (2 * lag.append).clamp(APPEND_TIMEOUT, 16 * APPEND_TIMEOUT))
+    }
+
+    pub(super) fn end_append(&self, took: Duration) {
+        let mut lag = lock(&self.lag);
+        lag.append = took.max(lag.append * 7 / 8);
+    }
+
+    pub(super) fn snapshot_refused(&self) {
+        lock(&self.lag).next_snapshot = Some(Instant::now() + REFUSED_BACKOFF);
+    }
+
+    pub(super) fn next_snapshot(&self) -> Option<Instant> {
+        lock(&self.lag).next_snapshot
+    }
+
+    /// Why the follower's last attempt to catch up has failed, until it has caught up.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        lock(&self.lag).obstacle.clone()
+    }
+
+    /// Sets that reason, and logs the first one.
+    pub(crate) fn fails_to_catch_up(&self, group: GroupId, node: NodeId, why: String) {
+        if lock(&self.lag).obstacle.replace(why.clone()).is_none() {
+            tracing::warn!("the replica of group {group} on node {node} cannot catch up: {why}");
+        }
+    }
+
+    pub(crate) fn has_caught_up(&self) {
+        lock(&self.lag).obstacle = None;
+    }
+
     /// Notes the progress of a snapshot for the follower.
     pub fn sending(&self, last: u64, sent: u64, total: u64) {
         *lock(&self.sending) = Some(Sending { last, sent, total, at: Instant::now() });

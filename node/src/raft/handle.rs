@@ -17,7 +17,7 @@ use wardlock_placement::{NodeId, Replica, ReplicaId};
 
 use super::{
     Config,
-    followers::{Followers, Sending},
+    followers::{Follower, Followers, Sending},
     hibernation::{Liveness, acked},
     network::Network,
     snapshot::Traffic,
@@ -241,6 +241,10 @@ impl Raft {
     /// The other voters and the learners.
     pub fn followers(&self) -> Vec<Voter> {
         self.others(true)
+    }
+
+    pub(crate) fn follower(&self, replica: ReplicaId) -> Arc<Follower> {
+        self.shared.followers.of(replica)
     }
 
     fn others(&self, with_learners: bool) -> Vec<Voter> {

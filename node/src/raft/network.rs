@@ -8,6 +8,8 @@
 //!
 //! Each answer to an append is [judged](Followers) by the entries that the follower has acknowledged before.
 
+mod transfer;
+
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, Stream, StreamExt};
@@ -23,16 +25,16 @@ use openraft::{
 };
 use tokio::time::Instant;
 use wardlock_link::{CallError, Transport};
-use wardlock_placement::{GroupId, Level, NodeId, ReplicaId};
+use wardlock_placement::{GroupId, NodeId, ReplicaId};
 use wardlock_wire::{
     Body, Lane, Refusal, Response,
-    raft::{self as wire, RaftReply, RaftRequest},
+    raft::{RaftReply, RaftRequest},
 };
 
 use super::{
     contacts::{Contact, Contacts},
-    followers::{Follower, Followers, Meaning},
-    snapshot::{PART_BYTES, PART_TIME, SnapshotData, Traffic},
+    followers::{APPEND_TIMEOUT, Follower, Followers, Meaning},
+    snapshot::{SnapshotData, TOO_LARGE, Traffic},
     throttle::throttled,
     types::*,
 };
@@ -42,17 +44,10 @@ const REPLICA_START: Duration = Duration::from_secs(2);
 /// The most appends of one group to one replica under way at once. A few let batches overlap with the follower's disk.
 /// More would only queue there.
 const APPENDS_IN_FLIGHT: usize = 4;
-/// How long an append may take. Longer than a heartbeat, because a follower's slow disk is no reason to restart the
-/// stream, and a dead connection ends the wait by itself.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// An append without entries only carries a new commit index. It waits this long for one with entries to replace it. A
 /// busy group sends its next entries within that time, which saves half of all appends. When a group falls silent, its
 /// followers apply the last entries this much later.
 const COMMIT_LINGER: Duration = Duration::from_millis(20);
-/// How long a part of a snapshot may take.
-const PART_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a snapshot may take to be installed, and to be sent if it is in one piece.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Makes the connections of one replica.
 pub struct Network {
@@ -138,6 +133,11 @@ impl ReplicaClient {
             Ok(Err(error @ CallError::Refused(Refusal::NoReplica { .. }))) if self.made.elapsed() < REPLICA_START => {
                 return Err(unreachable(error));
             }
+            Ok(Err(CallError::Refused(Refusal::Malformed(why)))) if why.starts_with(TOO_LARGE) => {
+                self.follower.snapshot_refused();
+                self.follower.fails_to_catch_up(self.group, self.node, why.clone());
+                return Err(RPCError::Unreachable(Unreachable::from_string(why)));
+            }
             Ok(Ok(other)) => unexpected(&other),
             Ok(Err(error)) => unreachable(error),
             Err(_elapsed) => RPCError::Timeout(Timeout { action: kind, id: self.from.0, target: self.to.0, timeout }),
@@ -153,46 +153,14 @@ impl ReplicaClient {
             commit: rpc.leader_commit.map(pos_to_wire),
             entries: rpc.entries.iter().map(entry_to_wire).collect(),
         };
-        self.call(self.appends, APPEND_TIMEOUT, request).await
-    }
-
-    /// Sends a snapshot as [`snapshot`](super::snapshot) describes, and returns the answer to its last message.
-    async fn send_snapshot(
-        &self,
-        vote: wire::Vote,
-        meta: wire::SnapshotMeta,
-        data: SnapshotData,
-    ) -> Result<RaftReply, RPCError<Types>> {
-        let failed = |why: String| RPCError::Unreachable(Unreachable::from_string(why));
-        let level = self.transport.level(self.node).ok_or_else(|| failed("not connected".to_owned()))?;
-        let (last, index) = (meta.last, meta.last.map_or(0, |last| last.index));
-        let part = |offset: usize, data| {
-            self.call(Lane::Bulk, PART_TIMEOUT, RaftRequest::SnapshotPart { last, offset: offset as u64, data })
-        };
-        if level > Level::FIRST {
-            // A replica that is away must not take the node's turn. Offset 1 only asks whether it is there.
-            part(1, bytes::Bytes::new()).await?;
+        if self.appends == Lane::Urgent {
+            return self.call(Lane::Urgent, APPEND_TIMEOUT, request).await;
         }
-        let _turn = self.traffic.sending.acquire().await;
-        if level > Level::FIRST {
-            part(0, bytes::Bytes::new()).await?;
-        }
-        self.follower.sending(index, 0, 0);
-        let loaded = data.load(last).await.map_err(|error| failed(error.to_string()))?;
-        let data = loaded.ok_or_else(|| failed("there is a newer snapshot".to_owned()))?;
-        if level == Level::FIRST {
-            return self.call(Lane::Bulk, SNAPSHOT_TIMEOUT, RaftRequest::Snapshot { vote, meta, data }).await;
-        }
-        let (began, mut checksum) = (Instant::now(), 0);
-        for (number, offset) in (0..).zip((0..data.len()).step_by(PART_BYTES)) {
-            tokio::time::sleep_until(began + number * PART_TIME).await;
-            let bytes = data.slice(offset..data.len().min(offset + PART_BYTES));
-            checksum = crc32c::crc32c_append(checksum, &bytes);
-            self.follower.sending(index, offset as u64, data.len() as u64);
-            part(offset, bytes).await?;
-        }
-        self.follower.sending(index, data.len() as u64, data.len() as u64);
-        self.call(Lane::Bulk, SNAPSHOT_TIMEOUT, RaftRequest::SnapshotEnd { vote, meta, checksum }).await
+        let too_slow = || RPCError::Unreachable(Unreachable::from_string("the log cannot be kept for it any longer"));
+        let (began, timeout) = (Instant::now(), self.follower.begin_append().ok_or_else(too_slow)?);
+        let reply = self.call(Lane::Append, timeout, request).await;
+        self.follower.end_append(began.elapsed());
+        reply
     }
 }
 

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use openraft::{errors::ClientWriteError, impls::ProgressResponder};
-use wardlock_machine::{Batch, Outcome, Term};
+use wardlock_machine::{Batch, Outcome, RangeEpoch, Stamp, Term, WallMs};
 use wardlock_placement::Change;
 use wardlock_wire::Refusal;
 
 use super::{
     Raft,
+    entry::Maintenance,
     types::{Applied, CommittedLeaderId, Proposal},
 };
 
@@ -44,15 +45,27 @@ impl Raft {
         }
     }
 
+    /// Proposes to trim the shard's history, and waits until that is done or has failed.
+    pub(crate) async fn propose_trim(&self, keep: u64) {
+        // This batch leaves the clock as it is, so it is valid in any term.
+        let batch = Batch { at: Stamp(0), wall: WallMs(0), epoch: RangeEpoch(0), commands: Vec::new() };
+        let entry = postcard::to_stdvec(&(batch, Maintenance::TrimHistory { keep })).expect("numbers always encode");
+        self.commit(entry).await;
+    }
+
     /// Proposes a change to the placement group, and returns whether it was accepted. `None`: the outcome is unknown,
     /// because this replica has lost the leadership or has stopped.
     pub async fn propose_change(&self, change: &Change) -> Option<Result<(), String>> {
-        self.wake().await;
-        let (responder, answer) = ProgressResponder::complete_only();
-        self.library.write(Proposal(Bytes::from(change.encode()))).responder(responder).await.ok()?;
-        match answer.await.ok()?.ok()?.data {
+        match self.commit(change.encode()).await? {
             Applied::Placement(verdict) => Some(verdict),
             _ => Some(Ok(())),
         }
+    }
+
+    async fn commit(&self, entry: Vec<u8>) -> Option<Applied> {
+        self.wake().await;
+        let (responder, answer) = ProgressResponder::complete_only();
+        self.library.write(Proposal(entry.into())).responder(responder).await.ok()?;
+        Some(answer.await.ok()?.ok()?.data)
     }
 }

@@ -9,8 +9,13 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use wardlock_machine::{Effects, Frozen, Machine, Millis, SnapshotSink};
+use wardlock_machine::{Effects, Frozen, Machine, Millis, SnapshotSink, internal::restore_from};
 use wardlock_placement::{GroupId, Level, Placement, ShardMap, StoredPolicy};
+
+use crate::{
+    disk::snapshots::Reader,
+    memory::{Charge, Memory},
+};
 
 /// The state that a group replicates.
 pub enum StateMachine {
@@ -51,6 +56,23 @@ impl StateMachine {
     /// The state in a snapshot.
     pub fn restore(group: GroupId, data: &[u8]) -> io::Result<StateMachine> {
         StateMachine::restore_in_steps(group, data, &mut || ())
+    }
+
+    /// The state in a stored snapshot. A shard's takes no memory beside the state.
+    pub(crate) fn read(group: GroupId, reader: &mut Reader) -> io::Result<StateMachine> {
+        if group == wardlock_placement::PLACEMENT {
+            let mut data = Vec::new();
+            while reader.read(&mut data).map_err(io::Error::other)? {}
+            return StateMachine::restore(group, &data);
+        }
+        let (length, mut last) = (reader.len() as usize, Ok(true));
+        let mut read = |into: &mut Vec<u8>| {
+            last = reader.read(into);
+            matches!(last, Ok(true))
+        };
+        let machine = restore_from(length, &mut read, &mut || ());
+        last.map_err(io::Error::other)?;
+        Ok(StateMachine::Shard(Box::new(machine.map_err(io::Error::other)?)))
     }
 
     /// See [`Machine::restore_in_steps`].
@@ -118,6 +140,9 @@ pub struct Replica {
     pub(super) applied_term: AtomicU64,
     pub(super) applied_index: AtomicU64,
     pub(super) snapshot_bytes: AtomicU64,
+    /// The node's memory, and this state's part of it.
+    pub(crate) memory: Arc<Memory>,
+    pub(crate) size: Charge,
     /// Wakes the runner after each apply.
     pub applied: Notify,
     /// Wakes everyone who waits until an index is applied.
@@ -127,7 +152,13 @@ pub struct Replica {
 impl Replica {
     /// A replica of `group` with this state.
     pub fn new(group: GroupId, state: StateMachine) -> Arc<Replica> {
+        Replica::within(Arc::default(), group, state)
+    }
+
+    pub(super) fn within(memory: Arc<Memory>, group: GroupId, state: StateMachine) -> Arc<Replica> {
         Arc::new(Replica {
+            size: memory.state.charge(),
+            memory,
             group,
             state: State(RwLock::new(state)),
             effects: Mutex::default(),

@@ -14,19 +14,22 @@ use bytes::Bytes;
 use tokio::{sync::Semaphore, time::Instant};
 use wardlock_placement::{GroupId, ReplicaId};
 use wardlock_wire::{
-    Lane, Refusal,
+    Refusal,
     raft::{LogPos, SnapshotMeta},
 };
 
 use super::{replica::lock, store::run_blocking};
-use crate::disk::snapshots::Snapshots;
+use crate::{disk::snapshots::Snapshots, memory::Memory};
 
-/// The size of a part.
-pub(super) const PART_BYTES: usize = 256 << 10;
-/// The least time for a part: 16 MiB a second.
-pub(super) const PART_TIME: Duration = Duration::from_micros(15_625);
+/// Smaller parts are joined.
+const PART_BYTES: usize = 64 << 10;
+/// Installing a snapshot takes this many times its size: for its bytes, and for the state in them.
+const INSTALL_FACTOR: u64 = 3;
 /// The silence of a sender after which another one may take its place.
 const ABANDONED: Duration = Duration::from_secs(3);
+
+/// The start of a refusal that a retry would get again. Nodes before 0.4.0 give it above 512 MiB.
+pub(super) const TOO_LARGE: &str = "the snapshot is too large";
 
 /// The data of a snapshot, as the library passes it around.
 pub enum SnapshotData {
@@ -54,6 +57,7 @@ impl SnapshotData {
 pub struct Traffic {
     pub(super) sending: Semaphore,
     arriving: Mutex<Option<Arriving>>,
+    memory: Arc<Memory>,
 }
 
 /// The receiving replica, the sending one, and the end of the snapshot.
@@ -71,11 +75,15 @@ struct Arriving {
 
 impl Default for Traffic {
     fn default() -> Traffic {
-        Traffic { sending: Semaphore::new(1), arriving: Mutex::default() }
+        Traffic::within(Arc::default())
     }
 }
 
 impl Traffic {
+    pub(crate) fn within(memory: Arc<Memory>) -> Traffic {
+        Traffic { sending: Semaphore::new(1), arriving: Mutex::default(), memory }
+    }
+
     /// Takes a part. Parts must come in order, and an empty one at offset 0 starts again.
     pub(super) fn take_part(&self, shipment: Shipment, offset: u64, data: &[u8]) -> Result<(), Refusal> {
         let (mut slot, now) = (lock(&self.arriving), Instant::now());
@@ -91,8 +99,10 @@ impl Traffic {
         }
         let follows = |known: &&mut Arriving| known.shipment == shipment && known.len as u64 == offset;
         let arriving = slot.as_mut().filter(follows).ok_or_else(out_of_order)?;
-        if arriving.len + data.len() > Lane::Bulk.frame_bytes() {
-            return Err(Refusal::Malformed("the snapshot is too large".to_owned()));
+        if self.memory.state.get() + INSTALL_FACTOR * (arriving.len + data.len()) as u64 > self.memory.limit() {
+            *slot = None;
+            let mib = self.memory.limit() >> 20;
+            return Err(Refusal::Malformed(format!("{TOO_LARGE} for the node's {mib} MiB of memory")));
         }
         match arriving.parts.last_mut() {
             Some(last) if last.len() < PART_BYTES => last.extend_from_slice(data),

@@ -24,20 +24,24 @@ use openraft::{
 };
 use tokio::sync::watch;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
-use wardlock_machine::{Batch, Effects, Term};
+use wardlock_machine::{Effects, Term, internal::memory_bytes};
 use wardlock_placement::{Change, GroupId, ShardMap};
 
 pub use super::builder::Builder;
 use super::{
     duty_cycle::DutyCycle,
+    entry::begin_entry,
     replica::{Replica, StateMachine, exclusive, lock},
     snapshot::SnapshotData,
     types::*,
 };
-use crate::disk::{
-    OnFatal,
-    log::GroupLog,
-    snapshots::{SnapshotError, Snapshots},
+use crate::{
+    disk::{
+        OnFatal,
+        log::GroupLog,
+        snapshots::{SnapshotError, Snapshots},
+    },
+    memory::Memory,
 };
 
 /// A follower that is more than this many entries behind its log applies them in slices.
@@ -47,7 +51,7 @@ const SLICE_BYTES: u64 = 8 << 10;
 /// A slice is at least one part in this many of the backlog, so that a follower on a busy thread still keeps up.
 const MAX_SLICES: u64 = 256;
 /// A new replica restores its first snapshot slowly for at most this time. Any other one may be needed for a majority.
-pub(super) const SLOW_RESTORE: Duration = Duration::from_secs(2);
+const SLOW_RESTORE: Duration = Duration::from_secs(2);
 
 /// The state machine that the library drives, with its snapshots.
 pub struct Store {
@@ -71,8 +75,19 @@ impl Store {
         maps: watch::Sender<Arc<ShardMap>>,
         on_fatal: OnFatal,
     ) -> io::Result<(Store, Arc<Replica>)> {
+        Store::open_within(Arc::default(), log, snapshots, maps, on_fatal).await
+    }
+
+    /// The same for a replica that counts towards a node's memory.
+    pub(crate) async fn open_within(
+        memory: Arc<Memory>,
+        log: GroupLog,
+        snapshots: Arc<Snapshots>,
+        maps: watch::Sender<Arc<ShardMap>>,
+        on_fatal: OnFatal,
+    ) -> io::Result<(Store, Arc<Replica>)> {
         let group = log.id();
-        let replica = Replica::new(group, StateMachine::empty(group));
+        let replica = Replica::within(memory, group, StateMachine::empty(group));
         let mut store = Store {
             replica: Arc::clone(&replica),
             log,
@@ -84,9 +99,7 @@ impl Store {
             maps,
             on_fatal,
         };
-        if let Some((meta, data)) = store.load().await? {
-            store.replace_state(&meta, data, Duration::ZERO).await?;
-        }
+        store.load().await?;
         Ok((store, replica))
     }
 
@@ -95,23 +108,23 @@ impl Store {
         self.writing.task_tracker().clone()
     }
 
-    async fn load(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
+    async fn load(&mut self) -> io::Result<()> {
         let (snapshots, group) = (Arc::clone(&self.snapshots), self.replica.group);
-        let loaded = run_blocking(move || snapshots.load(group)).await?.map_err(io::Error::other)?;
-        loaded.map(|(meta, data)| Ok((snapshot_from_wire(meta).map_err(io::Error::other)?, data))).transpose()
+        if let Some(mut reader) = run_blocking(move || snapshots.reader(group)).await?.map_err(io::Error::other)? {
+            let (meta, bytes) = (snapshot_from_wire(reader.meta().clone()).map_err(io::Error::other)?, reader.len());
+            let state = run_blocking(move || StateMachine::read(group, &mut reader)).await??;
+            self.replace_state(&meta, state, bytes);
+        }
+        Ok(())
     }
 
-    async fn replace_state(&mut self, meta: &SnapshotMeta, data: Bytes, slow_for: Duration) -> io::Result<()> {
-        let group = self.replica.group;
-        self.replica.snapshot_bytes.store(data.len() as u64, Ordering::Relaxed);
-        let mut cycle = DutyCycle::new(slow_for);
-        let restore = move || StateMachine::restore_in_steps(group, &data, &mut || cycle.rest_if_due(|| false));
-        let restored = run_blocking(restore).await??;
-        self.replica.state.replace(restored);
+    fn replace_state(&mut self, meta: &SnapshotMeta, state: StateMachine, snapshot_bytes: u64) {
+        self.replica.snapshot_bytes.store(snapshot_bytes, Ordering::Relaxed);
+        self.replica.state.replace(state);
+        self.replica.size.set(self.replica.machine(memory_bytes).unwrap_or(0) as u64);
         self.members = meta.last_membership.clone();
         self.advance(meta.last_log_id);
         self.publish();
-        Ok(())
     }
 
     fn advance(&mut self, to: Option<LogId>) {
@@ -149,16 +162,17 @@ impl Store {
         let mut state = exclusive(&self.replica.state.0);
         match &mut *state {
             StateMachine::Shard(machine) => {
-                let batch: Batch =
-                    postcard::from_bytes(&proposal.0).map_err(|error| unreadable("a batch", log_id, &error))?;
+                let batch = begin_entry(machine, &proposal.0).map_err(|error| unreadable("a batch", log_id, &error))?;
                 // Read under the state's lock, because a new leader sets it before it reads the state.
                 if !is_awaited && !self.replica.leading.load(Ordering::SeqCst) {
                     machine.follow(Term(*log_id.leader_id), batch);
+                    self.replica.size.set(memory_bytes(machine) as u64);
                     return Ok(Applied::Nothing);
                 }
                 let mut outcomes = Vec::with_capacity(batch.commands.len());
                 let mut effects = lock(&self.replica.effects);
                 machine.apply(Term(*log_id.leader_id), batch, &mut outcomes, &mut effects);
+                self.replica.size.set(memory_bytes(machine) as u64);
                 if !self.replica.leading.load(Ordering::SeqCst) {
                     *effects = Effects::default();
                 }
@@ -237,7 +251,9 @@ impl RaftStateMachine<Types> for Store {
         let data = data.load(meta.last_log_id.map(pos_to_wire)).await?;
         let data = data.ok_or_else(|| io::Error::other("the snapshot to install is gone"))?;
         let slow_for = if self.applied.is_none() { SLOW_RESTORE } else { Duration::ZERO };
-        self.replace_state(meta, data.clone(), slow_for).await?;
+        let (group, bytes, mut cycle) = (self.replica.group, data.clone(), DutyCycle::new(slow_for));
+        let restore = move || StateMachine::restore_in_steps(group, &bytes, &mut || cycle.rest_if_due(|| false));
+        self.replace_state(meta, run_blocking(restore).await??, data.len() as u64);
         // The library has just truncated the entries that conflict with the snapshot. If a crash brought them back
         // beside it, the replica would not start.
         self.log.flush().await?;
@@ -291,7 +307,7 @@ mod tests {
         storage::{IOFlushed, RaftLogStorage},
     };
     use redb::backends::InMemoryBackend;
-    use wardlock_machine::{Command, Incarnation, Machine, RangeEpoch, Stamp, WallMs};
+    use wardlock_machine::{Batch, Command, Incarnation, Machine, RangeEpoch, Stamp, WallMs};
     use wardlock_wire::raft::LogPos;
 
     use super::*;

@@ -3,6 +3,7 @@
 
 mod access;
 mod backup;
+mod catch_up;
 mod deadlocks;
 mod dns;
 mod etcd;
@@ -14,7 +15,9 @@ mod load;
 #[path = "../log/support.rs"]
 mod log_support;
 mod members;
+mod memory;
 mod nodes;
+mod overload;
 mod pacing;
 mod quorum;
 mod read_barrier;

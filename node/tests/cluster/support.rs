@@ -18,7 +18,7 @@ use tokio::{
 };
 use wardlock_client::{BootTime, Client, raw::DirectDialer};
 use wardlock_link::{
-    PendingReply, Transport,
+    CallHandler, Peer, PendingReply, Replier, Transport,
     memory::{LinkConditions, MemoryNetwork},
 };
 use wardlock_machine::{
@@ -72,6 +72,8 @@ pub struct CallCounts {
     pub confirms: AtomicU64,
     /// Snapshots that were sent whole.
     pub snapshots: AtomicU64,
+    /// How long their last messages wait at the receiver.
+    pub install_delay: Mutex<Duration>,
     /// Appends of both kinds, by their receiver.
     pub appends_to: Mutex<BTreeMap<NodeId, u64>>,
 }
@@ -101,6 +103,26 @@ impl Transport for CountingTransport {
             count.fetch_add(1, Ordering::Relaxed);
         }
         self.inner.call(to, lane, body)
+    }
+}
+
+struct SlowInstalls(Arc<HostService>, Arc<CallCounts>);
+
+impl CallHandler for SlowInstalls {
+    fn call(&self, peer: &Peer, body: Body, reply: Replier) {
+        let delay = *self.1.install_delay.lock().unwrap();
+        if delay.is_zero() || !matches!(body, Body::Raft { request: RaftRequest::SnapshotEnd { .. }, .. }) {
+            return self.0.call(peer, body, reply);
+        }
+        let (host, peer) = (Arc::clone(&self.0), peer.clone());
+        tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
+            host.call(&peer, body, reply);
+        });
+    }
+
+    fn closed(&self, peer: &Peer) {
+        self.0.closed(peer);
     }
 }
 
@@ -166,7 +188,7 @@ impl Cluster {
         let (log, writer) = SharedLog::open(log_disk, Options::default(), fatal).expect("the log opens");
         tokio::spawn(writer.run());
         let door = Arc::new(HostService::default());
-        let inner = self.network.attach(node, Arc::clone(&door) as _);
+        let inner = self.network.attach(node, Arc::new(SlowInstalls(Arc::clone(&door), Arc::clone(&self.calls))));
         let transport: Arc<dyn Transport> = Arc::new(CountingTransport { node, inner, calls: Arc::clone(&self.calls) });
         let seeds = (1..=3).map(|n: u32| n.to_string());
         let client =
@@ -280,4 +302,21 @@ pub async fn holder_count(client: &Client, name: &str) -> usize {
         Ok(Answer::Object(object)) => object.map_or(0, |object| object.holders.len()),
         other => panic!("{other:?}"),
     }
+}
+
+pub fn heavy_acquire(client: &Client, session: SessionId, name: &str) -> Command {
+    let metadata = Metadata::from([("trace".into(), "m".repeat(3_800))]);
+    Command::Acquire(Acquire { metadata, ..lock_request(client, session, name, 0) })
+}
+
+/// The texts of all nodes' findings about memory and catching up.
+pub async fn findings(cluster: &Cluster, client: &Client) -> String {
+    let mut all = Vec::new();
+    for node in cluster.hosts.keys() {
+        all.extend(client.admin().node_health(*node, TIMEOUT).await.unwrap().findings);
+    }
+    all.into_iter()
+        .filter(|it| it.code.starts_with("memory") || it.code == "catch-up-fails")
+        .map(|it| it.what)
+        .collect()
 }

@@ -49,6 +49,7 @@ impl<'de> Deserialize<'de> for Blob {
                 Ok(Blob::new(bytes))
             }
         }
-        from.deserialize_bytes(Visitor)
+        // Unlike `deserialize_bytes`, this works on a stream. postcard allocates for neither.
+        from.deserialize_byte_buf(Visitor)
     }
 }

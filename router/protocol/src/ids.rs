@@ -255,7 +255,8 @@ impl<'de> Deserialize<'de> for Name {
                 Name::new(text).map_err(E::custom)
             }
         }
-        from.deserialize_str(Visitor)
+        // Unlike `deserialize_str`, this works on a stream. postcard allocates for neither.
+        from.deserialize_string(Visitor)
     }
 }
 

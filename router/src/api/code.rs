@@ -198,7 +198,7 @@ codes! {
     UpgradeRequired = "upgrade-required", UPGRADE_REQUIRED, No, "The request is not a WebSocket handshake",
         "This path needs a WebSocket client, and proxies that pass on `Upgrade`.";
     OverQuota = "over-quota", TOO_MANY_REQUESTS, Later, "Quota exceeded",
-        "The caller or the name has exceeded a quota of access control.";
+        "The caller or the name has exceeded a quota, or a node has reached its memory budget.";
     Quota = "quota", TOO_MANY_REQUESTS, No, "Limit reached",
         "A lock, a session or a shard has reached the limit that `limit` names.";
     Internal = "internal", INTERNAL_SERVER_ERROR, No, "Internal error",

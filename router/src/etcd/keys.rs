@@ -17,7 +17,7 @@ use super::{
 };
 
 /// The metadata of a session: its client's address.
-pub(super) const CLIENT: &str = "etcd/client";
+pub(crate) const CLIENT: &str = "etcd/client";
 /// The metadata of a request: its key and its first value. One that may wait also has a ticket and its caller's identity.
 pub(super) const KEY: &str = "etcd/key";
 pub(super) const FIRST_VALUE: &str = "etcd/value";

@@ -38,7 +38,7 @@ pub(super) const VALUE_BYTES: usize = 1_024;
 
 /// The metadata of a grant: its value as Latin-1, which has a character for every byte; and the client that has set it.
 pub(super) const VALUE: &str = "redis/value";
-const CLIENT: &str = "redis/client";
+pub(crate) const CLIENT: &str = "redis/client";
 
 /// The value that a lock shows if no Redis client holds it. It never counts as equal to a caller's value.
 const NATIVE: Bytes = Bytes::from_static(b"wardlock:native");
@@ -287,7 +287,7 @@ impl<B: Backend> Locks<'_, B> {
         for _ in 0..ATTEMPTS {
             let session = self.sessions.pick(self.caller, needed, &tried, self.deadline).await?;
             if !session.cover(self.caller, needed, self.left()).await? {
-                tried.push(session.id);
+                session.note_full();
                 continue;
             }
             let (request, metadata) = (session.begin_request(), metadata());
@@ -307,8 +307,12 @@ impl<B: Backend> Locks<'_, B> {
                 Outcome::AlreadyHeld(grant) => return Ok(Attempt::Held(Some(grant))),
                 Outcome::Held(by) => return Ok(Attempt::Held(by.holders.into_iter().next())),
                 Outcome::Mismatch { .. } => return Ok(Attempt::Held(None)),
-                Outcome::Limit(Limit::GrantsPerSession) => tried.push(session.id),
-                Outcome::Closing | Outcome::Ended | Outcome::UnknownSession => tried.push(session.id),
+                Outcome::Limit(Limit::GrantsPerSession)
+                | Outcome::Closing
+                | Outcome::Ended
+                | Outcome::UnknownSession => {
+                    session.note_full();
+                }
                 // The answer was lost and is no longer stored, or its grant has ended. The request holds nothing.
                 Outcome::Expired | Outcome::TooOld => {}
                 other => return Err(outcome::refusal(other)),

@@ -5,7 +5,7 @@
 //! least as long. For locks without an expiry, the gateway also sends keep-alives as long as it runs.
 //!
 //! A session obeys only the identity that opened it, so each identity has its own. It gets another one when those that
-//! it has are full.
+//! it has are full or busy.
 
 use std::{
     collections::BTreeSet,
@@ -29,6 +29,11 @@ use crate::{
 /// The TTL of the sessions, and so the longest expiry, unless the nodes have a lower cap.
 pub(super) const SESSION_TTL: Millis = limits::SESSION_TTL_MAX;
 const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(600);
+/// The number of acquires in flight from which a session is busy. All of them fail when it is full, and a shard stores
+/// only [`limits::ANSWERS_PER_SESSION`] of their outcomes.
+const BUSY: usize = 1_024;
+/// How long a session that was full gets no new locks.
+const FULL_FOR: Duration = Duration::from_secs(30);
 /// The client id of the sessions, which lists show as the holder.
 const CLIENT_ID: &str = "redis";
 
@@ -39,8 +44,13 @@ pub(super) struct Sessions<B> {
     period: watch::Sender<Duration>,
 }
 
-/// The sessions of one identity. The first one takes new locks.
-type Pool<B> = tokio::sync::Mutex<Vec<Arc<Session<B>>>>;
+/// The sessions of one identity.
+struct Pool<B> {
+    /// The newest first.
+    sessions: Mutex<Vec<Arc<Session<B>>>>,
+    /// Held while one is opened. Only callers that can use none of the others wait for it.
+    opening: tokio::sync::Mutex<()>,
+}
 
 pub(super) struct Session<B> {
     pub(super) id: SessionId,
@@ -54,6 +64,7 @@ struct State<B> {
     caller: Api<B>,
     /// The time at which the last confirmed keep-alive was sent.
     alive_at: Instant,
+    full_until: Option<Instant>,
     last_seq: u64,
     in_flight: BTreeSet<u64>,
 }
@@ -80,13 +91,28 @@ impl<B: Backend> Sessions<B> {
         deadline: Instant,
     ) -> Result<Arc<Session<B>>, Problem> {
         let identity = identity_of(caller, deadline).await?;
-        let pool = Arc::clone(lock(&self.pools).entry(identity.clone()).or_default());
-        let mut pool = timeout_at(deadline, pool.lock()).await.map_err(|_| no_session())?;
-        if let Some(at) = pool.iter().position(|session| session.ttl >= lease && !tried.contains(&session.id)) {
-            pool.rotate_left(at);
-            pool[0].state().caller = caller.clone();
-            return Ok(Arc::clone(&pool[0]));
-        }
+        let empty = || Arc::new(Pool { sessions: Mutex::default(), opening: Default::default() });
+        let pool = Arc::clone(lock(&self.pools).entry(identity.clone()).or_insert_with(empty));
+        let find = || {
+            let sessions = lock(&pool.sessions);
+            let usable = sessions.iter().filter(|it| it.ttl >= lease && !tried.contains(&it.id) && !it.is_full());
+            let session = usable.clone().find(|it| it.load() < BUSY).or_else(|| usable.min_by_key(|it| it.load()))?;
+            session.state().caller = caller.clone();
+            Some(Arc::clone(session))
+        };
+        let _opening = match find() {
+            Some(session) => match (session.load() >= BUSY).then(|| pool.opening.try_lock()) {
+                Some(Ok(opening)) => opening,
+                _ => return Ok(session),
+            },
+            None => {
+                let opening = timeout_at(deadline, pool.opening.lock()).await.map_err(|_| no_session())?;
+                match find() {
+                    Some(session) => return Ok(session),
+                    None => opening,
+                }
+            }
+        };
         let (id, alive_at, mut ttl) = (caller.backend().new_session_id(), Instant::now(), SESSION_TTL);
         loop {
             let holder = ClientInfo { client_id: CLIENT_ID.to_owned(), ttl, metadata: Metadata::new() };
@@ -102,9 +128,10 @@ impl<B: Backend> Sessions<B> {
         let needed = Duration::from_millis(ttl.0) / 3;
         self.period.send_if_modified(|period| std::mem::replace(period, needed.min(*period)) > needed);
         let (caller, in_flight) = (caller.clone(), BTreeSet::new());
-        let state = Mutex::new(State { caller, alive_at, last_seq: 0, in_flight });
-        pool.insert(0, Arc::new(Session { id, ttl, identity, state }));
-        Ok(Arc::clone(&pool[0]))
+        let state = Mutex::new(State { caller, alive_at, full_until: None, last_seq: 0, in_flight });
+        let session = Arc::new(Session { id, ttl, identity, state });
+        lock(&pool.sessions).insert(0, Arc::clone(&session));
+        Ok(session)
     }
 
     /// Sends keep-alives, and forgets the sessions that have ended. Never returns.
@@ -119,7 +146,7 @@ impl<B: Backend> Sessions<B> {
             }
             let pools: Vec<_> = lock(&self.pools).values().cloned().collect();
             let pools = stream::iter(pools).for_each_concurrent(64, |pool| async move {
-                let sessions = pool.lock().await.clone();
+                let sessions = lock(&pool.sessions).clone();
                 for session in sessions {
                     let caller = session.state().caller.clone();
                     let is_alive = session.cover(&caller, session.ttl, TIMEOUT).await.unwrap_or_else(|problem| {
@@ -127,13 +154,12 @@ impl<B: Backend> Sessions<B> {
                         session.state().alive_at.elapsed() < Duration::from_millis(SESSION_TTL.0)
                     });
                     if !is_alive {
-                        pool.lock().await.retain(|other| other.id != session.id);
+                        lock(&pool.sessions).retain(|other| other.id != session.id);
                     }
                 }
             });
             pools.await;
-            let is_unused = |pool: &Pool<B>| pool.try_lock().is_ok_and(|sessions| sessions.is_empty());
-            lock(&self.pools).retain(|_, pool| Arc::strong_count(pool) > 1 || !is_unused(pool));
+            lock(&self.pools).retain(|_, pool| Arc::strong_count(pool) > 1 || !lock(&pool.sessions).is_empty());
         }
     }
 }
@@ -151,6 +177,19 @@ impl<B: Backend> Session<B> {
             self.state().alive_at = now;
         }
         Ok(is_alive)
+    }
+
+    /// Notes that the session is full or has ended, so that other acquires need not find that out.
+    pub(super) fn note_full(&self) {
+        self.state().full_until = Some(Instant::now() + FULL_FOR);
+    }
+
+    fn is_full(&self) -> bool {
+        self.state().full_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    fn load(&self) -> usize {
+        self.state().in_flight.len()
     }
 
     pub(super) fn begin_request(self: &Arc<Self>) -> Request<B> {

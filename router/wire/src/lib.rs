@@ -8,6 +8,8 @@ pub mod access;
 pub mod backup;
 pub mod frame;
 pub mod health;
+#[doc(hidden)]
+pub mod internal;
 mod level;
 pub mod message;
 pub mod observed_leader;

@@ -179,11 +179,12 @@ pub(crate) async fn command(options: &ChaosArgs) -> anyhow::Result<ExitCode> {
         shards: options.shards,
         spares: if any(FaultKind::changes_members) { SPARES } else { 0 },
         old: options.old.clone(),
-        nice: 0,
+
         proxies: true,
         disks: any(FaultKind::needs_disk),
         clocks: any(FaultKind::needs_clock),
         seed,
+        ..Setup::default()
     };
     eprintln!("seed {seed}");
     let starting = Cluster::start_apart(&options.local, setup);

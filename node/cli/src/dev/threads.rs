@@ -4,7 +4,9 @@ use std::{thread, time::Duration};
 
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use wardlock_node::{config::Settings, node::Node, threads::block_on};
+use wardlock_node::{
+    config::NodeSettings, config::Settings, internal::default_memory_budget, node::Node, threads::block_on,
+};
 use wardlock_placement::NodeId;
 
 use super::plan::Plan;
@@ -33,6 +35,8 @@ impl Threads {
             let settings = fields.check().map_err(|e| Failure::error(chain(&e)))?;
             // These founders are all the members that there are.
             let settings = Settings { bootstrap_delay: Duration::ZERO, threads: plan.threads, ..settings };
+            let mut settings = NodeSettings::from(settings);
+            settings.memory_budget = Some(default_memory_budget() / plan.nodes.len() as u64);
             let (stop, sender, id) = (stop.clone(), sender.clone(), node.id);
             let body = move || {
                 if let Err(why) = run(settings, &stop) {
@@ -63,10 +67,10 @@ impl Threads {
     }
 }
 
-fn run(settings: Settings, stop: &CancellationToken) -> Result<(), String> {
+fn run(settings: NodeSettings, stop: &CancellationToken) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
     let ended = block_on(&runtime, async {
-        let node = Node::start(settings).await.map_err(|e| chain(&e))?;
+        let node = Node::start_with(settings).await.map_err(|e| chain(&e))?;
         stop.cancelled().await;
         node.shutdown().await;
         Ok(())

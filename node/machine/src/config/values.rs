@@ -34,7 +34,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     /// The size that counts towards the bounds.
-    fn bytes(&self, path: &Name) -> usize {
+    pub(crate) fn bytes(&self, path: &Name) -> usize {
         let content = self.content.as_ref().map_or(0, |content| content.value.len() + content.content_type.len());
         limits::CONFIG_ENTRY_BYTES + path.as_str().len() + content
     }
@@ -255,13 +255,20 @@ impl Configs {
             oldest.iter().for_each(|oldest| self.unindex(path, oldest));
         }
         self.paths.insert(path.clone(), versions);
-        self.trim();
+        self.trim_to(limits::CONFIG_OLD_BYTES, usize::MAX);
         version
     }
 
-    /// Forgets the oldest history of the shard beyond its bound.
-    fn trim(&mut self) {
-        while self.old_bytes > limits::CONFIG_OLD_BYTES
+    /// The number of replaced and deleted versions.
+    pub(crate) fn old_versions(&self) -> usize {
+        self.old.len()
+    }
+
+    /// Forgets the oldest history of the shard beyond these bytes, but at most `count` versions.
+    pub(crate) fn trim_to(&mut self, bytes: usize, count: usize) {
+        let least = self.old.len().saturating_sub(count);
+        while self.old_bytes > bytes
+            && self.old.len() > least
             && let Some((_, path)) = self.old.first_key_value()
         {
             let path = path.clone();

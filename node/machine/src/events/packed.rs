@@ -59,6 +59,11 @@ impl PackedEvents {
         self.data.reserve_exact(bytes.saturating_sub(self.data.len()));
     }
 
+    pub(super) fn shrink(&mut self) {
+        self.index.shrink_to_fit();
+        self.data.shrink_to_fit();
+    }
+
     pub(super) fn push(&mut self, event: &Event) {
         let (start, weight) = (self.dropped.wrapping_add(self.data.len()) as u32, event.bytes());
         // A deque of bytes is a writer that does not fail.

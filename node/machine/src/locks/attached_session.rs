@@ -10,6 +10,7 @@ use wardlock_protocol::*;
 
 use crate::{
     collections::{table::ClientAt, thin_deque::ThinDeque},
+    heap,
     locks::links::{Links, Waits},
     sessions::{dedup::SessionDedup, packed_client::PackedClient},
 };
@@ -64,6 +65,11 @@ impl AttachedSession {
     /// The number of its grants, waits and instances.
     pub(crate) fn entries(&self) -> usize {
         self.held.len() + self.waits.len() + self.instances.len()
+    }
+
+    /// Its memory without its grants, waits, instances and keyed outcomes.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        heap::ATTACHMENT + heap::allocation(self.holder.len()) + self.answers.native.len() * heap::NUMBERED_OUTCOME
     }
 
     pub(crate) fn is_at_limit(&self) -> bool {

@@ -52,6 +52,11 @@ impl Deadlines {
         self.waits.iter().map(|(_, _, key)| key)
     }
 
+    /// The lock and the place of each waiter.
+    pub(crate) fn places(&self) -> impl Iterator<Item = (&Key, QueueOrder)> {
+        self.waits.iter().map(|(_, place, key)| (key, *place))
+    }
+
     /// The time of the first deadline.
     pub(crate) fn next(&self) -> Option<Stamp> {
         [

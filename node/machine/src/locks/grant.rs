@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-use crate::{collections::table::SessionHandle, sessions::packed_client::PackedClient};
+use crate::{collections::table::SessionHandle, heap, sessions::packed_client::PackedClient};
 
 /// A request for a lock. The waiter stores it, and then the grant.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -60,6 +60,10 @@ impl LockRequest {
             lock_delay: Short::new(acquire.lock_delay),
             extra: (!plain).then(|| Box::new(Extra { value: acquire.value, metadata: acquire.metadata, broken: None })),
         }
+    }
+
+    pub(crate) fn heap_bytes(&self, key: &Key) -> usize {
+        heap::request(key, self.mode, self.extra.as_ref().map(|extra| &extra.metadata))
     }
 
     pub(crate) fn value(&self) -> Option<&String> {

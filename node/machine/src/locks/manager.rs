@@ -19,6 +19,7 @@ use crate::{
     counters::Counters,
     effects::ApplyContext,
     events::Events,
+    heap,
     locks::{
         attached_session::AttachedSession,
         awaited::Awaited,
@@ -30,7 +31,7 @@ use crate::{
         trail::Trails,
         tree::Trees,
     },
-    sessions::dedup::{CachedOutcome, Keyed},
+    sessions::dedup::{CachedOutcome, Keyed, RequestStatus},
 };
 
 /// The sessions and indexes around the locks of a shard.
@@ -51,6 +52,8 @@ pub(crate) struct LockManager {
     /// Index: the grants and waits of hierarchies, as their other nodes see them.
     pub(crate) trees: Trees,
     pub(crate) trails: Trails,
+    /// Index: the memory of the attached sessions, grants, waiters and lock-delays.
+    pub(crate) heap_bytes: usize,
 }
 
 /// The lock that a command works on.
@@ -64,6 +67,20 @@ impl LockManager {
     /// An attached session that may request locks and instances.
     pub(crate) fn attached_session(&self, session: SessionId) -> Option<SessionHandle> {
         self.attached.find(&session).filter(|at| !self.attached[*at].dropping)
+    }
+
+    /// Adds a session that is not attached yet.
+    pub(crate) fn attach(&mut self, session: SessionId, attachment: AttachedSession) {
+        self.heap_bytes += attachment.heap_bytes();
+        self.attached.insert(session, attachment);
+    }
+
+    /// The state of a request. Forgets the outcomes that the client does not need any more.
+    pub(crate) fn recall(&mut self, at: SessionHandle, request: RequestId) -> RequestStatus {
+        let answers = &mut self.attached[at].answers;
+        let (before, status) = (answers.native.len(), answers.recall(request));
+        self.heap_bytes -= (before - answers.native.len()) * heap::NUMBERED_OUTCOME;
+        status
     }
 
     /// Whether there are tokens left.
@@ -130,6 +147,7 @@ impl LockManager {
             self.deadlines.add_lease(deadline, held.token);
         }
         self.grants.insert(held.token, at);
+        self.heap_bytes += heap::GRANT + held.ask.heap_bytes(key);
         let new = self.attached[held.ask.attachment].held.add(at, held.token);
         assert!(new, "invariant 6: a session holds {} twice", key.name);
         *self.counts.of_mode(held.ask.mode) += 1;
@@ -153,6 +171,7 @@ impl LockManager {
         }
         let grant = self.grants.find(&token).expect("invariant 6: a grant that is held is indexed");
         self.grants.remove(grant);
+        self.heap_bytes -= heap::GRANT + held.ask.heap_bytes(entry.key);
         *self.counts.of_mode(held.ask.mode) -= 1;
         if let Mode::Tree(mode) = held.ask.mode {
             self.trees.let_go(&entry.key.name, held.ask.session, mode);
@@ -178,8 +197,7 @@ impl LockManager {
                 self.end_lock_delay(entry);
                 let until_wall = cx.wall.after(delay);
                 entry.lock.closed = Some(Box::new(ActiveLockDelay { until, until_wall }));
-                self.deadlines.add_delay(until, entry.key);
-                self.trees.close(entry.key);
+                self.index_lock_delay(until, entry.key);
             }
         }
         self.touch(entry, What::Ended { lock_id: held.lock_id(), reason }, cx);
@@ -240,11 +258,19 @@ impl LockManager {
         self.happened(key, What::Enrolled { session: ask.session, holder, value, priority }, cx);
     }
 
+    /// Adds a lock-delay to the indexes, also after a restore.
+    pub(crate) fn index_lock_delay(&mut self, until: Stamp, key: &Key) {
+        self.deadlines.add_delay(until, key);
+        self.trees.close(key);
+        self.heap_bytes += heap::LOCK_DELAY + heap::name(&key.name);
+    }
+
     /// Ends the lock-delay, if one runs.
     pub(crate) fn end_lock_delay(&mut self, entry: &mut LockEntry<'_>) {
         if let Some(closed) = entry.lock.closed.take() {
             self.deadlines.remove_delay(closed.until, entry.key);
             self.trees.open(entry.key);
+            self.heap_bytes -= heap::LOCK_DELAY + heap::name(&entry.key.name);
         }
     }
 
@@ -306,6 +332,7 @@ impl LockManager {
         let new = self.attached[waiter.ask.attachment].waits.add(at, waiter.place);
         assert!(new, "invariant 6: a session waits for {} twice", key.name);
         self.counts.waiters += 1;
+        self.heap_bytes += heap::WAITER + waiter.ask.heap_bytes(key);
         let is_serial = self.holder(&waiter.ask).is_serial();
         self.counts.serial_waiters += u64::from(is_serial);
         self.awaited.add(key, is_serial || matches!(waiter.ask.mode, Mode::Tree(_)));
@@ -337,6 +364,7 @@ impl LockManager {
         self.deadlines.remove_wait(waiter.until, waiter.place, entry.key);
         self.attached[waiter.ask.attachment].waits.remove(entry.at);
         self.counts.waiters -= 1;
+        self.heap_bytes -= heap::WAITER + waiter.ask.heap_bytes(entry.key);
         let is_serial = self.holder(&waiter.ask).is_serial();
         self.counts.serial_waiters -= u64::from(is_serial);
         self.awaited.remove(entry.key, is_serial || matches!(waiter.ask.mode, Mode::Tree(_)));
@@ -398,7 +426,11 @@ impl LockManager {
         let until = self.counters.now.after(limits::KEY_LIFE);
         let (session, attachment) = self.attached.entry_mut(at);
         match request {
-            RequestId::Native { seq, .. } => attachment.answers.keep_native(seq, stored),
+            RequestId::Native { seq, .. } => {
+                let before = attachment.answers.native.len();
+                attachment.answers.keep_native(seq, stored);
+                self.heap_bytes += (attachment.answers.native.len() - before) * heap::NUMBERED_OUTCOME;
+            }
             RequestId::Keyed { key } => {
                 if attachment.answers.change_keyed(key, stored) {
                     return;

@@ -29,8 +29,8 @@ impl Machine {
         }
         let (session, request) = (acquire.session, acquire.request);
         let Some(attachment_at) = self.manager.attached_session(session) else { return Outcome::NotAttached.into() };
-        let attachment = &mut self.manager.attached[attachment_at];
-        let recall = attachment.answers.recall(request);
+        let recall = self.manager.recall(attachment_at, request);
+        let attachment = &self.manager.attached[attachment_at];
         if let RequestStatus::Answered(stored) = recall {
             return self.stored_outcome(stored, &acquire.key);
         }

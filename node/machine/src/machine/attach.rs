@@ -65,8 +65,7 @@ impl Machine {
             return Outcome::NotAttached;
         }
         manager.pending.remove(&session);
-        // `insert` asserts that the session is not attached yet.
-        manager.attached.insert(session, AttachedSession::new(nonce, &holder));
+        manager.attach(session, AttachedSession::new(nonce, &holder));
         Outcome::Done
     }
 
@@ -125,6 +124,7 @@ impl Machine {
             return Outcome::Locked(id);
         }
         let (_, attachment) = self.manager.attached.remove(attachment_at);
+        self.manager.heap_bytes -= attachment.heap_bytes();
         assert!(attachment.instances.is_empty(), "invariant 13: session {session} left an instance behind");
         for answer in attachment.answers.keyed() {
             self.manager.deadlines.remove_answer(answer.until, session, answer.key);

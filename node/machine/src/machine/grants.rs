@@ -51,7 +51,7 @@ impl Machine {
     /// The session's handle, and the state of its request.
     fn recall(&mut self, session: SessionId, request: RequestId) -> (Option<SessionHandle>, RequestStatus) {
         let attachment = self.manager.attached.find(&session);
-        (attachment, attachment.map_or(RequestStatus::New, |at| self.manager.attached[at].answers.recall(request)))
+        (attachment, attachment.map_or(RequestStatus::New, |at| self.manager.recall(at, request)))
     }
 
     /// Stores the outcome, if the session is attached, and returns it.

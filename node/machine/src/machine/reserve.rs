@@ -34,7 +34,7 @@ impl Machine {
         // Only upgrades and reservations have a higher priority.
         ask.priority = ask.priority.min(UPGRADE_PRIORITY - 1);
         let Some(attachment) = self.manager.attached_session(ask.session) else { return Outcome::NotAttached.into() };
-        let recall = self.manager.attached[attachment].answers.recall(ask.request);
+        let recall = self.manager.recall(attachment, ask.request);
         let id = part_id(ask.session, ask.request);
         // This comes before the check of its age, as with other waiting requests.
         if let Some(part) = self.manager.sets.get(&id) {
@@ -75,7 +75,7 @@ impl Machine {
         cx: &mut ApplyContext<'_>,
     ) -> LazyOutcome {
         let Some(attachment) = self.manager.attached_session(session) else { return Outcome::NotAttached.into() };
-        let recall = self.manager.attached[attachment].answers.recall(request);
+        let recall = self.manager.recall(attachment, request);
         let id = part_id(session, request);
         if let Some(part) = self.manager.sets.get(&id) {
             return if part.next().is_some() { self.queued(part).into() } else { self.take(&id, attachment, cx) };
@@ -114,7 +114,7 @@ impl Machine {
         if self.take_back(attachment, session, request, cx) {
             return Outcome::Cancelled.into();
         }
-        match self.manager.attached[attachment].answers.recall(request) {
+        match self.manager.recall(attachment, request) {
             RequestStatus::Answered(CachedOutcome::Claimed { first, count }) => self.stored_claim(first, count),
             RequestStatus::Answered(_) => Outcome::Cancelled.into(),
             RequestStatus::TooOld => Outcome::TooOld.into(),

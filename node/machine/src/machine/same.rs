@@ -42,6 +42,7 @@ struct Indexes<'a> {
     sets: BTreeSet<(SessionId, &'a Key, SetRole)>,
     txns: &'a Txns,
     trails: (usize, usize),
+    heap_bytes: usize,
 }
 
 impl Machine {
@@ -78,6 +79,7 @@ impl Machine {
             sets: sets.collect(),
             txns: &self.txns,
             trails: self.manager.trails.size(),
+            heap_bytes: self.manager.heap_bytes,
         }
     }
 }

@@ -113,22 +113,20 @@ impl Machine {
     /// Like [`Machine::restore`], but calls `after_step` often while it decodes the state and indexes its locks, so
     /// that the caller can pause.
     pub fn restore_in_steps(bytes: &[u8], after_step: &mut dyn FnMut()) -> Result<Machine, RestoreError> {
-        let mut steps = Steps::new(after_step);
-        let (version, rest) = postcard::take_from_bytes::<u16>(bytes)?;
+        let mut chunks = bytes.chunks(64 << 10);
+        restore_from(bytes.len(), &mut |buffer| chunks.next().map(|chunk| buffer.extend(chunk)).is_some(), after_step)
+    }
+
+    fn decode(mut steps: Steps<'_>) -> Result<Machine, RestoreError> {
+        let version: u16 = steps.decode()?;
         if !(OLDEST..=VERSION).contains(&version) {
             return Err(RestoreError::Version(version));
         }
-        let (restored, rest) = steps.decode::<Restored>(rest)?;
-        let (times, rest) = if version == OLDEST {
-            (None, rest)
-        } else {
-            let (times, rest) = postcard::take_from_bytes::<Times<String>>(rest)?;
-            (Some(times), rest)
-        };
-        let (owners, rest) =
-            if version == VERSION { postcard::take_from_bytes(rest)? } else { (Owners::default(), rest) };
-        if !rest.is_empty() {
-            return Err(RestoreError::Trailing(rest.len()));
+        let restored: Restored = steps.decode()?;
+        let times = (version > OLDEST).then(|| steps.decode::<Times<String>>()).transpose()?;
+        let owners = if version == VERSION { steps.decode()? } else { Owners::default() };
+        if steps.left > 0 {
+            return Err(RestoreError::Trailing(steps.left));
         }
         let (renewed, ended, silent) = match times {
             Some(Times { renewed, ended, silent }) => (Some(renewed), Some(ended), Some(silent)),
@@ -169,6 +167,16 @@ impl Machine {
     }
 }
 
+/// Like [`Machine::restore_in_steps`], for a snapshot of `length` bytes that is not in memory. `read` appends its next
+/// chunk to a buffer, or returns false if there is none.
+pub fn restore_from(
+    length: usize,
+    read: &mut dyn FnMut(&mut Vec<u8>) -> bool,
+    after_step: &mut dyn FnMut(),
+) -> Result<Machine, RestoreError> {
+    Machine::decode(Steps::new(length, read, after_step))
+}
+
 fn ensure(holds: bool, what: &'static str) -> Result<(), RestoreError> {
     if holds { Ok(()) } else { Err(RestoreError::Broken(what)) }
 }
@@ -203,7 +211,7 @@ fn restore_attachments(
             ensure(answer.until <= now.after(limits::KEY_LIFE), "a keyed outcome lives too long")?;
             manager.deadlines.add_answer(answer.until, session, answer.key);
         }
-        manager.attached.insert(session, attachment);
+        manager.attach(session, attachment);
     }
     for (session, pending) in manager.pending.iter() {
         ensure(*pending <= nonce, "a pending nonce was never drawn")?;
@@ -229,8 +237,7 @@ fn check_locks(
         ensure(lock.revision <= revision, "a lock changed in the future")?;
         if let Some(closed) = &lock.closed {
             ensure(closed.until <= now.after(limits::LEASE_MAX), "a lock-delay is too long")?;
-            manager.deadlines.add_delay(closed.until, &key);
-            manager.trees.close(&key);
+            manager.index_lock_delay(closed.until, &key);
         }
         let at = locks.enter(key, lock);
         let (key, lock) = locks.entry_mut(at);

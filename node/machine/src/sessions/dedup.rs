@@ -45,6 +45,16 @@ impl<A: Clone> DedupTable<A> {
         self.answered.front().is_some_and(|(until, _)| *until <= now)
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.answers.len()
+    }
+
+    pub(crate) fn forget_expired(&mut self, now: Stamp) {
+        while self.is_first_over(now) {
+            self.forget_first();
+        }
+    }
+
     fn is_too_long(&self) -> bool {
         self.answered.len() > limits::KEYS_PER_SHARD
     }
@@ -92,9 +102,7 @@ impl<A: Clone> DedupTable<A> {
 impl<A: Copy> DedupTable<A> {
     /// The stored outcome of a request, while it is valid.
     pub(crate) fn recall(&mut self, request: u128, now: Stamp) -> Option<A> {
-        while self.is_first_over(now) {
-            self.forget_first();
-        }
+        self.forget_expired(now);
         self.get(request).copied()
     }
 

@@ -11,6 +11,7 @@ use wardlock_protocol::*;
 use crate::{
     collections::{shared_map::SharedMap, shared_queue::SharedQueue},
     effects::ApplyContext,
+    heap,
 };
 
 /// One session at home.
@@ -73,6 +74,9 @@ pub(crate) struct HomeSessions {
     /// Index: the sessions of each owner.
     #[serde(skip)]
     owned: BTreeMap<Name, BTreeSet<SessionId>>,
+    /// Index: the memory of `sessions`.
+    #[serde(skip)]
+    heap_bytes: usize,
 }
 
 impl HomeSessions {
@@ -84,6 +88,10 @@ impl HomeSessions {
     /// The number of open and closing sessions.
     pub(crate) fn len(&self) -> usize {
         self.sessions.len()
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.heap_bytes + self.ended.len() * heap::ENDED_SESSION
     }
 
     pub(crate) fn get(&self, session: SessionId) -> Option<&Session> {
@@ -182,6 +190,7 @@ impl HomeSessions {
         if let Some(owner) = &owner {
             self.owned.entry(owner.clone()).or_default().insert(session);
         }
+        self.heap_bytes += heap::session(&holder);
         let new = Session { holder, created, remaining: None, until: None, shards, closing: None, owner };
         self.sessions.insert(session, new);
         cx.note(|effects| effects.opened.push(session));
@@ -271,6 +280,7 @@ impl HomeSessions {
         assert!(known.closing.is_some(), "session {session} ended without having closed");
         assert!(known.shards.is_empty(), "session {session} ended while shards still held its grants");
         self.closing.remove(&session);
+        self.heap_bytes -= heap::session(&known.holder);
         if let Some(owner) = &known.owner {
             let sessions = self.owned.get_mut(owner).expect("invariant 6: an owner is indexed");
             sessions.remove(&session);
@@ -303,6 +313,7 @@ impl HomeSessions {
         }
         self.closing =
             self.sessions.iter().filter(|(_, session)| session.closing.is_some()).map(|(id, _)| *id).collect();
+        self.heap_bytes = self.sessions.values().map(|session| heap::session(&session.holder)).sum();
         self.ended_set = self.ended.iter().copied().collect();
         self.sessions.len() <= limits::SESSIONS
             && self.ended.len() <= limits::ENDED_SESSIONS

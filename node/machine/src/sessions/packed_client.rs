@@ -32,6 +32,10 @@ impl PackedClient {
         self.0[0] != 0
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(crate) fn id(&self) -> &str {
         self.fields()
     }

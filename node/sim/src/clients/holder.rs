@@ -151,7 +151,11 @@ impl Pending<'_> {
         let unproposed = matches!(
             error,
             LockError::Call(
-                Error::Unavailable { .. } | Error::Unreachable { .. } | Error::Overloaded | Error::DiskFull
+                Error::Unavailable { .. }
+                    | Error::Unreachable { .. }
+                    | Error::Overloaded
+                    | Error::DiskFull
+                    | Error::OverQuota(_)
             )
         );
         self.record(error.to_string(), !unknown, !unproposed);

@@ -11,6 +11,7 @@ use std::{
     fmt, io,
     ops::Bound,
     sync::{Arc, Mutex},
+    time::{Duration, Instant},
 };
 
 use redb::{BackendError, StorageBackend};
@@ -19,6 +20,9 @@ use crate::disk::{SYNC_BYTES, locked};
 
 /// Smaller writes are not worth a comparison.
 const MIN_SKIPPED_BYTES: usize = 64 << 10;
+
+/// The syncs allow at least this many bytes a second, however long the disk takes for the smallest.
+const MIN_RATE: f64 = (64 << 20) as f64;
 
 /// The function that lets the committing thread rest, if there is one.
 #[derive(Clone, Default)]
@@ -55,6 +59,7 @@ struct Written {
     /// earlier one, the kernel's cache can have bytes that the disk lacks.
     checksums: BTreeMap<u64, u32>,
     unsynced_bytes: usize,
+    shortest_sync: Option<Duration>,
 }
 
 impl PacedStorage {
@@ -83,16 +88,19 @@ impl StorageBackend for PacedStorage {
         }
         self.storage.write(offset, data)?;
         written.unsynced_bytes += data.len();
-        if written.unsynced_bytes >= SYNC_BYTES {
-            written.unsynced_bytes = 0;
-            self.storage.sync_data()?;
-        }
-        Ok(())
+        let step = SYNC_BYTES.max((written.shortest_sync.unwrap_or_default().as_secs_f64() * MIN_RATE) as usize);
+        let is_due = written.unsynced_bytes >= step;
+        drop(written);
+        if is_due { self.sync_data() } else { Ok(()) }
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        locked(&self.written).unsynced_bytes = 0;
-        self.storage.sync_data()
+        let began = Instant::now();
+        self.storage.sync_data()?;
+        let mut written = locked(&self.written);
+        written.unsynced_bytes = 0;
+        written.shortest_sync = Some(began.elapsed().min(written.shortest_sync.unwrap_or(Duration::MAX)));
+        Ok(())
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use wardlock_link::Replier;
 use wardlock_machine::{
     Acquire, Answer, Attachment, Command, Limit, Machine, Millis, Outcome, Query, Register, Reserve, SessionId, Viewer,
-    WallMs,
+    WallMs, limits,
 };
 use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Refusal, Response, ShardLoad, Tight};
 
@@ -18,14 +18,25 @@ use super::{
 };
 use crate::access::Caller;
 
-/// The most requests that wait in a leader's memory to be proposed or read.
-const BACKLOG: usize = 16_384;
+/// Maximum number of commands that wait to be proposed, and of reads that wait for a round.
+const QUEUED: usize = 16_384;
 /// The most bytes of these requests, as they are [weighed](weight).
-const BACKLOG_BYTES: usize = 8 << 20;
+const QUEUED_BYTES: usize = 8 << 20;
 /// The most sessions in the list of those that came close to their end. With all their metadata they fit a frame.
 const SESSIONS_NEAR_EXPIRY: usize = 200;
 
 impl Leader {
+    /// Whether the next entry can take another of the clients' writes.
+    pub(in crate::group) fn has_room(&self) -> bool {
+        self.queue_bytes < self.batch_limit.bytes() && self.queue.len() < limits::BATCH_COMMANDS
+    }
+
+    /// The memory of the requests that wait here.
+    pub(in crate::group) fn request_bytes(&self) -> usize {
+        let waiting = self.backlog.bytes() + self.large.bytes + self.unattached.bytes() + self.txn_waiters.bytes;
+        waiting + self.queue_bytes + self.reads_bytes + self.watches.bytes
+    }
+
     /// Notes a keep-alive that cannot be acknowledged now. A client that reaches its leader must not lose its session
     /// because the leader does not reach a majority.
     pub fn note_alive(&mut self, session: SessionId, now: Duration, wall: WallMs) {
@@ -50,9 +61,14 @@ impl Leader {
             return self.backups.hold(request);
         }
         let GroupRequest { op, until, reply } = request;
-        let (backlog, bytes) = (self.queue.len() + self.reads.len(), weight::op(&op));
-        let is_full = backlog >= BACKLOG || self.queue_bytes + self.reads_bytes + bytes > BACKLOG_BYTES;
-        if is_full && !matches!(op, Op::KeepAlive { .. }) {
+        let bytes = weight::op(&op);
+        let (count, queued) = match op {
+            Op::KeepAlive { .. } => (0, 0),
+            Op::Write(_) => (self.queue.len(), self.queue_bytes),
+            _ => (self.reads.len(), self.reads_bytes),
+        };
+        if count >= QUEUED || queued + bytes > QUEUED_BYTES {
+            self.metrics.shed(1);
             return reply.send(Err(Refusal::Overloaded));
         }
         let blocked = match &op {

@@ -20,7 +20,7 @@ const QUEUE_BYTES: usize = 8 << 20;
 pub(super) struct LargeWrites {
     /// Each with the time at which its caller stops waiting.
     waiting: VecDeque<(Command, Replier, Duration)>,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// Whether the runner waits for an allowance.
     is_asking: bool,
     /// The allowance of the writes that have joined the leader's queue, until they are proposed.
@@ -28,7 +28,7 @@ pub(super) struct LargeWrites {
 }
 
 /// Whether a command waits for the budget.
-pub(super) fn is_large(command: &Command) -> bool {
+pub(in crate::group) fn is_large(command: &Command) -> bool {
     let has_values =
         matches!(command, Command::Configure(_) | Command::Transact(_) | Command::BeginTxn(_) | Command::PrepareTxn(_));
     has_values && command.size() > LARGE_BYTES

@@ -103,6 +103,8 @@ impl Leader {
         };
         // The client polls again at once, and the gate decides about that poll.
         self.watches.answer_where(|reply| Caller::of(reply).is_none_or(|caller| caller.version != state));
+        self.backlog
+            .refuse_where(&Refusal::Overloaded, |it| Caller::of(&it.reply).is_some_and(|it| it.version != state));
         let refused = self.waiters.refuse_where(|session, request, key, reply| {
             let caller = Caller::of(reply).filter(|caller| caller.version != state)?;
             let awaited = Some(machine.awaited(session, request, key)).filter(|awaited| !awaited.is_empty())?;

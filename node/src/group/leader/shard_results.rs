@@ -3,14 +3,14 @@
 use wardlock_link::Replier;
 use wardlock_machine::{AckTxn, ClientInfo, Command, DecisionNotice, Outcome, SessionId};
 use wardlock_placement::Level;
-use wardlock_wire::{Refusal, Response};
+use wardlock_wire::{Op, Refusal, Response};
 
 use super::{
     super::shard_calls::{ShardCall, ShardCallResult},
     Leader, Recipient,
     ownership::check_session,
 };
-use crate::access::Caller;
+use crate::{access::Caller, group::GroupRequest};
 
 impl Leader {
     /// Acts on the answer of a session's home. `None`: the home did not answer.
@@ -53,7 +53,10 @@ impl Leader {
             return false;
         };
         self.queue(command, Recipient::Attach(session));
-        requests.into_iter().for_each(|(command, reply, _)| self.queue_for_client(command, reply));
+        // They have not counted towards the size of an entry or the memory yet.
+        for (command, reply, until) in requests.into_iter().rev() {
+            self.backlog.put_back(GroupRequest { op: Op::Write(command), until, reply });
+        }
         true
     }
 

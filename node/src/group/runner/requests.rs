@@ -2,14 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use wardlock_machine::{Machine, Outcome, Stamp};
+use wardlock_machine::{Machine, Outcome, Stamp, WallMs};
+use wardlock_placement::ShardMap;
 use wardlock_wire::{Op, Refusal, Response};
 
 use super::{
-    super::{inbox::Arrived, range_check},
-    Role, Runner, State,
+    super::{GroupRequest, leader::Leader, range_check, room::Room},
+    PROPOSALS, Role, Runner, State,
 };
-use crate::access::Caller;
+use crate::{access::Caller, metrics::ShardMetrics};
 
 /// How long requests wait for a new leader's first entry before they are refused.
 const ESTABLISHING: Duration = Duration::from_millis(250);
@@ -36,10 +37,8 @@ impl Runner {
             }
             Role::Leading(_) if state.is_broken => self.refuse_all(state, &Refusal::NoQuorum),
             Role::Leading(_) => {
-                let mut drained = std::mem::take(&mut state.drained);
-                self.group.inbox.drain(&mut drained);
-                self.admit(state, &mut drained);
-                state.drained = drained;
+                self.group.inbox.drain(&mut state.drained);
+                self.admit(state);
             }
         }
     }
@@ -52,52 +51,83 @@ impl Runner {
         }
     }
 
-    fn admit(&mut self, state: &mut State, drained: &mut Arrived) {
+    /// Passes the drained requests to the leader: the clients' writes through its backlog, as far as the next entry has
+    /// room for them, and all others at once.
+    pub(super) fn admit(&self, state: &mut State) {
         let Role::Leading(leader) = &mut state.role else { return };
-        let (now, wall) = (self.clock.now(), self.clock.wall());
-        if !drained.requests.is_empty() {
-            let has_quorum = self.group.raft.has_quorum(self.quorum_timeout);
-            let disk_low = (self.disk_low)();
+        let now = self.clock.now();
+        if !state.drained.requests.is_empty() || leader.backlog.bytes() > 0 {
             let map = Arc::clone(&self.maps.borrow());
             leader.level = map.roster.level;
+            let has_quorum = self.group.raft.has_quorum(self.quorum_timeout);
+            let room = Room::of(&self.group, (self.disk_low)(), &state.reserved);
             self.group.replica.machine(|machine| {
-                for mut request in drained.requests.drain(..) {
-                    // The machine hides the things of others from reads.
-                    let caller = if matches!(request.op, Op::Read(_)) { None } else { Caller::of(&request.reply) };
-                    if let Some(answer) = caller.and_then(|caller| leader.check_owner(machine, caller, &request.op)) {
-                        request.reply.send(answer);
-                        continue;
+                let checks =
+                    Checks { machine, map, room, has_quorum, now, wall: self.clock.wall(), metrics: &self.metrics };
+                for request in state.drained.requests.drain(..) {
+                    match &request.op {
+                        Op::Write(command) if command.is_public() && has_quorum => leader.backlog.push(request, now),
+                        _ => checks.admit(leader, request),
                     }
-                    let refusal = match () {
-                        // The caller has stopped waiting, and nothing was done.
-                        () if request.until <= now || !has_quorum => Some(Refusal::NoQuorum),
-                        () if disk_low && matches!(&request.op, Op::Write(command) if command.grows() && !machine.is_known_retry(command)) => {
-                            Some(Refusal::DiskFull)
-                        }
-                        () if matches!(request.op, Op::Write(_)) && request.op.level() > leader.level => {
-                            Some(Refusal::NotAllowed("this works only when all nodes run this version".to_owned()))
-                        }
-                        () => range_check::check_op(machine.range(), machine.epoch(), &map, &request.op),
-                    };
-                    match refusal {
-                        Some(refusal) => {
-                            if let Op::KeepAlive { session } = request.op {
-                                leader.inherit_session(machine, session, now);
-                                leader.note_alive(session, now, wall);
-                            }
-                            request.reply.send(Err(refusal));
-                        }
-                        None => match stored_outcome(machine, &mut request.op, leader.stamp(now)) {
-                            Some(outcome) => request.reply.send(Ok(Response::Outcome(outcome))),
-                            None => leader.admit(machine, request, now, wall),
-                        },
-                    }
+                }
+                let has_memory = self.group.replica.memory.has_room_for_requests();
+                self.metrics.shed(leader.backlog.shed(machine, leader.batch_limit.bytes(), has_memory, now));
+                while state.proposals.len() < PROPOSALS
+                    && leader.has_room()
+                    && let Some(request) = leader.backlog.pop()
+                {
+                    checks.admit(leader, request);
                 }
             });
         }
-        for connection in drained.closed.drain(..) {
+        for connection in state.drained.closed.drain(..) {
             leader.closed(connection, now);
         }
+    }
+}
+
+/// The facts by which a runner checks the requests of one turn.
+struct Checks<'a> {
+    machine: &'a Machine,
+    map: Arc<ShardMap>,
+    room: Room<'a>,
+    has_quorum: bool,
+    now: Duration,
+    wall: WallMs,
+    metrics: &'a ShardMetrics,
+}
+
+impl Checks<'_> {
+    fn admit(&self, leader: &mut Leader, mut request: GroupRequest) {
+        let Checks { machine, now, wall, .. } = *self;
+        // The machine hides the things of others from reads.
+        let caller = if matches!(request.op, Op::Read(_)) { None } else { Caller::of(&request.reply) };
+        if let Some(answer) = caller.and_then(|caller| leader.check_owner(machine, caller, &request.op)) {
+            return request.reply.send(answer);
+        }
+        let refusal = match () {
+            () if !self.has_quorum => Some(Refusal::NoQuorum),
+            // The caller has stopped waiting, and nothing was done.
+            () if request.until <= now => Some(Refusal::Overloaded),
+            () if matches!(request.op, Op::Write(_)) && request.op.level() > leader.level => {
+                Some(Refusal::NotAllowed("this works only when all nodes run this version".to_owned()))
+            }
+            () => range_check::check_op(machine.range(), machine.epoch(), &self.map, &request.op),
+        };
+        if refusal.is_none()
+            && let Some(outcome) = stored_outcome(machine, &mut request.op, leader.stamp(now))
+        {
+            return request.reply.send(Ok(Response::Outcome(outcome)));
+        }
+        let Some(refusal) = refusal.or_else(|| self.room.take(machine, &request.op).err()) else {
+            return leader.admit(machine, request, now, wall);
+        };
+        if let Op::KeepAlive { session } = request.op {
+            leader.inherit_session(machine, session, now);
+            leader.note_alive(session, now, wall);
+        }
+        self.metrics.shed((refusal == Refusal::Overloaded).into());
+        request.reply.send(Err(refusal));
     }
 }
 

@@ -37,8 +37,10 @@ pub enum Error {
         "the disk is nearly full on a node of this shard; new locks, sessions and values are refused until you free space"
     )]
     DiskFull,
-    /// Nothing was changed: the shard's queue stayed full until the call's timeout. Send less, or retry later.
-    #[error("overloaded: the shard's queue stayed full and nothing was changed; send less, or retry later")]
+    /// Nothing was changed: the shard gets more requests than it can serve. Send less, or retry later.
+    #[error(
+        "overloaded: the shard gets more requests than it can serve, and nothing was changed; send less, or retry later"
+    )]
     Overloaded,
     /// Nothing was changed: the client's certificate does not allow the call. A retry does not help.
     #[error("not allowed: {0}")]
@@ -58,7 +60,8 @@ pub enum Error {
     /// Nothing was changed: the caller's token or JWT has expired. Retry with a new one.
     #[error("the credential has expired: get a new bearer token")]
     CredentialExpired,
-    /// Nothing was changed: a quota of the caller or of the name is used up. Retry after a second.
+    /// Nothing was changed: a quota of the caller or of the name is used up, or a node's memory budget. Retry after a
+    /// second.
     #[error("over quota: {0}")]
     OverQuota(String),
     /// Nothing was changed: the client is [closed](crate::Client::close). Create a new one.

@@ -12,6 +12,7 @@ pub(crate) mod credentials;
 mod leader_reach;
 pub(crate) mod request;
 pub(crate) mod retry;
+mod retry_budget;
 pub(crate) mod route_table;
 pub(crate) mod token_reader;
 pub(crate) mod unpack;
@@ -42,6 +43,7 @@ use wardlock_wire::{Body, Lane, Response};
 use self::{
     credentials::Credentials,
     request::{SILENCE, millis},
+    retry_budget::RetryBudget,
     route_table::RouteTable,
 };
 use crate::{Error, WatchToken, clock::Clock, closing::Closing};
@@ -119,6 +121,7 @@ pub(crate) struct Routing {
     pub(crate) dialer: Arc<dyn Dialer>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) closing: Closing,
+    retry_budget: RetryBudget,
     routes: RwLock<Arc<RouteTable>>,
     /// The node that this client runs in, if any, and the address at which others reach it.
     home: OnceLock<(NodeId, String)>,
@@ -146,6 +149,7 @@ impl ShardRouter {
             dialer,
             clock,
             closing: Closing::default(),
+            retry_budget: RetryBudget::default(),
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
             home: OnceLock::new(),
             peers: Mutex::default(),

@@ -134,6 +134,9 @@ impl Connection {
             let why = "the node runs an older version, which cannot do this: upgrade all nodes";
             return PendingReply::failed(Refusal::NotAllowed(why.into()).into());
         }
+        if outgoing.sheds(body) {
+            return PendingReply::failed(Refusal::Overloaded.into());
+        }
         let waiting = match self.pending.enter() {
             Ok(waiting) => waiting,
             Err(error) => return PendingReply::failed(error),
@@ -300,6 +303,7 @@ async fn frames(
             Ok(0) if buffer.is_empty() => return Ok(()),
             Ok(0) => return Err("the stream ended within a frame".into()),
             // A stream that always has more to read must not block the thread.
+            Ok(READ_BYTES..) if lane == Lane::Client => tokio::task::yield_now().await,
             Ok(_) => tokio::task::consume_budget().await,
             // The peer has reset the stream, or the connection has ended: there is nothing more to read.
             Err(_) => return Ok(()),

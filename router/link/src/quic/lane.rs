@@ -9,13 +9,21 @@
 //!    replies are replaced by a refusal, because a peer can ask for many at once. Other replies have a larger limit; if
 //!    they exceed it, the connection is closed, because the peer sends calls and does not read.
 //! 2. Frames are sent in the order in which they were queued.
+//! 3. While the peer is [`MAX_WAIT`] behind with reading, calls to shards are refused as overloaded, except urgent ones.
+//!    Their timeouts count from their arrival, so the peer would not know that their callers have given up.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::Notify;
 use wardlock_placement::Level;
-use wardlock_wire::{Body, Lane, Message, Refusal, Response, frame};
+use wardlock_wire::{
+    Body, Lane, Message, Refusal, Response, frame,
+    internal::{is_urgent, operation},
+};
 
 use super::{
     super::ReplySink,
@@ -32,6 +40,8 @@ const LARGE_BYTES: usize = 64 << 10;
 
 /// The number of unsent bytes from which a lane counts as congested.
 const CONGESTED_BYTES: usize = 2 << 20;
+
+const MAX_WAIT: Duration = Duration::from_millis(100);
 
 /// The limit for the queued calls of a lane. A single frame always fits into an empty queue.
 const fn call_limit(lane: Lane) -> usize {
@@ -70,6 +80,8 @@ struct Queue {
     frames: usize,
     /// Bytes that the writer has taken and QUIC has not.
     writing: usize,
+    /// When it took them.
+    taken: Instant,
     state: LaneState,
 }
 
@@ -105,7 +117,7 @@ impl Outgoing {
         if !announced {
             bytes.extend_from_slice(&[lane as u8]);
         }
-        let queue = Mutex::new(Queue { bytes, frames: 0, writing: 0, state: LaneState::Open });
+        let queue = Mutex::new(Queue { bytes, frames: 0, writing: 0, taken: Instant::now(), state: LaneState::Open });
         let wake = Notify::new();
         wake.notify_one();
         Outgoing { lane, level, call_bytes, connection, queue, wake }
@@ -114,6 +126,12 @@ impl Outgoing {
     /// Queues a call.
     pub(super) fn call(&self, id: u64, body: &Body) -> Result<(), Unqueued> {
         self.push(|buffer| frame::encode_call(id, body, self.call_bytes, buffer), |_| call_limit(self.lane))
+    }
+
+    /// See promise 3.
+    pub(super) fn sheds(&self, body: &Body) -> bool {
+        let is_behind = |queue: &Queue| queue.writing > 0 && queue.taken.elapsed() > MAX_WAIT;
+        operation(body).is_some_and(|op| !is_urgent(op)) && is_behind(&self.lock())
     }
 
     /// Refuses new messages, and sends those in the queue.
@@ -169,6 +187,7 @@ impl Outgoing {
         if queue.bytes.is_empty() {
             return Err(queue.state);
         }
+        queue.taken = Instant::now();
         let batch = if queue.bytes.len() > KEEP_BYTES { std::mem::take(&mut queue.bytes) } else { queue.bytes.split() };
         Ok((batch.freeze(), std::mem::take(&mut queue.frames)))
     }

@@ -19,7 +19,7 @@ use super::{
 };
 use wardlock_protocol::*;
 
-use crate::locks::queue::QueueOrder;
+use crate::{heap, locks::queue::QueueOrder};
 
 /// A waiter that may be granted.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,6 +48,8 @@ pub(crate) struct Trees {
     pub(super) waits: BTreeMap<(SessionId, Name), (TreeMode, QueueOrder)>,
     /// The waiters that may be granted, the first in line first.
     unblocked: BTreeMap<QueueOrder, (Name, Class)>,
+    /// The memory of the nodes.
+    pub(crate) heap_bytes: usize,
 }
 
 impl Trees {
@@ -68,18 +70,26 @@ impl Trees {
 
     /// Changes a node, and each node above it.
     fn change(&mut self, name: &Name, here: impl FnOnce(&mut Node), up: impl Fn(&mut Node)) {
+        let bytes = |name: &str| heap::TREE_NODE + heap::allocation(name.len());
         for upper in above(name.as_str()) {
             match self.nodes.get_mut(upper) {
                 Some(node) => {
                     up(node);
                     if node.is_empty() {
                         self.nodes.remove(upper);
+                        self.heap_bytes -= bytes(upper);
                     }
                 }
-                None => up(self.nodes.entry(Name::bound(upper)).or_default()),
+                None => {
+                    up(self.nodes.entry(Name::bound(upper)).or_default());
+                    self.heap_bytes += bytes(upper);
+                }
             }
         }
-        let node = self.nodes.entry(name.clone()).or_default();
+        let node = self.nodes.entry(name.clone()).or_insert_with(|| {
+            self.heap_bytes += bytes(name.as_str());
+            Node::default()
+        });
         let was_free = node.held.is_empty();
         here(node);
         match (was_free, node.held.is_empty()) {
@@ -89,6 +99,7 @@ impl Trees {
         }
         if node.is_empty() {
             self.nodes.remove(name);
+            self.heap_bytes -= bytes(name.as_str());
         }
     }
 

@@ -1,20 +1,31 @@
-//! Divides the restore of a snapshot into steps, between which the caller may pause.
+//! Decodes a snapshot from a stream, in steps between which the caller may pause.
 
-use postcard::de_flavors::{Flavor, Slice};
+use postcard::{Error::DeserializeUnexpectedEnd, de_flavors::Flavor};
 use serde::de::DeserializeOwned;
 
 /// The number of strings, sessions or locks in a step.
 const STEP_ITEMS: usize = 64;
 
-/// Counts items, and calls a function after each step.
+/// Reads a snapshot chunk by chunk, counts items, and calls a function after each step.
 pub(super) struct Steps<'a> {
     items: usize,
     after_step: &'a mut dyn FnMut(),
+    /// Appends the next chunk, or returns false at the end.
+    read: &'a mut dyn FnMut(&mut Vec<u8>) -> bool,
+    buffer: Vec<u8>,
+    /// The start of the bytes in `buffer` that are not decoded yet.
+    at: usize,
+    /// The number of all such bytes, in the buffer or not.
+    pub(super) left: usize,
 }
 
 impl<'a> Steps<'a> {
-    pub(super) fn new(after_step: &'a mut dyn FnMut()) -> Steps<'a> {
-        Steps { items: 0, after_step }
+    pub(super) fn new(
+        length: usize,
+        read: &'a mut dyn FnMut(&mut Vec<u8>) -> bool,
+        after_step: &'a mut dyn FnMut(),
+    ) -> Steps<'a> {
+        Steps { items: 0, after_step, read, buffer: Vec::new(), at: 0, left: length }
     }
 
     pub(super) fn count_item(&mut self) {
@@ -24,38 +35,49 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Decodes a value in steps. Returns it and the bytes after it.
-    pub(super) fn decode<'b, T: DeserializeOwned>(&mut self, bytes: &'b [u8]) -> postcard::Result<(T, &'b [u8])> {
-        let source = Source { bytes: Slice::new(bytes), steps: Steps::new(self.after_step) };
-        let mut deserializer = postcard::Deserializer::from_flavor(source);
-        let value = T::deserialize(&mut deserializer)?;
-        Ok((value, &bytes[bytes.len() - deserializer.finalize()?.len()..]))
+    pub(super) fn decode<T: DeserializeOwned>(&mut self) -> postcard::Result<T> {
+        T::deserialize(&mut postcard::Deserializer::from_flavor(self))
+    }
+
+    fn take(&mut self, count: usize) -> postcard::Result<&[u8]> {
+        self.left = self.left.checked_sub(count).ok_or(DeserializeUnexpectedEnd)?;
+        while self.buffer.len() - self.at < count {
+            self.buffer.drain(..std::mem::take(&mut self.at));
+            if !(self.read)(&mut self.buffer) {
+                return Err(DeserializeUnexpectedEnd);
+            }
+        }
+        self.at += count;
+        Ok(&self.buffer[self.at - count..self.at])
     }
 }
 
-struct Source<'de> {
-    bytes: Slice<'de>,
-    steps: Steps<'de>,
-}
-
-impl<'de> Flavor<'de> for Source<'de> {
-    type Remainder = &'de [u8];
-    type Source = &'de [u8];
+impl<'de> Flavor<'de> for &'de mut Steps<'_> {
+    type Remainder = ();
+    type Source = ();
 
     fn pop(&mut self) -> postcard::Result<u8> {
-        self.bytes.pop()
+        Ok(self.take(1)?[0])
     }
 
     fn size_hint(&self) -> Option<usize> {
-        self.bytes.size_hint()
+        Some(self.left)
     }
 
-    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'de [u8]> {
-        self.steps.count_item();
-        self.bytes.try_take_n(count)
+    /// No part of the state borrows from its snapshot.
+    fn try_take_n(&mut self, _: usize) -> postcard::Result<&'de [u8]> {
+        Err(postcard::Error::WontImplement)
     }
 
-    fn finalize(self) -> postcard::Result<&'de [u8]> {
-        self.bytes.finalize()
+    fn try_take_n_temp<'a>(&'a mut self, count: usize) -> postcard::Result<&'a [u8]>
+    where
+        'de: 'a,
+    {
+        self.count_item();
+        self.take(count)
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-use crate::sessions::dedup::DedupTable;
+use crate::{heap, sessions::dedup::DedupTable};
 
 /// The outcome of each committed transaction, by its request. Their versions are bounded, too.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -17,6 +17,10 @@ pub(crate) struct TxnDedup {
 }
 
 impl TxnDedup {
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.outcomes.len() * heap::KEYED_OUTCOME + self.versions * size_of::<Version>()
+    }
+
     fn forget_first(&mut self) {
         if let Some((until, (_, ran))) = self.outcomes.forget_first() {
             self.versions -= ran.versions.len();

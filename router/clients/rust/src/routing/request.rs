@@ -7,6 +7,7 @@ use wardlock_protocol::{BeginTxn, Change, Command, Configure, Outcome, Query, Qu
 use wardlock_wire::{
     Body, Op, Response,
     access::{AccessCall, ClientCall},
+    internal::{is_urgent, operation},
 };
 
 use super::{ShardRouter, route_table::Target};
@@ -91,14 +92,7 @@ impl ShardRequest {
     }
 
     fn operation(&self) -> Option<&Op> {
-        match &self.body {
-            Body::Shard { op, .. } => Some(op),
-            Body::For(_, call) => match &**call {
-                ClientCall::Shard(.., op) => Some(op),
-                _ => None,
-            },
-            _ => None,
-        }
+        operation(&self.body)
     }
 
     /// Writes the group, epoch and timeout of the next attempt into the request.
@@ -122,6 +116,10 @@ impl ShardRequest {
     /// or that names what it ends or begins, and so for all but an operator's break.
     pub(crate) fn is_repeatable(&self) -> bool {
         !matches!(self.operation(), Some(Op::Write(Command::Break { .. } | Command::BreakGrant { .. })))
+    }
+
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.operation().is_some_and(is_urgent)
     }
 
     pub(crate) fn is_keep_alive(&self) -> bool {

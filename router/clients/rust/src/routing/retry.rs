@@ -7,7 +7,7 @@
 //! | not the leader, with a hint | the hinted node, at once |
 //! | no leader, no quorum, stopping, not sent, no answer | the next replica, after a short pause |
 //! | a newer map exists | fetch that map, then send again |
-//! | overloaded | the same node, after a pause |
+//! | overloaded | the leader, after a backoff and within the [budget](super::retry_budget) |
 //! | locked by a transaction | the same node, at once: the call waits there |
 //! | token expired or invalid | the same node, if [another token](super::credentials) may be accepted |
 //! | disk full, not allowed, malformed, access denied, over quota | return the error |
@@ -58,6 +58,8 @@ const HINTS: u32 = 3;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The longest pause between two attempts.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The first and the longest backoff of a new write after "overloaded". Without a budget, other calls get the longest.
+const OVERLOAD_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 /// The granularity of timers, with a margin.
 const TICK: Duration = Duration::from_millis(12);
 
@@ -191,8 +193,10 @@ impl ShardRouter {
         let group = group.id;
         // Only keep-alives need the time, because the session's TTL counts from it.
         let sent = request.is_keep_alive().then(|| self.clock.now());
+        // It must not queue behind a flood of other calls.
+        let lane = if request.is_keep_alive() { Lane::Urgent } else { Lane::Client };
         let body = request.address(group, epoch, deadline.saturating_duration_since(began));
-        let reply = self.dialer.ask(node, Lane::Client, body);
+        let reply = self.dialer.ask(node, lane, body);
         Some(Attempt { routes, group, node, began, until, sent, reply })
     }
 
@@ -273,6 +277,7 @@ impl ShardRouter {
                     // Only an answer changes the known leader: after a full queue, other calls must not move to another
                     // node.
                     RetryAction::Other => group.next(node),
+                    RetryAction::Same if call.last == Error::Overloaded => None,
                     RetryAction::Same => Some(node),
                     RetryAction::Map(version) => {
                         self.wait_for_map(MapVersion(version.0.saturating_sub(1)), Some(node), call.deadline).await;
@@ -362,6 +367,15 @@ impl RetryState {
             Refusal::Overloaded => {
                 // A node slows down readers of large answers in this way, so a read keeps its whole timeout.
                 self.unserved_since.take_if(|_| !request.is_write());
+                let is_new_write = request.is_write() && !self.maybe_applied;
+                match request.is_urgent() || router.retry_budget.take(Instant::now()) {
+                    true if is_new_write && !request.is_urgent() => {
+                        (self.pause, self.pause_max) = (self.pause.max(OVERLOAD_BACKOFF.0), OVERLOAD_BACKOFF.1);
+                    }
+                    true => {}
+                    false if is_new_write => return Err(Error::Overloaded),
+                    false => self.pause = OVERLOAD_BACKOFF.1,
+                }
                 (Error::Overloaded, RetryAction::Same)
             }
             refusal @ Refusal::Stopping => (Error::unavailable(refusal.to_string()), RetryAction::Other),

@@ -1,0 +1,170 @@
+//! Offers each front more work than the cluster can do, and checks that it still does what it can.
+
+mod fronts;
+mod load;
+
+use std::{fmt::Write, path::PathBuf, process::ExitCode, time::Duration};
+
+use clap::{Args, ValueEnum};
+use serde::Serialize;
+use wardlock_client::Client;
+
+use self::{
+    fronts::{Front, Locker},
+    load::Step,
+};
+use super::{ScenarioArgs, ScenarioResult};
+use crate::{
+    args,
+    bench::run::{writable, write},
+    cluster::{Cluster, Hardware, Setup, health::View, quota::Quota},
+    report::{page::overload as page, stats::or_dash},
+};
+
+/// The part of its peak below which the useful work under overload fails the run.
+const USEFUL_MIN: f64 = 0.7;
+/// The time in which the latency must be normal again.
+const RECOVERY_MAX: f64 = 5.0;
+
+/// Offer multiples of a cluster's capacity, and measure useful work and latency.
+///
+/// One client floods the cluster with locks. A modest one takes ten a second, and holds one throughout. The nodes get a
+/// slow disk, so that this generator is not the limit. The run fails if useful work falls below 0.7 of its peak, the
+/// modest client is refused, a lock or a leader is lost, or latency is not normal within 5 s.
+#[derive(Args, Debug)]
+pub(crate) struct OverloadArgs {
+    /// Protocols to test. [default: all]
+    #[arg(long, value_name = "FRONT", value_delimiter = ',', ignore_case = true)]
+    fronts: Vec<Front>,
+    /// Loads, in multiples of the capacity.
+    #[arg(long, value_name = "FACTOR", value_delimiter = ',', default_value = "0.5,1,2,5,10", value_parser = args::rate)]
+    loads: Vec<f64>,
+    /// Duration of each load.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = args::nonzero_duration)]
+    duration: Duration,
+    /// Emulated duration of an fsync.
+    #[arg(long, value_name = "DURATION", default_value = "10ms", value_parser = args::duration, help_heading = "Cluster")]
+    fsync: Duration,
+    /// Emulated throughput of each node's disk, in MiB a second; 0 is unlimited.
+    #[arg(long, value_name = "MIB", default_value_t = 4, help_heading = "Cluster")]
+    disk_mib: u32,
+    /// Limit each node to this share of a core. Needs root.
+    #[arg(long, value_name = "CORES", value_parser = args::rate, help_heading = "Cluster")]
+    node_cores: Option<f64>,
+    /// Write the plots to this file, as HTML.
+    #[arg(long, value_name = "FILE", help_heading = "Output")]
+    html: Option<PathBuf>,
+    #[command(flatten)]
+    scenario: ScenarioArgs,
+}
+
+/// The figures of one front.
+#[derive(Serialize)]
+struct Curve {
+    front: String,
+    capacity_per_s: f64,
+    steps: Vec<Step>,
+    leaders_deposed: usize,
+    holder_kept_lock: bool,
+}
+
+pub(crate) async fn command(options: &OverloadArgs) -> anyhow::Result<ExitCode> {
+    options.html.as_deref().map_or(Ok(()), writable)?;
+    wardlock_router::open_files::raise();
+    let hardware = Hardware { fsync: options.fsync, disk_mib: options.disk_mib, memory_mib: None };
+    let setup = Setup { hardware, gateways: true, ..Setup::default() };
+    // A control group can be removed only after its process.
+    let mut quotas = Vec::new();
+    let scenario = async |cluster: &mut Cluster, client: Client| {
+        for pid in cluster.node_ids().into_iter().filter_map(|node| cluster.pid(node)) {
+            quotas.extend(options.node_cores.map(|cores| Quota::limit(pid, cores)).transpose()?);
+        }
+        let mut curves = Vec::new();
+        for front in
+            Front::value_variants().iter().filter(|it| options.fronts.is_empty() || options.fronts.contains(it))
+        {
+            curves.push(measure(*front, cluster, &client, options).await?);
+        }
+        if let Some(file) = &options.html {
+            write(file, &html(&curves, options))?;
+        }
+        let failures = curves.iter().flat_map(Curve::failures).chain(cluster.failed_process()).collect();
+        Ok(ScenarioResult { text: table(&curves), figures: serde_json::to_string_pretty(&curves)?, failures })
+    };
+    options.scenario.run_apart(setup, scenario).await
+}
+
+async fn measure(front: Front, cluster: &Cluster, client: &Client, options: &OverloadArgs) -> anyhow::Result<Curve> {
+    let (name, before) = (format!("{front:?}").to_lowercase(), View::ask(client).await);
+    let flood = Locker::connect(front, cluster, "flood", load::IN_FLIGHT).await?;
+    let modest = Locker::connect(front, cluster, "modest", 16).await?;
+    let held = modest.acquire().await?;
+    let measuring = async {
+        let (normal, capacity) =
+            (load::normal_latency(&modest).await?, load::capacity(&flood, options.duration).await?);
+        let mut steps = Vec::new();
+        for factor in &options.loads {
+            eprintln!("{name}: {factor} × {capacity:.0} locks/s");
+            steps.push(load::step(&flood, &modest, (*factor, capacity), options.duration, normal).await);
+        }
+        anyhow::Ok((capacity, steps))
+    };
+    let (capacity_per_s, steps) = tokio::select! {
+        measured = measuring => measured?,
+        never = flood.keep_alive(None) => match never {},
+        never = modest.keep_alive(Some(&held)) => match never {},
+    };
+    let leaders_deposed = options.scenario.shards as usize - View::ask(client).await.stable_since(&before).len();
+    Ok(Curve { front: name, capacity_per_s, steps, leaders_deposed, holder_kept_lock: modest.release(&held).await? })
+}
+
+impl Curve {
+    fn of_peak(&self, step: &Step) -> f64 {
+        step.useful_per_s / self.steps.iter().map(|step| step.useful_per_s).fold(self.capacity_per_s, f64::max)
+    }
+
+    fn failures(&self) -> Vec<String> {
+        let any = |fails: &dyn Fn(&Step) -> bool| self.steps.iter().any(fails);
+        let checks = [
+            (any(&|step| step.factor > 1.0 && self.of_peak(step) < USEFUL_MIN), "useful work fell under overload"),
+            (any(&|step| step.modest_failures > 0), "the modest client was refused"),
+            (any(&|step| step.lost_locks > 0) || !self.holder_kept_lock, "a live holder lost its lock"),
+            (any(&|step| step.recovery_s > RECOVERY_MAX), "latency stayed high after the load"),
+            (self.leaders_deposed > 0, "a leader was deposed"),
+        ];
+        checks.iter().filter(|check| check.0).map(|(_, what)| format!("{}: {what}", self.front)).collect()
+    }
+}
+
+fn table(curves: &[Curve]) -> String {
+    let mut text =
+        "front   load  sent/s  useful/s  of peak  p50 ms  p99 ms  modest p99  recovery s  failures\n".to_owned();
+    for (curve, step) in curves.iter().flat_map(|curve| curve.steps.iter().map(move |step| (curve, step))) {
+        let Step { factor, sent_per_s, useful_per_s, recovery_s, .. } = step;
+        let [p50, p99, modest] =
+            [step.latency_ms.median, step.latency_ms.p99, step.modest_ms.p99].map(|it| or_dash(it, 0));
+        let failures = Vec::from_iter(step.failures.iter().map(|(why, count)| format!("{count} {why}"))).join(", ");
+        let (front, of_peak) = (&curve.front, curve.of_peak(step));
+        let _ = writeln!(
+            text,
+            "{front:6}{factor:6}{sent_per_s:8.0}{useful_per_s:10.0}{of_peak:9.2}{p50:>8}{p99:>8}{modest:>12}\
+             {recovery_s:12.1}  {failures}"
+        );
+    }
+    text
+}
+
+fn html(curves: &[Curve], options: &OverloadArgs) -> String {
+    let line = |curve: &Curve| {
+        let points = curve.steps.iter().map(|step| page::Point {
+            offered: step.sent_per_s / curve.capacity_per_s,
+            useful_per_s: step.useful_per_s,
+            p99_ms: step.latency_ms.p99,
+            modest_p99_ms: step.modest_ms.p99,
+        });
+        (curve.front.clone(), points.collect())
+    };
+    let OverloadArgs { scenario: ScenarioArgs { nodes, shards, .. }, fsync, disk_mib, .. } = options;
+    let lead = format!("--nodes {nodes} --shards {shards} --fsync {fsync:?} --disk-mib {disk_mib}");
+    page::html(&lead, &Vec::from_iter(curves.iter().map(line)))
+}

@@ -1,0 +1,145 @@
+//! The memory of a shard: how much it takes, who uses it, and how its history shrinks.
+//!
+//! The node decides by these numbers; `apply` never does.
+
+use std::{collections::BTreeMap, ops::Bound::Unbounded};
+
+use wardlock_protocol::*;
+
+use crate::{heap, machine::Machine};
+
+/// The entries of a lock's history take up to this many times their nominal size, because of their maps of metadata.
+const TRAIL_OVERHEAD: usize = 3;
+
+/// The estimated memory of the whole state, in bytes. It takes O(1).
+pub fn memory_bytes(machine: &Machine) -> usize {
+    let Machine { manager, home, configs, services, hooks, txns, .. } = machine;
+    let locks = manager.heap_bytes + manager.trees.heap_bytes + 2 * manager.sets.bytes();
+    let outcomes = manager.deadlines.answer_count() * heap::KEYED_OUTCOME;
+    let values = heap::allocation(configs.bytes().0) + configs.live() * heap::CONFIG_PATH;
+    let others = home.heap_bytes() + services.heap_bytes + hooks.heap_bytes() + 2 * txns.bytes;
+    locks + outcomes + values + others + history_bytes(machine).iter().sum::<usize>()
+}
+
+/// The part of [`memory_bytes`] that no client can free: earlier versions of values, events, ended grants, and the
+/// stored outcomes of requests without a session.
+pub fn history_bytes(machine: &Machine) -> [usize; 4] {
+    let Machine { manager, configs, services, hooks, txns, .. } = machine;
+    let outcomes = configs.requests.len() + services.requests.len() + hooks.answers.len() + txns.over.len();
+    [
+        heap::allocation(configs.bytes().1) + configs.old_versions() * heap::CONFIG_PATH,
+        manager.events.weight(),
+        manager.trails.size().1 * TRAIL_OVERHEAD,
+        outcomes * heap::KEYED_OUTCOME + txns.answers.heap_bytes(),
+    ]
+}
+
+/// Drops the oldest history of each kind beyond about `keep` bytes, up to [`limits::SCAN`] entries of it. A stored
+/// outcome goes only after its time. Replicas must do this at the same place in the log, so it uses no estimate that a
+/// later release might change.
+pub fn trim_history(machine: &mut Machine, keep: usize) {
+    machine.configs.trim_to(keep / 3, limits::SCAN);
+    machine.manager.events.trim_to(keep / 2);
+    for _ in 0..limits::SCAN {
+        if machine.manager.trails.size().1 <= keep / 3 {
+            break;
+        }
+        machine.forget_oldest_trail();
+    }
+    let now = machine.now();
+    machine.configs.requests.forget_expired(now);
+    machine.services.requests.forget_expired(now);
+    machine.hooks.answers.forget_expired(now);
+    machine.txns.over.forget_expired(now);
+}
+
+/// About the memory that a command adds if it succeeds.
+pub fn added_memory(command: &Command) -> usize {
+    let lock = |key, mode, metadata| heap::GRANT + heap::request(key, mode, Some(metadata));
+    match command {
+        Command::Acquire(ask) => lock(&ask.key, ask.mode, &ask.metadata),
+        Command::Reserve(ask) => ask.members.iter().map(|member| lock(&member.key, member.mode, &ask.metadata)).sum(),
+        Command::OpenSession { holder, .. } => heap::session(holder),
+        Command::Register(ask) => heap::instance(&ask.key.name, &ask.instance, &ask.spec),
+        other => heap::CONFIG_PATH + heap::allocation(other.size()),
+    }
+}
+
+/// The client id of an attached session.
+pub fn client_id(machine: &Machine, session: SessionId) -> Option<&str> {
+    machine.manager.attached.get(&session).map(|attached| attached.holder.id())
+}
+
+/// The start of a name, up to its first separator or number: what a program's names have in common.
+pub fn name_prefix(name: &Name) -> &str {
+    let name = name.as_str();
+    let mut ends = name.char_indices().skip(1).filter_map(|(at, next)| match next {
+        '/' | ':' => Some(at + 1),
+        '0'..='9' => Some(at),
+        _ => (at >= 40).then_some(at),
+    });
+    &name[..ends.next().unwrap_or(name.len())]
+}
+
+/// Estimated bytes by client id, and by the kind and the prefix of names.
+#[derive(Debug, Default)]
+pub struct MemoryUsers {
+    /// Values and webhooks belong to no client.
+    pub clients: BTreeMap<String, usize>,
+    /// Sessions have no name.
+    pub prefixes: BTreeMap<(Kind, String), usize>,
+}
+
+impl MemoryUsers {
+    /// Adds a shard, from a sample of about a page of each kind of entry.
+    pub fn add(&mut self, machine: &Machine) {
+        let Machine { locks, manager, home, configs, services, hooks, .. } = machine;
+        let client = |session| client_id(machine, session);
+        for (place, scale) in sample(0..manager.grants.places(), manager.grants.places()) {
+            let Some((token, at)) = manager.grants.at_places(place).next().flatten() else { continue };
+            let (key, lock) = locks.entry(*at);
+            let ask = &lock.holder(*token).expect("invariant 6: an indexed grant is held").ask;
+            self.count(client(ask.session), Some((key.kind, &key.name)), scale * (heap::GRANT + ask.heap_bytes(key)));
+        }
+        for ((key, place), scale) in sample(manager.deadlines.places(), manager.counts.waiters as usize) {
+            let Some((_, waiter)) = locks.get(key).and_then(|lock| lock.queue.find(place)) else { continue };
+            let bytes = heap::WAITER + waiter.ask.heap_bytes(key);
+            self.count(client(waiter.ask.session), Some((key.kind, &key.name)), scale * bytes);
+        }
+        for (place, scale) in sample(0..manager.attached.places(), manager.attached.places()) {
+            let Some((_, attached)) = manager.attached.at_places(place).next().flatten() else { continue };
+            self.count(Some(attached.holder.id()), None, scale * attached.heap_bytes());
+        }
+        for ((_, session), scale) in sample(home.iter(), home.len()) {
+            self.count(Some(&session.holder.client_id), None, scale * heap::session(&session.holder));
+        }
+        for (path, scale) in sample(configs.paths(Unbounded), configs.live()) {
+            let bytes = configs.current(path).map_or(0, |entry| entry.bytes(path));
+            self.count(None, Some((Kind::Config, path)), scale * (heap::CONFIG_PATH + heap::allocation(bytes)));
+        }
+        let instances =
+            services.range(Unbounded).flat_map(|(name, all)| all.instances.iter().map(move |it| (name, it)));
+        for ((service, (id, instance)), scale) in sample(instances, services.tally().total() as usize) {
+            let bytes = heap::instance(service, id, &instance.spec);
+            self.count(client(instance.session), Some((Kind::Service, service)), scale * bytes);
+        }
+        for (name, _) in hooks.revised() {
+            self.count(None, Some((Kind::Hook, name)), hooks.heap_bytes() / hooks.len());
+        }
+    }
+
+    fn count(&mut self, client: Option<&str>, name: Option<(Kind, &Name)>, bytes: usize) {
+        if let Some(client) = client {
+            *self.clients.entry(client.to_owned()).or_default() += bytes;
+        }
+        if let Some((kind, name)) = name {
+            *self.prefixes.entry((kind, name_prefix(name).to_owned())).or_default() += bytes;
+        }
+    }
+}
+
+/// Evenly spaced items, each with the number of items that it stands for.
+fn sample<T>(items: impl Iterator<Item = T>, count: usize) -> impl Iterator<Item = (T, usize)> {
+    let step = 1 + count / limits::PAGE;
+    items.step_by(step).map(move |item| (item, step))
+}

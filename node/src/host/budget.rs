@@ -1,0 +1,183 @@
+//! Keeps the state of every node within its [memory budget](crate::memory).
+//!
+//! The nodes tell each other their budgets and the sizes of their shards. From these and the shard map, each node works
+//! out how much each shard may still grow. A node that is down or behind counts with all that it will have to load.
+//!
+//! Deleting a value moves it into its shard's history, which no client can free. So before a node is full, the leaders
+//! trim the history of its shards.
+
+mod findings;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+use wardlock_link::LogThrottle;
+use wardlock_machine::{Command, internal::history_bytes};
+use wardlock_placement::{Change, GroupId, Level, NodeId, PLACEMENT, ShardMap};
+use wardlock_wire::{Body, Finding, Lane};
+
+pub(super) use self::findings::finding;
+use super::context::{Context, leads};
+use crate::{disk::locked, group::Group, memory::Ceiling};
+
+/// How often a node reports, and how often once any node is half full.
+const PERIOD: Duration = Duration::from_secs(1);
+const SHORT_PERIOD: Duration = Duration::from_millis(200);
+/// The part of a node's budget from which its history is trimmed. It is below the threshold of the alert.
+const TRIM_FROM: f64 = 0.75;
+/// Each kind of history keeps one part in this many of the budget.
+const BUDGET_PER_HISTORY: u64 = 8;
+/// The messages between nodes are frozen, so a report travels as a finding with this code.
+const REPORT: &str = "memory-report";
+
+/// What a node tells the others.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Report {
+    budget: u64,
+    /// The shards that it leads, as only those are sure to be current.
+    shards: Vec<(GroupId, u64)>,
+    /// Whether it would trim if the cluster's level allowed that.
+    wants_to_trim: bool,
+}
+
+/// The last reports of all nodes.
+#[derive(Default)]
+pub(super) struct Budgets(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    budgets: BTreeMap<NodeId, u64>,
+    shards: BTreeMap<GroupId, u64>,
+    wants_to_trim: bool,
+}
+
+/// A node's budget, and the shards that the map gives it.
+#[derive(Clone, Copy)]
+pub(super) struct Use {
+    budget: u64,
+    bytes: u64,
+    shards: u64,
+}
+
+impl Use {
+    fn ratio(&self) -> f64 {
+        self.bytes as f64 / self.budget as f64
+    }
+}
+
+impl Budgets {
+    /// Takes another node's message. Returns false if it is not a report.
+    pub(super) fn receive(&self, node: NodeId, findings: &[Finding]) -> bool {
+        let report = findings.iter().find(|finding| finding.code == REPORT);
+        report
+            .and_then(|report| serde_json::from_str(&report.what).ok())
+            .map(|report| self.note(node, report))
+            .is_some()
+    }
+
+    fn note(&self, node: NodeId, report: Report) {
+        let mut known = locked(&self.0);
+        known.budgets.insert(node, report.budget);
+        known.shards.extend(report.shards);
+        known.wants_to_trim |= report.wants_to_trim;
+    }
+}
+
+/// Runs until the host stops.
+pub(super) async fn run(cx: Arc<Context>) {
+    let (log, mut was_full) = (LogThrottle::new(), false);
+    loop {
+        let (map, uses) = (cx.map(), set_ceilings(&cx));
+        let leading: Vec<Group> = cx.leading().into_iter().filter(Group::is_serving).collect();
+        let trims =
+            Vec::from_iter(leading.iter().filter_map(|group| Some((group, history_to_keep(group, &map, &uses)?))));
+        let shards = leading.iter().map(|group| (group.id, group.replica.size.get())).collect();
+        send(&cx, &map, Report { budget: cx.memory.budget(), shards, wants_to_trim: !trims.is_empty() });
+        // The next period repeats whatever fails.
+        if map.roster.level < Level::BUDGET {
+            let _ = timeout(PERIOD, raise_level(&cx, &map)).await;
+        } else if !trims.is_empty() {
+            if log.allow("trim").is_some() {
+                tracing::info!("memory is short, so the oldest versions, events and lock histories are dropped");
+            }
+            let _ = timeout(PERIOD, join_all(trims.into_iter().map(|(group, keep)| trim(&cx, group, keep)))).await;
+        }
+        let (is_full, mib) = (findings::is_full(&cx.memory), cx.memory.budget() >> 20);
+        if is_full != was_full && log.allow(if is_full { "full" } else { "room" }).is_some() {
+            was_full = is_full;
+            match is_full {
+                true => tracing::warn!("the memory budget of {mib} MiB is used up: run `wardlock doctor`"),
+                false => tracing::info!("the memory budget of {mib} MiB has room again"),
+            }
+        }
+        sleep(if uses.values().any(|node| node.ratio() > 0.5) { SHORT_PERIOD } else { PERIOD }).await;
+    }
+}
+
+/// Works out how much each shard here may grow. Returns the use of each node whose budget is known.
+pub(super) fn set_ceilings(cx: &Context) -> BTreeMap<NodeId, Use> {
+    let local: BTreeMap<GroupId, u64> = cx.groups.iter().map(|group| (group.id, group.replica.size.get())).collect();
+    let (map, mut known) = (cx.map(), locked(&cx.budgets.0));
+    let is_rolled_back = |node: NodeId| cx.parts.transport.level(node).is_some_and(|level| level < Level::BUDGET);
+    known.budgets.retain(|node, _| map.nodes.contains_key(node) && !is_rolled_back(*node));
+    known.budgets.insert(cx.parts.node, cx.memory.budget());
+    let size = |shard| local.get(&shard).max(known.shards.get(&shard)).copied().unwrap_or(0);
+    let of_node = |(&node, &budget): (&NodeId, &u64)| {
+        let sizes = Vec::from_iter(map.replicas_on(node).map(|(shard, _)| size(shard)));
+        (node, Use { budget, bytes: sizes.iter().sum(), shards: sizes.len() as u64 })
+    };
+    let (uses, here): (BTreeMap<NodeId, Use>, u64) =
+        (known.budgets.iter().map(of_node).collect(), local.values().sum());
+    // Until the next period, whatever grows here is taken to grow on the other nodes, too.
+    let ceiling = |node: NodeId| {
+        let Use { budget, bytes, .. } = *uses.get(&node)?;
+        Some(Ceiling { bytes: here.saturating_add(budget).saturating_sub(bytes), node, budget })
+    };
+    let lowest = |shard| map.replicas(shard).filter_map(|replica| ceiling(replica.node)).min_by_key(|it| it.bytes);
+    cx.memory.set_ceilings(map.groups.keys().filter_map(|shard| Some((*shard, lowest(*shard)?))).collect());
+    uses
+}
+
+fn send(cx: &Context, map: &ShardMap, report: Report) {
+    let finding = Finding::new(REPORT, serde_json::to_string(&report).expect("numbers always encode"), "", "");
+    for node in map.nodes.keys().filter(|node| **node != cx.parts.node) {
+        if cx.parts.transport.level(*node) >= Some(Level::BUDGET) {
+            drop(cx.parts.transport.call(*node, Lane::Urgent, Body::Findings(vec![finding.clone()])));
+        }
+    }
+    cx.budgets.note(cx.parts.node, report);
+}
+
+/// The bytes to which each kind of a shard's history must shrink, if any is larger.
+fn history_to_keep(group: &Group, map: &ShardMap, uses: &BTreeMap<NodeId, Use>) -> Option<u64> {
+    let nodes = map.replicas(group.id).filter_map(|replica| uses.get(&replica.node));
+    let short = nodes.filter(|node| node.ratio() >= TRIM_FROM);
+    let keep = short.map(|node| node.budget / BUDGET_PER_HISTORY / node.shards.max(1)).min()?;
+    group.replica.machine(history_bytes)?.iter().any(|bytes| *bytes as u64 > keep).then_some(keep)
+}
+
+async fn trim(cx: &Context, group: &Group, keep: u64) {
+    // Stored outcomes expire by the shard's clock, which stands still while all writes are refused.
+    let tick = cx.parts.client.raw().write_to(group.id, Command::Tick, PERIOD);
+    let _ = tokio::join!(biased; group.raft.propose_trim(keep), tick);
+}
+
+/// The level rises only when it is needed, because an upgrade cannot be rolled back afterwards.
+async fn raise_level(cx: &Context, map: &ShardMap) {
+    let is_due = {
+        let mut known = locked(&cx.budgets.0);
+        std::mem::take(&mut known.wants_to_trim) && map.nodes.keys().all(|node| known.budgets.contains_key(node))
+    };
+    if let Some(placement) = cx.group(PLACEMENT).filter(|group| is_due && leads(group))
+        && map.roster.level >= Level::UPGRADED
+        && placement.raft.propose_change(&Change::Raise { level: Level::BUDGET }).await == Some(Ok(()))
+    {
+        tracing::info!("the cluster version is {}", Level::BUDGET);
+    }
+}

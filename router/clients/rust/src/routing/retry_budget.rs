@@ -1,0 +1,31 @@
+//! Limits a client's retries after "overloaded", which would otherwise multiply the load that has caused them.
+//!
+//! It is a token bucket: large enough for a burst to succeed a moment later, and slow to refill.
+
+use std::{
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+/// The bucket has room for this many retries, and gets one more in each interval.
+const BURST: u32 = 10_000;
+const INTERVAL: Duration = Duration::from_millis(5);
+
+/// The time at which the bucket is full again.
+#[derive(Default)]
+pub(crate) struct RetryBudget(Mutex<Option<Instant>>);
+
+impl RetryBudget {
+    /// Returns false if the budget is used up.
+    pub(crate) fn take(&self, now: Instant) -> bool {
+        let mut full_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = full_at.map_or(now, |at| at.max(now)) + INTERVAL;
+        let has_token = next <= now + BURST * INTERVAL;
+        if has_token {
+            *full_at = Some(next);
+        }
+        has_token
+    }
+}
