@@ -27,6 +27,7 @@ type link struct {
 	ctx       context.Context // ends when the client has finished closing
 	cancel    context.CancelCauseFunc
 	lines     [maxLines]line
+	retries   retryBudget
 }
 
 type gateway struct {

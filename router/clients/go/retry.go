@@ -94,9 +94,13 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 				isTransient = false
 			case a.Status == http.StatusGatewayTimeout:
 				r.inDoubt = r.inDoubt || r.changes
+			case problem.Code == "overloaded":
+				if !r.inDoubt && !r.persists && !l.retries.take(time.Now()) {
+					return newError(ErrUnavailable, problem, "too many retries")
+				}
 			case a.Status == http.StatusServiceUnavailable:
 				// The gateway may be full, or cut off from the cluster. The age keeps the client from hopping.
-				if l.hasChoice.Load() && problem.Code != "overloaded" && time.Since(s.opened) > giveUpAfter {
+				if l.hasChoice.Load() && time.Since(s.opened) > giveUpAfter {
 					s.drop(problem)
 				}
 			case a.Status >= http.StatusInternalServerError:

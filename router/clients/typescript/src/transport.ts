@@ -22,6 +22,9 @@ import { Window } from "./window.js";
 /** A call that has changed nothing is given up after this long without service. */
 export const GIVE_UP = 5000;
 const DEFAULT_TIMEOUT = 30_000;
+/** The budget of retries after "overloaded", which would otherwise multiply the load, and the time to earn one more. */
+const RETRY_BURST = 10_000;
+const RETRY_INTERVAL = 5;
 const MAX_CALL_BYTES = 5 * 2 ** 20 - 64;
 /** The gateway counts this for each call beside its size, and allows 64 MiB on a socket. */
 const CALL_OVERHEAD_BYTES = 4096;
@@ -112,6 +115,7 @@ export class Transport {
   #connecting = false;
   #connectedAt: number | undefined;
   #nextGateway = 0;
+  #budgetFullAt = 0;
   #closed: WardlockError | undefined;
 
   constructor(settings: Settings) {
@@ -292,6 +296,14 @@ export class Transport {
     else if (call.retry === "persistent" || (call.retry === "change" && call.uncertain)) return;
     else if (final) call.reject(error);
     else if (now() - (call.unservedSince ?? now()) >= GIVE_UP) call.reject(withoutService(error));
+    else if (error.code === "overloaded" && !this.#takeRetry(now())) call.reject(withoutService(error));
+  }
+
+  #takeRetry(time: number): boolean {
+    const used = Math.max(this.#budgetFullAt - time, 0) + RETRY_INTERVAL;
+    if (used > RETRY_BURST * RETRY_INTERVAL) return false;
+    this.#budgetFullAt = time + used;
+    return true;
   }
 
   #giveUp(call: Call, cause: unknown): void {

@@ -45,6 +45,8 @@ BACKLOG_BYTES = 32 << 10
 """If two polls read this much, more is probably waiting."""
 WAIT_GRACE, TRY_TIMEOUT = 0.85, 4.85
 """An acquire returns within 1 s after its wait, and a try within 5 s. The rest is for the way back to the caller."""
+RETRY_BURST, RETRY_INTERVAL = 10_000, 0.005
+"""The budget of retries after "overloaded", which would otherwise multiply the load, and the time to earn one more."""
 PING_INTERVAL = 4
 """Pings reveal a silent connection to a client that only watches, and so sends no keep-alives."""
 
@@ -138,7 +140,7 @@ class Link:
         self._open_bytes = self._paced_bytes = 0
         self._held_back: OrderedDict[Call, None] = OrderedDict()
         self._overflow: Link | None = None
-        self._last_served = -math.inf
+        self._last_served = self._budget_full_at = -math.inf
         self._last_hosts: dict[str, str | None] = {}
         self._connect_error: str | None = None
 
@@ -422,6 +424,8 @@ class Link:
             retry = call.persistent or call.error is None or call.error.code != error.code
         elif error.code in ("disk-full", "over-quota"):
             retry = call.persistent
+        elif code == "overloaded":
+            retry = call.persistent or self._take_retry(now())
         else:
             retry = status in (503, 504)
         if retry:
@@ -432,3 +436,9 @@ class Link:
             self.runner.emit(ClientEvent("retry", code=code))
         else:
             call.fail(error)
+
+    def _take_retry(self, time: float) -> bool:
+        used = max(self._budget_full_at - time, 0) + RETRY_INTERVAL
+        if has_room := used <= RETRY_BURST * RETRY_INTERVAL:
+            self._budget_full_at = time + used
+        return has_room

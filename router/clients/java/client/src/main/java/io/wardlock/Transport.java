@@ -33,6 +33,9 @@ final class Transport implements Connection.Listener {
     private static final int MAX_CALL_BYTES = (5 << 20) - 4 * FULL_MESSAGE_BYTES;
     /** An alarm that is later than this shows that the process did not run. */
     private static final Duration MAX_ALARM_DELAY = Duration.ofMillis(20);
+    /** The budget of retries after "overloaded", which would multiply the load, and the time to earn one more. */
+    private static final long RETRY_BURST = 10_000;
+    private static final long RETRY_INTERVAL_NANOS = 5_000_000;
 
     final Outbox outbox;
     final Dialer dialer;
@@ -42,6 +45,7 @@ final class Transport implements Connection.Listener {
     private final Map<Long, Call> inFlight = new HashMap<>();
     private final Queue<Long> abandoned = new ArrayDeque<>();
     private long lastId;
+    private long budgetFullAt = System.nanoTime();
     private Connection connection;
     private Moment connectedAt;
     private boolean dialing;
@@ -343,7 +347,8 @@ final class Transport implements Connection.Listener {
         boolean retries = status == 429 || status == 500 || error.is("disk-full")
                 ? !call.mayGiveUp()
                 : status == 401 || status == 503 || status == 504;
-        if (call.inDoubt && (status == 403 || !call.repeatable)) {
+        boolean overBudget = error.is("overloaded") && call.mayGiveUp() && !takeRetry(System.nanoTime());
+        if (overBudget || call.inDoubt && (status == 403 || !call.repeatable)) {
             timeOut(call);
         } else if (retries) {
             call.pause(retryAfterMs > 0 ? Moment.min(Duration.ofMillis(retryAfterMs), call.patience) : backoff());
@@ -352,6 +357,15 @@ final class Transport implements Connection.Listener {
         } else {
             fail(call, error);
         }
+    }
+
+    private boolean takeRetry(long now) {
+        long used = Math.max(budgetFullAt - now, 0) + RETRY_INTERVAL_NANOS;
+        if (used > RETRY_BURST * RETRY_INTERVAL_NANOS) {
+            return false;
+        }
+        budgetFullAt = now + used;
+        return true;
     }
 
     /** Fails a call that has no definite response, with the best explanation that there is. */
