@@ -46,6 +46,6 @@ pub mod internal {
 
     /// The default budget of a node that has this process for itself, in bytes.
     pub fn default_memory_budget() -> u64 {
-        memory::limit() / memory::LIMIT_PER_BUDGET
+        memory::default_budget(memory::limit())
     }
 }

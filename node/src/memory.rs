@@ -1,6 +1,6 @@
 //! A node's memory budget, and the counters that its replicas share.
 //!
-//! The budget is for the state of the shards. By default it is a quarter of the process's [`limit`], because the rest
+//! The budget is for the state of the shards. By default it is a quarter of the [`limit`] beyond [`FIXED`]. The rest
 //! is needed beside it: the logs may take as much again, requests in flight a quarter of that, and a replica that
 //! installs a snapshot briefly has its old state, the snapshot and the new state.
 //!
@@ -24,8 +24,8 @@ use wardlock_wire::Refusal;
 pub(crate) use self::limit::limit;
 use crate::disk::locked;
 
-/// The default budget is one part in this many of the limit.
-pub(crate) const LIMIT_PER_BUDGET: u64 = 4;
+/// The memory that a busy node needs whatever its budget: buffers, stacks, and what the allocator holds in reserve.
+const FIXED: u64 = 256 << 20;
 /// How often the limit is read, as a running container can be resized.
 const LIMIT_PERIOD: Duration = Duration::from_secs(5);
 /// Stands for no limit, and leaves room for sums.
@@ -33,6 +33,10 @@ const UNLIMITED: u64 = 1 << 50;
 /// The least memory for logs and for requests, whatever the budget.
 const LOGS_MIN: u64 = 64 << 20;
 const REQUESTS_MIN: u64 = 16 << 20;
+
+pub(crate) fn default_budget(limit: u64) -> u64 {
+    (limit.saturating_sub(FIXED) / 4).max(limit / 16)
+}
 
 /// The memory of one node, in bytes.
 #[derive(Debug)]
@@ -66,7 +70,7 @@ impl Memory {
     pub(crate) fn set(&self, limit: Option<u64>, budget: Option<u64>) {
         let limit = limit.unwrap_or(UNLIMITED);
         self.limit.store(limit, Relaxed);
-        self.budget.store(budget.unwrap_or(limit / LIMIT_PER_BUDGET).clamp(1, UNLIMITED), Relaxed);
+        self.budget.store(budget.unwrap_or(default_budget(limit)).clamp(1, UNLIMITED), Relaxed);
     }
 
     /// Logs the budget, and adapts it whenever the limit changes. Never returns.

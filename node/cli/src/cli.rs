@@ -24,6 +24,7 @@ mod events;
 mod help;
 mod history;
 mod hold;
+mod init;
 mod kubernetes;
 mod lock;
 mod log_format;
@@ -86,6 +87,7 @@ enum Command {
     Dev(crate::dev::DevArgs),
     Node(Box<node::NodeArgs>),
     Router(router::RouterArgs),
+    Init(init::InitArgs),
     Certs(certs::CertsArgs),
     Kubernetes(kubernetes::KubernetesArgs),
     Lock(lock::LockArgs),
@@ -101,6 +103,7 @@ enum Command {
     Backup(backup::BackupArgs),
     Access(access::AccessArgs),
     Audit(audit::AuditArgs),
+    #[command(alias = "status", alias = "health")]
     Doctor(doctor::DoctorArgs),
     SupportBundle(support_bundle::SupportBundleArgs),
     Console(console::ConsoleArgs),
@@ -120,7 +123,10 @@ pub fn main() -> ExitCode {
 
 fn run() -> Result<ExitCode, Failure> {
     log::set_format(log_format::requested().unwrap_or_default());
-    let mut matches = match help::grouped(Cli::command()).try_get_matches() {
+    let args = std::env::args_os()
+        .enumerate()
+        .map(|(at, arg)| if at == 1 && arg == "version" { "--version".into() } else { arg });
+    let mut matches = match help::grouped(Cli::command()).try_get_matches_from(args) {
         Err(error) if error.use_stderr() && log::is_json() => {
             stderr::complain(&error.to_string());
             return Ok(Code::Usage.into());
@@ -132,6 +138,7 @@ fn run() -> Result<ExitCode, Failure> {
         Command::Dev(args) => crate::dev::run(&args, doctor::report),
         Command::Node(args) => node::run(*args),
         Command::Router(args) => router::run(args),
+        Command::Init(args) => init::run(&args),
         Command::Certs(args) => certs::run(&args),
         Command::Kubernetes(args) => block_on(kubernetes::run(args)),
         Command::Lock(args) => block_on(lock::run(args)),

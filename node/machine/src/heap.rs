@@ -31,9 +31,10 @@ pub(crate) fn name(name: &Name) -> usize {
     allocation(name.as_str().len())
 }
 
-/// The variable part of a grant or a waiter. An election's value can change, so it counts with its maximum.
+/// The variable part of a grant or a waiter. An election's value can change, so it counts with its maximum,
+/// and with its copies.
 pub(crate) fn request(key: &Key, mode: Mode, of_request: Option<&Metadata>) -> usize {
-    let value = if key.kind == Kind::Election { 96 + limits::LABEL_BYTES } else { 0 };
+    let value = if key.kind == Kind::Election { 3 * (128 + limits::LABEL_BYTES) } else { 0 };
     let intents = if let Mode::Tree(_) = mode { 96 * (1 + key.name.as_str().matches('/').count()) } else { 0 };
     name(&key.name) + value + intents + of_request.map_or(0, metadata)
 }

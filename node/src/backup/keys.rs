@@ -92,7 +92,11 @@ fn read_keys<K>(path: &Path, parse: fn(&str) -> Result<K, &'static str>) -> Resu
     if name.contains(PRIVATE_PREFIX) && !path.exists() {
         return Err("give the name of a file, not the key itself".to_owned());
     }
-    File::open(path)
+    let input: std::io::Result<Box<dyn Read>> = match name.as_str() {
+        "-" => Ok(Box::new(std::io::stdin())),
+        _ => File::open(path).map(|file| Box::new(file) as _),
+    };
+    input
         .and_then(|file| file.take(FILE_BYTES as u64 + 1).read_to_end(&mut bytes))
         .map_err(|error| format!("{name}: {error}"))?;
     if bytes.len() > FILE_BYTES {

@@ -1,9 +1,9 @@
 //! Decrypts and decompresses a backup while it is read. Its first bytes tell the layers, not its name.
 
-use std::io::{self, BufReader, Cursor, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 
 use age::{DecryptError, Decryptor, armor::ArmoredReader};
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 
 use super::{
     file::{AGE, AGE_ARMOR, GZIP},
@@ -37,7 +37,7 @@ impl<'a> Unpacked<'a> {
         }
         let is_compressed = peek(&mut input, GZIP.len())? == GZIP;
         if is_compressed {
-            input = Box::new(Decoder { inner: MultiGzDecoder::new(input), format: "gzip" });
+            input = Box::new(Decoder { inner: Gzip(Some(GzDecoder::new(BufReader::new(input)))), format: "gzip" });
         }
         Ok(Unpacked { content: input, is_compressed, is_encrypted })
     }
@@ -73,6 +73,27 @@ fn decrypt<'a>(mut input: Input<'a>, identities: &[Identity]) -> io::Result<Inpu
     Ok(Box::new(Decoder { inner, format: "age" }))
 }
 
+/// Reads all members of a gzip file. Like `gzip`, it accepts the zeros with which a tape or `dd` fills the last block.
+struct Gzip<R>(Option<GzDecoder<R>>);
+
+impl<R: BufRead> Read for Gzip<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(member) = &mut self.0 {
+            let count = member.read(buffer)?;
+            if count > 0 || buffer.is_empty() {
+                return Ok(count);
+            }
+            let rest = member.get_mut();
+            let has_more = rest.fill_buf()?.first().is_some_and(|byte| *byte != 0);
+            if !has_more && rest.bytes().find(|byte| !matches!(byte, Ok(0))).transpose()?.is_some() {
+                return Err(ErrorKind::InvalidData.into());
+            }
+            self.0 = self.0.take().filter(|_| has_more).map(|member| GzDecoder::new(member.into_inner()));
+        }
+        Ok(0)
+    }
+}
+
 /// Words the errors of a library's reader.
 struct Decoder<R> {
     inner: R,
@@ -95,4 +116,22 @@ fn explain(error: io::Error, format: &str) -> io::Error {
 
 fn damaged(format: &str) -> io::Error {
     io::Error::other(format!("the backup is truncated or damaged: its {format} data is invalid"))
+}
+
+#[cfg(test)]
+mod tests {
+    use flate2::{Compression, read::GzEncoder};
+
+    use super::*;
+
+    #[test]
+    fn only_zeros_may_follow_the_members_of_a_gzip_file() {
+        let unpacked = |tail: &'static [u8]| {
+            let [one, two] = [&b"one"[..], b"two"].map(|text| GzEncoder::new(text, Compression::fast()));
+            io::read_to_string(Unpacked::open(Box::new(one.chain(two).chain(tail)), &[])?.content)
+        };
+        assert_eq!(unpacked(b"").unwrap(), "onetwo");
+        assert_eq!(unpacked(&[0; 10_000]).unwrap(), "onetwo");
+        assert!(unpacked(b"\0\0x").is_err() && unpacked(b"x").is_err());
+    }
 }

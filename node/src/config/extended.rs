@@ -53,7 +53,7 @@ pub struct NodeFields {
     #[arg(long, env = "WARDLOCK_MAX_SESSION_TTL_S", value_name = "DURATION", value_parser = duration::seconds::<u64>)]
     pub max_session_ttl_s: Option<u64>,
     /// Memory for locks, sessions and values, at which new ones are refused. The node needs up to four times as much.
-    /// [default: a quarter of the RAM, or of the process's limit]
+    /// [default: under a quarter of the RAM, or of the process's limit]
     #[arg(long, env = "WARDLOCK_MEMORY_BUDGET_MIB", value_name = "MIB")]
     pub memory_budget_mib: Option<u32>,
 }

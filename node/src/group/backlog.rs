@@ -5,6 +5,7 @@
 //! 1. Writes that keep or end something go before those that start something, but leave them every fourth turn.
 //! 2. Within each class, the [senders](sender) take turns.
 //! 3. A write is refused as overloaded once it has waited for [`MAX_WAIT`], or when its caller is about to give up.
+//!    While no write at all moves on, nobody has had a turn, so each gets [`STALL_GRACE`] more.
 //! 4. If the backlog is full before that, the senders with the most writes lose their oldest.
 //!
 //! Reads, keep-alives and the commands of other leaders do not wait here.
@@ -28,6 +29,7 @@ use crate::access::Caller;
 
 /// With a slow commit after it, this is still less than the 1.5 s after which clients send a call again.
 const MAX_WAIT: Duration = Duration::from_millis(500);
+const STALL_GRACE: Duration = Duration::from_millis(800);
 /// How often the waits are checked.
 const CHECK: Duration = Duration::from_millis(100);
 /// The memory of each class, and the same while the node's memory for requests is used up.
@@ -51,6 +53,8 @@ pub(super) struct Backlog {
     ordinary: FairQueue<Waiting>,
     turn: u8,
     checked: Duration,
+    /// Whether a write has had its turn since the last check.
+    has_moved: bool,
 }
 
 impl Backlog {
@@ -98,7 +102,11 @@ impl Backlog {
         }
         if self.next_check().is_some_and(|at| at <= now) {
             self.checked = now;
-            count += self.remove(&Refusal::Overloaded, |waiting| waiting.refuse_at < Some(now));
+            let is_stalled = !std::mem::take(&mut self.has_moved);
+            count += self.remove(&Refusal::Overloaded, |waiting| {
+                let can_wait = is_stalled && now + MAX_WAIT < waiting.request.until;
+                waiting.refuse_at < Some(if can_wait { now.saturating_sub(STALL_GRACE) } else { now })
+            });
         }
         count
     }
@@ -110,6 +118,7 @@ impl Backlog {
 
     /// The write whose turn it is.
     pub(super) fn pop(&mut self) -> Option<GroupRequest> {
+        self.has_moved = true;
         if self.sorted_bytes() == 0 {
             let Waiting { request, .. } = self.arrivals.pop_front()?;
             self.arrived_bytes -= weight::op(&request.op);

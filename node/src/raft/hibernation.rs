@@ -14,7 +14,7 @@ use wardlock_wire::{
 use super::{
     Raft,
     catch_up::CatchUp,
-    liveness::{Action, Heard, Leading, Progress},
+    liveness::{Acknowledged, Action, Heard, Leading, Progress},
     replica::lock,
     types::{Types, pos_to_wire, vote_to_wire},
 };
@@ -24,6 +24,7 @@ use super::{
 pub(super) struct Liveness {
     leading: Option<Leading>,
     pub(super) heard: Option<Heard>,
+    pub(super) acknowledged: Option<Acknowledged>,
     timer_is_off: bool,
     catch_up: CatchUp,
 }

@@ -12,7 +12,12 @@ use wardlock_wire::{
     raft::{self as wire, RaftReply, RaftRequest},
 };
 
-use super::{Raft, liveness::Heard, snapshot::SnapshotData, types::*};
+use super::{
+    Raft,
+    liveness::{Acknowledged, Heard},
+    snapshot::SnapshotData,
+    types::*,
+};
 
 impl Raft {
     /// Answers one request. The caller runs this as a task, because some requests wait for the disk.
@@ -46,12 +51,7 @@ impl Raft {
                         self.hear_commit(commit.index, at);
                     }
                 }
-                match library.append_entries(rpc).await.map_err(stopped)? {
-                    AppendEntriesResponse::Success => RaftReply::Appended,
-                    AppendEntriesResponse::PartialSuccess(pos) => RaftReply::AppendedTo(pos.map(pos_to_wire)),
-                    AppendEntriesResponse::Conflict => RaftReply::Conflict,
-                    AppendEntriesResponse::HigherVote(vote) => RaftReply::HigherVote(vote_to_wire(&vote)),
-                }
+                self.append(vote, rpc).await?
             }
             RaftRequest::Vote { vote, last, transfer } => {
                 let mut rpc = VoteRequest::new(vote_from_wire(vote), last.map(pos_from_wire));
@@ -80,6 +80,38 @@ impl Raft {
             }
         };
         Ok(Response::Raft(reply))
+    }
+
+    /// The library answers a heartbeat only when all earlier entries are on the disk, so busy disks would cost the leader
+    /// its lease. If the answer would only repeat an acknowledgement, it does not wait that long.
+    async fn append(&self, vote: wire::Vote, rpc: AppendEntriesRequest<Types>) -> Result<RaftReply, Refusal> {
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id).map(|log_id| log_id.index);
+        let is_heartbeat = rpc.entries.is_empty();
+        let repeats = async {
+            if !is_heartbeat {
+                return false;
+            }
+            tokio::time::sleep(self.shared.timing.heartbeat / 4).await;
+            let earlier = self.liveness().acknowledged;
+            self.term() == vote.term && earlier.is_some_and(|earlier| earlier.covers(vote, last, Instant::now()))
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.library.append_entries(rpc) => response.map_err(stopped)?,
+            true = repeats => return Ok(RaftReply::Appended),
+        };
+        Ok(match response {
+            AppendEntriesResponse::Success => {
+                let acknowledged = &mut self.liveness().acknowledged;
+                let last =
+                    last.max(acknowledged.filter(|earlier| earlier.vote == vote).and_then(|earlier| earlier.last));
+                *acknowledged = Some(Acknowledged { vote, last, at: Instant::now() });
+                RaftReply::Appended
+            }
+            AppendEntriesResponse::PartialSuccess(pos) => RaftReply::AppendedTo(pos.map(pos_to_wire)),
+            AppendEntriesResponse::Conflict => RaftReply::Conflict,
+            AppendEntriesResponse::HigherVote(vote) => RaftReply::HigherVote(vote_to_wire(&vote)),
+        })
     }
 
     async fn install(&self, vote: wire::Vote, meta: wire::SnapshotMeta, data: Bytes) -> Result<RaftReply, Refusal> {

@@ -19,6 +19,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 use wardlock_placement::ReplicaId;
+use wardlock_wire::raft::Vote;
 
 use crate::config::Timing;
 
@@ -27,6 +28,8 @@ use crate::config::Timing;
 const IDLE_LEASES: u32 = 2;
 /// The leases for which a leader without a quorum is silent: one for the followers' lease, one for an election.
 const SILENT_LEASES: u32 = 2;
+/// A follower whose disk has finished nothing for this long is stuck rather than busy, and no longer counts as alive.
+const BUSY_DISK: Duration = Duration::from_secs(5);
 
 /// The library's view of a replica that leads.
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +112,21 @@ impl Leading {
         let has_quorum =
             |at: &&Instant| self.agreed.values().filter(|other| other >= at).count() >= self.progress.needed;
         self.agreed.values().filter(has_quorum).max().copied()
+    }
+}
+
+/// The entries that a follower has confirmed to a leader as durable, and the time of the last confirmation.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Acknowledged {
+    pub(super) vote: Vote,
+    pub(super) last: Option<u64>,
+    pub(super) at: Instant,
+}
+
+impl Acknowledged {
+    /// Whether a heartbeat can be answered without the disk. That promises no more than a late copy of an earlier answer.
+    pub(super) fn covers(&self, vote: Vote, last: Option<u64>, now: Instant) -> bool {
+        self.vote == vote && last <= self.last && now - self.at < BUSY_DISK
     }
 }
 

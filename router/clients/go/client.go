@@ -97,13 +97,20 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	return c, nil
 }
 
-// Close marks all guards lost, and then ends the client's sessions, which releases their locks. Open and later calls
-// fail with [ErrClosed]. Close waits at most five seconds; if it returns an error, the locks stay held until the TTL
-// has passed.
-func (c *Client) Close() error { return c.close() }
+// Close marks all guards lost, waits up to ten seconds for the work of [Client.Do], [Client.Lead] and [Client.Once] to
+// return, and then ends the client's sessions, which releases their locks. If such work calls Close, the last two steps
+// happen in the background. Open and later calls fail with [ErrClosed].
+//
+// Close waits at most five seconds for the cluster; if it returns an error, the locks stay held until the TTL has passed.
+func (c *Client) Close() error {
+	if slices.ContainsFunc(c.loseSessions(), (*Session).hasWork) && calledByWork() {
+		go c.close()
+		return nil
+	}
+	return c.close()
+}
 
-func (c *Client) shutDown() error {
-	defer c.link.close()
+func (c *Client) loseSessions() []*Session {
 	c.mu.Lock()
 	c.cancel(closedError())
 	sessions := slices.Collect(maps.Keys(c.sessions))
@@ -113,6 +120,12 @@ func (c *Client) shutDown() error {
 	for _, s := range sessions {
 		s.lose("the client is closed", ErrClosed)
 	}
+	return sessions
+}
+
+func (c *Client) shutDown() error {
+	defer c.link.close()
+	sessions := c.loseSessions()
 	errs := make([]error, len(sessions))
 	var wg sync.WaitGroup
 	for i, s := range sessions {

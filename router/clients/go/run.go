@@ -37,7 +37,7 @@ func (c *Client) Lead(ctx context.Context, election, candidate string, work func
 	options ...Option) error {
 	var settings acquisition
 	settings.apply(options)
-	for failures := 0; ; failures++ {
+	for failures, hasLed := 0, false; ; failures++ {
 		leadership, err := c.Campaign(ctx, election, candidate, options...)
 		switch codeOf(err) {
 		case "":
@@ -46,9 +46,14 @@ func (c *Client) Lead(ctx context.Context, election, candidate string, work func
 			if !wasLost {
 				return err
 			}
-			failures = 0
+			failures, hasLed = 0, true
 		// A proxy without a gateway behind it may answer 404, which is ErrNoSocket.
 		case ErrLost, ErrUnavailable, ErrOutcomeUnknown, ErrNoSocket, "disk-full", "over-quota", "internal":
+		// Before the first term, these are more likely a wrong setting than an outage.
+		case ErrTLS, ErrUnauthenticated, "credential-expired":
+			if !hasLed {
+				return err
+			}
 		default:
 			return err
 		}
@@ -98,5 +103,5 @@ func (g *guard) run(ctx context.Context, work func(context.Context) error) (wasL
 		}
 	}
 	defer context.AfterFunc(ctx, check)()
-	return false, work(checkedContext{working, check})
+	return false, g.runWork(checkedContext{working, check}, work)
 }

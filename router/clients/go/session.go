@@ -44,6 +44,8 @@ type Session struct {
 	inJeopardy bool
 	guards     map[*guard]struct{}
 	lockDelay  time.Duration // the longest lock delay of the guards that were lost with the session
+	working    int           // the number of functions that run under its guards
+	stopped    func()        // if set, it is called when the last of them has returned
 	seq, low   uint64
 	open       map[uint64]bool // the numbers of the calls whose answers are still needed
 }
@@ -111,14 +113,18 @@ func (s *Session) ID() string { return s.id }
 // Context returns a context that is cancelled when the session is lost or closed.
 func (s *Session) Context() context.Context { return checkedContext{s.ctx, s.check} }
 
-// Close marks the session's guards lost, and then ends the session, which releases their locks. It waits at most five
-// seconds; if it returns an error, the locks stay held until the TTL has passed.
+// Close ends this session in the way in which [Client.Close] ends all.
 func (s *Session) Close() error {
 	s.lose("the session is closed", nil)
+	if s.hasWork() && calledByWork() {
+		go s.delete()
+		return nil
+	}
 	return s.delete()
 }
 
 func (s *Session) deleteNow() error {
+	s.awaitWork()
 	c := s.client
 	ctx, cancel := context.WithTimeout(context.Background(), giveUpAfter)
 	defer cancel()
@@ -146,7 +152,7 @@ func (s *Session) keepAlive(sent time.Time) {
 			break
 		}
 		go s.verifyGuards()
-		r := &request{Method: http.MethodPost, Path: "/sessions/" + s.id + "/keepalive", class: classUrgent, patience: s.ttl / 6}
+		r := s.keepAliveRequest()
 		for s.do(s.ctx, s.ctx, r, nil) != nil {
 			// Even a refused token may be replaced before the deadline.
 			if !sleep(s.ctx, min(s.ttl/20, time.Second)) {

@@ -47,8 +47,12 @@ const (
 const keptBufferBytes = 64 << 10
 
 const (
-	pingAfter   = 2 * time.Second
-	pingTimeout = 4 * time.Second
+	// A half-open connection is found within two intervals and a timeout, which leaves a call time for a new one.
+	watchInterval = 500 * time.Millisecond
+	pingTimeout   = 2 * time.Second
+	// Waits are silent by nature, and a ping queues behind a large message, so both get more time.
+	quietIntervals = 4
+	largeBytes     = 16 << 10
 )
 
 // A socket is one WebSocket. It sends each call once, and knows nothing of retries.
@@ -66,7 +70,7 @@ type socket struct {
 	urgent     []item
 	inFlight   map[uint64]chan answer
 	heard      bool // something has arrived since the last look of keepWatch
-	unanswered bool // something was sent after the last arrival
+	unanswered int  // the bytes that were sent after the last arrival
 }
 
 // An item is a call, as a JSON object that still lacks its id.
@@ -123,7 +127,7 @@ func (s *socket) forget(id uint64, abandon bool) {
 }
 
 func (s *socket) enqueue(it item, class class) {
-	if s.unanswered = true; class == classUrgent {
+	if s.unanswered += len(it.object); class == classUrgent {
 		s.urgent = append(s.urgent, it)
 	} else {
 		s.queue = append(s.queue, it)
@@ -209,7 +213,7 @@ func (s *socket) read() error {
 			}
 		}
 		s.mu.Lock()
-		s.heard, s.unanswered = true, false
+		s.heard, s.unanswered = true, 0
 		for _, a := range answers {
 			if answered, ok := s.inFlight[a.ID]; ok {
 				delete(s.inFlight, a.ID)
@@ -234,14 +238,22 @@ func (s *socket) read() error {
 // keepWatch returns when the gateway is silent although it owes an answer. Keep-alives find that out sooner, but a
 // client that only reads or watches has no session.
 func (s *socket) keepWatch() error {
-	for sleep(s.ctx, pingAfter) {
+	for quiet := 0; sleep(s.ctx, watchInterval); {
 		s.mu.Lock()
-		suspect := !s.heard && (s.unanswered || len(s.inFlight) > 0)
-		s.heard = false
-		s.unanswered = s.unanswered && !suspect
+		if quiet++; s.heard {
+			quiet = 0
+		}
+		after, timeout := quietIntervals, 2*pingTimeout
+		if s.unanswered > 0 && s.unanswered < largeBytes {
+			after, timeout = 1, pingTimeout
+		}
+		suspect := quiet >= after && (s.unanswered > 0 || len(s.inFlight) > 0)
+		if s.heard = false; suspect {
+			quiet, s.unanswered = 0, 0
+		}
 		s.mu.Unlock()
 		if suspect {
-			arrived := s.expectWithin(pingTimeout)
+			arrived := s.expectWithin(timeout)
 			err := s.conn.Ping(s.ctx)
 			arrived()
 			if err != nil {

@@ -237,7 +237,9 @@ impl Json for Problem {
 impl From<Unroutable> for Problem {
     fn from(why: Unroutable) -> Problem {
         match why {
-            Unroutable::NotFound => Code::UnknownPath.because("see /openapi.json for all calls"),
+            Unroutable::NotFound => {
+                Code::UnknownPath.because("see /openapi.json for all calls, or /ui/ for the console")
+            }
             Unroutable::NoSuchSession => Problem::unknown_session(),
             Unroutable::Name(bad) => Code::InvalidName.because(bad.to_string()),
             Unroutable::Method(allow) => {

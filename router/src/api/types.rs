@@ -107,10 +107,10 @@ scalars! {
     /// A short string. Its length is in bytes of UTF-8.
     Label(String) = text(1, limits::LABEL_BYTES);
     /// The id of a session, valid in the whole cluster.
-    SessionId(machine::SessionId) = parsed(from_str::<machine::SessionId>),
+    SessionId(machine::SessionId) = parsed(session_id),
         pattern: Some("^[0-9a-f]{32}$"), examples: [examples::SESSION_ID];
     /// The id of a grant: its session, its fencing token, and a tag of its lock.
-    LockId(machine::LockId) = parsed(from_str::<machine::LockId>),
+    LockId(machine::LockId) = parsed(lock_id),
         pattern: Some("^[0-9a-f]{32}-(0|[1-9][0-9]{0,15})-[0-9a-f]{8}$"), examples: [examples::LOCK_ID];
     /// An opaque position from which a watch continues.
     WatchToken(String) = text(0, watch::TOKEN_BYTES), pattern: Some("^[A-Za-z0-9_-]+$");
@@ -244,6 +244,14 @@ lists! {
 
 fn from_str<T: FromStr<Err: fmt::Display>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|e: T::Err| e.to_string())
+}
+
+fn session_id(text: &str) -> Result<machine::SessionId, String> {
+    from_str(text).map_err(|why| format!("{why}: get one from POST /sessions"))
+}
+
+fn lock_id(text: &str) -> Result<machine::LockId, String> {
+    from_str(text).map_err(|why| format!("{why}: use the one that the acquire has returned"))
 }
 
 fn name(text: &str) -> Result<machine::Name, String> {

@@ -131,11 +131,7 @@ async fn leak(kind: Leak, cluster: &mut Cluster, client: &Client) -> anyhow::Res
 async fn finding(client: &Client) -> anyhow::Result<Option<String>> {
     let nodes: Vec<NodeId> = client.raw().shard_map().nodes.keys().copied().collect();
     let all = try_join_all(nodes.iter().map(|node| client.admin().node_health(*node, TIMEOUT))).await?;
-    Ok(all
-        .into_iter()
-        .flat_map(|health| health.findings)
-        .find(|it| it.code.starts_with("memory"))
-        .map(|it| it.what))
+    Ok(all.into_iter().flat_map(|health| health.findings).find(|it| it.code.starts_with("memory")).map(|it| it.what))
 }
 
 impl Leaker<'_> {

@@ -65,7 +65,7 @@ struct Input {
     #[arg(long, value_name = "COMMAND", conflicts_with = "file")]
     download: Option<Transfer>,
 
-    /// A file with the private key of an encrypted backup, as `age-keygen` writes it. Can be given several times.
+    /// A file with the private key of an encrypted backup, as `age-keygen` writes it, or - for stdin. May be repeated.
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
 }
@@ -73,6 +73,9 @@ struct Input {
 impl Input {
     fn open(&self) -> Result<Unpacked<'static>, Failure> {
         let mut identities = Vec::new();
+        if self.identity.iter().chain(&self.file).filter(|path| is_dash(path)).count() > 1 {
+            return Err(Failure::usage("stdin can carry the backup or one --identity: name a file for the other"));
+        }
         for path in &self.identity {
             identities.extend(Identity::read_file(path).map_err(|why| Failure::usage(format!("--identity: {why}")))?);
         }

@@ -37,8 +37,10 @@ pub(super) struct ConfigArgs {
 #[derive(Subcommand, Debug)]
 enum ConfigCommand {
     Get(Get),
+    #[command(alias = "put")]
     Set(Set),
     Edit(edit::Edit),
+    #[command(alias = "del")]
     Rm(Rm),
     Ls(Ls),
     Log(Log),

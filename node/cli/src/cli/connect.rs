@@ -33,7 +33,7 @@ const TOKEN_IS_NOT_ENOUGH: &str =
 /// The cluster, and the output format.
 #[derive(Args, Clone, Debug)]
 pub struct Server {
-    /// URL of a gateway (`http://HOST:PORT` or `https://HOST:PORT`), QUIC addresses of one or more nodes
+    /// URLs of gateways (`http://HOST:PORT` or `https://HOST:PORT,…`), QUIC addresses of one or more nodes
     /// (`HOST:PORT,HOST:PORT`), or the admin socket in a node's data directory (`unix:DIR`, once access control is set
     /// up). Where UDP is blocked, give a gateway: commands then reach the nodes through it, over TCP.
     #[arg(long, env = "WARDLOCK_SERVER", value_name = "ADDRESS", default_value = "http://127.0.0.1:7400",
@@ -80,7 +80,7 @@ impl Server {
 
     /// The URL of the gateway, if the server is one.
     pub(super) fn gateway(&self) -> Option<&str> {
-        self.server.contains("://").then(|| self.server.trim_end_matches('/'))
+        self.server.split(',').next().filter(|first| first.contains("://")).map(|url| url.trim_end_matches('/'))
     }
 
     /// Reads a path from any gateway or probes listener of the cluster, with the credentials of this command.
@@ -90,6 +90,15 @@ impl Server {
         let token_file = self.token_file.as_deref().filter(|path| path.is_file());
         let token = token_file.and_then(|path| text_file::read(path, BEARER_BYTES).ok());
         internal::fetch(origin, path, identity.as_ref(), token.as_deref().map(str::trim)).await
+    }
+
+    /// Explains a failure to connect if the address takes TCP, which a node's QUIC port does not.
+    async fn lacks_scheme(&self) -> Option<String> {
+        let address = self.server.split(',').next().filter(|first| !first.contains("://"))?;
+        let stream =
+            tokio::time::timeout(Duration::from_secs(1), tokio::net::TcpStream::connect(address)).await.ok()?.ok()?;
+        let scheme = if stream.peer_addr().ok()?.ip().is_loopback() { "http" } else { "https" };
+        Some(format!(". {address} seems to be a gateway: use --server {scheme}://{address}"))
     }
 
     async fn connect_by_certificate(&self) -> Result<Client, Failure> {
@@ -104,7 +113,11 @@ impl Server {
         }
         let line = async || Some(format!("connecting to {}", self.server));
         let connected = with_status_line(line, builder.connect_at(&self.server)).await;
-        connected.map_err(|error| match &error {
+        let error = match connected {
+            Ok(client) => return Ok(client),
+            Err(error) => error,
+        };
+        let mut failure = match &error {
             DiscoverError::Address { .. } => Failure::usage(format!("--server: {error}")),
             DiscoverError::Nodes { source: ConnectError::NoCertificates, .. } => {
                 Failure::usage("--certs DIR (or WARDLOCK_CERTS) is required: nodes accept mutual TLS only")
@@ -114,7 +127,9 @@ impl Server {
                 Failure::usage(format!("--certs: {}{hint}", chain(error)))
             }
             _ => Failure::error(chain(&error)),
-        })
+        };
+        failure.message.extend(self.lacks_scheme().await);
+        Err(failure)
     }
 }
 

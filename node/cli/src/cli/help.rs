@@ -13,7 +13,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
         "Use it from applications and scripts",
         &["lock", "elect", "session", "config", "txn", "service", "watch", "webhook", "redis"],
     ),
-    ("Deploy a cluster", &["certs", "node", "router", "kubernetes"]),
+    ("Deploy a cluster", &["init", "certs", "node", "router", "kubernetes"]),
     ("Operate a cluster", &["doctor", "console", "cluster", "backup", "access", "audit", "support-bundle"]),
     ("Get help", &["help", "man", "completions"]),
 ];

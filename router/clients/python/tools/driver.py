@@ -5,6 +5,7 @@ import contextlib
 import json
 import logging
 import sys
+import time
 import traceback
 from collections.abc import Coroutine
 from typing import Any
@@ -64,7 +65,23 @@ def view(kind: str, cache: wardlock.Cache[Any]) -> Json:
 
 
 async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
+    async def work(_: wardlock.Guard) -> None:
+        emit(id, event="began", atMs=time.time_ns() // 1_000_000)
+        try:
+            if c.get("closes"):
+                await client.close.aio()
+            await asyncio.sleep(c["runMs"] / 1000)
+        finally:
+            await asyncio.sleep(c["stopMs"] / 1000)
+            emit(id, event="finished", atMs=time.time_ns() // 1_000_000)
+
     match c["op"]:
+        case "run":
+            await client.lock(c["name"]).run.aio(work)
+        case "lead":
+            await client.lead.aio(c["name"], work)
+        case "once":
+            return {"ran": await client.once.aio(c["name"], work, at_least=c["atLeastMs"] / 1000)}
         case "close":
             await client.close.aio()
         case "lock":

@@ -13,13 +13,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::at(&server, None).await?;
 
     // If this process dies, the lock is free again after 10 seconds.
-    let guard = client.lock("reports/daily").wait(Duration::from_secs(60)).acquire().await?;
-    tokio::select! {
-        () = guard.lost() => return Err("the lock was lost, so the job was stopped".into()),
-        () = write_report(guard.fencing_token()) => {}
-    }
-
-    guard.release().await?;
+    let lock = client.lock("reports/daily").wait(Duration::from_secs(60));
+    lock.run(async |guard| write_report(guard.fencing_token()).await).await?;
     Ok(())
 }
 

@@ -3,9 +3,9 @@
 //! Start `wardlock dev`, then run `cargo run -p wardlock-client --example leader -- alice`, and in another terminal the
 //! same with `bob 5`: Alice hands over to Bob. `WARDLOCK_SERVER` names another cluster.
 
-use std::{env, error::Error, time::Duration};
+use std::{env, error::Error};
 
-use wardlock_client::Client;
+use wardlock_client::{Client, Leadership};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -24,15 +24,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 async fn lead(client: &Client, priority: i32) -> Result<(), Box<dyn Error>> {
-    let leadership = client.election("scheduler").priority(priority).campaign(Duration::from_secs(3_600)).await?;
-    println!("{} leads with fencing token {}", client.client_id(), leadership.fencing_token());
-
-    // The leader's work is one more branch here, so that it stops with the leadership.
-    tokio::select! {
-        () = leadership.lost() => Err("the leadership was lost".into()),
-        next = leadership.outranked() => {
-            println!("handing over to {}", next.candidate);
-            Ok(leadership.resign().await?)
-        }
-    }
+    // A loss drops this work, and it starts again in the next term.
+    let work = async |leadership: &Leadership| {
+        println!("{} leads with fencing token {}", client.client_id(), leadership.fencing_token());
+        println!("handing over to {}", leadership.outranked().await.candidate);
+    };
+    Ok(client.election("scheduler").priority(priority).lead(work).await?)
 }

@@ -189,7 +189,12 @@ impl Client {
 
     /// Waits until any map is known, even one without shards.
     pub(crate) async fn connected(&self, timeout: Duration) -> Result<(), Error> {
-        self.wait_for_map(|map| map.version > MapVersion(0), timeout).await
+        match self.wait_for_map(|map| map.version > MapVersion(0), timeout).await {
+            Err(error @ Error::Unavailable { .. }) => {
+                Err(Box::pin(self.router().why_not_ready()).await.map_or(error, Error::unavailable))
+            }
+            connected => connected,
+        }
     }
 
     async fn wait_for_map(&self, is_enough: impl Fn(&ShardMap) -> bool, timeout: Duration) -> Result<(), Error> {

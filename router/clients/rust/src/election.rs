@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 #[must_use = "a candidate enters the election by `campaign`"]
 pub struct Election<'a> {
-    lock: Lock<'a>,
+    pub(crate) lock: Lock<'a>,
 }
 
 impl Client {

@@ -71,6 +71,7 @@ pub mod testing;
 mod tests;
 mod txn;
 mod watch;
+mod work;
 
 pub use wardlock_link::tls::{Identity, TlsError};
 pub use wardlock_placement::{GroupId, NodeId};
@@ -119,6 +120,7 @@ pub mod internal {
         error::text::{blocked_text, limit_text},
         routing::credentials::{finishing, split_bearer},
         watch::pattern_index::PatternIndex,
+        work::record_run,
     };
 }
 

@@ -347,6 +347,15 @@ impl ShardRouter {
         }
     }
 
+    /// Asks a node without a map what it waits for.
+    pub(crate) async fn why_not_ready(&self) -> Option<String> {
+        let ask = async { self.ask(self.find_source().await?, Body::Health, SILENCE).await };
+        match timeout(SILENCE, ask).await {
+            Ok(Ok(Response::Health(health))) => health.not_ready,
+            _ => None,
+        }
+    }
+
     /// Picks a node to ask: usually one of the map's, and now and then a seed, in case all nodes have moved. After
     /// several nodes without an answer a seed is as likely as all nodes together.
     async fn find_source(&self) -> Result<NodeId, Error> {

@@ -18,18 +18,21 @@ use std::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wardlock_protocol::{ClientInfo, Command, Limit, Metadata, Millis, Outcome, SERIAL, SessionId};
+use wardlock_wire::Op;
 
 use self::{
     cleanup::CleanupJob,
     liveness::{Liveness, SessionState},
     request_ids::RequestIds,
 };
-use crate::{Client, Error, clock::BootTime, error::text::limit_text};
+use crate::{Client, Error, clock::BootTime, error::text::limit_text, routing::request::ShardRequest};
 
 /// The default TTL: short enough to free a dead client's locks soon, long enough to outlive a change of leaders.
 const TTL: Duration = Duration::from_secs(10);
 /// The timeout of opening and of closing a session.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for which a closed session keeps its locks for work that has not been dropped.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of the sessions that a client opens by itself.
 #[derive(Clone)]
@@ -143,7 +146,14 @@ impl SessionBuilder {
             runtime.spawn(liveness.clone().watch_deadline());
         }
         let (requests, closed) = (Arc::default(), AtomicBool::new(false));
-        let inner = SessionInner { client, liveness, client_id: holder.client_id, requests, closed };
+        let inner = SessionInner {
+            client,
+            liveness,
+            client_id: holder.client_id,
+            requests,
+            closed,
+            work: watch::Sender::new(()),
+        };
         let session = Session { inner: Arc::new(inner) };
         session.client().router().closing.add(&session)?;
         Ok(session)
@@ -172,6 +182,8 @@ struct SessionInner {
     client_id: String,
     requests: Arc<RequestIds>,
     closed: AtomicBool,
+    /// It has one receiver for each function that runs under a guard of the session.
+    work: watch::Sender<()>,
 }
 
 impl Session {
@@ -234,8 +246,40 @@ impl Session {
         self.end().await
     }
 
-    /// Ends a lost session in the cluster. After an error, the cleanup task goes on with that.
+    /// Keeps the session from ending in the cluster until the result is dropped.
+    pub(crate) fn begin_work(&self) -> watch::Receiver<()> {
+        self.inner.work.subscribe()
+    }
+
+    /// Ends a lost session in the cluster, once its work has stopped.
     pub(crate) async fn end(&self) -> Result<(), Error> {
+        if self.inner.work.is_closed() {
+            return self.end_now().await;
+        }
+        // The caller may be that work, and is then dropped.
+        let ending = self.client().inner.runtime.spawn(self.clone().end_after_work());
+        ending.await.unwrap_or(Err(Error::Closed))
+    }
+
+    async fn end_after_work(self) -> Result<(), Error> {
+        let keeping_alive = async {
+            loop {
+                let mut request = ShardRequest::op(Op::KeepAlive { session: self.id() });
+                request.finishes = true;
+                let _ = self.client().router().run(request, self.ttl() / 4).await;
+                tokio::time::sleep(self.ttl() / 8).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = tokio::time::timeout(STOP_TIMEOUT, self.inner.work.closed()) => {}
+            () = keeping_alive => {}
+        }
+        self.end_now().await
+    }
+
+    /// After an error, the cleanup task goes on with this.
+    async fn end_now(&self) -> Result<(), Error> {
         let outcome = self.client().raw().finish(Command::CloseSession { session: self.id() }, TIMEOUT).await;
         // Guards can keep the session from being dropped for long.
         let was_closed = self.inner.closed.swap(true, Ordering::Relaxed);

@@ -5,7 +5,7 @@ use std::{
     fs, io,
     path::Path,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
@@ -129,6 +129,12 @@ async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
     let entry = client.config(path).timeout(TIMEOUT);
     Ok(match text(command, "op") {
         "close" => client.close().await.map(|()| json!({}))?,
+        "run" | "lead" | "once" => {
+            // The work blocks its thread while it stops.
+            let (client, command, runtime) = (client.clone(), command.clone(), tokio::runtime::Handle::current());
+            let guarded: BoxFuture<'static, _> = Box::pin(async move { guarded(&client, &command).await });
+            tokio::task::spawn_blocking(move || runtime.block_on(guarded)).await.expect("no panic")?
+        }
         "lock" => {
             let lock = client.lock(name).wait(wait);
             let lock = match text(command, "mode") {
@@ -193,6 +199,37 @@ async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
         "cache" => store(command, cache(client, text(command, "kind"), text(command, "prefix")).await?),
         op => return Err(Failure("unknown-op", op.to_owned())),
     })
+}
+
+async fn guarded(client: &Client, command: &Value) -> Result<Value, LockError> {
+    let (name, at_least) = (text(command, "name"), millis(command, "atLeastMs").unwrap_or_default());
+    match text(command, "op") {
+        "run" => client.lock(name).wait(DAY).run(async |_| work(client, command).await).await,
+        "lead" => client.election(name).lead(async |_| work(client, command).await).await,
+        _ => Ok(json!({"ran": client.once(name, at_least, async |_| work(client, command).await).await?.is_some()})),
+    }
+}
+
+async fn work(client: &Client, command: &Value) -> Value {
+    struct SlowToStop<'a>(&'a Value);
+    impl Drop for SlowToStop<'_> {
+        fn drop(&mut self) {
+            std::thread::sleep(millis(self.0, "stopMs").unwrap_or_default());
+            report(self.0, "finished");
+        }
+    }
+    fn report(command: &Value, event: &str) {
+        let at = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        println!("{}", json!({"id": command["id"], "event": event, "atMs": at}));
+    }
+
+    report(command, "began");
+    let _stops = SlowToStop(command);
+    if command["closes"] == true {
+        let _ = client.close().await;
+    }
+    tokio::time::sleep(millis(command, "runMs").unwrap_or_default()).await;
+    json!({})
 }
 
 async fn watch(client: Client, command: Value) {

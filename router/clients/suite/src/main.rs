@@ -20,6 +20,7 @@ mod rates;
 mod run;
 mod scenario;
 mod script;
+mod work;
 
 use std::{path::PathBuf, process::ExitCode};
 
@@ -47,6 +48,8 @@ enum Command {
     Mistakes(Selected<mistakes::Options>),
     /// Run the clients side by side while gateways and leaders are killed
     Chaos(Selected<chaos::Options>),
+    /// Restart leaders, and run a scheduled job on hosts whose clocks differ
+    Work(Selected<work::Options>),
     /// Compare the rate and the CPU time of each language's clients for Wardlock, etcd and Redis
     Rates(Selected<rates::Options>),
 }
@@ -83,6 +86,7 @@ async fn execute(Cli { binary, command }: Cli) -> Result<()> {
         Command::Run(it) => run::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Mistakes(it) => mistakes::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Chaos(it) => chaos::run(&binary, &Client::select(&it.clients)?, &it.options).await,
+        Command::Work(it) => work::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Rates(it) => rates::run(&binary, &Client::select(&it.clients)?, &it.options).await,
     }
 }

@@ -27,6 +27,7 @@ use crate::{
     outcome::Outcome,
     proxy::Proxy,
     script::{Script, Step},
+    work,
 };
 
 /// The time that a step may take. It only ends a test that has failed, so it is generous.
@@ -52,14 +53,16 @@ pub(crate) struct Scenario<'a> {
     events_taken: HashMap<Handle, usize>,
     /// The proxy of each client, by the client's name.
     proxies: HashMap<String, Proxy>,
+    /// The commands on each lock or election.
+    commands: HashMap<String, Vec<Handle>>,
 }
 
 impl<'a> Scenario<'a> {
     pub(crate) fn new(client: &'a Client, driver: &'a Driver, cluster: &'a Cluster, slowdown: u32) -> Scenario<'a> {
         let prefix = format!("{}-{}-", client.name, STARTED.fetch_add(1, Ordering::Relaxed));
         let values = Values { prefix, slowdown, results: values::predefined() };
-        let (objects, events_taken, proxies) = Default::default();
-        Scenario { client, driver, cluster, values, objects, events_taken, proxies }
+        let (objects, events_taken, proxies, commands) = Default::default();
+        Scenario { client, driver, cluster, values, objects, events_taken, proxies, commands }
     }
 
     /// Runs the script. A failure names the line, the expected and the actual outcome.
@@ -77,7 +80,9 @@ impl<'a> Scenario<'a> {
             }
         }
         self.close_clients().await;
-        result
+        result?;
+        let spans = |commands: &Vec<Handle>| commands.iter().flat_map(|it| work::spans(self.driver, *it)).collect();
+        self.commands.values().map(spans).find_map(work::overlap).map_or(Ok(()), |why| Err(Failure::wrong_outcome(why)))
     }
 
     /// Closes the clients, so that they do not burden a shared driver. Rule 9 has its own scenarios.
@@ -205,7 +210,10 @@ impl<'a> Scenario<'a> {
                 if let Some(guard) = fields["guard"].as_str() {
                     fields["guard"] = json!(self.handles(guard)?[0]);
                 }
-                handles.push(self.driver.send(op, Some(of), fields));
+                let commands = self.commands.entry(api::text(&fields["name"])).or_default();
+                let handle = self.driver.send(op, Some(of), fields);
+                commands.push(handle);
+                handles.push(handle);
             }
         }
         self.objects.extend(step.name.clone().map(|name| (name, handles.clone())));

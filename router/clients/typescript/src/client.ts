@@ -114,13 +114,20 @@ export class Wardlock implements AsyncDisposable {
   }
 
   /**
-   * Marks all guards as lost, fails all open and later calls with `closed`, and then ends the sessions, which frees
-   * their locks. It never fails: after 5 seconds without a response, it leaves the sessions to expire.
+   * Marks all guards as lost, and fails all open and later calls with `closed`. It then waits up to 10 seconds for the
+   * callbacks of `request`, `once` and `lead` to settle, and ends the sessions, which frees their locks. For such a
+   * callback it resolves at once, and the rest happens in the background.
+   *
+   * It never fails: after 5 seconds without a response, it leaves the sessions to expire.
    */
   close(): Promise<void> {
-    if (this.#closing) return this.#closing;
+    const closing = this.#closing ?? this.#shutDown();
+    return this.#transport.waitsForCaller ? Promise.resolve() : closing;
+  }
+
+  #shutDown(): Promise<void> {
     let finish = () => {};
-    // This is set first, because a listener of a guard's signal may call this method again.
+    // This is set first, because a listener of a guard's signal may call `close` again.
     this.#closing = new Promise((resolve) => {
       finish = resolve;
     });
@@ -177,10 +184,11 @@ export class Session implements AsyncDisposable {
     return this.#live.signal;
   }
 
-  /** Marks the session's guards as lost, then ends it. If the cluster does not respond, the session expires. */
+  /** Ends this session in the way in which {@link Wardlock.close} ends all. */
   async close(): Promise<void> {
     const endings = this.#pool.close(new WardlockError("closed", "the session is closed"));
-    await Promise.allSettled(endings.map((request) => this.#pool.transport.send(request)));
+    const ended = Promise.all(endings.map((ending) => this.#pool.transport.end(ending)));
+    if (!this.#live.work.isCaller) await ended;
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -4,9 +4,12 @@ import { clearInterval, setImmediate, setInterval } from "./time.js";
 const MAX_CALLS = 1000;
 /** At three bytes for each UTF-16 code unit, this stays below the gateway's limit of 5 MiB for a message. */
 const MAX_LENGTH = 2 ** 20;
-const HEARTBEAT_INTERVAL = 2000;
-/** The connection is given up after this many heartbeats without a sign of life. */
-const MAX_SILENT_BEATS = 4;
+const HEARTBEAT_INTERVAL = 500;
+/** The silent heartbeats until a ping, and until the connection is given up. That leaves a call time for a new one. */
+const PROMPT = { ping: 2, drop: 6 };
+/** Waits are silent by nature, and a ping queues behind a large message, so both get more time. */
+const PATIENT = { ping: 8, drop: 16 };
+const LARGE_LENGTH = 2 ** 14;
 
 /** The gateway's response to one call. */
 export interface Answer {
@@ -33,6 +36,8 @@ export class Connection<Call> {
   #outboxLength = 0;
   #lastId = 0;
   #silentBeats = 0;
+  /** The length of all that was sent since the last sign of life. */
+  #unanswered = 0;
   #broken = false;
 
   constructor(socket: WebSocket, onAnswer: (call: Call, answer: Answer) => void, onBreak: (inFlight: Call[]) => void) {
@@ -40,11 +45,9 @@ export class Connection<Call> {
     this.#onBreak = onBreak;
     this.#heartbeat = setInterval(() => this.#beat(), HEARTBEAT_INTERVAL).unref();
     socket.on("close", () => this.drop());
-    socket.on("pong", () => {
-      this.#silentBeats = 0;
-    });
+    socket.on("pong", () => this.#onLife());
     socket.on("message", (data) => {
-      this.#silentBeats = 0;
+      this.#onLife();
       const answers = parseAnswers(data.toString());
       if (!answers) return this.drop();
       for (const answer of answers) {
@@ -90,6 +93,8 @@ export class Connection<Call> {
     // All calls of this turn of the event loop travel together.
     if (this.#outbox.push(item) === 1) setImmediate(() => this.flush());
     this.#outboxLength += item.length;
+    if (this.#unanswered === 0) this.#silentBeats = 0;
+    this.#unanswered += item.length;
   }
 
   /** Writes the calls that are ready, without waiting for the end of this turn of the event loop. */
@@ -101,9 +106,15 @@ export class Connection<Call> {
 
   /** Finds a dead peer even when no session sends keep-alives, as in a process that only watches. */
   #beat(): void {
-    if (this.#inFlight.size === 0) this.#silentBeats = 0;
-    else if (++this.#silentBeats === MAX_SILENT_BEATS) this.drop();
-    else if (this.#silentBeats > 1) this.#socket.ping();
+    if (this.#inFlight.size === 0 && this.#unanswered === 0) return;
+    const { ping, drop } = this.#unanswered > 0 && this.#unanswered < LARGE_LENGTH ? PROMPT : PATIENT;
+    if (++this.#silentBeats >= drop) this.drop();
+    else if (this.#silentBeats >= ping) this.#socket.ping();
+  }
+
+  #onLife(): void {
+    this.#silentBeats = 0;
+    this.#unanswered = 0;
   }
 }
 

@@ -1,16 +1,19 @@
 import { onAbort, pause } from "./abort.js";
 import { acquire, notGranted, type WaitOptions } from "./acquire.js";
 import { hasCode, ignore } from "./errors.js";
-import { Guard, PERSISTENT, runGuarded } from "./guard.js";
+import { Guard, PERSISTENT } from "./guard.js";
 import { checkOptions } from "./options.js";
 import { route } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
 import { randomBetween } from "./time.js";
 import type { CallOptions } from "./transport.js";
+import { eagerly, runGuarded } from "./work.js";
 
 const LEAD_OPTIONS = ["signal", "candidate", "priority", "metadata"];
 /** The failures of a campaign that pass without a change of the program or its settings. */
-const TRANSIENT = ["unavailable", "outcome-unknown", "lock-lost", "disk-full", "over-quota", "internal"];
+const TRANSIENT = ["unavailable", "outcome-unknown", "lock-lost", "disk-full", "over-quota", "internal", "no-socket"];
+/** Before the first term, these are more likely a wrong setting than an outage. */
+const REFUSALS = ["tls", "unauthenticated", "credential-expired"];
 const MAX_BACKOFF = 2000;
 
 /** The options of a campaign. */
@@ -130,15 +133,14 @@ export class Elections {
     if (typeof callback !== "function") throw new TypeError("the last argument must be a callback; see also campaign");
     checkOptions("elections.lead", rest[0], LEAD_OPTIONS);
     const { signal, candidate, priority, metadata } = (rest[0] ?? {}) as LeadOptions;
-    for (let failures = 0; ; failures++) {
-      const leadership = await this.campaign(name, { signal, candidate, priority, metadata }).catch(
-        ignore(...TRANSIENT),
-      );
+    for (let failures = 0, retried = TRANSIENT; ; failures++) {
+      const leadership = await this.campaign(name, { signal, candidate, priority, metadata }).catch(ignore(...retried));
       if (leadership) {
         const unsubscribe = onAbort(signal, () => leadership.stop("it was aborted"));
-        const term = runGuarded(leadership, () => signal?.aborted || callback(leadership));
+        const term = runGuarded(leadership, () => signal?.aborted || eagerly(callback(leadership)));
         await term.then(unsubscribe, unsubscribe);
         if (!leadership.interrupted && !signal?.aborted) return term;
+        retried = [...TRANSIENT, ...REFUSALS];
         failures = 0;
       }
       await pause(randomBetween(0.5, 1) * Math.min(50 * 2 ** failures, MAX_BACKOFF), signal);

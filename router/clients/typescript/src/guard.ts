@@ -4,6 +4,7 @@ import type { Slot } from "./pool.js";
 import type { Fence, LiveSession } from "./session.js";
 import { clearTimeout, now, POLL_INTERVAL, setTimeout } from "./time.js";
 import { GIVE_UP, type Request } from "./transport.js";
+import type { Work } from "./work.js";
 
 /**
  * The state of a {@link Guard}.
@@ -114,6 +115,16 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
     return this.giveBack();
   }
 
+  /** @internal */
+  get work(): Work {
+    return this.session.work;
+  }
+
+  /** @internal */
+  get released(): boolean {
+    return this.#released;
+  }
+
   /** @internal Whether the guard has ended against its owner's will. */
   get interrupted(): boolean {
     return this.#interrupted;
@@ -208,17 +219,4 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   #error(because = this.#lostBecause): WardlockError {
     return new WardlockError("lock-lost", `${this.#description} is lost: ${because}`);
   }
-}
-
-/** @internal Runs `callback`, then releases the guard. An error of the callback goes before a loss. */
-export async function runGuarded<G extends Guard, T>(guard: G, callback: (guard: G) => T): Promise<Awaited<T>> {
-  let result: Awaited<T>;
-  try {
-    result = await callback(guard);
-  } catch (error) {
-    await guard.release().catch(() => {});
-    throw error;
-  }
-  await guard.release();
-  return result;
 }

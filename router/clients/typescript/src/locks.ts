@@ -1,7 +1,7 @@
 import { onAbort, within } from "./abort.js";
 import { ANSWER_GRACE, acquire, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
 import { ignore, WardlockError } from "./errors.js";
-import { Guard, PERSISTENT, runGuarded } from "./guard.js";
+import { Guard, PERSISTENT } from "./guard.js";
 import { type Listing, list } from "./lists.js";
 import { checkOptions } from "./options.js";
 import { route } from "./paths.js";
@@ -9,6 +9,7 @@ import type { Pool, Slot } from "./pool.js";
 import type { Fence, LiveSession } from "./session.js";
 import { afterReading, checkDuration, countDown, duration, lessDrift, now } from "./time.js";
 import { type CallOptions, GIVE_UP } from "./transport.js";
+import { eagerly, runGuarded } from "./work.js";
 
 const MIN_LEASE = 100;
 const ACQUIRE_OPTIONS = [
@@ -153,6 +154,20 @@ export class Lock extends Guard {
     });
   }
 
+  /**
+   * @internal Takes a lock that expires at once and leaves a lock delay, which needs neither a process nor a long
+   * session. Its session is left to expire, because closing it could count as a release.
+   */
+  async recordRun(clientId: string, atLeast: number): Promise<Grant> {
+    const { transport, ttl } = this.session;
+    const { sessionId } = await transport.change<{ sessionId: string }>("POST", "/sessions", {
+      clientId,
+      ttl: duration(ttl),
+    });
+    const body = { sessionId, timeout: duration(MIN_LEASE), lockDelay: duration(atLeast) };
+    return transport.change("POST", route`/locks/${`${this.name}:once`}/acquire`, body);
+  }
+
   /** @internal */
   override revoke(): Promise<unknown> {
     return breakLock(this.session, this.name, this.#lockId);
@@ -248,7 +263,8 @@ export class Locks {
   }
 
   /**
-   * Waits for a lock, runs `callback`, and releases the lock when the callback has settled.
+   * Waits for a lock, runs `callback`, and releases the lock when the callback has settled. If it is a generator
+   * function, the lock is held until you have iterated to the end or left the loop.
    *
    * @returns The result of the callback.
    * @throws {@link WardlockError} `lock-lost` if the lock was lost meanwhile and the callback did not throw.
@@ -292,6 +308,27 @@ export class Locks {
       ? await this.#acquire(target, { ...options, wait: 0 }).catch(ignore("held"))
       : await this.#acquire(target, options);
     return guard ? runGuarded(guard, callback) : callback(null);
+  }
+
+  /**
+   * Runs a scheduled job on one of the hosts that call this, as {@link Locks.request | request} does.
+   *
+   * The job is skipped while another run holds the lock, and until `atLeast` milliseconds have passed since the last run
+   * began, even if that run has failed or its process has exited. Choose `atLeast` longer than the hosts' clocks differ,
+   * and shorter than the job's period. This also uses the lock `NAME:once`.
+   *
+   * @returns Whether the job ran here.
+   */
+  async once(name: string, options: { atLeast: number }, callback: (lock: Lock) => unknown): Promise<boolean> {
+    if (typeof callback !== "function") throw new TypeError("once takes a name, { atLeast }, and a callback");
+    checkOptions("locks.once", options, ["atLeast"]);
+    checkDuration("atLeast", options.atLeast ?? 0, MIN_LEASE);
+    return this.request(name, { ifAvailable: true }, async (lock) => {
+      if (!lock || !(await lock.recordRun(this.#pool.clientId, options.atLeast).catch(ignore("held")))) return false;
+      lock.check();
+      await eagerly(callback(lock));
+      return true;
+    });
   }
 
   /**

@@ -13,12 +13,13 @@
  */
 
 import { onAbort } from "./abort.js";
+import type { Ending } from "./ending.js";
 import type { WardlockError } from "./errors.js";
 import { Queue } from "./queue.js";
 import { LiveSession, type SessionSpec } from "./session.js";
 import { Sessions } from "./sessions.js";
 import { afterReading, now } from "./time.js";
-import type { Request, Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 const MAX_UNANSWERED = 16;
 /** The cluster's limit of locks, waits and instances of a session in one shard. */
@@ -123,7 +124,7 @@ export class Pool {
   }
 
   /** Marks all guards as lost, and returns the requests that end the sessions (rule 9). */
-  close(reason: WardlockError): Request[] {
+  close(reason: WardlockError): Ending[] {
     this.#refuse(reason);
     return (this.explicit ?? this.#sessions).close(reason);
   }

@@ -8,10 +8,12 @@
  */
 
 import { randomUUID } from "node:crypto";
+import type { Ending } from "./ending.js";
 import { hasCode, messageOf, WardlockError } from "./errors.js";
 import { BROKEN, type Guard, type GuardState } from "./guard.js";
 import { clearTimeout, duration, lessDrift, now, POLL_INTERVAL, randomBetween, setTimeout } from "./time.js";
-import { GIVE_UP, type Request, type Transport } from "./transport.js";
+import type { Request, Transport } from "./transport.js";
+import { Work } from "./work.js";
 
 export interface SessionSpec {
   clientId: string;
@@ -29,6 +31,7 @@ export interface Fence {
 export class LiveSession {
   readonly transport: Transport;
   readonly ttl: number;
+  readonly work = new Work();
   /** Resolves when the session is open. */
   readonly opened: Promise<void>;
   /** This is empty until the session is open. */
@@ -108,12 +111,12 @@ export class LiveSession {
     this.#lost.abort(reason);
   }
 
-  /** Loses the session, and returns the request that ends it in the cluster, if one is needed (rule 9). */
-  close(reason: WardlockError): Request[] {
+  /** Loses the session, and returns what it takes to end it in the cluster, if that is needed (rule 9). */
+  close(reason: WardlockError): Ending[] {
     const path = `/sessions/${this.id}`;
     const isOpen = this.id !== "" && this.#state !== "lost";
     this.lose(reason);
-    return isOpen ? [{ method: "DELETE", path, retry: "harmless", urgent: true, timeout: GIVE_UP }] : [];
+    return isOpen ? [{ path, ttl: this.ttl, work: this.work }] : [];
   }
 
   /** A guard keeps the process alive, as a listening server does. */

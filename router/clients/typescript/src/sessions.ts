@@ -8,10 +8,11 @@
  */
 
 import { onAbort } from "./abort.js";
+import type { Ending } from "./ending.js";
 import { WardlockError } from "./errors.js";
 import { LiveSession, type SessionSpec } from "./session.js";
 import { now } from "./time.js";
-import type { Request, Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 // A shard remembers the results of a session's last 4,096 calls. With these limits, its oldest open call stays among
 // them even if each name is yet to be acquired and released.
@@ -57,15 +58,14 @@ export class Sessions {
     this.#lanes[lane]?.add(session);
   }
 
-  close(reason: WardlockError): Request[] {
+  close(reason: WardlockError): Ending[] {
     return [...this.#all.keys()].flatMap((session) => session.close(reason));
   }
 
   #closeIfIdle(session: LiveSession): void {
     if (session.nameCount > 0 || now() - (this.#all.get(session) ?? 0) < session.ttl) return;
-    for (const request of session.close(new WardlockError("session-ended", "the session was idle"))) {
-      // If this fails, the session expires.
-      this.#transport.send({ ...request, background: true }).catch(() => {});
+    for (const ending of session.close(new WardlockError("session-ended", "the session was idle"))) {
+      void this.#transport.end(ending, { background: true });
     }
   }
 }

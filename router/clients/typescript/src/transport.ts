@@ -14,6 +14,7 @@ import { randomUUID } from "node:crypto";
 import { onAbort } from "./abort.js";
 import { type Answer, Connection } from "./connection.js";
 import { Dialer } from "./dial.js";
+import { type Ending, endSession } from "./ending.js";
 import { fromProblem, hasCode, messageOf, type Problem, WardlockError } from "./errors.js";
 import type { Settings } from "./settings.js";
 import { afterReading, checkDuration, clearInterval, now, randomBetween, setInterval, sleep } from "./time.js";
@@ -67,6 +68,8 @@ export interface Request extends CallOptions {
   urgent?: boolean;
   /** The call does not keep the process alive. */
   background?: boolean;
+  /** The call belongs to the end of a session, and so outlives `close`. */
+  ending?: boolean;
 }
 
 export interface Reply<T> {
@@ -107,6 +110,7 @@ export class Transport {
   readonly #shortCalls = new Window<Call>(MAX_SHORT_BYTES, this.#attempt.bind(this));
   readonly #waits = new Window<Call>(MAX_BURST_BYTES, this.#attempt.bind(this), this.#probe.bind(this));
   readonly #cleanups = new Window<Call>(MAX_BURST_BYTES, this.#attempt.bind(this), this.#probe.bind(this));
+  readonly #endings = new Map<Ending, Promise<void>>();
   #waitingBytes = 0;
   #overflow: Transport | undefined;
   #dialFailure: WardlockError | undefined;
@@ -143,7 +147,7 @@ export class Transport {
     }
     return new Promise((resolve, reject) => {
       const { method, path, body, key, signal, timeout = DEFAULT_TIMEOUT } = request;
-      this.throwIfClosed();
+      if (!request.ending) this.throwIfClosed();
       checkDuration("timeout", timeout);
       signal?.throwIfAborted();
       owner?.throwIfAborted();
@@ -201,16 +205,29 @@ export class Transport {
     if (this.#closed) throw this.#closed;
   }
 
-  /** Fails all open and later calls, sends the last requests, and disconnects when those are over. */
-  async close(error: WardlockError, last: Request[]): Promise<void> {
-    // A session whose own closing is in flight must end too.
-    const endings = [...this.#calls]
-      .map(({ request }) => request)
-      .filter(({ urgent, method }) => urgent && method === "DELETE");
-    for (const call of this.#calls) call.reject(error);
-    const replies = [...endings, ...last].map((request) => this.send({ ...request, background: false }));
+  /** Whether the caller is a callback that the end of a session waits for. */
+  get waitsForCaller(): boolean {
+    return [...this.#endings.keys()].some(({ work }) => work.isCaller);
+  }
+
+  /** Ends a session in the cluster. */
+  end(ending: Ending, { background = false } = {}): Promise<void> {
+    const options = { retry: "harmless", urgent: true, timeout: GIVE_UP, ending: true, background } as const;
+    const ended = endSession(ending, (request) => this.send({ ...request, ...options }));
+    this.#endings.set(ending, ended);
+    return ended.finally(() => this.#endings.delete(ending));
+  }
+
+  /** Fails all open and later calls, and disconnects when the sessions have ended. */
+  async close(error: WardlockError, endings: Ending[]): Promise<void> {
     this.#closed = error;
-    await Promise.allSettled([...replies, this.#overflow?.close(error, [])]);
+    for (const call of this.#calls) if (!call.request.ending) call.reject(error);
+    for (const ending of endings) void this.end(ending);
+    // The end of an idle session does not keep the process alive by itself.
+    const timer = setInterval(() => {}, GIVE_UP);
+    await Promise.all([...this.#endings.values(), this.#overflow?.close(error, [])]);
+    clearInterval(timer);
+    for (const call of this.#calls) call.reject(error);
     this.#dialing?.abort();
     this.#connection?.drop();
   }

@@ -1,6 +1,7 @@
 // Lets the clients' test suite drive this client. The protocol is in ../../suite/README.md.
 
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import {
   type Cache,
   type CacheEntries,
@@ -44,6 +45,10 @@ interface Command {
   kind: Kind;
   prefix: string;
   since: string;
+  runMs: number;
+  stopMs: number;
+  atLeastMs: number;
+  closes?: boolean;
 }
 
 const objects = new Map<number, unknown>();
@@ -91,7 +96,20 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
   const { id, name, path, value, service, waitMs: wait, leaseMs: lease } = command;
   const target = objects.get(command.of);
   const client = target as Wardlock;
+  const work = async (guard: Guard) => {
+    print({ id, event: "began", atMs: Date.now() });
+    if (command.closes) await client.close();
+    await sleep(command.runMs, undefined, { signal: guard.signal }).catch(() => {});
+    await sleep(command.stopMs);
+    print({ id, event: "finished", atMs: Date.now() });
+  };
   switch (command.op) {
+    case "run":
+      return client.locks.request(name, work);
+    case "lead":
+      return client.elections.lead(name, work);
+    case "once":
+      return { ran: await client.locks.once(name, { atLeast: command.atLeastMs }, work) };
     case "connect": {
       const { addresses, clientId, ttlMs: ttl, certs, tokenFile } = command;
       objects.set(id, new Wardlock(addresses, { clientId, ttl, certs, tokenFile }));

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type ClientEvent, type ClientOptions, findError, hasCode, Wardlock, WardlockError } from "wardlock";
+import { type ClientEvent, type ClientOptions, findError, hasCode, type Lock, Wardlock, WardlockError } from "wardlock";
 import { lose, startCluster } from "wardlock/testing";
 import { aborted, eventually, mockGateway, problem } from "./support.js";
 
@@ -143,4 +143,33 @@ test("close also ends a session that is being closed", async (t) => {
   const client = new Wardlock(url);
   await Promise.all([(await client.openSession()).close(), client.close()]);
   assert(refusals < 0);
+});
+
+test("a generator holds its lock until it is done, and reports a loss", async (t) => {
+  const { locks } = connect(t);
+  const kinds = [
+    async function* (lock: Lock) {
+      yield lock;
+      yield lock;
+    },
+    function* (lock: Lock) {
+      yield lock;
+      yield lock;
+    },
+  ];
+  for (const kind of kinds) {
+    const start = () => locks.request("generated", (lock) => kind(lock));
+    for await (const lock of await start()) assert.equal(lock.state, "held");
+    await (await start()).return();
+    await assert.rejects(
+      async () => {
+        for await (const lock of await start()) await lose(lock);
+      },
+      { code: "lock-lost" },
+    );
+  }
+  await assert.rejects(
+    locks.once("generated-once", { atLeast: 100 }, (lock) => kinds[0]?.(lock)),
+    TypeError,
+  );
 });

@@ -107,6 +107,7 @@ pub(crate) struct ElectionDoc<'a> {
     lock_id: Option<Text<LockId>>,
     #[cfg_attr(test, schema(required, value_type = Option<types::FencingToken>))]
     fencing_token: Option<Token>,
+    /// The time without a keep-alive after which the holder's session ends, with all that it holds.
     #[serde(skip_serializing_if = "Option::is_none")]
     session_ttl: Option<Seconds>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -26,6 +26,7 @@ pub(crate) struct Granted {
     success: bool,
     #[cfg_attr(test, schema(value_type = types::LockId))]
     lock_id: Text<LockId>,
+    /// The end of the lease, if there is one. The lock ends earlier if its session gets no keep-alive for `sessionTtl`.
     #[cfg_attr(test, schema(required))]
     expires_at: Option<Rfc3339>,
     #[cfg_attr(test, schema(value_type = types::FencingToken))]
@@ -33,6 +34,7 @@ pub(crate) struct Granted {
     queue_position: u32,
     #[cfg_attr(test, schema(value_type = types::Count))]
     waited_ms: Millis,
+    /// The time without a keep-alive after which the holder's session ends, with all that it holds.
     session_ttl: Seconds,
     #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,
@@ -83,8 +85,10 @@ pub(crate) struct HolderDoc<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     hierarchy: Option<bool>,
     acquired_at: Rfc3339,
+    /// The end of the lease, if there is one. The lock ends earlier if its session gets no keep-alive for `sessionTtl`.
     #[cfg_attr(test, schema(required))]
     expires_at: Option<Rfc3339>,
+    /// The time without a keep-alive after which the holder's session ends, with all that it holds.
     session_ttl: Seconds,
     #[serde(skip_serializing_if = "Option::is_none")]
     candidate_id: Option<&'a str>,
@@ -187,6 +191,7 @@ pub(crate) struct LockDoc<'a> {
     holder: Option<&'a str>,
     #[cfg_attr(test, schema(required))]
     acquired_at: Option<Rfc3339>,
+    /// The end of the lease, if there is one. The lock ends earlier if its session gets no keep-alive for `sessionTtl`.
     #[cfg_attr(test, schema(required))]
     expires_at: Option<Rfc3339>,
     #[cfg_attr(test, schema(required, value_type = Option<types::SessionId>))]

@@ -45,8 +45,10 @@ struct GrantedMember<'a> {
     mode: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<u32>,
+    /// The end of the lease, if there is one. The lock ends earlier if its session gets no keep-alive for `sessionTtl`.
     #[cfg_attr(test, schema(required))]
     expires_at: Option<Rfc3339>,
+    /// The time without a keep-alive after which the holder's session ends, with all that it holds.
     session_ttl: Seconds,
     #[cfg_attr(test, schema(value_type = types::Revision))]
     revision: Revision,

@@ -88,7 +88,7 @@ impl Leak {
                     key: Key::hook(own),
                     url: "http://localhost/never".into(),
                     patterns: (0..limits::PATTERNS).map(pattern).collect(),
-                    secret: Secret::new(&LEAK.repeat(8)),
+                    secret: Secret::new(LEAK.repeat(8)),
                     cursor: Cursor::default(),
                 })
             }

@@ -3,7 +3,7 @@
 use std::{ffi::OsString, future::pending, process::ExitCode, time::Duration};
 
 use clap::Args;
-use wardlock_client::Guard;
+use wardlock_client::{Guard, LockError, internal::record_run};
 use wardlock_machine::{Key, Name};
 
 use crate::{
@@ -40,7 +40,7 @@ A paused or partitioned machine can outlive its lock: have the resource check WA
 
 Examples:
   wardlock lock run nightly-backup -- pg_dump -f /backup/db.sql db
-  wardlock lock run -n cron/report -- ./report.sh    # on exactly one host; the others exit with 75
+  wardlock lock run --at-least 5m cron/report -- ./report.sh    # on one host; the others exit with 75
   wardlock lock run -w 30s --permits 4 gpu -- ./train
   wardlock lock run accounts/7 --also accounts/9 -- ./transfer    # both, or none")]
 pub(super) struct Run {
@@ -56,6 +56,12 @@ pub(super) struct Run {
 
     #[command(flatten)]
     also: MoreLocksArgs,
+
+    /// Run a scheduled job once: exit with 75 if the lock is held, or if a run with this flag began within DURATION. Choose
+    /// it longer than the hosts' clocks differ, and shorter than the job's period. Also uses the lock NAME:once.
+    #[arg(long, value_name = "DURATION", value_parser = args::lease, allow_negative_numbers = true,
+          conflicts_with_all = ["wait", "shared", "permits", "tree", "also"])]
+    at_least: Option<Duration>,
 
     /// Session TTL: the lock expires this long after its holder dies. A longer TTL survives longer outages, but keeps
     /// others waiting longer after a crash.
@@ -76,7 +82,8 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
     let names = args.also.with(&args.name)?;
     let mut signals = Signals::to_forward()?;
     let (client, session) = hold::connect(server, args.ttl, args.reason.as_deref(), &mut signals).await?;
-    let (name, key, wait) = (args.name.as_str(), Key::lock(args.name.clone()), args.wait.length());
+    let (name, key) = (args.name.as_str(), Key::lock(args.name.clone()));
+    let wait = if args.at_least.is_some() { Duration::ZERO } else { args.wait.length() };
     let guarded = GuardedCommand { key: key.clone(), called: "lock", ttl: args.ttl, grace: Duration::ZERO };
     let (done, released) = match names {
         None => {
@@ -85,6 +92,9 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
             let not_acquired = |error| refusals::not_acquired(&subject, error);
             let acquire = async { hold::queue(&client, &[key], lock.acquire()).await.map_err(not_acquired) };
             let guard = hold::acquire(&session, &mut signals, acquire).await?;
+            if let Some(at_least) = args.at_least {
+                hold::acquire(&session, &mut signals, begin_once(&guard, &subject, at_least)).await?;
+            }
             let done = guarded.run(&args.command, &[&guard], pending(), &mut signals).await;
             (done, guarded_command::release(session, guard.release(), guarded.called, &mut signals).await)
         }
@@ -104,4 +114,13 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
         }
     };
     done.map(|done| ExitCode::from(if released.held { done.code } else { Code::Lost.status() }))
+}
+
+async fn begin_once(guard: &Guard, subject: &str, at_least: Duration) -> Result<(), Failure> {
+    record_run(guard, at_least).await.map_err(|error| match error {
+        LockError::Held(_) => {
+            Failure::new(Code::NotAcquired, format!("skipped: the job of {subject} has already run (--at-least)"))
+        }
+        error => refusals::not_acquired(subject, error),
+    })
 }

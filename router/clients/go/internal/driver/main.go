@@ -25,6 +25,8 @@ type command struct {
 	Mode                             wardlock.Mode
 	TTLMs, LeaseMs, Permits, Port    int
 	WaitMs                           *int
+	RunMs, StopMs, AtLeastMs         int
+	Closes                           bool
 	Version                          uint64
 	ExpectedVersion                  *uint64
 }
@@ -81,6 +83,9 @@ func (c command) run(ctx context.Context) (object, error) {
 	client := handle[*wardlock.Client](c.Of)
 	if c.Op == "lock" || c.Op == "lockAll" || c.Op == "campaign" {
 		return c.acquire(ctx, client)
+	}
+	if c.Op == "run" || c.Op == "lead" || c.Op == "once" {
+		return c.guarded(ctx, client)
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -263,4 +268,30 @@ func view[T any](cache *wardlock.Cache[T], add func(object, string, T)) func() o
 		}
 		return object{"entries": entries, "ageMs": age.Milliseconds()}
 	}
+}
+
+func (c command) guarded(ctx context.Context, client *wardlock.Client) (object, error) {
+	work := func(ctx context.Context, _ *wardlock.Lock) error {
+		output <- object{"id": c.ID, "event": "began", "atMs": time.Now().UnixMilli()}
+		if c.Closes {
+			client.Close()
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(ms(c.RunMs)):
+		}
+		time.Sleep(ms(c.StopMs))
+		output <- object{"id": c.ID, "event": "finished", "atMs": time.Now().UnixMilli()}
+		return nil
+	}
+	switch c.Op {
+	case "run":
+		return object{}, client.Do(ctx, c.Name, work)
+	case "lead":
+		return object{}, client.Lead(ctx, c.Name, "driver", func(ctx context.Context, _ *wardlock.Leadership) error {
+			return work(ctx, nil)
+		})
+	}
+	ran, err := client.Once(ctx, c.Name, ms(c.AtLeastMs), work)
+	return object{"ran": ran}, err
 }

@@ -1,25 +1,26 @@
 """Requests for locks, leaderships and registrations, and their cancellation (rule 6)."""
 
 import asyncio
-import functools
-import inspect
+import logging
 import math
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, Generic, Literal, TypeVar, cast
+from typing import Any, Generic, Literal, TypeVar, cast, overload
 
 from ._clock import Duration, now, seconds
+from ._decorators import Decorator
 from ._errors import Error, Json, LockLost, NotAcquired, OutcomeUnknown, Unavailable, malformed
 from ._functions import Run
 from ._grants import MAX_WAIT, Leadership, Lock, LockSet, Registration, lease_end, needs_cancel
 from ._guard import Guard, Names
-from ._link import Call, segment
+from ._link import FAILOVER_TIMEOUT, Call, segment
 from ._pool import Claim, Pool
-from ._report import ClientEvent
+from ._report import ClientEvent, log
 from ._runner import Runner, acquiring
 from ._scope import Scope, entering, lifetime, mark_releases, scoped
 from ._session import LiveSession
 from ._types import Health, Mode
+from ._work import caller
 
 F = TypeVar("F", bound=Callable[..., Any])
 G = TypeVar("G", bound=Guard)
@@ -43,8 +44,9 @@ class Request(Generic[G]):
         attempt: Attempt[G],
         label: str = "",
         terms: object = None,
+        shares: bool = False,
     ) -> None:
-        self._label, self._terms = label, terms
+        self._label, self._terms, self._shares = label, terms, shares
         self._locker, self._names, self._attempt = locker, frozenset(names or ["an empty set"]), attempt
         self._wait = seconds("wait", wait)
         self._entered: list[tuple[object, G]] = []
@@ -83,16 +85,11 @@ class Request(Generic[G]):
 
     def __call__(self, function: F) -> F:
         """Decorate a function, which keeps its signature. One that needs the guard is passed to `run` instead."""
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError("a generator would run after the release: use `with` inside it")
-
-        def blocking(*args: Any, **kwargs: Any) -> Any:
-            return self.run(lambda _: function(*args, **kwargs))
-
-        async def awaitable(*args: Any, **kwargs: Any) -> Any:
-            return await self.run.aio(lambda _: function(*args, **kwargs))
-
-        return cast(F, functools.wraps(function)(awaitable if inspect.iscoroutinefunction(function) else blocking))
+        code = getattr(function, "__code__", None)
+        parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount] if code else ()
+        if any(f"{{{parameter}}}" in self._label for parameter in parameters):
+            log.warning("the name %r is taken literally: pass a function of the call's arguments instead", self._label)
+        return Decorator(lambda *_, **__: self)(function)
 
     def __enter__(self) -> G:
         alive = lifetime(scope := entering(self))
@@ -135,15 +132,30 @@ class Request(Generic[G]):
         pool, start, guard = self._locker._pool, now(), None
         runner = pool.link.runner
         runner.check()
+        if wait:
+            self._warn_of_nesting(runner)
         try:
             guard = await self._obtain(pool, wait, start)
+            guard._owner, guard._shares = caller.get()._replace(guards=()), self._shares
             guard._locker, guard._label, guard._in_scope = self._locker, self._label, in_scope
-            if not in_scope:
+            if in_scope:
+                runner.holders.update(dict.fromkeys(self._names, guard))
+            else:
                 mark_releases(guard)
             return guard
         finally:
             if runner.hook:
                 runner.emit(ClientEvent("waited", self._label, duration=now() - start, acquired=guard is not None))
+
+    def _warn_of_nesting(self, runner: Runner) -> None:
+        for name in self._names:
+            held = runner.holders.get(name)
+            if held and not held.lost and not (held._shares and self._shares) and caller.get().holds_up(held):
+                runner.log(
+                    logging.WARNING,
+                    "a thread or task waits for %s, which it holds itself: locks are not reentrant",
+                    name,
+                )
 
     async def _obtain(self, pool: Pool, wait: float, start: float) -> G:
         while True:
@@ -181,6 +193,8 @@ async def _ask(session: LiveSession, claim: Claim, path: str, body: Json, make_g
     given = {name: value for name, value in body.items() if value is not None}
     wait, limit = round(min(claim.wait(), MAX_WAIT), 3), min(claim.deadline - now(), 2 * MAX_WAIT)
     call = session.numbered(path, {**given, "sessionId": session.id, "wait": wait}, limit, wait)
+    if not wait:
+        call.patience = FAILOVER_TIMEOUT
     try:
         answer = await session.send(call)
         if answer.get("isLeader") is False:
@@ -239,6 +253,7 @@ class Locker:
     def _runner(self) -> Runner:
         return self._pool.link.runner
 
+    @overload
     def lock(
         self,
         name: str,
@@ -251,13 +266,41 @@ class Locker:
         lock_delay: Duration = 0,
         metadata: Mapping[str, str] | None = None,
         hierarchy: bool = False,
-    ) -> Request[Lock]:
+    ) -> Request[Lock]: ...
+    @overload
+    def lock(
+        self,
+        name: Callable[..., str],
+        *,
+        wait: Duration | None = None,
+        mode: Mode = "exclusive",
+        permits: int | None = None,
+        lease: Duration | None = None,
+        priority: int = 0,
+        lock_delay: Duration = 0,
+        metadata: Mapping[str, str] | None = None,
+        hierarchy: bool = False,
+    ) -> Decorator: ...
+    def lock(
+        self,
+        name: str | Callable[..., str],
+        *,
+        wait: Duration | None = None,
+        mode: Mode = "exclusive",
+        permits: int | None = None,
+        lease: Duration | None = None,
+        priority: int = 0,
+        lock_delay: Duration = 0,
+        metadata: Mapping[str, str] | None = None,
+        hierarchy: bool = False,
+    ) -> Request[Lock] | Decorator:
         """Request a lock, for `with`, `async with`, `Request.acquire`, `Request.run`, or as a decorator.
 
         Locks are not reentrant: two threads or tasks exclude each other, and a nested block waits for the outer one.
 
         Args:
-            name: Any string of up to 1 KiB.
+            name: Any string of up to 1 KiB. For a decorator it can be a function, which gets the arguments of each
+                call: `@client.lock(lambda id: f"orders/{id}")`.
             wait: The maximum time in the queue, after which `NotAcquired` is raised. By default there is no limit.
                 Even without a gateway, the call ends at most 1 second later, or with 0 after 5 seconds.
             mode: `shared` makes it a read lock.
@@ -271,15 +314,21 @@ class Locker:
         """
         if hierarchy and not self._pool.explicit:
             raise ValueError("a hierarchy needs an explicit session: see Client.session")
-        path = f"/locks/{segment(name)}/acquire"
         body = {**_mode(mode, permits), **_terms(lease, priority, lock_delay, metadata), "hierarchy": hierarchy or None}
 
-        def attempt(session: LiveSession, claim: Claim) -> Awaitable[Lock]:
-            return _ask(
-                session, claim, path, body, lambda grant: Lock(session, claim.names, name, grant, body["timeout"])
-            )
+        def request(name: str) -> Request[Lock]:
+            path = f"/locks/{segment(name)}/acquire"
 
-        return Request(self, [f"the lock {name!r}"], wait, attempt, name, (mode, permits, priority))
+            def attempt(session: LiveSession, claim: Claim) -> Awaitable[Lock]:
+                return _ask(
+                    session, claim, path, body, lambda grant: Lock(session, claim.names, name, grant, body["timeout"])
+                )
+
+            return Request(self, [f"the lock {name!r}"], wait, attempt, name, (mode, permits, priority), "mode" in body)
+
+        if isinstance(name, str) or not callable(name):
+            return request(name)
+        return Decorator(lambda *args, **kwargs: request(name(*args, **kwargs)))
 
     def lock_all(
         self,

@@ -17,7 +17,7 @@ from ._clock import Duration, seconds
 from ._connect import Settings, StrPath
 from ._core import Core
 from ._errors import Error, Json
-from ._functions import Lead
+from ._functions import Lead, Once
 from ._link import Call, Link, query, segment
 from ._pool import Pool
 from ._report import Hook
@@ -142,6 +142,17 @@ class Client(Locker, Closing):
         """
         return Lead(self)
 
+    @property
+    def once(self) -> Once:
+        """`once(name, function, at_least=…)` runs a scheduled job on one of the hosts that call it.
+
+        It calls `function(lock)` as `Request.run` does, and returns whether it has. The job is skipped while another
+        run holds the lock, and until `at_least` has passed since the last run began, even if that run has failed or its
+        process has exited. Choose `at_least` longer than the hosts' clocks differ, and shorter than the job's period.
+        This also uses the lock `NAME:once`. For a coroutine function, write `await client.once.aio(…)`.
+        """
+        return Once(self)
+
     @operation
     async def holders(self, name: str) -> tuple[Holder, ...]:
         """Return the holders of a lock. This is for display: only a guard tells you that you hold it."""
@@ -265,6 +276,9 @@ class Client(Locker, Closing):
     async def close(self) -> None:
         """Mark all guards lost, and then end the sessions, which releases their locks.
 
+        In between it waits up to 10 seconds for the functions of `lead`, `once`, `run` and the decorator to end. If
+        such a function or its thread is the caller, this returns at once, and the rest happens in the background.
+
         This waits for the cluster for at most 5 seconds. Open and later calls raise `Closed`. Closing twice does no
         harm.
         """
@@ -291,11 +305,15 @@ class Session(Locker, Closing):
 
     @operation
     async def close(self) -> None:
-        """Mark the session's guards lost, and then end it. Closing twice does no harm."""
+        """End this session in the way in which `Client.close` ends all."""
         if not self._runner.closed:
             self._siblings.discard(self._pool)
+            can_wait = not self._pool.waits_for_caller()
             for task in self._pool.close("the session is closed"):
-                await asyncio.wait([task])
+                self._runner.endings.add(task)
+                task.add_done_callback(self._runner.endings.discard)
+                if can_wait:
+                    await asyncio.wait([task])
 
 
 def _valid_ttl(ttl: Duration) -> float:

@@ -3,11 +3,15 @@
 import asyncio
 import atexit
 import sys
+import time
 import warnings
 from collections.abc import Iterable
 
+from ._clock import now
 from ._errors import Closed
+from ._link import GIVE_UP
 from ._pool import Pool
+from ._work import STOP_TIMEOUT
 
 _unclosed: set["Core"] = set()
 """Those of a parent process stay here, because their finalizers would touch the parent's sockets."""
@@ -24,10 +28,13 @@ class Core:
     async def close(self) -> None:
         if not self.runner.closed:
             reason = self.runner.close_reason = "the client is closed"
-            _unclosed.discard(self)
             self.link.fail(Closed(reason))
-            endings = [task for pool in [self.pool, *self.explicit] for task in pool.close(reason)]
-            await asyncio.shield(self.runner.spawn(self._shut_down(endings)))
+            pools = [self.pool, *self.explicit]
+            can_wait = not any(pool.waits_for_caller() for pool in pools)
+            endings = [task for pool in pools for task in pool.close(reason)]
+            ending = self.runner.spawn(self._shut_down([*endings, *self.runner.endings]))
+            if can_wait:
+                await asyncio.shield(ending)
 
     def abandon(self) -> None:
         """Close in the background, because the application has dropped the client."""
@@ -49,6 +56,7 @@ class Core:
             await self.link.close()
             await self.runner.flush()
         finally:
+            _unclosed.discard(self)
             self.runner.stop()
 
 
@@ -57,6 +65,10 @@ def _close_all() -> None:
     cores = [core for core in _unclosed.copy() if core.runner.started and not core.runner.closed]
     for core in cores:
         core.runner.call(core.close)
+    # A client that was closed by a guarded function may still be ending its sessions.
+    end = now() + STOP_TIMEOUT + GIVE_UP
+    while any(core.runner.is_closing() for core in _unclosed.copy()) and now() < end:
+        time.sleep(0.01)
     for core in cores:
         core.warn()
 

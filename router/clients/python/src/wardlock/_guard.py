@@ -19,6 +19,7 @@ from ._errors import Error, Json, LockLost, OutcomeUnknown
 from ._report import ClientEvent
 from ._runner import LoopMailbox, Resource, operation, resolve
 from ._scope import Scope, entering, lifetime, scoped
+from ._work import NOBODY
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -55,6 +56,9 @@ class Guard(Resource):
         self._locker: object = None
         """Keeps the client from being collected, which would end the session under a holder at work."""
         self._in_scope: Callable[[], object] | None = None
+        self._owner, self._shares = NOBODY, False
+        self._deferred = False
+        """Whether it outlives its block, for a future that the block has returned."""
 
     def __repr__(self) -> str:
         return f"<{self._describe()}: {self._loss or self.state}>"
@@ -126,6 +130,8 @@ class Guard(Resource):
     def __exit__(
         self, kind: object, error: BaseException | None, traceback: object, *, _scope: Scope | None = None
     ) -> None:
+        if self._deferred:
+            return
         try:
             self.release()
         except LockLost:

@@ -32,6 +32,8 @@ from ._runner import Runner, resolve
 
 GIVE_UP = 5.0
 """The time without service after which a call fails. The gateway, too, takes at most this long beyond a `wait`."""
+FAILOVER_TIMEOUT = GIVE_UP / 2
+"""The patience of a call that has only `GIVE_UP`, so that it outlasts a half-open connection."""
 MAX_CALLS = 1000
 MAX_BYTES = (5 << 20) - 32 * MAX_CALLS
 """The limit of a message, less room for the ids."""
@@ -257,7 +259,10 @@ class Link:
         time, id = now(), call.id
         in_flight = id in self._in_flight
         if in_flight and time >= call.last_sent + call.patience:
-            self._disconnect_if(lambda: id in self._in_flight)
+            if call.patience == FAILOVER_TIMEOUT and self._last_served > call.last_sent:
+                call.patience = GIVE_UP + 1  # The connection works, so the cluster is slow.
+            else:
+                self._disconnect_if(lambda: id in self._in_flight)
         if call in self._held_back:
             call.give_up = max(call.give_up, self._last_served + GIVE_UP)
         if not self.connected:  # A process that is too busy to connect does not blame the gateway.

@@ -20,6 +20,7 @@ from ._guard import Names
 from ._link import Link
 from ._runner import resolve
 from ._session import LiveSession
+from ._work import caller
 
 MAX_UNANSWERED = 16
 
@@ -157,6 +158,10 @@ class Pool:
             self._full.remove(session)
         else:
             del self._available[bisect.bisect_left(self._available, session.number, key=_number)]
+
+    def waits_for_caller(self) -> bool:
+        """Return whether closing would wait for a function that cannot go on until the caller does."""
+        return any(caller.get().holds_up(guard) for session in self.sessions for guard in session.working.copy())
 
     def close(self, reason: str) -> list[asyncio.Task[None]]:
         """Mark all guards lost at once, and return the tasks that then end the sessions (rule 9)."""

@@ -16,6 +16,8 @@ import contextlib
 import functools
 import logging
 import sys
+import threading
+import weakref
 from collections.abc import Callable, Coroutine
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
@@ -25,9 +27,12 @@ from ._loop import Loop
 from ._report import ClientEvent, Hook, Reporter, log
 from ._streams import POLL, wait_for_room
 from ._threads import Callback, Mailbox, local, new_lock, new_signal, process, start_thread
+from ._work import Caller, caller, inside
 
 if TYPE_CHECKING:
     from typing_extensions import Self
+
+    from ._guard import Guard
 
 FLUSH_TIMEOUT = 0.25
 INHERITED = "it was inherited from the parent process"
@@ -80,11 +85,20 @@ class Runner:
         self._last_loss: ClientEvent | None = None
         self._delivered_loss: ClientEvent | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
+        self.endings: set[asyncio.Task[None]] = set()
+        """The ends of explicit sessions, which closing the client must not cut short."""
+        self.holders: weakref.WeakValueDictionary[str, Guard] = weakref.WeakValueDictionary()
+        """The guard of the latest block for each name."""
 
     @property
     def closed(self) -> str | None:
         """The reason why no more calls are accepted."""
         return self.close_reason or (None if self._process == process() else INHERITED)
+
+    def is_closing(self) -> bool:
+        """Return whether the thread is still at work for a closed client."""
+        has_thread = self.started and self._process == process() and not (self._threadless or sys.is_finalizing())
+        return has_thread and bool(self.close_reason) and not self._stopped
 
     def check(self) -> None:
         if reason := self.closed:
@@ -114,7 +128,7 @@ class Runner:
         """Run `work` in the I/O thread, and wait for it without blocking the caller's event loop."""
         mailbox = LoopMailbox.current()
         done = mailbox.loop.create_future()
-        job = _Job(self, work, lambda: mailbox.post(lambda: resolve(done)))
+        job = _Job(self, work, lambda: mailbox.post(lambda: resolve(done)), id(asyncio.current_task()))
         try:
             if self._submit(job):
                 if self._threadless:
@@ -253,10 +267,13 @@ class Runner:
 class _Job(Generic[T]):
     """One call of an operation."""
 
-    __slots__ = ("_error", "_notify", "_result", "_runner", "_work", "done", "submitted", "task")
+    __slots__ = ("_caller", "_error", "_notify", "_result", "_runner", "_work", "done", "submitted", "task")
     _result: T
 
-    def __init__(self, runner: Runner, work: Callable[[], Coroutine[Any, Any, T]], notify: Callback) -> None:
+    def __init__(
+        self, runner: Runner, work: Callable[[], Coroutine[Any, Any, T]], notify: Callback, task: int | None = None
+    ) -> None:
+        self._caller = Caller(threading.get_ident(), task, inside.get())
         self._runner, self._work, self._notify = runner, work, notify
         self.submitted = self.done = False
         self.task: asyncio.Task[None] | None = None
@@ -288,6 +305,7 @@ class _Job(Generic[T]):
         raise AssertionError("invariant 3: an operation has suspended after close")
 
     async def _run(self) -> None:
+        caller.set(self._caller)
         try:
             self._result = await self._work()
         except asyncio.CancelledError:

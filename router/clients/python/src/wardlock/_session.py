@@ -20,8 +20,9 @@ from ._clock import DRIFT, POLL, now
 from ._errors import Error, Json, LockLost, malformed
 from ._grants import verify
 from ._guard import Guard, Names
-from ._link import GIVE_UP, Call
+from ._link import FAILOVER_TIMEOUT, GIVE_UP, Call
 from ._report import ClientEvent
+from ._work import STOP_TIMEOUT
 
 if TYPE_CHECKING:
     from ._pool import Claim, Pool
@@ -42,6 +43,8 @@ class LiveSession:
         self.deadline = math.inf
         self.names: set[str] = set()
         self.guards: set[Guard] = set()
+        self.working: set[Guard] = set()
+        """The guards under which a function is running. The application's threads change this."""
         self.retired = False
         """Whether the session may hold something that no guard owns. It is then closed as soon as it is idle."""
         self.claims: dict[Names, Claim] = {}
@@ -139,12 +142,29 @@ class LiveSession:
     async def close(self, reason: str) -> None:
         self.lose(reason)
         if self.id:
+            await self._await_work()
             with contextlib.suppress(Error):  # The session expires anyway.
                 call = Call("DELETE", f"/sessions/{self.id}", limit=min(GIVE_UP, self.link.timeout), paced=False)
                 await self.link.send(call, closing=True)
 
+    async def _await_work(self) -> None:
+        """Keep the session alive in the cluster until its functions have ended (rule 9)."""
+
+        async def keep_alive() -> None:
+            call = Call("POST", f"/sessions/{self.id}/keepalive", patience=self.ttl / 6, paced=False, urgent=True)
+            with contextlib.suppress(Error):
+                await self.link.send(call, closing=True)
+
+        due, end = now(), now() + STOP_TIMEOUT
+        while self.working and now() < end:
+            if now() >= due:
+                due = now() + self.ttl / 4
+                self.link.runner.spawn(keep_alive())
+            await asyncio.sleep(0.01)
+
     async def _open(self) -> None:
         call = Call("POST", "/sessions", self._pool.request, key=uuid.uuid4().hex, harmless=True, urgent=True)
+        call.patience = FAILOVER_TIMEOUT
         try:
             self.id = (await self.send(call))["sessionId"]
         except Exception as error:

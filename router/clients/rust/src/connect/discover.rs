@@ -10,7 +10,11 @@ use serde_json::Value;
 use wardlock_link::tls::Identity;
 use wardlock_placement::NodeId;
 
-use super::{address::split_host_port, fallback, gateway::Gateway};
+use super::{
+    address::split_host_port,
+    fallback,
+    gateway::{Gateway, fetch},
+};
 use crate::{Client, ClientBuilder, ConnectError, background::in_background};
 
 /// The reason why no client could be made from an address.
@@ -70,7 +74,24 @@ impl ClientBuilder {
     /// in the cluster's name and the certificates if the builder has none. Must be called within a tokio runtime.
     ///
     /// If no node answers over UDP, the client reaches the nodes over TCP through the gateway, as long as it lives.
+    ///
+    /// Of several URLs, separated by commas, it uses the first whose gateway answers.
     pub async fn connect_at(self, server: &str) -> Result<Client, DiscoverError> {
+        if !server.contains("://") || !server.contains(',') {
+            return self.connect_at_one(server).await;
+        }
+        let mut reasons = Vec::new();
+        for url in server.split(',').map(str::trim).filter(|url| !url.is_empty()) {
+            match Box::pin(self.clone().connect_at_one(url)).await {
+                Err(DiscoverError::Gateway { why, .. }) => reasons.push(why),
+                connected => return connected,
+            }
+        }
+        reasons.dedup();
+        Err(DiscoverError::Gateway { address: server.to_owned(), why: reasons.join("; ") })
+    }
+
+    async fn connect_at_one(self, server: &str) -> Result<Client, DiscoverError> {
         let Some(gateway) = parse(server)? else {
             let seeds = find(server, None).await?.seeds;
             let nodes = seeds.join(", ");
@@ -102,7 +123,12 @@ pub(crate) async fn find(server: &str, identity: Option<&Identity>) -> Result<Cl
         let failed = |why: String| DiscoverError::Gateway { address: server.to_owned(), why };
         let document = gateway.cluster(identity).await.map_err(failed)?;
         let found = ClusterLocation::from_document(&document, gateway.is_loopback());
-        return if found.seeds.is_empty() { Err(failed("it names no nodes".to_owned())) } else { Ok(found) };
+        if found.seeds.is_empty() {
+            // A node that waits for others names them there.
+            let why = Box::pin(fetch(server, "/readyz", identity, None)).await.err();
+            return Err(failed(why.map_or("it names no nodes".to_owned(), |why| format!("it names no nodes; {why}"))));
+        }
+        return Ok(found);
     }
     let wrong = |why| DiscoverError::Address { address: server.to_owned(), why };
     let seeds: Vec<String> = server.split(',').map(|seed| seed.trim().to_owned()).collect();

@@ -136,11 +136,11 @@ async fn a_full_disk_fails_the_call_at_once_unless_the_write_may_have_been_appli
 
 #[tokio::test(start_paused = true)]
 async fn retries_after_overloaded_have_a_budget() {
-let fake = Fake::new(map(1, 1), |_, _, _| refuse(Refusal::Overloaded));
-let client = fake.client().await;
-let calls = (0..6_000).map(|_| client.raw().write(acquire(&client, "a"), 10 * SECOND));
-assert!(futures_util::future::join_all(calls).await.iter().all(|outcome| *outcome == Err(Error::Overloaded)));
-assert_eq!(fake.ops().len() / 1_000, 6 + 10, "each call once, and the budget");
+    let fake = Fake::new(map(1, 1), |_, _, _| refuse(Refusal::Overloaded));
+    let client = fake.client().await;
+    let calls = (0..6_000).map(|_| client.raw().write(acquire(&client, "a"), 10 * SECOND));
+    assert!(futures_util::future::join_all(calls).await.iter().all(|outcome| *outcome == Err(Error::Overloaded)));
+    assert_eq!(fake.ops().len() / 1_000, 6 + 10, "each call once, and the budget");
 }
 
 #[tokio::test(start_paused = true)]

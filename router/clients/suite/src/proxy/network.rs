@@ -71,6 +71,8 @@ pub(crate) struct Network {
     held: Vec<(ConnectionId, Direction, Message)>,
     connections: BTreeMap<ConnectionId, Connection>,
     opened: u64,
+    /// Whether new connections get a 404, as from a proxy without a gateway behind it.
+    pub(crate) is_unrouted: bool,
     /// The first call of each kind, for [`Network::repeat`].
     first_calls: HashMap<&'static str, Value>,
     sent: BTreeMap<&'static str, u64>,
@@ -176,6 +178,7 @@ impl Network {
     /// Ends all faults, and delivers the held messages in their order.
     pub(crate) fn pass(&mut self) {
         self.faults.clear();
+        self.is_unrouted = false;
         for (id, direction, message) in std::mem::take(&mut self.held) {
             self.deliver(id, direction, message);
         }

@@ -92,7 +92,7 @@ impl Entrance {
             }
         }
         let is_upgrade = head.to_ascii_lowercase().contains("upgrade: websocket");
-        if self.is_old {
+        if self.is_old || self.network.lock().unwrap().is_unrouted {
             head = head.replacen("/api/v1/socket", "/api/v1/no-socket", 1);
         }
         let is_refusal = direction == Direction::Responses && !head.starts_with("HTTP/1.1 101");

@@ -13,6 +13,7 @@ pub(super) fn execute(network: &mut Network, words: &[&str], fields: &Value) -> 
     match *words {
         ["stats"] => return Ok(network.stats()),
         ["pass"] => network.pass(),
+        ["unroute"] => network.is_unrouted = true,
         ["silence"] => network.silence(),
         ["disconnect"] => network.disconnect(),
         ["repeat", kind] => network.repeat(kind)?,

@@ -9,9 +9,9 @@ import java.util.function.Supplier;
 /** The loop of {@link Locker#lead}. */
 final class Candidate {
     private static final Set<String> OUTAGES =
-            Set.of("unavailable", "outcome-unknown", "lock-lost", "disk-full", "over-quota", "internal");
+            Set.of("unavailable", "outcome-unknown", "lock-lost", "no-socket", "disk-full", "over-quota", "internal");
     /** Before the first term, these are more likely a wrong setting than an outage. */
-    private static final Set<String> REFUSALS = Set.of("tls", "no-socket", "unauthenticated", "credential-expired");
+    private static final Set<String> REFUSALS = Set.of("tls", "unauthenticated", "credential-expired");
     private static final long MIN_BACKOFF_MILLIS = 50;
     private static final long MAX_BACKOFF_MILLIS = 1000;
 

@@ -189,7 +189,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
 
     final Stream<LossListener> listeners() {
         synchronized (monitor) {
-            return release != null ? Stream.empty() : List.copyOf(listeners).stream();
+            return release != null && lossBeforeRelease == null ? Stream.empty() : List.copyOf(listeners).stream();
         }
     }
 

@@ -1,5 +1,7 @@
 package io.wardlock;
 
+import java.util.concurrent.CompletableFuture;
+
 /** Runs work under a guard: it interrupts the work when the guard is lost, and closes the guard when the work ends. */
 final class GuardedRun<G extends Guard> extends LossListener {
     private static final ThreadLocal<GuardedRun<?>> INNERMOST = new ThreadLocal<>();
@@ -33,8 +35,32 @@ final class GuardedRun<G extends Guard> extends LossListener {
             end(e);
             throw e;
         }
+        var rest = Deferred.of(result, guard.session.loop.workers());
+        if (rest != null) {
+            return holdFor(rest, result);
+        }
         end(null);
         return result;
+    }
+
+    /** Returns a future that also reports a loss, if one can take the place of {@code result}. */
+    @SuppressWarnings("unchecked")
+    private <T> T holdFor(CompletableFuture<Object> rest, T result) {
+        leaveThread();
+        passOnInterrupt();
+        thread = null;
+        var outcome = new CompletableFuture<>();
+        rest.whenComplete((value, error) -> {
+            done.complete(null);
+            guard.releaseAsync().whenComplete((released, loss) -> {
+                if (loss != null && error != null) {
+                    WardlockException.from(loss).addSuppressed(error);
+                }
+                Deferred.complete(outcome, value, loss != null ? loss : error);
+            });
+        });
+        // A minimal stage is of a private subclass, so no caller can have declared that.
+        return result.getClass().getNestHost() == CompletableFuture.class ? (T) outcome : result;
     }
 
     @Override
@@ -45,7 +71,7 @@ final class GuardedRun<G extends Guard> extends LossListener {
         }
     }
 
-    private void end(Throwable failure) {
+    private void leaveThread() {
         synchronized (this) {
             ended = true;
             if (interrupted) {
@@ -53,6 +79,19 @@ final class GuardedRun<G extends Guard> extends LossListener {
             }
         }
         INNERMOST.set(outer);
+    }
+
+    /** One interrupt can stand for the loss of several nested guards. */
+    private void passOnInterrupt() {
+        for (var run = outer; (interrupted || lost) && run != null; run = run.outer) {
+            if (run.guard.loss() != null) {
+                run.onLoss(run.guard.loss());
+            }
+        }
+    }
+
+    private void end(Throwable failure) {
+        leaveThread();
         done.complete(null);
         try {
             guard.close();
@@ -67,12 +106,7 @@ final class GuardedRun<G extends Guard> extends LossListener {
             lost = true;
             throw loss;
         } finally {
-            // One interrupt can stand for the loss of several nested guards.
-            for (var run = outer; (interrupted || lost) && run != null; run = run.outer) {
-                if (run.guard.loss() != null) {
-                    run.onLoss(run.guard.loss());
-                }
-            }
+            passOnInterrupt();
             if (lost && !interrupted && failure instanceof InterruptedException) {
                 // The interrupt was not ours, and the caller does not get its exception.
                 thread.interrupt();

@@ -181,6 +181,18 @@ final class LiveSession {
         List.copyOf(calls).forEach(call -> call.result.completeExceptionally(error));
     }
 
+    /** Keeps a closed session alive in the cluster, so that its work can stop under its locks (rule 9). */
+    void keepAliveUntil(CompletableFuture<?> stopped) {
+        if (id == null || stopped.isDone()) {
+            return;
+        }
+        var call = new Call("POST", "/sessions/" + id + "/keepalive", null, ttl).in(Outbox.Lane.URGENT);
+        call.outlivesClose = true;
+        call.patience = Moment.min(ttl.dividedBy(6), Call.PATIENCE);
+        transport.send(call);
+        loop.unlessDone(stopped, Moment.in(ttl.dividedBy(4)), () -> keepAliveUntil(stopped));
+    }
+
     /** Ends the session in the cluster. If that fails, it expires. */
     CompletableFuture<?> delete() {
         if (id == null) {

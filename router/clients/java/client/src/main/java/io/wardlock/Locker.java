@@ -1,5 +1,6 @@
 package io.wardlock;
 
+import com.google.gson.JsonObject;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.LinkedHashMap;
@@ -82,6 +83,9 @@ public abstract sealed class Locker permits Wardlock, Session {
      * Acquires a lock, runs the work on this thread, and releases the lock. A loss of the lock interrupts the work;
      * that interrupt never reaches the code after this call.
      *
+     * <p>If the work returns a {@code Future} or a {@code CompletionStage}, the lock is held until that completes. For
+     * a {@code CompletableFuture} you get one that completes after the release, and fails if the lock was lost.
+     *
      * @return the result of the work
      * @throws LockHeldException if another holder still has the lock after the wait
      * @throws LockLostException if the lock was lost before the work ended; an exception of the work is suppressed
@@ -89,8 +93,12 @@ public abstract sealed class Locker permits Wardlock, Session {
     public final <T, E extends Exception> T withLock(String name, LockOptions options, Work<HeldLock, T, E> work)
             throws E {
         Objects.requireNonNull(work, "work");
-        try (var lock = lock(name, options)) {
+        var lock = lock(name, options);
+        try {
             return new GuardedRun<>(lock).run(work);
+        } catch (Error e) {
+            lock.releaseAsync();
+            throw e;
         }
     }
 
@@ -190,7 +198,30 @@ public abstract sealed class Locker permits Wardlock, Session {
      */
     public final <T, E extends Exception> T lead(String election, String candidateId, Work<Leadership, T, E> work)
             throws E {
-        return Candidate.lead(() -> campaign(election, candidateId), Objects.requireNonNull(work, "work"));
+        Objects.requireNonNull(work, "work");
+        return Candidate.lead(() -> campaign(election, candidateId), Deferred.awaiting(work));
+    }
+
+    /**
+     * Runs a scheduled job on one of the hosts that call this, as {@link #runWithLock} does.
+     *
+     * <p>The job is skipped while another run holds the lock, and until {@code atLeast} has passed since the last run
+     * began, even if that run has failed or its process has exited. Choose {@code atLeast} longer than the hosts'
+     * clocks differ, and shorter than the job's period. This also uses the lock {@code NAME:once}.
+     *
+     * @return whether the job ran here
+     */
+    public final <E extends Exception> boolean once(String name, Duration atLeast, Action<E> job) throws E {
+        Objects.requireNonNull(job, "job");
+        if (atLeast.compareTo(Duration.ofMillis(100)) < 0 || atLeast.compareTo(Duration.ofDays(30)) > 0) {
+            throw new IllegalArgumentException("atLeast must be between 100 ms and 30 days, not " + atLeast);
+        }
+        try (var lock = tryLock(name).orElse(null)) {
+            return lock != null && recordRun(name, atLeast) && new GuardedRun<>(lock).run(held -> {
+                job.run(held);
+                return true;
+            });
+        }
     }
 
     abstract Pool pool();
@@ -210,6 +241,27 @@ public abstract sealed class Locker permits Wardlock, Session {
 
     private <G extends Guard> CompletableFuture<G> acquireAsync(Claim<G> claim) {
         return new Acquisition<>(pool(), claim, pool().loop.workers()).begin();
+    }
+
+    /**
+     * Takes a lock that expires at once and leaves a lock delay, which needs neither a process nor a long session. Its
+     * session is left to expire, because closing it could count as a release.
+     */
+    private boolean recordRun(String name, Duration atLeast) {
+        var opened = post("/sessions", pool().sessionFields());
+        var body = Json.object("sessionId", Json.string(opened, "sessionId"), "timeout", "100ms", "lockDelay", atLeast);
+        try {
+            post(HeldLock.path(name + ":once") + "/acquire", body);
+            return true;
+        } catch (LockHeldException e) {
+            return false;
+        }
+    }
+
+    private JsonObject post(String path, JsonObject body) {
+        var call = new Call("POST", path, body, pool().timeout).keyed();
+        pool().loop.execute(() -> pool().transport.send(call));
+        return Futures.await(call.result);
     }
 
     private Claim<HeldLock> lockClaim(String name, LockOptions options) {

@@ -24,6 +24,8 @@ final class Pool {
     private static final int MAX_UNANSWERED = 16;
     /** The time that callbacks get to stop the work, before closing frees their locks. */
     private static final Duration CALLBACK_TIMEOUT = Duration.ofSeconds(1);
+    /** The same for the work itself. */
+    private static final Duration STOP_TIMEOUT = Duration.ofSeconds(10);
 
     /** The right of an acquisition to ask the cluster. */
     record Turn(LiveSession session, List<Claim.Key> keys, boolean isTry) {
@@ -67,6 +69,10 @@ final class Pool {
         this.fields = fields;
         this.ttl = ttl;
         this.explicit = explicit;
+    }
+
+    JsonObject sessionFields() {
+        return Json.with(fields.deepCopy(), "ttl", ttl);
     }
 
     boolean isExplicit() {
@@ -176,17 +182,31 @@ final class Pool {
         if (!isClosed()) {
             refusal = WardlockException.closed();
             var ending = List.copyOf(sessions.values());
-            stopping = ending.stream().flatMap(session -> session.guards.stream()).flatMap(Guard::listeners).toList();
             failQueued(refusal);
             ending.forEach(session -> session.lose("its client or session was closed"));
-            var stopped = Futures.all(stopping.stream().map(listener -> listener.done));
-            loop.unlessDone(stopped, Moment.in(CALLBACK_TIMEOUT), () -> stopped.complete(null));
+            // Work that begins after this finds its guard lost.
+            stopping = ending.stream().flatMap(session -> session.guards.stream()).flatMap(Guard::listeners).toList();
+            var stopped = CompletableFuture.allOf(endOf(true, STOP_TIMEOUT), endOf(false, CALLBACK_TIMEOUT));
+            ending.forEach(session -> session.keepAliveUntil(stopped));
             stopped.thenComposeAsync(done -> Futures.all(ending.stream().map(LiveSession::delete)), loop)
                     .whenComplete((deleted, error) -> finished.complete(null));
         }
         // A callback that closes the client cannot end before that.
-        stopping.stream().filter(listener -> listener.thread == caller).forEach(own -> own.done.complete(null));
+        stopping.stream().filter(listener -> listener.thread == caller && !(listener instanceof GuardedRun))
+                .forEach(own -> own.done.complete(null));
         return finished;
+    }
+
+    /** Returns whether closing waits for work on this thread, which therefore cannot wait for the closing. */
+    boolean waitsFor(Thread caller) {
+        return stopping.stream().anyMatch(listener -> listener.thread == caller && !listener.done.isDone());
+    }
+
+    private CompletableFuture<Void> endOf(boolean work, Duration limit) {
+        var listeners = stopping.stream().filter(listener -> listener instanceof GuardedRun == work);
+        var ended = Futures.all(listeners.map(listener -> listener.done));
+        loop.unlessDone(ended, Moment.in(limit), () -> ended.complete(null));
+        return ended;
     }
 
     /** Takes an acquisition through the queues of its names, one after another, so that a set blocks no other name. */

@@ -1,5 +1,7 @@
 package io.wardlock;
 
+import java.util.concurrent.CompletableFuture;
+
 /**
  * An explicit session, from {@link Wardlock#openSession}. All its locks are lost together, and it is not replaced then:
  * further requests fail with the code {@code session-ended}.
@@ -20,10 +22,13 @@ public final class Session extends Locker implements AutoCloseable {
         return id;
     }
 
-    /** Marks its guards as lost, and then ends the session, which releases their locks. Further calls do nothing. */
+    /** Ends this session in the way in which {@link Wardlock#close} ends all. */
     @Override
     public void close() {
-        closeWith(pool::close);
+        closeWith(caller -> {
+            var closed = pool.close(caller);
+            return pool.waitsFor(caller) ? CompletableFuture.completedFuture(null) : closed;
+        });
     }
 
     @Override

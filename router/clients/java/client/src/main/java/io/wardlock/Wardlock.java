@@ -151,8 +151,11 @@ public final class Wardlock extends Locker implements AutoCloseable {
     }
 
     /**
-     * Marks all guards as lost, gives their callbacks up to a second, and then ends the sessions, which releases the
-     * locks. Open and later calls fail with the code {@code closed}. Closing twice does no harm.
+     * Marks all guards as lost, and then ends the sessions, which releases the locks. In between, the work of
+     * {@code withLock}, {@code lead} and {@code once} gets up to 10 seconds to end, and callbacks of a loss get one. If
+     * such work is the caller, this returns at once, and the rest happens in the background.
+     *
+     * <p>Open and later calls fail with the code {@code closed}. Closing twice does no harm.
      */
     @Override
     public void close() {
@@ -272,7 +275,8 @@ public final class Wardlock extends Locker implements AutoCloseable {
             var cleaned = CompletableFuture.completedFuture(rawCalls).thenComposeAsync(RawCalls::close, loop);
             closing = ended.runAfterBothAsync(cleaned, transport::close, loop).thenRun(loop::close);
         }
-        return closing;
+        boolean waitsForCaller = pools.stream().anyMatch(each -> each.waitsFor(caller));
+        return waitsForCaller ? CompletableFuture.completedFuture(null) : closing;
     }
 
     private static Duration checkTimeout(Duration limit) {

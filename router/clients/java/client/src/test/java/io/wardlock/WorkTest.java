@@ -9,6 +9,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -23,6 +25,32 @@ class WorkTest extends ClusterTest {
             throw new IOException();
         }));
         assertTrue(rival.lock(name).isHeld());
+    }
+
+    @Test
+    void aReturnedFutureKeepsTheLock() {
+        var rest = new CompletableFuture<String>();
+        var result = client.withLock(name, lock -> rest);
+        assertTrue(rival.tryLock(name).isEmpty());
+        rest.complete("done");
+        assertEquals("done", result.join());
+
+        var task = client.withLock(name, lock -> new FutureTask<>(() -> "done"));
+        assertTrue(rival.tryLock(name).isEmpty());
+        task.run();
+        assertTrue(rival.lock(name).isHeld());
+    }
+
+    @Test
+    void aReturnedFutureReportsALoss() {
+        var locks = new LinkedBlockingQueue<HeldLock>();
+        var result = client.withLock(name, lock -> {
+            locks.add(lock);
+            return lock.lost();
+        });
+        CLUSTER.lose(locks.remove());
+        assertInstanceOf(LockLostException.class, assertThrows(RuntimeException.class, result::join).getCause());
+        assertFalse(Thread.interrupted());
     }
 
     @Test

@@ -45,7 +45,8 @@ public final class Driver {
             long id, String op, long of, List<String> addresses, String clientId, long ttlMs, String certs,
             String tokenFile, String name, List<String> names, Long waitMs, String mode, Integer permits, Long leaseMs,
             String candidate, String value, String path, Long expectedVersion, long version, Long guard, String service,
-            String instance, String address, int port, String kind, String prefix, String since) {
+            String instance, String address, int port, String kind, String prefix, String since, long runMs,
+            long stopMs, long atLeastMs, boolean closes) {
     }
 
     private record View(Supplier<Map<String, Object>> read) {
@@ -108,6 +109,9 @@ public final class Driver {
                     ? client(c).config().put(c.path(), c.value())
                     : client(c).config().put(c.path(), Value.of(c.value()), c.expectedVersion()));
             case "get" -> get(c);
+            case "run" -> client(c).withLock(c.name(), lock -> work(c));
+            case "lead" -> client(c).lead(c.name(), "driver", leadership -> work(c));
+            case "once" -> Map.of("ran", client(c).once(c.name(), Duration.ofMillis(c.atLeastMs()), lock -> work(c)));
             case "txn" -> {
                 var transaction = client(c).transaction().ifVersion(c.path(), c.version());
                 if (c.guard() != null) {
@@ -123,6 +127,22 @@ public final class Driver {
                 yield Map.of();
             }
         };
+    }
+
+    private Map<String, ?> work(Command c) {
+        print(Map.of("id", c.id(), "event", "began", "atMs", System.currentTimeMillis()));
+        if (c.closes()) {
+            client(c).close();
+        }
+        for (long millis : List.of(c.runMs(), c.stopMs())) {
+            try {
+                Thread.sleep(millis);
+            } catch (InterruptedException e) {
+                continue;
+            }
+        }
+        print(Map.of("id", c.id(), "event", "finished", "atMs", System.currentTimeMillis()));
+        return Map.of();
     }
 
     private void act(Command c, Object target) {

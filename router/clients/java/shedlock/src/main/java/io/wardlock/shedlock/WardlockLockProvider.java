@@ -14,6 +14,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.regex.Pattern;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
@@ -32,12 +33,15 @@ import net.javacrumbs.shedlock.support.LockException;
  * </code></pre>
  *
  * <p>ShedLock expects a lock to outlive its process: until {@code lockAtMostFor} after a crash, and until
- * {@code lockAtLeastFor} after the task. So these locks are leases in a session with the longest TTL, 24 hours, which
- * is kept alive at each use and never closed. That also limits {@code lockAtMostFor} to 24 hours. Unlike a session for
- * each lock, it lets a lock be extended beyond its first duration.
+ * {@code lockAtLeastFor} after the task. So these locks are leases in a session with the longest TTL, which is kept
+ * alive at each use and never closed. That TTL also limits {@code lockAtMostFor}: it is the cluster's
+ * {@code max_session_ttl_s}, by default 24 hours. Unlike a session for each lock, it lets a lock be extended beyond its
+ * first duration.
  */
 public final class WardlockLockProvider implements ExtensibleLockProvider {
-    private static final Duration SESSION_TTL = Duration.ofHours(24);
+    private static final Duration MAX_TTL = Duration.ofHours(24);
+    /** The wording of this refusal is stable. */
+    private static final Pattern TTL_CAP = Pattern.compile("max_session_ttl_s: use at most (\\d+) s");
     private static final Duration MIN_LEASE = Duration.ofMillis(100);
     private static final Duration ACQUIRE_TIMEOUT = Duration.ofMillis(4900);
     private static final Set<String> TAKEN = Set.of("held", "already-held");
@@ -48,6 +52,7 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
     /** The names with an open acquire. A second one in the session would keep the first from being cancelled. */
     private final Set<String> acquiring = ConcurrentHashMap.newKeySet();
     private volatile String sessionId;
+    private volatile Duration sessionTtl = MAX_TTL;
     private final Lock opening = new ReentrantLock(true);
 
     /** Creates a provider whose lock names begin with {@code shedlock/}. */
@@ -64,18 +69,19 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
     /**
      * Acquires the lock if it is free, within 5 seconds. If this throws, as after an interrupt, nothing stays held.
      *
-     * @throws IllegalArgumentException if {@code lockAtMostFor} is longer than 24 hours
+     * @throws IllegalArgumentException if {@code lockAtMostFor} is longer than the longest TTL
      * @throws LockException if the cluster is unavailable or refuses the call
      */
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
-        checkLimit(configuration);
+        checkLimit(configuration, MAX_TTL);
         long deadline = System.nanoTime() + ACQUIRE_TIMEOUT.toNanos();
         if (!acquiring.add(configuration.getName())) {
             return Optional.empty();
         }
         try {
             var session = liveSession(deadline);
+            checkLimit(configuration, sessionTtl);
             var body = leaseUntil(configuration.getLockAtMostUntil());
             body.addProperty("sessionId", session);
             var sent = ClockProvider.now();
@@ -88,7 +94,7 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
         }
     }
 
-    /** Returns a session that lives for another 24 hours. */
+    /** Returns a session that lives for another TTL. */
     private String liveSession(long deadline) {
         var known = sessionId;
         try {
@@ -102,14 +108,28 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
         opening.lock();
         try {
             if (Objects.equals(sessionId, known)) {
-                var body = new JsonObject();
-                body.addProperty("clientId", client.clientId());
-                body.addProperty("ttl", SESSION_TTL.toSeconds());
-                sessionId = post("/sessions", body, deadline).get("sessionId").getAsString();
+                open(MAX_TTL, deadline);
             }
             return sessionId;
         } finally {
             opening.unlock();
+        }
+    }
+
+    private void open(Duration ttl, long deadline) {
+        var body = new JsonObject();
+        body.addProperty("clientId", client.clientId());
+        body.addProperty("ttl", ttl.toSeconds());
+        try {
+            var opened = post("/sessions", body, deadline);
+            sessionTtl = ttl;
+            sessionId = opened.get("sessionId").getAsString();
+        } catch (WardlockException e) {
+            var cap = TTL_CAP.matcher(e.getMessage());
+            if (!cap.find() || Long.parseLong(cap.group(1)) >= ttl.toSeconds()) {
+                throw e;
+            }
+            open(Duration.ofSeconds(Long.parseLong(cap.group(1))), deadline);
         }
     }
 
@@ -130,10 +150,11 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
         return body;
     }
 
-    private static void checkLimit(LockConfiguration configuration) {
-        if (configuration.getLockAtMostFor().compareTo(SESSION_TTL) > 0) {
+    private static void checkLimit(LockConfiguration configuration, Duration ttl) {
+        if (configuration.getLockAtMostFor().compareTo(ttl) > 0) {
+            var limit = ttl.equals(MAX_TTL) ? "24 hours" : "the cluster's max_session_ttl_s of " + ttl.toSeconds();
             throw new IllegalArgumentException("lockAtMostFor of \"" + configuration.getName()
-                    + "\" is longer than 24 hours: shorten it, and use KeepAliveLockProvider for a longer task");
+                    + "\" is longer than " + limit + ": shorten it, and use KeepAliveLockProvider for a longer task");
         }
     }
 
@@ -170,7 +191,7 @@ public final class WardlockLockProvider implements ExtensibleLockProvider {
 
         @Override
         protected Optional<SimpleLock> doExtend(LockConfiguration extended) {
-            checkLimit(extended);
+            checkLimit(extended, sessionTtl);
             try {
                 client.call("POST", "/sessions/" + session + "/keepalive", null);
                 var sent = ClockProvider.now();

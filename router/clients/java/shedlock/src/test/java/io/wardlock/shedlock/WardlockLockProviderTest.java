@@ -9,6 +9,8 @@ import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import io.wardlock.Wardlock;
 import io.wardlock.testing.DevCluster;
+import java.net.ServerSocket;
+import java.nio.file.Path;
 import java.time.Clock;
 import java.time.Duration;
 import java.time.Instant;
@@ -34,6 +36,7 @@ import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInfo;
+import org.junit.jupiter.api.io.TempDir;
 
 class WardlockLockProviderTest {
     private static final Duration BRIEF = Duration.ofMillis(200);
@@ -66,6 +69,31 @@ class WardlockLockProviderTest {
         });
         execute(rival, () -> runs.add("second"));
         assertEquals(List.of("first", "second"), runs);
+    }
+
+    @Test
+    void theSessionFitsTheClustersLongestTtl(@TempDir Path directory) throws Exception {
+        var program = System.getenv().getOrDefault("WARDLOCK_BINARY", "wardlock");
+        var builder = new ProcessBuilder().directory(directory.toFile()).redirectErrorStream(true);
+        builder.environment().keySet().removeIf(variable -> variable.startsWith("WARDLOCK_"));
+        assertEquals(0, builder.command(program, "certs", "--dir=.", "--node=1").start().waitFor());
+        String address;
+        try (var free = new ServerSocket(0)) {
+            address = "127.0.0.1:" + free.getLocalPort();
+        }
+        var node = builder.command(program, "node", "--bootstrap", "--node=1", "--cluster=capped", "--certs=.",
+                "--data-dir=data", "--listen-quic=" + address, "--listen-http=" + address, "--exit-with-stdin",
+                "--max-session-ttl-s=3600").start();
+        try (var capped = Wardlock.builder().addresses("http://" + address).build()) {
+            assertTrue(node.inputReader().lines().anyMatch(line -> line.contains(" ready ")));
+            var limited = new WardlockLockProvider(capped);
+            var tooLong = config(HOUR.plusSeconds(1), Duration.ZERO);
+            var error = assertThrows(IllegalArgumentException.class, () -> limited.lock(tooLong));
+            assertTrue(error.getMessage().contains("max_session_ttl_s of 3600"));
+            assertTrue(limited.lock(config(HOUR, Duration.ZERO)).isPresent());
+        } finally {
+            node.destroyForcibly().waitFor();
+        }
     }
 
     @Test

@@ -1,0 +1,116 @@
+//! `wardlock init`: writes the certificates and the configuration of a new cluster, in a folder for each host.
+
+use std::{
+    fs, io,
+    net::{IpAddr, Ipv6Addr},
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use clap::Args;
+use wardlock_node::certs::Holder;
+use wardlock_placement::NodeId;
+
+use crate::common::{
+    certs::{Existing, make},
+    failure::{Failure, chain},
+    output,
+};
+
+/// Create the certificates and the configuration of a new cluster.
+///
+/// DIR gets the CA and a client certificate, as from `wardlock certs`. DIR/hosts/HOST gets all that belongs in that
+/// host's /etc/wardlock. Each node serves HTTPS on port 7400, and requires a client certificate.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock init --dir certs wl1.example.net wl2.example.net wl3.example.net")]
+pub(super) struct InitArgs {
+    /// Output directory.
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+
+    /// Number of shards. Changing it later takes an outage. [default: one for each host]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    shards: Option<u16>,
+
+    /// The name or IP address by which nodes and clients reach each host, without a port.
+    #[arg(required = true, value_name = "HOST", value_delimiter = ',', value_parser = host)]
+    hosts: Vec<String>,
+}
+
+fn host(text: &str) -> Result<String, String> {
+    let is_label = |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+    match text.parse::<IpAddr>().is_ok() || text.split('.').all(is_label) {
+        true => Ok(text.to_ascii_lowercase()),
+        false => Err("give a host name or an IP address, without a scheme or a port".to_owned()),
+    }
+}
+
+/// Runs the command.
+pub(super) fn run(args: &InitArgs) -> Result<ExitCode, Failure> {
+    let InitArgs { dir, hosts, .. } = args;
+    if let Some((_, host)) = hosts.iter().enumerate().find(|(at, host)| hosts[..*at].contains(host)) {
+        return Err(Failure::usage(format!("host {host} is given twice")));
+    }
+    let folders = dir.join("hosts");
+    if folders.exists() {
+        let why = "choose another --dir for a new cluster, or add certificates to this one with `wardlock certs`";
+        return Err(Failure::error(format!("{} already exists: {why}", folders.display())));
+    }
+    let nodes = || (1..).map(NodeId).zip(hosts);
+    let wanted = nodes().map(|(node, host)| (Holder::Node(node), vec![host.clone()]));
+    let wanted: Vec<_> = wanted.chain([(Holder::Client, Vec::new())]).collect();
+    make(dir, &wanted, Existing::Refuse).map_err(|error| Failure::error(chain(&error)))?;
+
+    let (config, mut text) = (config(args), String::new());
+    for (node, host) in nodes() {
+        let folder = folders.join(host);
+        write_folder(dir, &folder, node, &config)
+            .map_err(|error| Failure::error(format!("cannot write {}: {error}", folder.display())))?;
+        text += &format!("copy {} to {host}:/etc/wardlock, readable by the user wardlock\n", folder.display());
+    }
+    let urls: Vec<_> = hosts.iter().map(|host| format!("https://{}", address(host, 7400))).collect();
+    text += &format!("clients use WARDLOCK_SERVER={}, and ca.pem, client.pem and client.key\n", urls.join(","));
+    text += "keep ca.key secret: with it, anyone can join the cluster\n";
+    output::print(&text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn is_ipv6(host: &str) -> bool {
+    host.parse::<Ipv6Addr>().is_ok()
+}
+
+fn address(host: &str, port: u16) -> String {
+    if is_ipv6(host) { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+fn config(InitArgs { shards, hosts, .. }: &InitArgs) -> String {
+    let any = if hosts.iter().any(|host| is_ipv6(host)) { "[::]" } else { "0.0.0.0" };
+    let (shards, replicas) = (shards.map_or(hosts.len(), usize::from), if hosts.len() < 3 { 1 } else { 3 });
+    let peers: String =
+        (1..).zip(hosts).map(|(node, host)| format!("{node} = \"{}\"\n", address(host, 7401))).collect();
+    format!(
+        r#"# The same on all hosts; wardlock.env has this node's number. `wardlock node --help` lists all settings.
+cluster = "production"
+data_dir = "/var/lib/wardlock"
+certs = "/etc/wardlock/certs"
+listen_quic = "{any}:7401"
+listen_http = "{any}:7400"
+shards = {shards}
+replicas = {replicas}
+
+[peers]
+{peers}"#
+    )
+}
+
+fn write_folder(dir: &Path, folder: &Path, node: NodeId, config: &str) -> io::Result<()> {
+    let (certs, name) = (folder.join("certs"), Holder::Node(node).file_name());
+    fs::create_dir_all(&certs)?;
+    for file in ["ca.pem".to_owned(), format!("{name}.pem"), format!("{name}.key")] {
+        fs::copy(dir.join(&file), certs.join(&file))?;
+    }
+    fs::write(folder.join("wardlock.env"), format!("WARDLOCK_NODE={node}\n"))?;
+    fs::write(folder.join("wardlock.toml"), config)
+}
