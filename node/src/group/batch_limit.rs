@@ -33,11 +33,11 @@ impl BatchLimit {
 
     /// Notes the commit of an entry of this size.
     pub(super) fn committed(&mut self, bytes: usize, took: Duration) {
-        let shortest = match self.shortest {
-            // Smaller entries have not helped, so the disk or the network itself has become slower.
-            Some(shortest) if self.bytes <= MIN => took.min((shortest + took) / 2),
-            shortest => took.min(shortest.unwrap_or(took)),
-        };
+        // If even small entries take longer, the disk or the network itself is slower. The estimate rises in small steps,
+        // because a stall or the queue of other shards looks the same for a moment.
+        let is_small = bytes as f64 <= 2.0 * MIN;
+        let step = if is_small || self.bytes <= MIN { QUEUING / 10 } else { Duration::ZERO };
+        let shortest = took.min(self.shortest.unwrap_or_default() + step);
         self.shortest = Some(shortest);
         let factor = (3 * shortest + QUEUING).div_duration_f64(took).clamp(0.5, 2.0);
         let next = if factor < 1.0 { self.bytes * factor } else { self.bytes.max(bytes as f64 * factor) };
@@ -49,9 +49,9 @@ impl BatchLimit {
 mod tests {
     use super::*;
 
-    /// The limit after 30 full entries on a disk with this latency and this many bytes a millisecond.
+    /// The limit after 60 full entries on a disk with this latency and this many bytes a millisecond.
     fn settle(limit: &mut BatchLimit, latency_ms: u64, rate: u64) -> usize {
-        for _ in 0..30 {
+        for _ in 0..60 {
             limit.committed(limit.bytes(), Duration::from_millis(latency_ms + limit.bytes() as u64 / rate));
         }
         limit.bytes()
@@ -62,6 +62,8 @@ mod tests {
         let mut limit = BatchLimit::default();
         assert_eq!(settle(&mut limit, 1, 100_000), MAX);
         assert_eq!(settle(&mut limit, 1, 1_000) / 10_000, 10, "about 100 ms of a slow disk");
+        (0..8).for_each(|_| limit.committed(limit.bytes(), Duration::from_secs(1)));
+        assert!(settle(&mut limit, 1, 1_000) < 150_000, "a stall has raised the target");
         assert_eq!(settle(&mut limit, 400, 100_000), MAX);
     }
 }

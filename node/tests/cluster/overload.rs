@@ -26,8 +26,9 @@ fn a_flood_delays_neither_a_modest_client_nor_a_release() {
             .set_conditions(LinkConditions { delay: Duration::from_millis(100), ..LinkConditions::default() });
 
         let name = |n| format!("{{one}}/{n}");
-        let flooding =
-            join_all((0..3_000).map(|n| client.raw().write(heavy_acquire(&client, flood, &name(n)), TIMEOUT / 2)));
+        let flooding = join_all(
+            (0..3_000).map(|n| client.raw().write(heavy_acquire(&client, flood, &name(n)), Duration::from_secs(2))),
+        );
         let others = async {
             sleep(Duration::from_millis(50)).await;
             let (began, request) = (Instant::now(), client.raw().new_request_id());

@@ -44,5 +44,9 @@ func (c *Client) recordRun(ctx context.Context, name string, atLeast time.Durati
 		return err
 	}
 	body = map[string]any{"sessionId": opened.SessionID, "timeout": seconds(minLease), "lockDelay": seconds(atLeast)}
-	return c.Call(ctx, http.MethodPost, lockPath(name+":once")+"/acquire", body, nil)
+	// The retry of a granted request finds it expired.
+	if err := c.Call(ctx, http.MethodPost, lockPath(name+":once")+"/acquire", body, nil); codeOf(err) != "expired" {
+		return err
+	}
+	return nil
 }

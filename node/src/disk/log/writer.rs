@@ -13,6 +13,7 @@ use std::{
     io,
     sync::{Arc, atomic::Ordering::Relaxed},
     thread,
+    time::Duration,
 };
 
 use redb::{Database, Durability};
@@ -39,6 +40,9 @@ use crate::{
 const DEAD_ROWS: usize = 128;
 /// redb reads a row to delete it. So a commit stops at this many bytes, plus twice the bytes that it adds.
 const DEAD_BYTES: u64 = 1 << 20;
+/// All groups wait while the journal's rows move into the database, which takes about twice as long as writing them did.
+/// So rows of this many bytes move as soon as the disk has been busy for this long.
+const SLOW_FLUSH: (usize, Duration) = (128 << 10, Duration::from_millis(50));
 
 /// The reasons why a commit failed. It is not repeated.
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +77,8 @@ pub struct LogWriter {
     committed_pending: BTreeMap<GroupId, Arc<Group>>,
     /// The number of commits since the database was written.
     commits_unflushed: u32,
+    /// The duration of those commits, and of that write.
+    busy: Duration,
     row: RowBuilder,
     queue: Arc<Queue>,
     counters: Arc<Counters>,
@@ -99,6 +105,7 @@ impl LogWriter {
             hard_states,
             committed_pending: BTreeMap::new(),
             commits_unflushed: 0,
+            busy: Duration::ZERO,
             row: RowBuilder::default(),
             queue,
             counters,
@@ -127,6 +134,7 @@ impl LogWriter {
             match self.commit(&batch) {
                 Ok(entries) => {
                     let took = started.elapsed();
+                    self.busy = if self.commits_unflushed == 0 { took } else { self.busy + took };
                     fsync.record(took.as_secs_f64());
                     batch_entries.record(entries as f64);
                     self.counters.commits.fetch_add(1, Relaxed);
@@ -234,7 +242,9 @@ impl LogWriter {
             self.counters.bytes_written.fetch_add(sealed.len() as u64, Relaxed);
             self.journaled.push_back((row, sealed.to_vec()));
         }
-        let flushes = self.commits_unflushed >= self.options.settle_every || !changed.is_empty();
+        let is_slow =
+            self.busy >= SLOW_FLUSH.1 && self.journaled.iter().map(|(_, row)| row.len()).sum::<usize>() >= SLOW_FLUSH.0;
+        let flushes = self.commits_unflushed >= self.options.settle_every || is_slow || !changed.is_empty();
         if !flushes && !has_row {
             return Ok(());
         }

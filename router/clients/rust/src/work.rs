@@ -119,7 +119,8 @@ pub async fn record_run(guard: &Guard, at_least: Duration) -> Result<(), LockErr
     };
     for command in [Command::OpenSession { session, holder }, Command::Acquire(acquire)] {
         match raw.write(command, TIMEOUT).await? {
-            Outcome::Opened { .. } | Outcome::Granted(_) => {}
+            // The retry of a granted request finds it expired.
+            Outcome::Opened { .. } | Outcome::Granted(_) | Outcome::Expired => {}
             // This says nothing about the session of the guard.
             Outcome::Closing | Outcome::Ended | Outcome::UnknownSession => return Err(LockError::SessionLost),
             other => return Err(owner.refused(other)),

@@ -158,14 +158,16 @@ export class Lock extends Guard {
    * @internal Takes a lock that expires at once and leaves a lock delay, which needs neither a process nor a long
    * session. Its session is left to expire, because closing it could count as a release.
    */
-  async recordRun(clientId: string, atLeast: number): Promise<Grant> {
+  async recordRun(clientId: string, atLeast: number): Promise<true> {
     const { transport, ttl } = this.session;
     const { sessionId } = await transport.change<{ sessionId: string }>("POST", "/sessions", {
       clientId,
       ttl: duration(ttl),
     });
     const body = { sessionId, timeout: duration(MIN_LEASE), lockDelay: duration(atLeast) };
-    return transport.change("POST", route`/locks/${`${this.name}:once`}/acquire`, body);
+    // The retry of a granted request finds it expired.
+    await transport.change("POST", route`/locks/${`${this.name}:once`}/acquire`, body).catch(ignore("expired"));
+    return true;
   }
 
   /** @internal */

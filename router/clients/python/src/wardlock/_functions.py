@@ -112,7 +112,11 @@ class Once:
         pool = self._client._pool
         opened = await pool.link.send(Call("POST", "/sessions", pool.request, key=uuid.uuid4().hex))
         body: Json = {"sessionId": opened["sessionId"], "timeout": MIN_LEASE, "lockDelay": at_least}
-        await pool.link.send(Call("POST", f"/locks/{segment(name + ':once')}/acquire", body, key=uuid.uuid4().hex))
+        try:
+            await pool.link.send(Call("POST", f"/locks/{segment(name + ':once')}/acquire", body, key=uuid.uuid4().hex))
+        except Error as error:
+            if error.code != "expired":  # The retry of a granted request finds it expired.
+                raise
 
 
 class Lead:

@@ -255,6 +255,12 @@ public abstract sealed class Locker permits Wardlock, Session {
             return true;
         } catch (LockHeldException e) {
             return false;
+        } catch (WardlockException e) {
+            // The retry of a granted request finds it expired.
+            if (e.is("expired")) {
+                return true;
+            }
+            throw e;
         }
     }
 
