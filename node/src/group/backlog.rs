@@ -173,7 +173,9 @@ fn sender(machine: &Machine, request: &GroupRequest) -> [u64; 3] {
     let client = hash(client.or_else(|| command.key().map(|key| name_prefix(&key.name))));
     let (client, session) = match command {
         Command::OpenSession { holder, .. } => (hash(front_client(&holder.metadata).unwrap_or(&holder.client_id)), 0),
-        Command::Acquire(ask) => front_client(&ask.metadata).map_or((client, hash(ask.session)), |it| (0, hash(it))),
+        // A Redis or etcd program may have many connections, but its names look alike. Many prefixes gain it few turns.
+        Command::Acquire(ask) => front_client(&ask.metadata)
+            .map_or((client, hash(ask.session)), |it| (hash(name_prefix(&ask.key.name)) % 16, hash(it))),
         _ => (client, hash(command.session())),
     };
     [connection, client, session]
