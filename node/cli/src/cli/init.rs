@@ -66,7 +66,7 @@ pub(super) fn run(args: &InitArgs) -> Result<ExitCode, Failure> {
     let (config, mut text) = (config(args), String::new());
     for (node, host) in nodes() {
         let folder = folders.join(host);
-        write_folder(dir, &folder, node, &config)
+        write_folder(dir, &folder, node, host, &config)
             .map_err(|error| Failure::error(format!("cannot write {}: {error}", folder.display())))?;
         text += &format!("copy {} to {host}:/etc/wardlock, readable by the user wardlock\n", folder.display());
     }
@@ -91,7 +91,7 @@ fn config(InitArgs { shards, hosts, .. }: &InitArgs) -> String {
     let peers: String =
         (1..).zip(hosts).map(|(node, host)| format!("{node} = \"{}\"\n", address(host, 7401))).collect();
     format!(
-        r#"# The same on all hosts; wardlock.env has this node's number. `wardlock node --help` lists all settings.
+        r#"# The same on all hosts; wardlock.env has what differs. `wardlock node --help` lists all settings.
 cluster = "production"
 data_dir = "/var/lib/wardlock"
 certs = "/etc/wardlock/certs"
@@ -105,12 +105,13 @@ replicas = {replicas}
     )
 }
 
-fn write_folder(dir: &Path, folder: &Path, node: NodeId, config: &str) -> io::Result<()> {
+fn write_folder(dir: &Path, folder: &Path, node: NodeId, host: &str, config: &str) -> io::Result<()> {
     let (certs, name) = (folder.join("certs"), Holder::Node(node).file_name());
     fs::create_dir_all(&certs)?;
     for file in ["ca.pem".to_owned(), format!("{name}.pem"), format!("{name}.key")] {
         fs::copy(dir.join(&file), certs.join(&file))?;
     }
-    fs::write(folder.join("wardlock.env"), format!("WARDLOCK_NODE={node}\n"))?;
+    let variables = format!("WARDLOCK_NODE={node}\nWARDLOCK_ADVERTISE_HTTP={}\n", address(host, 7400));
+    fs::write(folder.join("wardlock.env"), variables)?;
     fs::write(folder.join("wardlock.toml"), config)
 }
