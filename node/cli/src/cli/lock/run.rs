@@ -40,7 +40,7 @@ A paused or partitioned machine can outlive its lock: have the resource check WA
 
 Examples:
   wardlock lock run nightly-backup -- pg_dump -f /backup/db.sql db
-  wardlock lock run --at-least 5m cron/report -- ./report.sh    # on one host; the others exit with 75
+  wardlock lock run --at-least 5m cron/report -- ./report.sh    # on one host; others exit with 75
   wardlock lock run -w 30s --permits 4 gpu -- ./train
   wardlock lock run accounts/7 --also accounts/9 -- ./transfer    # both, or none")]
 pub(super) struct Run {
