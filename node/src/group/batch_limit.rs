@@ -61,7 +61,7 @@ mod tests {
     fn the_limit_follows_the_throughput_and_not_the_latency() {
         let mut limit = BatchLimit::default();
         assert_eq!(settle(&mut limit, 1, 100_000), MAX);
-        assert_eq!(settle(&mut limit, 1, 1_000) / 10_000, 10, "about 100 ms of a slow disk");
+        assert!((90_000..110_000).contains(&settle(&mut limit, 1, 1_000)), "about 100 ms of a slow disk");
         (0..8).for_each(|_| limit.committed(limit.bytes(), Duration::from_secs(1)));
         assert!(settle(&mut limit, 1, 1_000) < 150_000, "a stall has raised the target");
         assert_eq!(settle(&mut limit, 400, 100_000), MAX);

@@ -135,6 +135,8 @@ impl Machine {
             // The client counts its lease from the time of *this* request, plus the wait.
             waiter.since = now;
             let before = std::mem::replace(&mut waiter.ask, LockRequest::new(acquire, attachment));
+            self.manager.heap_bytes += waiter.ask.heap_bytes(&key);
+            self.manager.heap_bytes -= before.heap_bytes(&key);
             if before.value() != waiter.ask.value() {
                 self.manager.enrolled(&key, &waiter.ask, place.priority, cx);
             }
