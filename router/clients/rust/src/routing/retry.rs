@@ -368,7 +368,9 @@ impl RetryState {
                 // A node slows down readers of large answers in this way, so a read keeps its whole timeout.
                 self.unserved_since.take_if(|_| !request.is_write());
                 let is_new_write = request.is_write() && !self.maybe_applied;
-                match request.is_urgent() || router.retry_budget.take(Instant::now()) {
+                // An attempt that is still unanswered at the deadline would turn a clear refusal into an unknown outcome.
+                let has_time = !is_new_write || Instant::now() + self.pause + OVERLOAD_BACKOFF.1 < self.deadline;
+                match request.is_urgent() || has_time && router.retry_budget.take(Instant::now()) {
                     true if is_new_write && !request.is_urgent() => {
                         (self.pause, self.pause_max) = (self.pause.max(OVERLOAD_BACKOFF.0), OVERLOAD_BACKOFF.1);
                     }
