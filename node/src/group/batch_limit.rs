@@ -1,6 +1,6 @@
 //! Limits the size of a shard's entries by the time that they take to commit.
 //!
-//! What is proposed can no longer be refused, and heartbeats and keep-alives wait behind it for the disk, the network
+//! A leader cannot refuse a write that it has proposed, and urgent writes wait behind it for the disk, the network
 //! and the CPU. So the limit works like a congestion window: it grows while entries commit within a target, and shrinks
 //! when they take longer. The target follows the time of small entries, so a slow fsync or a distant node alone does
 //! not lower it.

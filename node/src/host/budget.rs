@@ -36,7 +36,7 @@ const BUDGET_PER_HISTORY: u64 = 8;
 /// The messages between nodes are frozen, so a report travels as a finding with this code.
 const REPORT: &str = "memory-report";
 
-/// What a node tells the others.
+/// The report that a node sends to the others.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Report {
     budget: u64,

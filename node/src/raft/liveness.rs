@@ -28,7 +28,7 @@ use crate::config::Timing;
 const IDLE_LEASES: u32 = 2;
 /// The leases for which a leader without a quorum is silent: one for the followers' lease, one for an election.
 const SILENT_LEASES: u32 = 2;
-/// A follower whose disk has finished nothing for this long is stuck rather than busy, and no longer counts as alive.
+/// A follower whose disk has finished nothing for this long is stuck rather than busy, and does not count as alive.
 const BUSY_DISK: Duration = Duration::from_secs(5);
 
 /// The library's view of a replica that leads.
