@@ -1,4 +1,4 @@
-"""Starts Wardlock clusters on loopback. Each process ends with this one, because it reads its pipe."""
+"""Starts clusters on this machine. Each process ends with this one."""
 
 import contextlib
 import json
@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from .delays import LOOPBACK, Delays
 from .shell import find, output
 
 NODES, MAX_NODES = 3, 9
@@ -84,24 +85,32 @@ def dev(wardlock: str, shards: int, http: str = "127.0.0.1:0") -> Iterator[Clust
 
 @contextlib.contextmanager
 def nodes(
-    wardlock: str, shards: int, certs: Path, count: int = NODES, has_redis: bool = False, nice: int = 0
+    wardlock: str,
+    shards: int,
+    certs: Path,
+    count: int = NODES,
+    has_redis: bool = False,
+    nice: int = 0,
+    delays: Delays = LOOPBACK,
 ) -> Iterator[Cluster]:
     """Runs nodes with a gateway each."""
     quic, tcp = free_addresses(socket.SOCK_DGRAM, count), free_addresses(socket.SOCK_STREAM, 2 * count)
     http, redis = {node: tcp[node] for node in quic}, {node: tcp[count + node] for node in quic if has_redis}
-    peers = "".join(f'{node} = "{address}"\n' for node, address in quic.items())
+    peers = "".join(f'{node} = "{delays.far(address)}"\n' for node, address in quic.items())
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wardlock-nodes-")))
         log = stack.enter_context(open(directory / "log", "a"))
         processes = []
         for node in quic:
             settings = {"cluster": "figures", "node": node, "shards": shards, "certs": str(certs)}
-            settings |= {"data_dir": str(directory / str(node)), "listen_quic": quic[node], "listen_http": http[node]}
+            settings |= {"data_dir": str(directory / str(node)), "listen_http": http[node]}
+            settings |= {"listen_quic": delays.near(quic[node]), "advertise_quic": delays.far(quic[node])}
             settings |= {"redis_listen": redis[node]} if has_redis else {}
             config = directory / f"{node}.toml"
             lines = "".join(f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in settings.items())
             config.write_text(f"{lines}[peers]\n{peers}")
             command = ["nice", "-n", str(nice), wardlock, "node", "--config", str(config), "--exit-with-stdin"]
+            command[:0] = delays.prefix
             process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log))
             # The data is thrown away, so draining would only cost time.
             stack.callback(process.kill)
@@ -113,6 +122,28 @@ def nodes(
             if time.monotonic() > deadline or any(process.poll() is not None for process in processes):
                 raise RuntimeError(f"the nodes did not get ready:\n{Path(log.name).read_text()[-4000:]}")
             time.sleep(0.1)
+        yield cluster
+
+
+@contextlib.contextmanager
+def etcd(tools: Path, delays: Delays) -> Iterator[Cluster]:
+    """Runs the members of etcd, with their default settings. Clients can also come over the slow link."""
+    tcp = list(free_addresses(socket.SOCK_STREAM, 2 * NODES).values())
+    names = ",".join(f"{member}=http://{delays.far(tcp[NODES + member])}" for member in range(NODES))
+    with contextlib.ExitStack() as stack:
+        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="wardlock-etcd-"))
+        cluster = Cluster([f"http://{address}" for address in tcp[:NODES]], [])
+        for member, client in enumerate(cluster.gateways):
+            peer = f"http://{tcp[NODES + member]}"
+            command = [str(tools / "etcd"), f"--name={member}", f"--initial-cluster={names}", "--log-level=fatal"]
+            command += [f"--listen-peer-urls={delays.near(peer)}", f"--initial-advertise-peer-urls={delays.far(peer)}"]
+            command += [f"--listen-client-urls={client},{delays.near(client)}", f"--advertise-client-urls={client}"]
+            command[:0] = ["setpriv", "--pdeathsig=KILL", *delays.prefix]
+            process = stack.enter_context(subprocess.Popen(command, cwd=directory))
+            stack.callback(process.kill)
+        for client in cluster.gateways:
+            timeouts = f"--dial-timeout={READY}s", f"--command-timeout={READY}s"
+            output(str(tools / "etcdctl"), f"--endpoints={client}", *timeouts, "get", "ready")
         yield cluster
 
 

@@ -64,7 +64,7 @@ use self::{
 };
 pub(crate) use self::{
     fault::FaultKind,
-    hardware::Hardware,
+    hardware::{Delays, Hardware},
     isolated::{NotIsolated, Setup},
 };
 use crate::{bench::workload::FastRng, drivers::TargetArgs};
@@ -78,7 +78,7 @@ const LAST_ERRORS: usize = 20;
 /// The type that `statfs` returns for a file system in memory.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
-/// The `wardlock` binary, and the place for the data.
+/// The `wardlock` binary, the place for the data, and the emulated delays.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub(crate) struct Local {
     /// Path of the `wardlock` binary. [default: beside this binary, else the one on PATH]
@@ -88,6 +88,8 @@ pub(crate) struct Local {
     /// system's temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) delays: Delays,
 }
 
 /// A running cluster.
@@ -119,6 +121,12 @@ impl Cluster {
     /// If there is no program, or the cluster does not start; with the output of `wardlock dev`. On a signal, after
     /// the cluster has ended.
     pub(crate) async fn start(local: &Local, nodes: u32, shards: u32) -> anyhow::Result<Cluster> {
+        if local.delays != Delays::default() {
+            let mut cluster =
+                Cluster::start_apart(local, Setup { nodes, shards, gateways: true, ..Setup::default() }).await?;
+            cluster.server = format!("http://{}", cluster.gateway(1)?[0]);
+            return Ok(cluster);
+        }
         let program = program::find(local.wardlock.as_deref())?;
         if std::io::stderr().is_terminal() {
             eprintln!("starting {nodes} nodes with {shards} shards: {}", program.display());
@@ -273,7 +281,7 @@ impl Cluster {
 
     /// The address of the DNS server.
     pub(crate) fn dns(&self) -> anyhow::Result<SocketAddr> {
-        self.dns.context("the cluster answers no DNS")
+        self.dns.context("a cluster with emulated delays answers no DNS")
     }
 
     fn node(&mut self, id: u32) -> anyhow::Result<&mut Node> {

@@ -51,7 +51,7 @@
 //!
 //! A round asks only as many replicas as a quorum needs, on the nodes that have answered first lately. So with three
 //! replicas it costs one message and its answer, with some ten bytes for each group, and no disk access, task or timer
-//! for each group. While one round is under way, the questions for the next one gather.
+//! for each group. The [pacer](crate::pacer) decides when groups ask, and rounds may overlap.
 
 mod round;
 
@@ -79,14 +79,10 @@ use crate::{
 
 /// The most claims in one message, far below the urgent lane's limit.
 const CLAIMS: usize = 1_024;
-/// A round that takes longer does not hold up the next one, because some groups may have lost their quorum.
-const SLOW: Duration = Duration::from_millis(10);
 /// After this time a round asks the nodes that it has left out. It is longer than a round trip within a region.
 const HEDGE: Duration = Duration::from_millis(3);
 /// One of this many rounds asks all nodes at once, to learn which are quickest.
 const SURVEY: u64 = 64;
-/// The most rounds under way.
-const ROUNDS: usize = 64;
 
 /// A leadership that is to be confirmed.
 pub struct Question {
@@ -125,7 +121,8 @@ impl Barrier {
     }
 
     /// Resolves once a round that begins after the call has confirmed this leadership. The number of calls is bounded
-    /// by the callers: a leader has one under way, and a leadership that ends leaves one behind until the timeout.
+    /// by the callers: a leader has a few dozen in flight at most, and a leadership that ends leaves them behind
+    /// until the timeout.
     pub fn ask(&self, question: Question) -> impl Future<Output = Result<(), Refusal>> + Send + use<> {
         let (done, confirmed) = oneshot::channel();
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
@@ -141,20 +138,16 @@ impl Barrier {
     /// Runs the rounds until it is dropped.
     pub async fn run(self: Arc<Self>) {
         let mut rounds = FuturesUnordered::new();
-        let (mut latest, mut ended, mut slow_at) = (0_u64, 0, Instant::now());
+        let mut number = 0_u64;
         loop {
-            let free = rounds.len() < ROUNDS;
-            let next = free && (ended == latest || Instant::now() >= slow_at);
             tokio::select! {
                 biased;
-                Some(round) = rounds.next() => ended = ended.max(round),
-                () = self.arrived.notified(), if next => {
+                Some(()) = rounds.next() => {}
+                () = self.arrived.notified() => {
                     let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
-                    (latest, slow_at) = (latest + 1, Instant::now() + SLOW);
-                    let round = self.round(pending, latest.is_multiple_of(SURVEY));
-                    rounds.push(async move { round.await; latest });
+                    number += 1;
+                    rounds.push(self.round(pending, number.is_multiple_of(SURVEY)));
                 }
-                () = tokio::time::sleep_until(slow_at), if !next && free => {}
             }
         }
     }

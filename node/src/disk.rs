@@ -12,7 +12,7 @@
 //! # Promises
 //! 1. Everything that was acknowledged as durable is there after a crash at any moment.
 //! 2. Data that fails its checksum is never skipped: the node refuses to start, and the error names the place. The one
-//!    exception is the very last commit before a crash ([`log`] has the reason).
+//!    exception is the last commits before a crash ([`log`] has the reason).
 //! 3. A disk error is fatal. Nothing is repeated or acknowledged after it, because a page that failed to sync may be
 //!    lost although the next sync succeeds.
 //!

@@ -11,7 +11,6 @@
 //! term is applied, and dropped when the leadership ends.
 
 mod backlog;
-mod batch_limit;
 mod breaks;
 mod fair_queue;
 pub mod freshness;
@@ -30,6 +29,7 @@ pub mod unattached;
 pub mod waiters;
 pub mod watches;
 pub mod weight;
+mod window;
 
 use std::{
     sync::{Arc, Mutex, PoisonError},

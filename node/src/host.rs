@@ -33,6 +33,7 @@ mod backup;
 mod budget;
 mod compaction;
 mod context;
+pub(crate) mod delays;
 mod dispatch;
 mod founding;
 mod gauges;
@@ -82,6 +83,7 @@ use crate::{
     },
     hooks,
     memory::Memory,
+    pacer::load::Load,
 };
 
 /// The maximum number of requests that wait here for a newer shard map.
@@ -225,6 +227,10 @@ impl Host {
 
     pub(crate) fn memory(&self) -> &Arc<Memory> {
         &self.cx.memory
+    }
+
+    pub(crate) fn load(&self) -> &Arc<Load> {
+        &self.cx.pacer.load
     }
 
     /// See [`Memory::set`]. It takes effect at once.

@@ -32,7 +32,22 @@ pub mod threads;
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    use crate::{host::Host, memory};
+    use std::time::Duration;
+
+    use futures_util::future::BoxFuture;
+
+    pub use crate::host::delays::Delays;
+    use crate::{disk::log::LogWriter, host::Host, memory};
+
+    /// Runs a log whose syncs take this long by tokio's clock.
+    pub fn run_log(writer: LogWriter, fsync: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(writer.run_with_latency(fsync))
+    }
+
+    /// Adds a thread to a host's load. The function returns its total busy time.
+    pub fn watch_thread(host: &Host, busy: Box<dyn FnMut() -> Duration + Send>) {
+        host.load().watch(busy);
+    }
 
     /// Sets the memory limit of a host's process and its budget, in bytes.
     pub fn set_memory(host: &Host, limit: Option<u64>, budget: Option<u64>) {

@@ -58,6 +58,7 @@ use crate::{
     gateway::Fronts,
     host::{Host, HostError, HostService, Parts, Start},
     memory, metrics,
+    pacer::load,
     threads::Workers,
 };
 
@@ -149,7 +150,7 @@ impl Node {
     }
 
     async fn assemble(
-        NodeSettings { base: settings, etcd_listen, backup, max_session_ttl, memory_budget }: NodeSettings,
+        NodeSettings { base: settings, etcd_listen, backup, max_session_ttl, memory_budget, background_percent }: NodeSettings,
     ) -> Result<Node, StartError> {
         let exporter = metrics::install();
         metrics::start_at_zero();
@@ -234,6 +235,12 @@ impl Node {
         host.restrictions().cap_session_ttl(max_session_ttl);
         host.set_memory(Some(memory::limit()), memory_budget);
         spawn(Box::pin(Arc::clone(host.memory()).follow_limit(memory_budget)));
+        host.load().set_background_percent(background_percent);
+        host.load().watch(load::this_thread());
+        for worker in workers.handles() {
+            let load = Arc::clone(host.load());
+            worker.spawn(async move { load.watch(load::this_thread()) });
+        }
         let guard = split_brain::Guard::new(&settings, Arc::clone(&host), Arc::clone(&endpoint));
         spawn(Box::pin(guard.run(levels.clone())));
         service.open(Arc::clone(&host));

@@ -2,27 +2,29 @@
 //!
 //! An entry or a round costs nearly the same whatever it carries, and those that start together share datagrams,
 //! wake-ups and a commit of the log. So a runner with work waits for the next wave. [`schedule`] decides when that is:
-//! at once on a quiet node, after a short pause on a busy one.
+//! at once while the node has CPU time to spare.
 //!
 //! A wave only delays a start. A read round still begins after its reads have arrived.
 
 mod budget;
+pub(crate) mod load;
 mod schedule;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::{sync::Notify, time::Instant};
 
-use self::schedule::Schedule;
 pub use self::{
     budget::{Allowance, WriteBudget},
     schedule::Wave,
 };
+use self::{load::Load, schedule::Schedule};
 
 /// The pacer of a node. Runners wait for waves, and one task ([`Pacer::run`]) starts them.
 pub struct Pacer {
     /// The budget for large writes.
     pub budget: WriteBudget,
+    pub(crate) load: Arc<Load>,
     schedule: Mutex<Schedule>,
     /// The next wave may be due sooner.
     changed: Notify,
@@ -30,20 +32,16 @@ pub struct Pacer {
     full_wave: Notify,
 }
 
-/// Counts operations as under way until it is dropped.
-pub struct UnderWay {
-    pacer: Arc<Pacer>,
-    began: Instant,
-    operations: usize,
-    /// For an entry: the number of its wave.
-    wave: Option<u64>,
-}
+/// Says that a read round or an entry is counted. The pacer does not need to know its end.
+pub struct UnderWay(());
 
 impl Default for Pacer {
     fn default() -> Pacer {
         let schedule = Mutex::new(Schedule::new(Instant::now()));
+        let budget = WriteBudget::default();
         Pacer {
-            budget: WriteBudget::default(),
+            load: Arc::clone(&budget.load),
+            budget,
             schedule,
             changed: Notify::new(),
             any_wave: Notify::new(),
@@ -68,14 +66,14 @@ impl Pacer {
 
     /// Notes the start of a read round.
     pub fn round(self: &Arc<Self>, reads: usize) -> UnderWay {
-        self.schedule().begin(reads);
-        UnderWay { pacer: Arc::clone(self), began: Instant::now(), operations: reads, wave: None }
+        self.schedule().add(Wave::Reads, reads);
+        UnderWay(())
     }
 
     /// Notes the start of an entry.
     pub fn entry(self: &Arc<Self>, commands: usize) -> UnderWay {
-        let wave = self.schedule().begin_entry(commands);
-        UnderWay { pacer: Arc::clone(self), began: Instant::now(), operations: commands, wave: Some(wave) }
+        self.schedule().add(Wave::Full, commands);
+        UnderWay(())
     }
 
     /// Starts waves until it is dropped.
@@ -88,7 +86,13 @@ impl Pacer {
                 Some(_) => {
                     // The node's connections get a turn, so that their requests join the wave.
                     tokio::task::yield_now().await;
-                    if self.schedule().start(Instant::now()) == Wave::Full {
+                    let now = Instant::now();
+                    // The runners may have added to the last wave meanwhile.
+                    if self.schedule().due() > Some(now) {
+                        continue;
+                    }
+
+                    if self.schedule().start(now, self.load.utilization(now)) == Wave::Full {
                         self.full_wave.notify_waiters();
                     }
                     self.any_wave.notify_waiters();
@@ -99,13 +103,5 @@ impl Pacer {
 
     fn schedule(&self) -> MutexGuard<'_, Schedule> {
         self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for UnderWay {
-    fn drop(&mut self) {
-        if self.pacer.schedule().end(self.operations, self.wave, self.began.elapsed()) {
-            self.pacer.changed.notify_one();
-        }
     }
 }

@@ -87,6 +87,12 @@ fn measure() -> BTreeMap<&'static str, f64> {
     let runtime = support::runtime();
     let (cluster, client, sessions) = runtime.block_on(async {
         let cluster = Cluster::start().await;
+        // Work takes no time here, but this load saturates real nodes.
+        let began = tokio::time::Instant::now();
+        cluster
+            .hosts
+            .values()
+            .for_each(|(host, _)| wardlock_node::internal::watch_thread(host, Box::new(move || began.elapsed())));
         let client = cluster.client().await;
         let mut sessions = Vec::new();
         for _ in 0..SESSIONS {

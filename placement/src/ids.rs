@@ -75,8 +75,8 @@ impl Level {
     /// Calls about health and about copies of nodes. It adds no command and no snapshot form, so only connections have
     /// this level, never a map or a data directory.
     pub const HEALTH: Level = Level(4);
-    /// Memory budgets: the nodes' reports to each other, and log entries that trim a shard's history. A cluster gets
-    /// this level when it first has to trim.
+    /// Memory budgets: the nodes' reports to each other, and log entries that trim a shard's history. It also has
+    /// the commands of the etcd front. A cluster gets this level when it first needs either.
     pub const BUDGET: Level = Level(5);
     /// The highest level of a map or a data directory.
     pub const STORED: Level = Level::BUDGET;

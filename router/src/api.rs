@@ -27,7 +27,7 @@ pub(crate) mod call;
 mod callers;
 pub(crate) mod capacity;
 mod code;
-mod consistency;
+pub(crate) mod consistency;
 pub mod documents;
 mod durations;
 mod entry;

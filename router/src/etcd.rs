@@ -10,17 +10,23 @@
 //! 2. A grant that its client may have seen ends only with its key or its lease, or by an operator: see `locks`.
 //! 3. A session outlasts the TTL that its client counts from the response: see `leases`.
 //! 4. A request that is not part of a known recipe is refused before anything changes: see `recipe`.
-//! 5. As with HTTP, a client beyond loopback needs TLS, and a certificate or a token that the nodes accept.
+//! 5. A watch reports the end of a holder, or that its start is compacted: see `history`.
+//! 6. As with HTTP, a client beyond loopback needs TLS, and a certificate or a token that the nodes accept.
 
 mod calls;
+mod campaign;
 mod connection;
 mod follow;
 pub(crate) mod grpc;
+mod health;
+mod history;
 mod keys;
 mod kv;
 mod leases;
 mod locks;
 pub(crate) mod messages;
+mod prefix;
+mod put;
 mod queue;
 mod recipe;
 mod services;

@@ -18,6 +18,7 @@ mod connection;
 mod hangup;
 mod locks;
 mod missed;
+mod outages;
 mod pipeline;
 mod redisson;
 mod refusals;
@@ -67,6 +68,7 @@ pub struct Server<B> {
     slots: Arc<Connections>,
     sessions: Sessions<B>,
     acquires: Acquires,
+    outages: outages::Outages,
     scripts: Arc<Scripts>,
     refusals: Arc<Refusals>,
     last_client_id: AtomicU64,
@@ -83,6 +85,7 @@ impl<B: Backend> Server<B> {
             slots,
             sessions: Sessions::new(),
             acquires: Acquires::new(),
+            outages: Default::default(),
             scripts: Arc::default(),
             refusals: Refusals::new(),
             last_client_id: AtomicU64::new(0),

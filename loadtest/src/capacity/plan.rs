@@ -11,7 +11,7 @@
 //!    cannot be used.
 //! 3. A share of reads is refused if the sweep measured only another one.
 //!
-//! The model does not cover other machines than the measured one, slower networks, or a load that concentrates on a
+//! The model does not cover other machines than the measured one, packet loss, or a load that concentrates on a
 //! few names.
 
 mod against;
@@ -44,7 +44,8 @@ const EXAMPLES: &str = "\
 Examples:
   wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 \\
     --gateways --json sweep.json
-  wardlock-loadtest plan --sweep sweep.json --rate 100000 --reads 80 --p99 10ms
+  wardlock-loadtest plan --sweep sweep.json --rate 100000 --reads 80 --p99 10ms \\
+      --round-trip 1ms --fsync 2ms
   wardlock-loadtest plan --sweep sweep.json --rate 100K --reads 80 --p99 20ms \\
     --protocol http --connections 10000
   wardlock-loadtest plan --sweep sweep.json --rate 100K --reads 80 --p99 20ms \\
@@ -58,6 +59,8 @@ Exit status: 0, 1 if no cluster within --nodes-max suffices or the check fails, 
 ///
 /// Prints the nodes and shards that carry the load within the objective even after the loss of one node, with the
 /// model's error and its assumptions. For clients that use HTTP or sockets it also prints the number of gateways.
+///
+/// --round-trip and --fsync are added to the delays of the sweep. `wardlock doctor` shows those of a running cluster.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PlanArgs {
@@ -98,7 +101,7 @@ pub(crate) struct PlanArgs {
     /// Start the planned cluster on this machine, each node with a quota of its cores, and measure it. Needs root.
     #[arg(long, conflicts_with = "held_locks", help_heading = "Check")]
     check: bool,
-    #[command(flatten, next_help_heading = "Check")]
+    #[command(flatten, next_help_heading = "Cluster")]
     local: Local,
 }
 
@@ -167,6 +170,9 @@ pub(crate) async fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
 
 /// Returns the plan, or the reason why there is none.
 fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
+    if options.local.delays.packet_loss.is_some() && !options.check {
+        return Err("the model does not cover --packet-loss: add --check to measure with it".to_owned());
+    }
     let mut fitted = sweep::fit(sweep)?;
     let (least, most) = fitted.ranges.reads;
     if most - least < 1.0 && (options.reads - least).abs() > 1.0 {
@@ -184,6 +190,8 @@ fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
         nodes_max: options.nodes_max,
         size: options.size,
         memory_per_node: options.memory_per_node.map(|mb| f64::from(mb) * 1e6),
+        round_trip_ms: options.local.delays.round_trip.unwrap_or_default().as_secs_f64() * 1e3,
+        fsync_ms: options.local.delays.fsync.unwrap_or_default().as_secs_f64() * 1e3,
     };
     if demand.least_shards() as usize > SHARDS {
         return Err(format!("the values need {} shards, and a cluster has at most {SHARDS}", demand.least_shards()));

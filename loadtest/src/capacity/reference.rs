@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     bench::{Bench, run::RunArgs},
-    cluster::{Cluster, Local, interrupt::interruptible},
+    cluster::{Cluster, Delays, Local, interrupt::interruptible},
 };
 
 const NODES: u32 = 3;
@@ -28,7 +28,7 @@ impl Reference {
     /// Starts the cluster, and makes the first run.
     pub(crate) async fn start(local: &Local) -> anyhow::Result<Reference> {
         let mut load = RunArgs { closed_loop: true, clients: Some(CLIENTS), warmup: WARMUP, ..RunArgs::defaults()? };
-        let cluster = Cluster::start(local, NODES, NODES).await?;
+        let cluster = Cluster::start(&Local { delays: Delays::default(), ..local.clone() }, NODES, NODES).await?;
         cluster.set_target(&mut load.target_args);
         let first = async {
             let bench = Bench::connect(&load).await?;

@@ -1,12 +1,53 @@
-//! Gives nodes a slower disk or less memory than this machine has.
+//! Gives nodes a slower network, a slower disk or less memory than this machine has.
 
 use std::{path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, ensure};
 
-use super::isolated::quoted;
+use super::{isolated::quoted, net::LinkConditions};
+use crate::args;
 
-/// The hardware of each node.
+/// The emulated delays that the user asks for.
+#[derive(clap::Args, Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Delays {
+    /// Round trip between any two nodes, and between a node and the Rust client. [default: loopback's]
+    #[arg(long, value_name = "DURATION", value_parser = round_trip)]
+    pub(crate) round_trip: Option<Duration>,
+    /// Duration of an fsync. Emulating it needs a C compiler. [default: this disk's]
+    #[arg(long, value_name = "DURATION", value_parser = fsync)]
+    pub(crate) fsync: Option<Duration>,
+    /// Percentage of lost packets, in each direction. [default: 0]
+    #[arg(long, value_name = "PERCENT", value_parser = args::percent)]
+    pub(crate) packet_loss: Option<f64>,
+}
+
+impl Delays {
+    /// The conditions of each direction, if the network is emulated.
+    pub(super) fn link(&self) -> Option<LinkConditions> {
+        let (delay, loss) = (self.round_trip.unwrap_or_default() / 2, self.packet_loss.unwrap_or_default());
+        Some(LinkConditions { delay, loss, ..LinkConditions::default() })
+            .filter(|link| *link != LinkConditions::default())
+    }
+}
+
+fn round_trip(text: &str) -> Result<Duration, String> {
+    at_most(100, text)
+}
+
+fn fsync(text: &str) -> Result<Duration, String> {
+    at_most(250, text)
+}
+
+fn at_most(millis: u64, text: &str) -> Result<Duration, String> {
+    let too_long = || {
+        format!(
+            "the default heartbeat and election timeouts allow at most {millis}ms; a number without a unit is in seconds"
+        )
+    };
+    Some(args::duration(text)?).filter(|delay| *delay <= Duration::from_millis(millis)).ok_or_else(too_long)
+}
+
+/// The hardware that a scenario gives each node. [`Delays`] override it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hardware {
     pub(crate) fsync: Duration,

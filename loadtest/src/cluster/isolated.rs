@@ -141,7 +141,8 @@ impl Cluster {
         let old = setup.old.as_deref().map(program::old).transpose()?;
         let data = create_data_dir(local.data_dir.as_deref())?;
         let (listen, claims) = ports(nodes + setup.spares)?;
-        let net = setup.proxies.then(|| Net::start(&listen, seed)).transpose()?;
+        let link = local.delays.link();
+        let net = (setup.proxies || link.is_some()).then(|| Net::start(&listen, link, seed)).transpose()?;
         let dirs: BTreeMap<u32, _> =
             listen.keys().map(|node| (*node, data.path().join(format!("node-{node}")))).collect();
         let (disks, no_disks) = match setup.disks.then(|| Disks::mount(&dirs)) {
@@ -158,7 +159,8 @@ impl Cluster {
         let server = public.values().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
         let outdated = (1..=nodes).filter(|_| old.is_some()).collect();
         let nice = if nice > 0 { format!("nice -n {nice} ") } else { String::new() };
-        let (prefix, gateways) = (nice + &setup.hardware.prefix(data.path())?, setup.gateways);
+        let hardware = Hardware { fsync: local.delays.fsync.unwrap_or(setup.hardware.fsync), ..setup.hardware };
+        let (prefix, gateways) = (nice + &hardware.prefix(data.path())?, setup.gateways);
         let layout = Layout {
             program,
             old,

@@ -9,19 +9,19 @@
 //! and reorders. A datagram that would have to wait for buffer space is dropped, as by a router.
 
 use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap, HashMap},
+    collections::{BTreeMap, HashMap},
     net::{Ipv4Addr, SocketAddr},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
+        mpsc::{self, RecvTimeoutError},
     },
     thread::JoinHandle,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::Context;
-use tokio::{net::UdpSocket, sync::mpsc, sync::oneshot, time::Instant};
+use tokio::{net::UdpSocket, sync::oneshot};
 
 use crate::bench::workload::FastRng;
 
@@ -76,6 +76,8 @@ pub(crate) struct Net {
 #[derive(Debug)]
 struct Shared {
     conditions: Mutex<BTreeMap<(End, End), LinkConditions>>,
+    /// The conditions of the other directions.
+    usual: Option<LinkConditions>,
     rng: Mutex<FastRng>,
     /// The nodes by their addresses.
     nodes: BTreeMap<SocketAddr, u32>,
@@ -89,7 +91,11 @@ impl Net {
     ///
     /// # Errors
     /// If no socket or thread can be created.
-    pub(crate) fn start(nodes: &BTreeMap<u32, SocketAddr>, seed: u64) -> anyhow::Result<Net> {
+    pub(crate) fn start(
+        nodes: &BTreeMap<u32, SocketAddr>,
+        usual: Option<LinkConditions>,
+        seed: u64,
+    ) -> anyhow::Result<Net> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut sockets = Vec::new();
         let mut public = BTreeMap::new();
@@ -103,6 +109,7 @@ impl Net {
         }
         let shared = Arc::new(Shared {
             conditions: Mutex::default(),
+            usual,
             rng: Mutex::new(FastRng::new(seed)),
             nodes: nodes.iter().map(|(node, listen)| (*listen, *node)).collect(),
             carried: AtomicU64::new(0),
@@ -111,10 +118,10 @@ impl Net {
         });
         let (stop, stopped) = oneshot::channel();
         let forwarding = Arc::clone(&shared);
+        let ((late, queue), delivering) = (mpsc::sync_channel(DELAYED), Arc::clone(&shared));
+        std::thread::Builder::new().name("net-delay".to_owned()).spawn(move || deliver_late(&queue, &delivering))?;
         let thread = std::thread::Builder::new().name("net".to_owned()).spawn(move || {
             runtime.block_on(async move {
-                let (late, queue) = mpsc::channel(DELAYED);
-                tokio::spawn(deliver_late(queue, Arc::clone(&forwarding)));
                 for (node, listen, socket) in sockets {
                     tokio::spawn(serve(node, listen, socket, Arc::clone(&forwarding), late.clone()));
                 }
@@ -168,7 +175,9 @@ impl Shared {
 
     /// Draws the delay of each copy of a datagram. The list is empty if the datagram is lost.
     fn draw_delays(&self, from: End, to: End) -> Vec<Duration> {
-        let Some(link) = self.conditions().get(&(from, to)).copied() else { return vec![Duration::ZERO] };
+        let Some(link) = self.conditions().get(&(from, to)).copied().or(self.usual) else {
+            return vec![Duration::ZERO];
+        };
         let mut rng = self.rng.lock().unwrap_or_else(PoisonError::into_inner);
         if link.cut || rng.percent(link.loss) {
             return Vec::new();
@@ -178,7 +187,7 @@ impl Shared {
     }
 
     /// Forwards a datagram at once, later or not at all.
-    fn forward(&self, from: End, to: End, datagram: &Datagram<'_>, late: &mpsc::Sender<Late>) {
+    fn forward(&self, from: End, to: End, datagram: &Datagram<'_>, late: &mpsc::SyncSender<Late>) {
         let draw_delays = self.draw_delays(from, to);
         if draw_delays.is_empty() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -232,7 +241,13 @@ fn bind() -> anyhow::Result<UdpSocket> {
 }
 
 /// Forwards the datagrams that arrive at a node's public socket, and the node's answers.
-async fn serve(node: u32, listen: SocketAddr, public: Arc<UdpSocket>, shared: Arc<Shared>, late: mpsc::Sender<Late>) {
+async fn serve(
+    node: u32,
+    listen: SocketAddr,
+    public: Arc<UdpSocket>,
+    shared: Arc<Shared>,
+    late: mpsc::SyncSender<Late>,
+) {
     let mut flows: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut buffer = vec![0; LARGEST];
     loop {
@@ -263,7 +278,7 @@ async fn answer(
     to: End,
     (flow, public, source): (Arc<UdpSocket>, Arc<UdpSocket>, SocketAddr),
     shared: Arc<Shared>,
-    late: mpsc::Sender<Late>,
+    late: mpsc::SyncSender<Late>,
 ) {
     let mut buffer = vec![0; LARGEST];
     loop {
@@ -273,33 +288,20 @@ async fn answer(
 }
 
 /// Sends each delayed datagram when it is due. Datagrams that are due together keep their order.
-async fn deliver_late(mut queue: mpsc::Receiver<Late>, shared: Arc<Shared>) {
-    let mut waiting: BinaryHeap<Reverse<(Instant, u64)>> = BinaryHeap::new();
-    let mut delayed: HashMap<u64, Late> = HashMap::new();
-    let mut number = 0;
-    loop {
-        let next = waiting.peek().map(|Reverse((due, _))| *due);
-        let has_space = delayed.len() < DELAYED;
-        tokio::select! {
-            came = queue.recv(), if has_space => match came {
-                Some(late) => {
-                    number += 1;
-                    waiting.push(Reverse((late.due, number)));
-                    delayed.insert(number, late);
-                }
-                None => return,
-            },
-            () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
-                while let Some(Reverse((due, number))) = waiting.peek().copied() {
-                    if due > Instant::now() {
-                        break;
-                    }
-                    waiting.pop();
-                    if let Some(Late { socket, to, bytes, .. }) = delayed.remove(&number) {
-                        shared.send(&Datagram { socket: &socket, to, bytes: &bytes });
-                    }
-                }
-            }
+/// It has a thread of its own, because tokio's timers round up to a millisecond.
+fn deliver_late(queue: &mpsc::Receiver<Late>, shared: &Shared) {
+    let _ = rustix::thread::set_current_timer_slack(std::num::NonZero::new(1_000));
+    let mut waiting: BTreeMap<(Instant, u64), Late> = BTreeMap::new();
+    for number in 0.. {
+        match queue.recv_timeout(waiting.keys().next().map_or(Duration::MAX, |(due, _)| *due - Instant::now())) {
+            Ok(late) if waiting.len() < DELAYED => drop(waiting.insert((late.due, number), late)),
+            Ok(_) => drop(shared.dropped.fetch_add(1, Ordering::Relaxed)),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        while let Some(first) = waiting.first_entry().filter(|first| first.key().0 <= Instant::now()) {
+            let Late { socket, to, bytes, .. } = first.remove();
+            shared.send(&Datagram { socket: &socket, to, bytes: &bytes });
         }
     }
 }
@@ -327,7 +329,7 @@ mod tests {
         fn new() -> Three {
             let nodes = vec![socket(), socket()];
             let listen = (1..).zip(nodes.iter().map(|node| node.local_addr().unwrap())).collect();
-            Three { net: Net::start(&listen, 1).unwrap(), nodes, client: socket() }
+            Three { net: Net::start(&listen, None, 1).unwrap(), nodes, client: socket() }
         }
 
         /// Checks whether node 1 reaches node 2, and whether the answer arrives.

@@ -56,8 +56,8 @@ pub(crate) struct PeersArgs {
 enum Verb {
     /// Start the systems, and return when they answer.
     ///
-    /// They come from Debian's packages `etcd-server`, `zookeeper` and `redis-server`. To measure another version of
-    /// etcd or Redis, put it first on PATH.
+    /// ZooKeeper comes from Debian's package, and `etcd` and `redis-server` from PATH. `loadtest/go/build` makes a current
+    /// etcd.
     Up {
         /// Systems to start.
         #[arg(value_enum, default_value_t = Which::All)]

@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <sys/ioctl.h>
 #include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -72,6 +73,8 @@ int main(int argc, char **argv) {
     if (child == 0) {
         prctl(PR_SET_PDEATHSIG, SIGKILL);
         prctl(PR_SET_TIMERSLACK, 1000);
+        // A real disk does not wait for a core. This works only for root.
+        setpriority(PRIO_PROCESS, 0, -15);
         if (getppid() == parent) answer(calls, atof(argv[1]) / 1e6, atof(argv[2]));
         return 0;
     }

@@ -25,6 +25,7 @@ mod acquire;
 mod attach;
 mod cost;
 mod cut;
+mod extended;
 mod floor;
 mod grants;
 mod holdings;

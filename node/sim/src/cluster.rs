@@ -22,6 +22,7 @@ use wardlock_node::{
         snapshots::Snapshots,
     },
     host::{Host, HostService, Parts, Start},
+    internal,
 };
 use wardlock_placement::{Goal, GroupId, NodeId, PLACEMENT, ReplicaId, ShardMap};
 use wardlock_wire::{Body, Lane};
@@ -30,6 +31,7 @@ use crate::{
     checks::{FinalState, ReplicaState},
     clock::{DRIFT_PPM, Drifting},
     disk::{Disk, Survivors},
+    hardware,
     run_log::RunLog,
 };
 
@@ -200,7 +202,7 @@ impl Cluster {
             self.run_log.violation(format!("node {node}: {error}"));
             return;
         }
-        tokio::spawn(writer.run());
+        tokio::spawn(internal::run_log(writer, hardware::fsync()));
         let service = Arc::new(HostService::default());
         let transport = self.network.attach(node, Arc::clone(&service) as _);
         let connected = Arc::new(DirectDialer(Arc::clone(&transport)));
@@ -233,6 +235,7 @@ impl Cluster {
         });
         match started.await {
             Ok(host) => {
+                internal::watch_thread(&host, hardware::busy_time());
                 service.open(Arc::clone(&host));
                 let running = Running { host, log, dead };
                 self.machine(node).running = Some(running);

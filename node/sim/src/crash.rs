@@ -186,7 +186,7 @@ pub struct Campaign {
 impl Campaign {
     /// The plan of a recording. Half of them use two-phase commits.
     fn plan(&self, seed: u64) -> Plan {
-        Plan { seed, steps: self.steps, two_phase: seed / 4 % 2 == 1, restarts: true, failure: None }
+        Plan { seed, steps: self.steps, two_phase: seed / 4 % 2 == 1, overlaps: true, restarts: true, failure: None }
     }
 }
 

@@ -26,6 +26,7 @@ pub mod event;
 pub mod faults;
 mod gateway_clients;
 mod gateways;
+mod hardware;
 pub mod operator;
 pub mod restore;
 pub mod run;

@@ -15,8 +15,9 @@ use serde::Deserialize;
 use wardlock_machine::{Millis, limits};
 
 use super::{BackupFields, Error, Fields, LogFormat, Settings, duration, fields::to_toml, layer_over, read};
-use crate::backup::ScheduleOptions;
+use crate::{backup::ScheduleOptions, pacer::load::BACKGROUND_PERCENT};
 
+const BACKGROUND: &str = "background_percent";
 const ETCD_LISTEN: &str = "etcd_listen";
 const LOG_FORMAT: &str = "log_format";
 const KEY_FILE: &str = "key_file";
@@ -56,11 +57,16 @@ pub struct NodeFields {
     /// [default: under a quarter of the RAM, or of the process's limit]
     #[arg(long, env = "WARDLOCK_MEMORY_BUDGET_MIB", value_name = "MIB")]
     pub memory_budget_mib: Option<u32>,
+    /// Minimum share of the time in which snapshots, replica moves and large writes may work. A higher one speeds them up
+    /// on a busy node, at the cost of latency. [default: 8]
+    #[arg(long, env = "WARDLOCK_BACKGROUND_PERCENT", value_name = "PERCENT")]
+    pub background_percent: Option<u8>,
 }
 
 /// The keys of the file that [`Fields`] does not know.
 #[derive(Deserialize)]
 struct Added {
+    background_percent: Option<u8>,
     memory_budget_mib: Option<u32>,
     etcd_listen: Option<SocketAddr>,
     log_format: Option<LogFormat>,
@@ -82,6 +88,7 @@ pub struct NodeSettings {
     pub max_session_ttl: Millis,
     /// The memory budget in bytes. Without one, it follows the process's limit.
     pub memory_budget: Option<u64>,
+    pub(crate) background_percent: u8,
 }
 
 impl From<Settings> for NodeSettings {
@@ -92,6 +99,7 @@ impl From<Settings> for NodeSettings {
             backup: ScheduleOptions::default(),
             max_session_ttl: limits::SESSION_TTL_MAX,
             memory_budget: None,
+            background_percent: BACKGROUND_PERCENT,
         }
     }
 }
@@ -113,6 +121,7 @@ impl NodeFields {
         others.remove(ETCD_LISTEN);
         others.remove(MAX_SESSION_TTL);
         others.remove(MEMORY_BUDGET);
+        others.remove(BACKGROUND);
         Ok(NodeFields {
             base: layer_over(Figment::from(Serialized::defaults(others)), &self.base)?,
             etcd_listen: self.etcd_listen.or(added.etcd_listen),
@@ -121,6 +130,7 @@ impl NodeFields {
             key_file: self.key_file.clone().or(added.key_file),
             max_session_ttl_s: self.max_session_ttl_s.or(added.max_session_ttl_s),
             memory_budget_mib: self.memory_budget_mib.or(added.memory_budget_mib),
+            background_percent: self.background_percent.or(added.background_percent),
         })
     }
 
@@ -133,7 +143,9 @@ impl NodeFields {
         let format = self.log_format.map(|format| format!("{LOG_FORMAT} = {}\n", serde_json::json!(format)));
         let etcd = self.etcd_listen.map(|address| format!("{ETCD_LISTEN} = \"{address}\"\n"));
         let budget = self.memory_budget_mib.map(|mib| format!("{MEMORY_BUDGET} = {mib}\n"));
+        let background = self.background_percent.map(|percent| format!("{BACKGROUND} = {percent}\n"));
         added.unwrap_or_default()
+            + &background.unwrap_or_default()
             + &budget.unwrap_or_default()
             + &etcd.unwrap_or_default()
             + &format.unwrap_or_default()
@@ -161,6 +173,10 @@ impl NodeFields {
                 why: "must be at least 1; leave it out for the default".to_owned(),
             });
         }
+        let background_percent = self.background_percent.unwrap_or(BACKGROUND_PERCENT);
+        if !(1..=100).contains(&background_percent) {
+            return Err(Error::Field { field: BACKGROUND, why: "must be between 1 and 100".to_owned() });
+        }
         let backup = self.backup.check(self.base.backup_dir.is_some())?;
         Ok(NodeSettings {
             base: self.base.check_with_key(bootstrap, self.key_file.as_deref())?,
@@ -168,6 +184,7 @@ impl NodeFields {
             backup,
             max_session_ttl,
             memory_budget: self.memory_budget_mib.map(|mib| u64::from(mib) << 20),
+            background_percent,
         })
     }
 }

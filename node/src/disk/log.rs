@@ -17,17 +17,19 @@
 //!    entries are deleted, and the entries of an idle group move from an old row to the newest one.
 //! 5. After a disk error nothing is confirmed, and [`OnFatal`] is called.
 //!
-//! redb commits in one phase, and the journal writes once for each commit. So after a *crash*, a page of the very last
-//! commit that the disk has damaged looks like a commit that was not finished, and that commit is rolled back. After
-//! any other damage, or after a clean stop, the log does not open.
+//! redb commits in one phase, and the journal writes once for each commit. So after a *crash*, a page that the disk has
+//! damaged looks like an unfinished commit, unless another commit began after its sync. It is rolled back, with those that
+//! overlapped it. After any other damage, or after a clean stop, the log does not open.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
+    fs::File,
     path::Path,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use redb::StorageBackend;
@@ -118,6 +120,8 @@ struct Counters {
     resets: AtomicU64,
     rows: AtomicU64,
     row_bytes: AtomicU64,
+    /// The times of the journal's last syncs, newest first.
+    syncs: Mutex<VecDeque<Duration>>,
 }
 
 /// The log of a node. Clones share it. The writer writes the rest of the queue and ends after [`SharedLog::close`], or
@@ -171,7 +175,11 @@ impl SharedLog {
             let made = redb::backends::FileBackend::new(new)?;
             SharedLog::open(made, options.clone(), Arc::clone(&on_fatal)).map(drop)
         })?;
-        SharedLog::open(redb::backends::FileBackend::new(file)?, options, on_fatal)
+        let (log, mut writer) = SharedLog::open(redb::backends::FileBackend::new(file)?, options, on_fatal)?;
+        for _ in 0..journal::MAX_UNSYNCED {
+            writer.sync_files.push(File::options().write(true).open(dir.join(FILE))?);
+        }
+        Ok((log, writer))
     }
 
     /// The log of a group. It is empty if the group is new here.
@@ -202,6 +210,10 @@ impl SharedLog {
             rows: counters.rows.load(Relaxed),
             row_bytes: counters.row_bytes.load(Relaxed),
         }
+    }
+
+    pub(crate) fn recent_syncs(&self) -> Vec<Duration> {
+        locked(&self.0.counters.syncs).iter().copied().collect()
     }
 
     /// Closes the log. The writer writes the rest of the queue, closes the file and ends.

@@ -33,7 +33,6 @@ pub(super) use self::large_writes::is_large;
 pub use self::reads::Read;
 use super::{
     backlog::Backlog,
-    batch_limit::{self, BatchLimit},
     heat::HeatTracker,
     numbered::NumberedRequests,
     sessions::Deadlines,
@@ -42,9 +41,12 @@ use super::{
     unattached::UnattachedRequests,
     waiters::Waiters,
     watches::Watches,
+    window::Window,
 };
 use crate::metrics::ShardMetrics;
 
+/// An entry ends with the command that reaches this size, which is well under that of a frame.
+const ENTRY_BYTES: usize = 1 << 20;
 /// How often the clock is logged while a lease, a lock-delay or a session depends on it. A failover can lengthen a
 /// lease by this and the time without a leader.
 const CLOCK_PERIOD: Duration = Duration::from_secs(2);
@@ -116,7 +118,7 @@ pub struct Leader {
     base: Stamp,
     began: Duration,
     pub(super) backlog: Backlog,
-    pub(super) batch_limit: BatchLimit,
+    pub(super) window: Window,
     /// The commands of the next entry.
     queue: VecDeque<(Command, Recipient)>,
     /// The weight of the queue.
@@ -157,7 +159,7 @@ impl Leader {
             base: machine.now(),
             began: now,
             backlog: Backlog::default(),
-            batch_limit: BatchLimit::default(),
+            window: Window::default(),
             queue: VecDeque::new(),
             queue_bytes: 0,
             large: large_writes::LargeWrites::default(),
@@ -212,7 +214,7 @@ impl Leader {
         let count = self.queue.len().min(limits::BATCH_COMMANDS);
         let (mut commands, mut recipients, mut bytes) = (Vec::with_capacity(count), Vec::with_capacity(count), 0);
         let mut cost = 0;
-        while bytes < batch_limit::MAX && cost < limits::PAGE && commands.len() < limits::BATCH_COMMANDS {
+        while bytes < ENTRY_BYTES && cost < limits::PAGE && commands.len() < limits::BATCH_COMMANDS {
             let Some((command, recipient)) = self.queue.pop_front() else { break };
             bytes += command.size();
             cost += machine.command_cost(&command);

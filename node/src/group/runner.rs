@@ -39,10 +39,11 @@ use crate::{
     pacer::{Allowance, Pacer, Wave},
 };
 
-/// The most entries of one group under way. The second one forms while the first is on its way to the disk.
-const PROPOSALS: usize = 2;
-/// The most read rounds of one group under way.
-const ROUNDS: usize = 1;
+/// Maximum number of entries and of read rounds of one group in flight. They bound the memory while a quorum hangs.
+const PROPOSALS: usize = 64;
+const ROUNDS: usize = 64;
+/// No further round starts while this many reads are in flight.
+const READS: usize = 4_096;
 /// A proposal older than this means that the disk or the quorum hangs.
 const STALLED: Duration = Duration::from_secs(1);
 /// How often a leader with waiters or watches checks that it still has a quorum.
@@ -135,6 +136,8 @@ struct State {
     /// Since when commands wait to be proposed.
     queued_since: Option<Duration>,
     rounds: usize,
+    /// The reads in those rounds.
+    reads: usize,
     /// Whether an [`Event::Turn`] is on its way.
     awaits_turn: bool,
     /// Counts the leaders of this task, one for each time that the replica takes over.
@@ -149,6 +152,12 @@ struct State {
     /// The memory that the next entry will add to the state, and that of the requests which wait.
     reserved: Charge,
     requests: Charge,
+}
+
+impl State {
+    fn has_room_for_round(&self) -> bool {
+        self.rounds < ROUNDS && self.reads < READS
+    }
 }
 
 impl Runner {
@@ -166,6 +175,7 @@ impl Runner {
             last_proposal: 0,
             queued_since: None,
             rounds: 0,
+            reads: 0,
             awaits_turn: false,
             leader: 0,
             is_broken: false,
@@ -305,17 +315,18 @@ impl Runner {
             state.last_proposal += 1;
             let reserved = std::mem::replace(&mut state.reserved, self.group.replica.memory.state.charge());
             let bytes = batch.commands.iter().map(Command::size).sum();
+            leader.window.proposed(bytes);
             state.proposals.push(Proposal { number: state.last_proposal, began: now, bytes, _reserved: reserved });
             let (proposal, number) = (state.last_proposal, state.leader);
             self.metrics.proposed(recipients.len());
             let since = state.queued_since.take().unwrap_or(now);
             let breaks = breaks::find(&batch.commands);
-            let under_way = self.pacer.entry(recipients.len());
+            self.pacer.entry(recipients.len());
             let spent = leader.take_allowance(&batch.commands).map(Allowance::spend);
             let proposed = self.group.raft.propose(leader.term, &batch).await;
             state.running.push(Box::pin(async move {
                 let outcome = proposed.await;
-                drop((under_way, spent));
+                drop(spent);
                 if let Ok(outcomes) = &outcome {
                     breaks::log(&breaks, outcomes);
                 }
@@ -326,13 +337,15 @@ impl Runner {
     }
 
     fn start_round(&mut self, state: &mut State) {
+        let has_room = state.has_room_for_round();
         let Role::Leading(leader) = &mut state.role else { return };
-        if state.rounds >= ROUNDS || !leader.has_reads() {
+        if !has_room || !leader.has_reads() {
             return;
         }
         let reads = leader.take_reads();
-        let under_way = self.pacer.round(reads.len());
+        self.pacer.round(reads.len());
         state.rounds += 1;
+        state.reads += reads.len();
         let question = Question {
             group: self.group.id,
             replica: self.group.replica_id,
@@ -341,11 +354,7 @@ impl Runner {
             log: self.group.log.clone(),
         };
         let (confirmed, number) = (self.barrier.ask(question), state.leader);
-        state.running.push(Box::pin(async move {
-            let confirmed = confirmed.await;
-            drop(under_way);
-            (number, Event::Round(reads, confirmed))
-        }));
+        state.running.push(Box::pin(confirmed.map(move |confirmed| (number, Event::Round(reads, confirmed)))));
     }
 
     fn start_shard_calls(&mut self, state: &mut State) {
@@ -373,7 +382,7 @@ impl Runner {
             Event::Proposed(proposal, since, recipients, result) => {
                 for done in state.proposals.extract_if(.., |other| other.number == proposal).filter(|_| result.is_ok())
                 {
-                    leader.batch_limit.committed(done.bytes, self.clock.now().saturating_sub(done.began));
+                    leader.window.committed(done.bytes, self.clock.now().saturating_sub(done.began));
                 }
                 match result {
                     Ok(outcomes) => {
@@ -391,6 +400,7 @@ impl Runner {
             }
             Event::Round(reads, result) => {
                 state.rounds -= 1;
+                state.reads -= reads.len();
                 match result {
                     Ok(()) => {
                         // The index is read before the state, which then has at least that entry.
@@ -473,7 +483,7 @@ fn ready(running: &mut Running) -> Option<(u64, Event)> {
 fn wanted_wave(state: &State) -> Option<Wave> {
     match &state.role {
         _ if state.is_broken || state.lost_quorum || state.paused_for.is_some() => None,
-        Role::Leading(leader) if leader.has_reads() && state.rounds < ROUNDS => Some(Wave::Reads),
+        Role::Leading(leader) if leader.has_reads() && state.has_room_for_round() => Some(Wave::Reads),
         Role::Leading(leader) if leader.has_commands() && state.proposals.len() < PROPOSALS => Some(Wave::Full),
         _ => None,
     }

@@ -16,7 +16,10 @@ use std::{
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
 use wardlock_link::LogThrottle;
 use wardlock_machine::{Command, internal::history_bytes};
 use wardlock_placement::{Change, GroupId, Level, NodeId, PLACEMENT, ShardMap};
@@ -33,6 +36,8 @@ const SHORT_PERIOD: Duration = Duration::from_millis(200);
 const TRIM_FROM: f64 = 0.75;
 /// Each kind of history keeps one part in this many of the budget.
 const BUDGET_PER_HISTORY: u64 = 8;
+/// With less in a shard, even watchers that keep up would miss events.
+const HISTORY_MIN: u64 = 32 << 10;
 /// The messages between nodes are frozen, so a report travels as a finding with this code.
 const REPORT: &str = "memory-report";
 
@@ -42,19 +47,27 @@ struct Report {
     budget: u64,
     /// The shards that it leads, as only those are sure to be current.
     shards: Vec<(GroupId, u64)>,
-    /// Whether it would trim if the cluster's level allowed that.
-    wants_to_trim: bool,
+    /// Whether it has work that needs [`Level::BUDGET`].
+    wants_level: bool,
+    /// Whether a request has just begun to wait for that.
+    is_urgent: bool,
 }
 
 /// The last reports of all nodes.
 #[derive(Default)]
-pub(super) struct Budgets(Mutex<Known>);
+pub(super) struct Budgets {
+    known: Mutex<Known>,
+    /// Ends the period early.
+    report_now: Notify,
+}
 
 #[derive(Default)]
 struct Known {
     budgets: BTreeMap<NodeId, u64>,
     shards: BTreeMap<GroupId, u64>,
-    wants_to_trim: bool,
+    /// Since when a request to this node needs the level.
+    asked: Option<Instant>,
+    wants_level: bool,
 }
 
 /// A node's budget, and the shards that the map gives it.
@@ -77,28 +90,36 @@ impl Budgets {
         let report = findings.iter().find(|finding| finding.code == REPORT);
         report
             .and_then(|report| serde_json::from_str(&report.what).ok())
+            .inspect(|report: &Report| {
+                if report.is_urgent {
+                    self.report_now.notify_one();
+                }
+            })
             .map(|report| self.note(node, report))
             .is_some()
     }
 
     fn note(&self, node: NodeId, report: Report) {
-        let mut known = locked(&self.0);
+        let mut known = locked(&self.known);
         known.budgets.insert(node, report.budget);
         known.shards.extend(report.shards);
-        known.wants_to_trim |= report.wants_to_trim;
+        known.wants_level |= report.wants_level;
     }
 }
 
 /// Runs until the host stops.
 pub(super) async fn run(cx: Arc<Context>) {
-    let (log, mut was_full) = (LogThrottle::new(), false);
+    let (log, mut was_full, mut was_asked) = (LogThrottle::new(), false, false);
     loop {
         let (map, uses) = (cx.map(), set_ceilings(&cx));
         let leading: Vec<Group> = cx.leading().into_iter().filter(Group::is_serving).collect();
         let trims =
             Vec::from_iter(leading.iter().filter_map(|group| Some((group, history_to_keep(group, &map, &uses)?))));
         let shards = leading.iter().map(|group| (group.id, group.replica.size.get())).collect();
-        send(&cx, &map, Report { budget: cx.memory.budget(), shards, wants_to_trim: !trims.is_empty() });
+        let is_asked = locked(&cx.budgets.known).asked.is_some();
+        let (wants_level, is_urgent) =
+            (is_asked || !trims.is_empty(), is_asked && !std::mem::replace(&mut was_asked, true));
+        send(&cx, &map, Report { budget: cx.memory.budget(), shards, wants_level, is_urgent });
         // The next period repeats whatever fails.
         if map.roster.level < Level::BUDGET {
             let _ = timeout(PERIOD, raise_level(&cx, &map)).await;
@@ -116,14 +137,15 @@ pub(super) async fn run(cx: Arc<Context>) {
                 false => tracing::info!("the memory budget of {mib} MiB has room again"),
             }
         }
-        sleep(if uses.values().any(|node| node.ratio() > 0.5) { SHORT_PERIOD } else { PERIOD }).await;
+        let period = if uses.values().any(|node| node.ratio() > 0.5) { SHORT_PERIOD } else { PERIOD };
+        let _ = timeout(period, cx.budgets.report_now.notified()).await;
     }
 }
 
 /// Works out how much each shard here may grow. Returns the use of each node whose budget is known.
 pub(super) fn set_ceilings(cx: &Context) -> BTreeMap<NodeId, Use> {
     let local: BTreeMap<GroupId, u64> = cx.groups.iter().map(|group| (group.id, group.replica.size.get())).collect();
-    let (map, mut known) = (cx.map(), locked(&cx.budgets.0));
+    let (map, mut known) = (cx.map(), locked(&cx.budgets.known));
     let is_rolled_back = |node: NodeId| cx.parts.transport.level(node).is_some_and(|level| level < Level::BUDGET);
     known.budgets.retain(|node, _| map.nodes.contains_key(node) && !is_rolled_back(*node));
     known.budgets.insert(cx.parts.node, cx.memory.budget());
@@ -158,7 +180,7 @@ fn send(cx: &Context, map: &ShardMap, report: Report) {
 fn history_to_keep(group: &Group, map: &ShardMap, uses: &BTreeMap<NodeId, Use>) -> Option<u64> {
     let nodes = map.replicas(group.id).filter_map(|replica| uses.get(&replica.node));
     let short = nodes.filter(|node| node.ratio() >= TRIM_FROM);
-    let keep = short.map(|node| node.budget / BUDGET_PER_HISTORY / node.shards.max(1)).min()?;
+    let keep = short.map(|node| node.budget / BUDGET_PER_HISTORY / node.shards.max(1)).min()?.max(HISTORY_MIN);
     group.replica.machine(history_bytes)?.iter().any(|bytes| *bytes as u64 > keep).then_some(keep)
 }
 
@@ -168,11 +190,27 @@ async fn trim(cx: &Context, group: &Group, keep: u64) {
     let _ = tokio::join!(biased; group.raft.propose_trim(keep), tick);
 }
 
+/// Asks for [`Level::BUDGET`] on behalf of a request. Returns whether it is about to come.
+pub(super) fn ask_for_level(cx: &Context) -> bool {
+    if !cx.map().nodes.keys().all(|node| cx.parts.transport.level(*node) >= Some(Level::BUDGET)) {
+        return false;
+    }
+    let mut known = locked(&cx.budgets.known);
+    known
+        .asked
+        .get_or_insert_with(|| {
+            cx.budgets.report_now.notify_one();
+            Instant::now()
+        })
+        .elapsed()
+        < PERIOD * 3 / 2
+}
+
 /// The level rises only when it is needed, because an upgrade cannot be rolled back afterwards.
 async fn raise_level(cx: &Context, map: &ShardMap) {
     let is_due = {
-        let mut known = locked(&cx.budgets.0);
-        std::mem::take(&mut known.wants_to_trim) && map.nodes.keys().all(|node| known.budgets.contains_key(node))
+        let mut known = locked(&cx.budgets.known);
+        std::mem::take(&mut known.wants_level) && map.nodes.keys().all(|node| known.budgets.contains_key(node))
     };
     if let Some(placement) = cx.group(PLACEMENT).filter(|group| is_due && leads(group))
         && map.roster.level >= Level::UPGRADED

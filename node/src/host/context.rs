@@ -13,7 +13,7 @@ use wardlock_router::findings::Findings;
 use wardlock_wire::Refusal;
 
 use super::{Parts, Start, budget::Budgets, restrictions::Restrictions};
-use crate::{access::Gate, group::Group, memory::Memory};
+use crate::{access::Gate, group::Group, memory::Memory, pacer::Pacer};
 
 /// A leader counts as gone after a silence of this many times the longest election timeout. So a failover that succeeds
 /// at once raises no alarm.
@@ -29,6 +29,7 @@ pub(super) struct Context {
     pub(super) findings: Findings,
     pub(super) restrictions: Restrictions,
     pub(super) memory: Arc<Memory>,
+    pub(super) pacer: Arc<Pacer>,
     pub(super) budgets: Budgets,
     /// Notified when this node has something to report at once.
     pub(super) report_now: Notify,
@@ -45,6 +46,7 @@ impl Context {
             findings: Findings::default(),
             restrictions: Restrictions::default(),
             memory: Arc::default(),
+            pacer: Arc::default(),
             budgets: Budgets::default(),
             report_now: Notify::new(),
             operator_calls: Arc::new(Semaphore::new(OPERATOR_CALLS)),

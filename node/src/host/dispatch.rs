@@ -8,14 +8,15 @@ use std::{
 use futures_util::FutureExt;
 use wardlock_link::{CallHandler, Peer, Replier};
 use wardlock_machine::{Limit, Machine, Outcome};
-use wardlock_placement::{GroupId, MapVersion, NodeId, PLACEMENT, ReplicaId};
+use wardlock_placement::{GroupId, Level, MapVersion, NodeId, PLACEMENT, ReplicaId};
 use wardlock_wire::{
     Body, LeaderAnswer, LeaderQuery, LeadershipClaim, Op, Refusal, Response, Standing,
     backup::BackupCall,
+    internal::is_extended,
     raft::{Payload, RaftReply, RaftRequest},
 };
 
-use super::{Host, admission::only_nodes, heartbeat, large_answers::may_be_large};
+use super::{Host, admission::only_nodes, budget, delays, heartbeat, large_answers::may_be_large};
 use crate::{
     access::{Caller, rules::Origin},
     barrier::stands,
@@ -77,6 +78,7 @@ impl Host {
         }
         match body {
             Body::Shard { group: PLACEMENT, op: Op::Backup(BackupCall::Describe), .. } => reply.send(self.describe()),
+            Body::Shard { group: PLACEMENT, op: Op::Recall(LeaderQuery::Load), .. } => delays::answer(&self.cx, reply),
             Body::Shard { group, timeout_ms, op, .. } => self.shard(group, timeout_ms, op, reply),
             Body::Raft { .. } | Body::Report(_) | Body::Presence(_) | Body::Confirm(_) | Body::Hibernating(_)
                 if peer.node.is_none() =>
@@ -175,6 +177,13 @@ impl Host {
         let Some(group) = self.cx.groups.get(&id) else {
             return reply.send(Err(self.cx.no_replica()));
         };
+        if is_extended(&op) && self.cx.level() < Level::BUDGET {
+            // The client retries the first answer. The second is that of an earlier release.
+            return reply.send(match budget::ask_for_level(&self.cx) {
+                true => Err(Refusal::NoQuorum),
+                false => Ok(Response::Outcome(Outcome::Limit(Limit::Field))),
+            });
+        }
         if may_be_large(&op) {
             reply.set_pacer(self.large_answers.clone());
         }
@@ -233,7 +242,7 @@ impl Host {
 /// The answer to an operation that this peer cannot send, whatever its rights are.
 fn malformed(peer: &Peer, id: GroupId, op: &Op) -> Option<Result<Response, Refusal>> {
     let refusal = match op {
-        Op::Backup(BackupCall::Describe) => return None,
+        Op::Backup(BackupCall::Describe) | Op::Recall(LeaderQuery::Load) => return None,
         _ if id == PLACEMENT => Refusal::Malformed("the placement group has no locks".to_owned()),
         Op::Write(command) if !command.is_public() && peer.node.is_none() => {
             Refusal::NotAllowed("only nodes may propose this".to_owned())

@@ -98,7 +98,7 @@ impl HealthReport {
     async fn health(&self, with_names: bool) -> NodeHealth {
         let map = self.cx.map();
         let others = map.nodes.keys().copied().filter(|node| *node != self.cx.parts.node);
-        let probes = others.map(|node| async move { Some((node, self.probe(node).await.err()?)) });
+        let probes = others.map(|node| async move { Some((node, probe(&self.cx, node).await.err()?)) });
         let unreachable = join_all(probes).await.into_iter().flatten().collect();
         let limits = self.nearly_full_limits().await;
         let of_shards = budget::finding(&self.cx, with_names).await.into_iter().chain(compaction::finding(&self.cx));
@@ -108,17 +108,6 @@ impl HealthReport {
             limits,
             findings: [of_shards.collect(), self.cx.findings.collect(), Findings::process().collect()].concat(),
             routers: self.routers.all(self.cx.parts.clock.now()),
-        }
-    }
-
-    /// Makes the cheapest call that nodes of every level answer.
-    async fn probe(&self, node: NodeId) -> Result<(), String> {
-        let call = Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 };
-        match tokio::time::timeout(PROBE_TIMEOUT, self.cx.parts.transport.call(node, Lane::Urgent, call)).await {
-            Ok(Ok(_) | Err(CallError::Refused(_))) => Ok(()),
-            Ok(Err(CallError::NotSent(why))) => Err(why),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("no answer within {} s", PROBE_TIMEOUT.as_secs())),
         }
     }
 
@@ -136,5 +125,16 @@ impl HealthReport {
             tokio::task::yield_now().await;
         }
         fills
+    }
+}
+
+/// Makes the cheapest call that nodes of every level answer.
+pub(super) async fn probe(cx: &Context, node: NodeId) -> Result<(), String> {
+    let call = Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 };
+    match tokio::time::timeout(PROBE_TIMEOUT, cx.parts.transport.call(node, Lane::Urgent, call)).await {
+        Ok(Ok(_) | Err(CallError::Refused(_))) => Ok(()),
+        Ok(Err(CallError::NotSent(why))) => Err(why),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(format!("no answer within {} s", PROBE_TIMEOUT.as_secs())),
     }
 }

@@ -23,7 +23,6 @@ use crate::{
     group::{Group, Inbox, runner::Runner},
     hooks,
     metrics::{self, ShardMetrics},
-    pacer::Pacer,
     raft::{self, Raft, contacts::Contacts, network::Network, snapshot::Traffic, store::Store},
 };
 
@@ -38,7 +37,6 @@ pub(super) struct Replicas {
     placement: Arc<PlacementLeader>,
     config: Arc<raft::Config>,
     barrier: Arc<Barrier>,
-    pacer: Arc<Pacer>,
     workers: WorkerPool,
     pub(super) deliverers: Arc<hooks::Deliverers>,
     pub(super) traffic: Arc<Traffic>,
@@ -60,7 +58,6 @@ impl Replicas {
             placement,
             config: Arc::new(raft::config(&parts.timing).map_err(HostError::Timing)?),
             barrier: Arc::new(Barrier::new(Arc::clone(&parts.transport), parts.timing.election_max)),
-            pacer: Arc::default(),
             workers: WorkerPool::new(&parts.workers),
             deliverers: hooks::Deliverers::new(
                 parts.webhooks.clone(),
@@ -68,7 +65,7 @@ impl Replicas {
                 Arc::clone(&parts.clock),
                 Arc::clone(&cx.gate),
             ),
-            traffic: Arc::new(Traffic::within(Arc::clone(&cx.memory))),
+            traffic: Arc::new(Traffic::within(Arc::clone(&cx.memory), Arc::clone(&cx.pacer.load))),
             contacts: Contacts::default(),
             disk: OnceLock::new(),
             awaited: watch::Sender::default(),
@@ -77,7 +74,7 @@ impl Replicas {
         });
         cx.spawn(Keeper::start(Arc::clone(&replicas)).await?.run());
         cx.spawn(Arc::clone(&replicas.barrier).run());
-        cx.spawn(Arc::clone(&replicas.pacer).run());
+        cx.spawn(Arc::clone(&cx.pacer).run());
         Ok(replicas)
     }
 
@@ -125,6 +122,7 @@ impl Replicas {
         let (log, snapshots) = (self.cx.parts.log.group(id), Arc::clone(&self.cx.parts.snapshots));
         let opened = Store::open_within(
             Arc::clone(&self.cx.memory),
+            Arc::clone(&self.cx.pacer.load),
             log.clone(),
             snapshots,
             self.cx.parts.maps.clone(),
@@ -189,7 +187,7 @@ impl Replicas {
             group: group.clone(),
             clock: Arc::clone(&self.cx.parts.clock),
             barrier: Arc::clone(&self.barrier),
-            pacer: Arc::clone(&self.pacer),
+            pacer: Arc::clone(&self.cx.pacer),
             client: self.cx.parts.client.clone(),
             disk_low: Arc::clone(&self.cx.parts.disk_low),
             maps: self.cx.parts.maps.subscribe(),

@@ -24,19 +24,21 @@ use super::{
 use crate::{
     disk::{OnFatal, log::GroupLog, snapshots::Snapshots},
     metrics,
+    pacer::load::Load,
 };
 
 /// The thread stops resting after this time, or when the node's logs have grown by this much: the logs and the copies
 /// of changed entries stay in memory until it is done.
 const HURRY_AFTER: Duration = Duration::from_secs(6);
 const HURRY_BYTES: u64 = 8 << 20;
-/// Maximum duration of a simulated snapshot.
-const SIMULATED_MS: u64 = 200;
+/// Maximum duration of a simulated snapshot, without its rests.
+const SIMULATED_MS: u64 = 50;
 
 /// A snapshot. The state is frozen when this is made, and written to the disk by `build_snapshot`.
 pub struct Builder {
     pub(super) replica: Arc<Replica>,
     pub(super) log: GroupLog,
+    pub(super) load: Arc<Load>,
     pub(super) snapshots: Arc<Snapshots>,
     pub(super) on_fatal: OnFatal,
     pub(super) meta: SnapshotMeta,
@@ -52,11 +54,14 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let (group, began) = (self.replica.group, Instant::now());
         // Blocking work takes no simulated time, but entries and faults must be able to overtake a snapshot there too.
         if random::is_seeded() {
-            tokio::time::sleep(Duration::from_millis(random::within(0..SIMULATED_MS))).await;
+            let work = Duration::from_millis(random::within(0..SIMULATED_MS));
+            tokio::time::sleep(work + self.load.rest_after(work)).await;
         }
         let (snapshots, log, meta) = (Arc::clone(&self.snapshots), self.log.clone(), snapshot_to_wire(&self.meta));
+        let load = Arc::clone(&self.load);
         let save = move || {
-            let (mut cycle, log_bytes, disk) = (DutyCycle::new(HURRY_AFTER), log.node_bytes(), Arc::clone(&snapshots));
+            let (mut cycle, log_bytes, disk) =
+                (DutyCycle::new(load, HURRY_AFTER), log.node_bytes(), Arc::clone(&snapshots));
             let must_hurry = move || log.node_bytes() > log_bytes + HURRY_BYTES || disk.has_waiting_writer();
             snapshots.save_pieces(group, &meta, move || cycle.rest_if_due(&must_hurry), |sink| state.encode(sink))
         };

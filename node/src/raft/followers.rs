@@ -40,6 +40,7 @@ pub struct Follower {
     sending: Mutex<Option<Sending>>,
     pub(super) throttle: Throttle,
     lag: Mutex<Lag>,
+    excused: Mutex<Option<(u64, Instant)>>,
 }
 
 /// How a replica that is behind is treated.
@@ -136,6 +137,20 @@ impl Follower {
     pub(super) fn end_append(&self, took: Duration) {
         let mut lag = lock(&self.lag);
         lag.append = took.max(lag.append * 7 / 8);
+    }
+
+    /// The longest time of the recent appends.
+    pub(super) fn append_time(&self) -> Duration {
+        lock(&self.lag).append
+    }
+
+    /// Lets the follower's answer to a node heartbeat stand for its answer to the next heartbeat of this term.
+    pub(super) fn excuse_heartbeat(&self, term: u64, until: Instant) {
+        *lock(&self.excused) = Some((term, until));
+    }
+
+    pub(super) fn take_excuse(&self, term: u64) -> bool {
+        lock(&self.excused).take().is_some_and(|(of, until)| of == term && Instant::now() < until)
     }
 
     pub(super) fn snapshot_refused(&self) {

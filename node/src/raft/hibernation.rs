@@ -172,6 +172,18 @@ impl Raft {
         self.liveness().leading(term)?.confirmed()
     }
 
+    /// Like [`Raft::wake`], without the round trip to followers that have just agreed to a node heartbeat. That lengthens
+    /// the library's lease by up to two heartbeats. No commit and no read relies on the lease.
+    pub(super) async fn wake_for_entry(&self) {
+        let term = self.term();
+        if let Some(leading) = self.liveness().leading(term).filter(|leading| leading.hibernates()) {
+            for (follower, at) in leading.agreements() {
+                self.shared.followers.of(follower).excuse_heartbeat(term, at + 2 * self.shared.timing.heartbeat);
+            }
+        }
+        self.wake().await;
+    }
+
     /// Ends a hibernation. The library accepts entries only with a lease of its own, so this waits for one heartbeat: a
     /// round trip without an access to a disk.
     pub(super) async fn wake(&self) {

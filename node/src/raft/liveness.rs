@@ -107,6 +107,11 @@ impl Leading {
         self.agreed.get(&follower).copied()
     }
 
+    /// The same for each follower.
+    pub(super) fn agreements(&self) -> impl Iterator<Item = (ReplicaId, Instant)> {
+        self.agreed.iter().map(|(follower, at)| (*follower, *at))
+    }
+
     /// The same for a quorum.
     pub(super) fn confirmed(&self) -> Option<Instant> {
         let has_quorum =

@@ -23,7 +23,7 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use tokio::time::Instant;
+use tokio::{sync::Semaphore, time::Instant};
 use wardlock_link::{CallError, Transport};
 use wardlock_placement::{GroupId, NodeId, ReplicaId};
 use wardlock_wire::{
@@ -35,15 +35,16 @@ use super::{
     contacts::{Contact, Contacts},
     followers::{APPEND_TIMEOUT, Follower, Followers, Meaning},
     snapshot::{SnapshotData, TOO_LARGE, Traffic},
-    throttle::throttled,
+    throttle::{payload_bytes, throttled},
     types::*,
 };
 
 /// A leader may call a new replica before the replica's node has the map. For this long, that is not logged.
 const REPLICA_START: Duration = Duration::from_secs(2);
-/// The most appends of one group to one replica under way at once. A few let batches overlap with the follower's disk.
-/// More would only queue there.
-const APPENDS_IN_FLIGHT: usize = 4;
+/// Maximum number of appends of one group to one replica in flight, and of their bytes. Small ones must not wait for a
+/// round trip, but large ones would only queue at the follower.
+const APPENDS_IN_FLIGHT: usize = 64;
+const BYTES_IN_FLIGHT: usize = 4 << 20;
 /// An append without entries only carries a new commit index. It waits this long for one with entries to replace it. A
 /// busy group sends its next entries within that time, which saves half of all appends. When a group falls silent, its
 /// followers apply the last entries this much later.
@@ -154,6 +155,10 @@ impl ReplicaClient {
             entries: rpc.entries.iter().map(entry_to_wire).collect(),
         };
         if self.appends == Lane::Urgent {
+            let (term, prev) = (rpc.vote.leader_id.term, rpc.prev_log_id.map(|log_id| log_id.index));
+            if self.follower.take_excuse(term) && prev <= self.follower.acknowledged(term) {
+                return Ok(RaftReply::Appended);
+            }
             return self.call(Lane::Urgent, APPEND_TIMEOUT, request).await;
         }
         let too_slow = || RPCError::Unreachable(Unreachable::from_string("the log cannot be kept for it any longer"));
@@ -190,22 +195,29 @@ impl RaftNetworkV2<Types> for ReplicaClient {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let (client, follower) = (self.clone(), Arc::clone(&self.follower));
-        let answers = throttled(Box::pin(merge_empty_appends(input)), Arc::clone(&follower))
-            .map(move |rpc| {
-                let mut client = client.clone();
-                let option = option.clone();
-                let prev = rpc.prev_log_id;
-                let last = rpc.entries.last().map(|entry| entry.log_id).or(prev);
-                let term = rpc.vote.leader_id.term;
-                let before = client.follower.acknowledged(term);
-                async move {
-                    let response = RaftNetworkV2::append_entries(&mut client, rpc, option).await;
-                    (term, before, response.map(|response| response.into_stream_result(prev, last)))
-                }
-            })
-            .buffered(APPENDS_IN_FLIGHT)
-            // The answers come in the order of the appends.
-            .map(move |(term, before, answer)| check_answer(&follower, term, before, answer));
+        let window = Arc::new(Semaphore::new(BYTES_IN_FLIGHT));
+        let answers =
+            throttled(Box::pin(merge_empty_appends(input)), Arc::clone(&follower), Arc::clone(&self.traffic.load))
+                .then(move |rpc| {
+                    let bytes = rpc.entries.iter().map(payload_bytes).sum::<usize>().min(BYTES_IN_FLIGHT);
+                    Arc::clone(&window).acquire_many_owned(bytes as u32).map(|permit| (rpc, permit))
+                })
+                .map(move |(rpc, permit)| {
+                    let mut client = client.clone();
+                    let option = option.clone();
+                    let prev = rpc.prev_log_id;
+                    let last = rpc.entries.last().map(|entry| entry.log_id).or(prev);
+                    let term = rpc.vote.leader_id.term;
+                    let before = client.follower.acknowledged(term);
+                    async move {
+                        let response = RaftNetworkV2::append_entries(&mut client, rpc, option).await;
+                        drop(permit);
+                        (term, before, response.map(|response| response.into_stream_result(prev, last)))
+                    }
+                })
+                .buffered(APPENDS_IN_FLIGHT)
+                // The answers come in the order of the appends.
+                .map(move |(term, before, answer)| check_answer(&follower, term, before, answer));
         async move { Ok(answers.boxed()) }.boxed()
     }
 

@@ -20,7 +20,7 @@ impl Raft {
         term: Term,
         batch: &Batch,
     ) -> impl Future<Output = Result<Vec<Outcome>, Refusal>> + Send + use<> {
-        self.wake().await;
+        self.wake_for_entry().await;
         let (responder, answer) = ProgressResponder::complete_only();
         // The log keeps these bytes, so they get no spare capacity.
         let length = postcard::serialize_with_flavor(batch, postcard::ser_flavors::Size::default());

@@ -19,7 +19,7 @@ use wardlock_wire::{
 };
 
 use super::{replica::lock, store::run_blocking};
-use crate::{disk::snapshots::Snapshots, memory::Memory};
+use crate::{disk::snapshots::Snapshots, memory::Memory, pacer::load::Load};
 
 /// Smaller parts are joined.
 const PART_BYTES: usize = 64 << 10;
@@ -58,6 +58,7 @@ pub struct Traffic {
     pub(super) sending: Semaphore,
     arriving: Mutex<Option<Arriving>>,
     memory: Arc<Memory>,
+    pub(super) load: Arc<Load>,
 }
 
 /// The receiving replica, the sending one, and the end of the snapshot.
@@ -75,13 +76,13 @@ struct Arriving {
 
 impl Default for Traffic {
     fn default() -> Traffic {
-        Traffic::within(Arc::default())
+        Traffic::within(Arc::default(), Arc::default())
     }
 }
 
 impl Traffic {
-    pub(crate) fn within(memory: Arc<Memory>) -> Traffic {
-        Traffic { sending: Semaphore::new(1), arriving: Mutex::default(), memory }
+    pub(crate) fn within(memory: Arc<Memory>, load: Arc<Load>) -> Traffic {
+        Traffic { sending: Semaphore::new(1), arriving: Mutex::default(), memory, load }
     }
 
     /// Takes a part. Parts must come in order, and an empty one at offset 0 starts again.

@@ -42,6 +42,7 @@ use crate::{
         snapshots::{SnapshotError, Snapshots},
     },
     memory::Memory,
+    pacer::load::Load,
 };
 
 /// A follower that is more than this many entries behind its log applies them in slices.
@@ -58,6 +59,7 @@ pub struct Store {
     replica: Arc<Replica>,
     log: GroupLog,
     snapshots: Arc<Snapshots>,
+    load: Arc<Load>,
     writing: TaskTrackerToken,
     applied: Option<LogId>,
     /// The bytes of a backlog that were applied since the last yield.
@@ -75,12 +77,13 @@ impl Store {
         maps: watch::Sender<Arc<ShardMap>>,
         on_fatal: OnFatal,
     ) -> io::Result<(Store, Arc<Replica>)> {
-        Store::open_within(Arc::default(), log, snapshots, maps, on_fatal).await
+        Store::open_within(Arc::default(), Arc::default(), log, snapshots, maps, on_fatal).await
     }
 
-    /// The same for a replica that counts towards a node's memory.
+    /// The same for a replica that counts towards a node's memory, and adapts to its load.
     pub(crate) async fn open_within(
         memory: Arc<Memory>,
+        load: Arc<Load>,
         log: GroupLog,
         snapshots: Arc<Snapshots>,
         maps: watch::Sender<Arc<ShardMap>>,
@@ -92,6 +95,7 @@ impl Store {
             replica: Arc::clone(&replica),
             log,
             snapshots,
+            load,
             writing: TaskTracker::new().token(),
             applied: None,
             slice_bytes: 0,
@@ -239,6 +243,7 @@ impl RaftStateMachine<Types> for Store {
         Builder {
             replica: Arc::clone(&self.replica),
             log: self.log.clone(),
+            load: Arc::clone(&self.load),
             snapshots: Arc::clone(&self.snapshots),
             on_fatal: Arc::clone(&self.on_fatal),
             meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() },
@@ -251,7 +256,8 @@ impl RaftStateMachine<Types> for Store {
         let data = data.load(meta.last_log_id.map(pos_to_wire)).await?;
         let data = data.ok_or_else(|| io::Error::other("the snapshot to install is gone"))?;
         let slow_for = if self.applied.is_none() { SLOW_RESTORE } else { Duration::ZERO };
-        let (group, bytes, mut cycle) = (self.replica.group, data.clone(), DutyCycle::new(slow_for));
+        let (group, bytes, mut cycle) =
+            (self.replica.group, data.clone(), DutyCycle::new(Arc::clone(&self.load), slow_for));
         let restore = move || StateMachine::restore_in_steps(group, &bytes, &mut || cycle.rest_if_due(|| false));
         self.replace_state(meta, run_blocking(restore).await??, data.len() as u64);
         // The library has just truncated the entries that conflict with the snapshot. If a crash brought them back

@@ -1,4 +1,4 @@
-//! Limits the rate at which a learner gets the log that it lacks.
+//! Sends a learner the log that it lacks as [background work](crate::pacer::load).
 //!
 //! No commit waits for a learner. At full speed its backlog would queue ahead of other groups' appends, and applying it
 //! would take the CPU from the shards that its node leads. The leader sets the pace, so that a learner which has the
@@ -7,7 +7,7 @@
 //! # Invariants
 //! 1. The pieces of an append have its entries, in order, and each follows the one before it.
 //! 2. A voter is never throttled.
-//! 3. A learner is throttled for at most [`MAX_DURATION`], so it catches up even if the log grows faster than the rate.
+//! 3. A learner is throttled for at most [`MAX_DURATION`], so it catches up even if the log grows faster than that.
 
 use std::{
     sync::{Arc, Mutex},
@@ -18,13 +18,16 @@ use futures_util::{Stream, StreamExt, stream};
 use openraft::{EntryPayload, raft::AppendEntriesRequest};
 use tokio::time::{Instant, sleep_until};
 
-use super::{followers::Follower, replica::lock, types::Types};
+use super::{
+    followers::Follower,
+    replica::lock,
+    types::{Entry, Types},
+};
+use crate::pacer::load::Load;
 
 /// A piece ends with the entry that reaches this size. Applying it takes about a millisecond.
 const PIECE_BYTES: usize = 16 << 10;
-/// The pause after a piece of that size: 500 KiB a second.
-const PIECE_PAUSE: Duration = Duration::from_millis(32);
-/// A backlog that would take longer at that rate is spread over this time.
+/// A backlog that would take longer is spread over this time.
 const MAX_DURATION: Duration = Duration::from_secs(5);
 
 type Append = AppendEntriesRequest<Types>;
@@ -49,30 +52,36 @@ impl Throttle {
     }
 
     /// Shortens `append` to its first piece. Returns the pause after it and the rest, or `None` if it is not throttled.
-    fn split(&self, append: &mut Append, now: Instant) -> Option<(Duration, Option<Append>)> {
+    /// A full piece gets a pause of `period`.
+    fn split(
+        &self,
+        append: &mut Append,
+        period: impl FnOnce() -> Duration,
+        now: Instant,
+    ) -> Option<(Duration, Option<Append>)> {
         let mut learner = lock(&self.0);
         let learner = learner.as_mut().filter(|learner| learner.term == append.vote.leader_id.term)?;
         let (mut count, mut bytes) = (0, 0);
         while let Some(entry) = append.entries.get(count).filter(|_| bytes < PIECE_BYTES) {
             count += 1;
-            bytes += if let EntryPayload::Normal(proposal) = &entry.payload { proposal.0.len() } else { 0 };
+            bytes += payload_bytes(entry);
         }
         let last = append.entries[..count].last()?.log_id;
         let backlog = append.leader_commit?.index.checked_sub(last.index).filter(|backlog| *backlog > 0)?;
         let left = learner.until.get_or_insert(now + MAX_DURATION).checked_duration_since(now)?;
         let share = left.mul_f64(count as f64 / (count as f64 + backlog as f64));
-        let pause = PIECE_PAUSE.mul_f64(bytes as f64 / PIECE_BYTES as f64).min(share);
+        let pause = period().mul_f64(bytes as f64 / PIECE_BYTES as f64).min(share);
         let entries = append.entries.split_off(count);
         Some((pause, (!entries.is_empty()).then_some(Append { prev_log_id: Some(last), entries, ..*append })))
     }
 }
 
 /// Throttles the appends to a follower. The library takes the answer to a piece as partial progress of its append.
-pub(super) fn throttled<S>(appends: S, follower: Arc<Follower>) -> impl Stream<Item = Append> + Send
+pub(super) fn throttled<S>(appends: S, follower: Arc<Follower>, load: Arc<Load>) -> impl Stream<Item = Append> + Send
 where
     S: Stream<Item = Append> + Send + Unpin,
 {
-    stream::unfold((appends, follower, None, None), |(mut appends, follower, rest, due)| async move {
+    stream::unfold((appends, follower, load, None, None), |(mut appends, follower, load, rest, due)| async move {
         let mut append = match rest {
             Some(rest) => rest,
             None => appends.next().await?,
@@ -83,9 +92,14 @@ where
         // The library's probes for the end of the log must not use up the time, because a snapshot may follow them.
         let has_matched = follower.acknowledged(append.vote.leader_id.term).is_some();
         let now = Instant::now();
-        let (pause, rest) = has_matched.then(|| follower.throttle.split(&mut append, now)).flatten().unzip();
-        Some((append, (appends, follower, rest.flatten(), pause.map(|pause| now + pause))))
+        let period = || follower.append_time() + load.rest_after(follower.append_time());
+        let (pause, rest) = has_matched.then(|| follower.throttle.split(&mut append, period, now)).flatten().unzip();
+        Some((append, (appends, follower, load, rest.flatten(), pause.map(|pause| now + pause))))
     })
+}
+
+pub(super) fn payload_bytes(entry: &Entry) -> usize {
+    if let EntryPayload::Normal(proposal) = &entry.payload { proposal.0.len() } else { 0 }
 }
 
 #[cfg(test)]
@@ -96,6 +110,7 @@ mod tests {
     use crate::raft::types::*;
 
     const TERM: u64 = 2;
+    const PIECE_PAUSE: Duration = Duration::from_millis(32);
 
     /// Sends a log whose entries are a quarter of a piece, in appends of 100. Checks invariant 1, and returns the number
     /// of messages and their time.
@@ -110,7 +125,7 @@ mod tests {
             leader_commit: Some(id(commit(prev))),
         });
         let began = Instant::now();
-        let pieces: Vec<Append> = throttled(stream::iter(appends), Arc::new(follower)).collect().await;
+        let pieces: Vec<Append> = throttled(stream::iter(appends), Arc::new(follower), Arc::default()).collect().await;
         assert!(pieces.iter().flat_map(|piece| &piece.entries).map(|entry| entry.log_id.index).eq(1..=entries));
         assert!(pieces.iter().all(|piece| piece.prev_log_id == Some(id(piece.entries[0].log_id.index - 1))));
         (pieces.len() as u32, began.elapsed())
@@ -120,6 +135,7 @@ mod tests {
         let follower = Follower::default();
         follower.throttle.set_learner(term, true);
         follower.installed(TERM, Some(0));
+        follower.end_append(PIECE_PAUSE / 4);
         follower
     }
 

@@ -22,7 +22,7 @@ fn appends(cluster: &Cluster) -> u64 {
 }
 
 #[test]
-fn reads_and_keep_alives_wake_no_group_and_a_write_takes_one_more_round_trip() {
+fn reads_and_keep_alives_wake_no_group_and_a_write_takes_no_longer() {
     paused(async {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
@@ -44,7 +44,7 @@ fn reads_and_keep_alives_wake_no_group_and_a_write_takes_one_more_round_trip() {
         }
         assert_eq!(appends(&cluster), before);
         let (waking, awake) = (write("{a}/2").await, write("{a}/3").await);
-        assert_eq!(waking, awake + Duration::from_millis(2));
+        assert_eq!(waking, awake);
         assert_eq!(hibernate(&cluster).await, terms);
     });
 }

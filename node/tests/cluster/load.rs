@@ -32,6 +32,11 @@ fn large_writes_are_paced_and_locks_pass_them() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
         let session = open_session(&client, 600_000).await;
+        // A slow commit slows the writers down.
+        cluster.network.set_conditions(wardlock_link::memory::LinkConditions {
+            delay: Duration::from_millis(10),
+            ..Default::default()
+        });
         let (value, began, written) = (vec![7; 600_000], Instant::now(), Cell::new(0));
         // More than a shard's queue takes, so some are refused and retried.
         let writes = join_all((0..16).map(async |n| {

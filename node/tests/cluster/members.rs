@@ -324,9 +324,9 @@ fn a_learner_gets_its_backlog_at_a_limited_rate() {
             began.elapsed()
         })
     };
-    // 1,500 KiB at 500 KiB a second.
+    // Some 90 pieces, each with a round trip of 2 ms and three times as long a rest.
     let extra = time_to_move(500).saturating_sub(time_to_move(0));
-    assert!(extra.abs_diff(Duration::from_secs(3)) < Duration::from_secs(1), "the backlog takes {extra:?}");
+    assert!((600..1_500).contains(&extra.as_millis()), "the backlog takes {extra:?}");
 }
 
 /// With one voter dead, a learner that voted before it has the log would stop the group.

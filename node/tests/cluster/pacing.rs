@@ -1,11 +1,12 @@
-//! The time that requests take, in messages: each takes a millisecond here, and nothing else takes any time.
+//! The time that requests take, in messages and fsyncs: nothing else takes any time here.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, sleep};
-use wardlock_machine::Outcome;
+use wardlock_link::memory::LinkConditions;
+use wardlock_machine::{Command, Outcome};
 
-use crate::support::{Cluster, TIMEOUT, acquire, holder_count, open_session, paused};
+use crate::support::{Cluster, TIMEOUT, acquire, holder_count, key, open_session, paused};
 
 #[test]
 fn a_single_client_never_waits_and_its_first_contact_takes_two_entries() {
@@ -53,4 +54,67 @@ fn a_read_asks_one_follower_and_the_other_if_that_is_silent() {
             cluster.network.heal();
         }
     });
+}
+
+const ROUND_TRIP: Duration = Duration::from_millis(20);
+const FSYNC: Duration = Duration::from_millis(7);
+
+/// The round trips and the fsyncs of a call. No other sum of the two gives the same time.
+async fn cost<T>(call: impl Future<Output = T>) -> ((u32, u32), T) {
+    let began = Instant::now();
+    let result = call.await;
+    let mut sums = (0..7).flat_map(|trips| (0..7).map(move |syncs| (trips, syncs)));
+    let sum = sums.find(|(trips, syncs)| *trips * ROUND_TRIP + *syncs * FSYNC == began.elapsed());
+    (sum.unwrap_or_else(|| panic!("a call has waited for something else: {:?}", began.elapsed())), result)
+}
+
+#[test]
+fn a_call_costs_only_its_round_trips_and_fsyncs_alone_and_among_others() {
+    for others in [0, 12] {
+        paused(async {
+            let cluster = Cluster { fsync: FSYNC, ..Cluster::unstarted(3) }.started().await;
+            sleep(Duration::from_secs(10)).await;
+            cluster.network.set_conditions(LinkConditions { delay: ROUND_TRIP / 2, ..LinkConditions::default() });
+            let client = cluster.client().await;
+            for other in 0..others {
+                let (session, client) = (open_session(&client, 600_000).await, client.clone());
+                tokio::spawn(async move {
+                    loop {
+                        client
+                            .raw()
+                            .write(acquire(&client, session, &format!("{{a}}/other/{other}"), 0), TIMEOUT)
+                            .await
+                            .unwrap();
+                        holder_count(&client, "{a}").await;
+                    }
+                });
+            }
+            let write = async |command| client.raw().write(command, TIMEOUT).await.unwrap();
+            holder_count(&client, "{a}").await;
+            for round in 0..5 {
+                let (name, holder, waiter) = (
+                    format!("{{a}}/{round}"),
+                    open_session(&client, 600_000).await,
+                    open_session(&client, 600_000).await,
+                );
+                // The session's home is one more round trip away, unless the same node leads it.
+                let (first_use, _) = cost(write(acquire(&client, holder, "{a}", 0))).await;
+                assert!([(3, 2), (4, 2)].contains(&first_use), "{first_use:?}");
+                let (acquired, Outcome::Granted(grant)) = cost(write(acquire(&client, holder, &name, 0))).await else {
+                    panic!()
+                };
+                assert_eq!(acquired, (2, 1));
+                assert_eq!(cost(holder_count(&client, &name)).await, ((2, 0), 1));
+                let mut waiting = Box::pin(write(acquire(&client, waiter, &name, 10_000)));
+                assert!(tokio::time::timeout(8 * ROUND_TRIP, &mut waiting).await.is_err());
+                let release = Command::Release {
+                    request: client.raw().new_request_id(),
+                    key: key(&name),
+                    lock_id: grant.lock_id,
+                };
+                let (handover, (granted, _)) = cost(async { tokio::join!(waiting, write(release)) }).await;
+                assert!(handover == (2, 1) && matches!(granted, Outcome::Granted(_)), "{handover:?}");
+            }
+        });
+    }
 }

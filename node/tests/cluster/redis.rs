@@ -1,5 +1,7 @@
 //! Redis clients that give up on a command while the cluster stalls.
 
+mod faults;
+
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::{
@@ -292,5 +294,20 @@ fn a_release_at_another_gateway_and_an_expiry_wake_waiters_at_once() {
                 assert_eq!(timeout(soon, waiter.reply()).await.expect(end), *reply);
             }
         }
+    });
+}
+
+#[test]
+fn a_multi_lock_sets_its_lease_and_a_name_in_braces_wakes_its_waiter() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let server = gateway(&cluster, 901).await;
+        assert_eq!(ask(&server, &LOCK.replace(" a ", " {job} ")).await, LOCKED);
+        assert_eq!(ask(&server, "EVALSHA 3fd750e0b43af99dbd223e5523718f18cded3664 1 {job} 60000").await, ":1");
+        assert_eq!(ask(&server, "SETNX job v").await, ":1");
+        let mut subscriber = Connection::sending(&server, "SUBSCRIBE redisson_lock__channel:{job}").await;
+        while subscriber.reply().await != ":1" {}
+        assert!(timeout(Duration::from_secs(59), subscriber.reply()).await.is_err());
+        assert_eq!(timeout(Duration::from_secs(2), subscriber.reply()).await.unwrap(), "*3");
     });
 }

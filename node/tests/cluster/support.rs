@@ -142,6 +142,8 @@ pub struct Cluster {
     pub on_fatal: wardlock_node::disk::OnFatal,
     /// The runtimes for the shards of all nodes. They need a real clock, so by default there are none.
     pub workers: Vec<Handle>,
+    /// The time of each sync of a log.
+    pub fsync: Duration,
 }
 
 impl Cluster {
@@ -161,6 +163,7 @@ impl Cluster {
             hosts: BTreeMap::new(),
             on_fatal: log_support::never(),
             workers: Vec::new(),
+            fsync: Duration::ZERO,
         }
     }
 
@@ -186,7 +189,7 @@ impl Cluster {
         let (log_disk, snapshot_disk) = self.disks.entry(node).or_default().clone();
         let fatal = Arc::new(|why: &str| panic!("{why}"));
         let (log, writer) = SharedLog::open(log_disk, Options::default(), fatal).expect("the log opens");
-        tokio::spawn(writer.run());
+        tokio::spawn(wardlock_node::internal::run_log(writer, self.fsync));
         let door = Arc::new(HostService::default());
         let inner = self.network.attach(node, Arc::new(SlowInstalls(Arc::clone(&door), Arc::clone(&self.calls))));
         let transport: Arc<dyn Transport> = Arc::new(CountingTransport { node, inner, calls: Arc::clone(&self.calls) });

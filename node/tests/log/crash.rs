@@ -20,7 +20,7 @@ fn damage_to_any_kind_of_page_is_noticed_or_changes_nothing() {
 
 #[test]
 fn a_failed_disk_acknowledges_nothing_and_keeps_all_that_was_acknowledged() {
-    let report = failures(1, 40, 11).unwrap_or_else(|loss| panic!("{loss}"));
+    let report = failures(1, 40, 7).unwrap_or_else(|loss| panic!("{loss}"));
     let missing = report.missing();
     assert!(missing.is_empty(), "too few kinds of failures: {missing:?}\n{report}");
 }

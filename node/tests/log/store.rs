@@ -501,6 +501,28 @@ fn a_damaged_row_of_the_journal_is_an_error_unless_it_is_the_last() {
 }
 
 #[test]
+fn rows_behind_a_torn_one_that_they_overlapped_are_dropped_for_good() {
+    paused(async {
+        let (disk, step) = (MemDisk::default(), std::time::Duration::from_millis(1));
+        let (log, writer) = open(&disk, journaled()).unwrap();
+        tokio::spawn(wardlock_node::internal::run_log(writer, 10 * step));
+        append(&mut log.group(A), vec![entry(1, 0, 9)]).await.unwrap();
+        for index in 1..=3 {
+            log.group(A).append(vec![entry(1, index, 9)], openraft::storage::IOFlushed::noop()).await.unwrap();
+            tokio::time::sleep(step).await;
+        }
+        assert_eq!(log.stats().commits, 4, "no row waits for an earlier sync");
+        let torn = MemDisk::with(disk.bytes());
+        torn.put(2 * PAGE as u64, &[0; PAGE]);
+        let log = start(&torn, journaled());
+        assert_eq!(indices(&view(&mut log.group(A)).await), [0]);
+        append(&mut log.group(A), vec![entry(2, 1, 9)]).await.unwrap();
+        let log = start(&MemDisk::with(torn.bytes()), journaled());
+        assert_eq!(view(&mut log.group(A)).await.entries, [entry(1, 0, 9), entry(2, 1, 9)]);
+    });
+}
+
+#[test]
 fn a_database_that_is_cut_off_or_older_than_its_journal_is_refused() {
     let (older, whole) = paused(async {
         let disk = MemDisk::default();

@@ -82,7 +82,7 @@ pub fn acquire(acquire: &Acquire) -> bool {
     candidate
         && mode(acquire.key.kind, acquire.mode)
         && place(&acquire.key, acquire.mode)
-        && lease(acquire.lease)
+        && (lease(acquire.lease) || crate::internal::Extension::of(acquire).is_some())
         && acquire.wait <= limits::LEASE_MAX
         && acquire.lock_delay <= limits::LEASE_MAX
         && metadata(&acquire.metadata)

@@ -15,6 +15,8 @@ mod facts;
 pub mod fields;
 pub mod ids;
 mod instance;
+#[doc(hidden)]
+pub mod internal;
 pub mod keyed;
 pub mod limits;
 mod past;

@@ -3,13 +3,17 @@
 use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::BoxStream};
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::BoxStream,
+};
 use h2::RecvStream;
 use http::{
     HeaderMap, Method, Request,
     header::{AUTHORIZATION, CONTENT_TYPE},
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use wardlock_protocol::Secret;
 use wardlock_wire::{
@@ -20,11 +24,11 @@ use wardlock_wire::{
 use super::{
     REFUSALS,
     connection::Connection,
-    grpc::{Incoming, MEDIA_TYPE, Outgoing, decode, encode},
-    leases,
+    grpc::{Incoming, MEDIA_TYPE, Outgoing, decode, encode, time_limit},
+    health, leases,
     locks::Locks,
     messages::{AuthenticateRequest, AuthenticateResponse, NO_REVISION, header},
-    status::{AUTH_FAILED, AUTH_OFF, Code, GONE, INVALID_TOKEN, STOPPING, Status, unsupported},
+    status::{AUTH_FAILED, AUTH_OFF, Code, DEADLINE, GONE, INVALID_TOKEN, NO_QUORUM, STOPPING, Status, unsupported},
     watch,
 };
 use crate::api::{Backend, Op};
@@ -43,6 +47,9 @@ pub(super) struct Call<'a, B> {
     pub(super) connection: &'a Connection<'a, B>,
     /// Whether the client has cancelled the call, or has disconnected.
     pub(super) gone: CancellationToken,
+    /// Whether it should fail rather than wait while its shard has no leader.
+    pub(super) requires_leader: bool,
+    deadline: Option<Instant>,
     credential: Credential,
 }
 
@@ -57,6 +64,7 @@ fn unary<'a, B: Backend>(path: &str) -> Option<(&'static str, Handler<'a, B>)> {
     }
     match path {
         "/etcdserverpb.KV/Txn" => handler!(txn),
+        "/etcdserverpb.KV/Put" => handler!(put),
         "/etcdserverpb.KV/Range" => handler!(range),
         "/etcdserverpb.KV/DeleteRange" => handler!(delete),
         "/etcdserverpb.Lease/LeaseGrant" => handler!(lease_grant),
@@ -88,8 +96,11 @@ pub(super) async fn answer<'a, B: Backend>(
             return Err(Code::InvalidArgument.with("this port serves only gRPC"));
         }
         let credential = Credential { bearer: bearer(&head.headers)?, ..Credential::of(connection.proof.clone()) };
-        let call = Call { connection, gone: CancellationToken::new(), credential };
-        call.run(head.uri.path(), Incoming::new(body), &mut outgoing).await
+        let requires_leader = head.headers.get("hasleader").is_some_and(|value| value == "true");
+        let deadline = time_limit(&head.headers).and_then(|limit| Instant::now().checked_add(limit));
+        let call = Call { connection, requires_leader, deadline, gone: CancellationToken::new(), credential };
+        let result = call.run(head.uri.path(), Incoming::new(body), &mut outgoing).await;
+        result.map_err(|status| if requires_leader && status.lacks_leader() { NO_QUORUM } else { status })
     };
     let result = answered.await;
     outgoing.finish(result);
@@ -142,10 +153,11 @@ impl<'a, B: Backend> Call<'a, B> {
             tokio::select! {
                 biased;
                 () = outgoing.cancelled() => self.gone.cancel(),
+                Some(()) = self.expired() => self.gone.cancel(),
                 response = &mut served => return outgoing.send(response?),
             }
             // The handler may have to leave a queue.
-            return served.await.map(drop);
+            return served.await.map_or(Err(DEADLINE), |response| outgoing.send(response));
         }
         self.run_other(path, incoming, outgoing).boxed().await
     }
@@ -157,6 +169,12 @@ impl<'a, B: Backend> Call<'a, B> {
             "/v3electionpb.Election/Observe" => {
                 let request = decode(self.request(incoming).await?)?;
                 self.serve("etcd_observe", |locks| locks.observe(request)).await?
+            }
+            "/grpc.health.v1.Health/Check" => {
+                health::changes(&self.connection.server.api, self.request(incoming).await?)?.take(1).boxed()
+            }
+            "/grpc.health.v1.Health/Watch" => {
+                health::changes(&self.connection.server.api, self.request(incoming).await?)?
             }
             "/etcdserverpb.Auth/Authenticate" => {
                 let request = decode(self.request(incoming).await?)?;
@@ -174,6 +192,7 @@ impl<'a, B: Backend> Call<'a, B> {
             tokio::select! {
                 biased;
                 () = outgoing.cancelled() => return Err(GONE),
+                Some(()) = self.expired() => return Err(DEADLINE),
                 () = self.connection.server.stopping.cancelled() => return Err(STOPPING),
                 response = responses.next() => match response {
                     Some(response) => outgoing.send(response?)?,
@@ -181,6 +200,11 @@ impl<'a, B: Backend> Call<'a, B> {
                 },
             }
         }
+    }
+
+    /// Waits for the deadline, if there is one. The client's own reset at that time may never arrive.
+    fn expired(&self) -> OptionFuture<Sleep> {
+        self.deadline.map(sleep_until).into()
     }
 
     /// The only request of a call.

@@ -1,6 +1,6 @@
 //! gRPC on one HTTP/2 stream: messages with a length prefix, followed by a status.
 
-use std::future::poll_fn;
+use std::{future::poll_fn, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::{Reason, RecvStream, SendStream, server::SendResponse};
@@ -27,6 +27,21 @@ pub(crate) fn encode(message: &impl Message) -> Bytes {
 
 pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| Code::InvalidArgument.because(error))
+}
+
+/// The time that a client gives its call: up to eight digits, and a unit.
+pub(super) fn time_limit(headers: &HeaderMap) -> Option<Duration> {
+    let (unit, digits) = headers.get("grpc-timeout")?.as_bytes().split_last()?;
+    let unit = match unit {
+        b'H' => Duration::from_secs(3_600),
+        b'M' => Duration::from_secs(60),
+        b'S' => Duration::from_secs(1),
+        b'm' => Duration::from_millis(1),
+        b'u' => Duration::from_micros(1),
+        b'n' => Duration::from_nanos(1),
+        _ => return None,
+    };
+    Some(unit * str::from_utf8(digits).ok()?.parse().ok()?)
 }
 
 /// The incoming messages of a call. An incomplete one counts toward the flow control window of its connection, which

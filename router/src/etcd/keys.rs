@@ -9,7 +9,10 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use wardlock_protocol::{Grant, Incarnation, Key, LockId, Metadata, Name, Object, RequestId, SessionId, limits};
+use wardlock_protocol::{
+    Grant, Incarnation, Key, Kind, LockId, Metadata, Name, Object, RequestId, SessionId, internal::CREATE_REVISION,
+    limits,
+};
 
 use super::{
     messages::{KeyValue, NO_REVISION},
@@ -24,6 +27,8 @@ pub(super) const FIRST_VALUE: &str = "etcd/value";
 pub(super) const TICKET: &str = "etcd/ticket";
 pub(super) const IDENTITY: &str = "etcd/identity";
 
+/// The number of `Put`s since the key was created.
+pub(super) const CHANGES: &str = "etcd/changes";
 /// The value of an election whose candidate's value fits only the metadata. No bytes are encoded like this.
 pub(super) const LONG_VALUE: &str = "base64:(see etcd/value)";
 const BINARY: &str = "base64:";
@@ -72,13 +77,20 @@ impl Lease {
     }
 }
 
-/// The create revision of a waiter, which has no fencing token yet. It is all that the recipe tells of who is asking.
+/// Identifies a waiter. For a mutex it is also the create revision, which is all that the recipe tells of who is asking.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Ticket(pub(super) i64);
 
 impl Ticket {
-    pub(super) fn new(random: u128) -> Ticket {
-        Ticket(HIGH | (random as u64 >> 3) as i64)
+    const ELECTION: i64 = HIGH >> 1;
+
+    pub(super) fn new(kind: Kind, random: u128) -> Ticket {
+        Ticket(HIGH | if kind == Kind::Election { Ticket::ELECTION } else { 0 } | (random as u64 >> 3) as i64)
+    }
+
+    /// The lock or election with this name that it waits for.
+    pub(super) fn object(self, name: &str) -> Result<Key, Status> {
+        if self.0 & Ticket::ELECTION == 0 { lock(name) } else { election(name) }
     }
 
     pub(super) fn of(revision: i64) -> Option<Ticket> {
@@ -101,7 +113,7 @@ impl Ticket {
     }
 
     /// The key for whose deletion the waiter waits.
-    pub(super) fn ahead(self, name: &Name) -> KeyValue {
+    pub(super) fn ahead(self, name: &str) -> KeyValue {
         key_value(&format!("{name}/{AHEAD}{}", self.0), NO_REVISION, "", 0)
     }
 }
@@ -149,11 +161,6 @@ impl Entry {
         })
     }
 
-    /// The revision of a response that shows this key. Programs use it for fencing, so it is never a ticket.
-    pub(super) fn revision(entry: Option<&Entry>) -> i64 {
-        entry.filter(|entry| !matches!(entry.role, Role::Waiter(_))).map_or(NO_REVISION, |entry| entry.kv.mod_revision)
-    }
-
     /// Whether the key's client was given this create revision.
     pub(super) fn was_created_at(&self, revision: i64) -> bool {
         self.kv.create_revision == revision || self.ticket == Some(Ticket(revision))
@@ -169,7 +176,9 @@ impl Entry {
     ) -> Option<Entry> {
         let lease = Lease::of(session.0 as i64).filter(|lease| lease.session(session.incarnation()) == session)?;
         let value = value.as_ref().filter(|value| *value != LONG_VALUE).or(metadata.get(FIRST_VALUE));
-        let kv = key_value(metadata.get(KEY)?, revision, value.map_or("", String::as_str), lease.id());
+        let mut kv = key_value(metadata.get(KEY)?, revision, value.map_or("", String::as_str), lease.id());
+        kv.create_revision = created(metadata).unwrap_or(revision);
+        kv.version += metadata.get(CHANGES).and_then(|count| count.parse::<u32>().ok()).map_or(0, i64::from);
         let (ticket, identity) = (Ticket::in_metadata(metadata), metadata.get(IDENTITY).cloned());
         Some(Entry { object: object.clone(), kv, role, ticket, identity })
     }
@@ -182,10 +191,15 @@ impl Entry {
     }
 }
 
+/// The create revision of a key that was overwritten, or of a [candidate](super::campaign) that had to wait.
+pub(super) fn created(metadata: &Metadata) -> Option<i64> {
+    metadata.get(CREATE_REVISION)?.parse().ok()
+}
+
 /// The keys of the etcd clients that hold an object or wait for it.
 pub(super) fn entries(object: &Object) -> impl Iterator<Item = Entry> {
     let waiters = object.queue.iter().filter_map(|it| {
-        let Ticket(revision) = Ticket::in_metadata(&it.metadata)?;
+        let revision = created(&it.metadata).unwrap_or(Ticket::in_metadata(&it.metadata)?.0);
         Entry::new(&object.key, Role::Waiter(it.session), it.session, revision, &it.metadata, &it.value)
     });
     object.holders.iter().filter_map(|grant| Entry::of_grant(&object.key, grant)).chain(waiters)

@@ -3,7 +3,7 @@
 use wardlock_protocol::Kind;
 
 use super::{
-    keys::{self, Entry, Target, Ticket},
+    keys::{self, Target},
     locks::{ATTEMPTS, Locks},
     messages::*,
     queue::Created,
@@ -17,8 +17,11 @@ impl<B: Backend> Locks<'_, B> {
         let (revision, kv) = match recipe::read(&request)? {
             Read::Ahead(prefix, revision) => self.ahead_of(&prefix, revision).await?,
             Read::One(target) => {
-                let entry = self.find(&target).await?.entry;
-                (Entry::revision(entry.as_ref()), entry.map(|entry| entry.kv))
+                let found = self.find(&target).await?;
+                if let Target::First(prefix) = &target {
+                    self.check_first(prefix, &found).await?;
+                }
+                (found.revision(), found.entry.map(|entry| entry.kv))
             }
         };
         Ok(range_response(&request, revision, kv.as_ref()))
@@ -28,48 +31,46 @@ impl<B: Backend> Locks<'_, B> {
         if !request.range_end.is_empty() {
             return Err(refuse("deleting a range of keys", &request.key));
         }
-        let entry = self.remove(keys::text(&request.key)?).await?;
-        Ok(delete_response(&request, Entry::revision(entry.as_ref()), entry.as_ref().map(|entry| &entry.kv)))
+        let found = self.remove(keys::text(&request.key)?).await?;
+        Ok(delete_response(&request, found.revision_after_delete(), found.entry.as_ref().map(|entry| &entry.kv)))
     }
 
     pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
-        let (created, claim) = match recipe::txn(&request)? {
-            Recipe::TryLock(claim) => (self.try_lock(&claim).await?, claim),
-            Recipe::Mutex(claim) => (self.join(&claim).await?, claim),
-            Recipe::Campaign(claim) => (Box::pin(self.wait_for(&claim)).await?, claim),
+        let Created { is_new, revision, own, first } = match recipe::txn(&request)? {
+            Recipe::TryLock(claim) => self.try_lock(&claim).await?,
+            Recipe::Mutex(claim) => self.join(&claim).await?,
+            Recipe::Campaign(claim) => Box::pin(self.enter_election(&claim)).await?,
             Recipe::Guarded(target) => return Box::pin(self.guarded(&request, &target)).await,
         };
-        let Created { is_new, holder, waits } = created;
-        let waiter = waits.map(|Ticket(revision)| {
-            let (key, value, lease) = (claim.key.into(), claim.value, claim.lease.id());
-            KeyValue { key, create_revision: revision, mod_revision: revision, version: 1, value, lease }
-        });
-        let own = waiter.as_ref().unwrap_or(&holder.kv);
-        Ok(txn_response(&request, is_new, own.create_revision, Some(own), Some(&holder.kv)))
+        Ok(txn_response(&request, is_new, revision, Some(&own), first.as_ref().or(Some(&own))))
     }
 
     async fn guarded(&self, request: &TxnRequest, target: &Target) -> Result<TxnResponse, Status> {
         for _ in 0..ATTEMPTS {
-            let mut entry = self.find(target).await?.entry;
-            let succeeded = request.compare.iter().all(|compare| recipe::holds(compare, entry.as_ref()));
-            let is_election = entry.as_ref().is_some_and(|entry| entry.object.kind == Kind::Election);
+            let found = self.find(target).await?;
+            let entry = found.entry.as_ref();
+            let succeeded = request.compare.iter().all(|compare| recipe::holds(compare, entry));
+            let respond = |revision, own| txn_response(request, succeeded, revision, own, None);
             // A proclamation could come between the comparison and the write, and it changes no revision.
-            let is_racy =
-                is_election && request.compare.iter().any(|compare| !matches!(compare.target, CREATE | LEASE));
-            let is_done = match (request.success.first().filter(|step| succeeded && step.range.is_none()), &mut entry) {
-                (None, _) | (Some(RequestOp { put: None, .. }), None) => true,
-                (Some(RequestOp { put: None, .. }), Some(entry)) if !is_racy => self.release(entry).await?,
-                (Some(RequestOp { put: Some(put), .. }), Some(entry))
-                    if is_election && !is_racy && put.lease == entry.kv.lease =>
-                {
-                    entry.kv.value = put.value.clone();
-                    self.set_value(entry, &put.value).await?
+            let is_racy = entry.is_some_and(|entry| entry.object.kind == Kind::Election)
+                && request.compare.iter().any(|compare| !matches!(compare.target, CREATE | LEASE));
+            match (request.success.first().filter(|step| succeeded && step.range.is_none()), entry) {
+                (None, _) | (Some(RequestOp { put: None, .. }), None) => {
+                    return Ok(respond(found.revision(), entry.map(|it| &it.kv)));
+                }
+                (Some(RequestOp { put: None, .. }), Some(entry)) if !is_racy => {
+                    if self.remove_entry(target, entry).await? {
+                        return Ok(respond(found.revision_after_delete(), Some(&entry.kv)));
+                    }
+                }
+                (Some(RequestOp { put: Some(put), .. }), Some(old)) if !is_racy => {
+                    if let Some(new) = self.overwrite(old, put).await? {
+                        let mut response = respond(new.kv.mod_revision, Some(&new.kv));
+                        response.responses[0].put.get_or_insert_default().prev_kv = put.prev_kv.then(|| old.kv.clone());
+                        return Ok(response);
+                    }
                 }
                 _ => return Err(refuse("this change of the key", &request.compare[0].key)),
-            };
-            if is_done {
-                let entry = entry.as_ref();
-                return Ok(txn_response(request, succeeded, Entry::revision(entry), entry.map(|it| &it.kv), None));
             }
         }
         Err(CONTENDED)
@@ -89,7 +90,7 @@ fn txn_response(
             .range
             .as_ref()
             .map(|it| range_response(it, revision, if it.range_end.is_empty() { own } else { first })),
-        put: step.put.as_ref().map(|_| HeaderResponse { header: header(revision) }),
+        put: step.put.as_ref().map(|_| PutResponse { header: header(revision), prev_kv: None }),
         delete: step.delete.as_ref().map(|delete| delete_response(delete, revision, own)),
     };
     let steps = if succeeded { &request.success } else { &request.failure };

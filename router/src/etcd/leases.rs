@@ -17,7 +17,7 @@ use super::{
     keys::{self, Lease},
     locks::{ATTEMPTS, Locks, TIMEOUT},
     messages::*,
-    status::{Code, NO_LEASE, Status, TIMED_OUT, unsupported},
+    status::{NO_LEASE, Status, TIMED_OUT, TTL_TOO_LARGE, unsupported},
 };
 use crate::{
     Error,
@@ -58,11 +58,6 @@ fn ttl_left(lease: Lease, sent: Instant) -> i64 {
     lease.ttl() - sent.elapsed().saturating_sub(PROMPT).as_millis().div_ceil(1_000) as i64
 }
 
-fn too_long(cap: Millis) -> Status {
-    let most = (cap.0 as i64 / 1_000 - MARGIN).max(0);
-    Code::OutOfRange.because(format_args!("etcdserver: too large lease TTL: max_session_ttl_s allows {most} s"))
-}
-
 impl<B: Backend> Locks<'_, B> {
     pub(super) async fn lease_grant(&self, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
         if request.id != 0 {
@@ -71,7 +66,7 @@ impl<B: Backend> Locks<'_, B> {
         let seconds = request.ttl.max(1);
         let ttl = Millis(seconds.saturating_add(MARGIN).saturating_mul(1_000) as u64);
         if ttl > limits::SESSION_TTL_MAX {
-            return Err(too_long(limits::SESSION_TTL_MAX));
+            return Err(TTL_TOO_LARGE);
         }
         for _ in 0..ATTEMPTS {
             let (random, sent) = (self.api.backend().random_key(), Instant::now());
@@ -84,7 +79,7 @@ impl<B: Backend> Locks<'_, B> {
                 Ok(Outcome::Opened { .. }) => {}
                 Ok(Outcome::IdTaken | Outcome::Closing | Outcome::Ended) => continue,
                 Ok(other) => return Err(other.into()),
-                Err(error) => return Err(ttl_cap::of(&error).map_or_else(|| error.into(), too_long)),
+                Err(error) => return Err(ttl_cap::of(&error).map_or_else(|| error.into(), |_| TTL_TOO_LARGE)),
             }
             let ttl = if ttl_left(lease, sent) < seconds { self.keep_alive(lease).await? } else { seconds };
             if ttl > 0 {

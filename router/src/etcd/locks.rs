@@ -8,14 +8,18 @@
 
 use std::{sync::PoisonError, time::Duration};
 
-use wardlock_protocol::{Acquire, Command, Incarnation, Key, LockId, Object, Outcome, RequestId, SessionId, limits};
+use wardlock_protocol::{
+    Acquire, Answer, Command, Incarnation, Key, Kind, Limit, LockId, Object, Outcome, Query, RequestId, SessionId,
+    Trail, limits,
+};
 
 use super::{
     calls::Call,
     keys::{self, Entry, Lease, Role, Target},
+    messages::NO_REVISION,
     status::{CONTENDED, Code, DENIED, GONE, Status},
 };
-use crate::api::{Api, Backend};
+use crate::api::{Api, Backend, Problem, consistency::Consistency};
 
 /// The timeout of a request to the cluster. It outlasts a failover, because Go's client does not retry a write.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,19 +38,52 @@ pub(super) struct Locks<'a, B> {
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) entry: Option<Entry>,
-    /// The objects that were read.
-    pub(super) searched: Vec<Key>,
+    /// The objects that were read, with the ends of their histories.
+    pub(super) trails: Vec<(Key, Trail)>,
     /// One of them that may have the key in the unseen part of its queue.
     pub(super) crowded: Option<Key>,
     /// Whether the key's value has changed since its grant.
     pub(super) is_proclaimed: bool,
 }
 
+impl Found {
+    /// The tokens of the present and the ended grants.
+    pub(super) fn tokens(&self) -> impl Iterator<Item = i64> {
+        self.held().chain(self.ended())
+    }
+
+    /// The revision of the name. Programs fence with it, so for a holder it is that one's token.
+    pub(super) fn revision(&self) -> i64 {
+        match &self.entry {
+            Some(Entry { role: Role::Holder(_) | Role::Native, kv, .. }) => kv.mod_revision,
+            _ => self.held().chain(self.ended().map(|token| token + 1)).fold(NO_REVISION, i64::max),
+        }
+    }
+
+    /// The same after the key is deleted.
+    pub(super) fn revision_after_delete(&self) -> i64 {
+        self.revision() + i64::from(matches!(self.entry, Some(Entry { role: Role::Holder(_), .. })))
+    }
+
+    fn held(&self) -> impl Iterator<Item = i64> {
+        self.trails.iter().filter_map(|(_, trail)| Some(trail.object.as_ref()?.holders.first()?.lock_id.token.0 as i64))
+    }
+
+    fn ended(&self) -> impl Iterator<Item = i64> {
+        self.trails.iter().flat_map(|(_, trail)| &trail.ends).map(|end| end.lock_id.token.0 as i64)
+    }
+}
+
 impl<B: Backend> Locks<'_, B> {
     /// Looks a key up in order to show it.
     pub(super) async fn find(&self, target: &Target) -> Result<Found, Status> {
+        self.find_with_history(target, 1).await
+    }
+
+    /// The same with this many ended grants.
+    pub(super) async fn find_with_history(&self, target: &Target, ends: usize) -> Result<Found, Status> {
         for _ in 0..ATTEMPTS {
-            let found = self.search(target.objects(), &|object| target.find(object)).await?;
+            let found = self.search(target.objects(), ends, &|object| target.find(object)).await?;
             match &found.entry {
                 Some(entry) if !self.confirm(entry).await? => {}
                 _ => return Ok(found),
@@ -59,25 +96,33 @@ impl<B: Backend> Locks<'_, B> {
     pub(super) async fn search(
         &self,
         objects: Vec<Key>,
+        ends: usize,
         pick: &(dyn Fn(&Object) -> Option<Entry> + Sync),
     ) -> Result<Found, Status> {
         let (mut found, has_objects) = (Found::default(), !objects.is_empty());
         for key in objects {
-            let object = match self.api.object(key.clone(), TIMEOUT).await.map_err(Status::from) {
+            let query = Query::Trail { key: key.clone(), limit: ends as u32 };
+            let trail = match self.api.ask(query, Consistency::Linearizable, TIMEOUT).await.map_err(Status::from) {
+                Ok((Answer::Trail(trail), _)) => *trail,
+                Ok(_) => return Err(Problem::unexpected_answer().into()),
                 Err(status) if status == DENIED => continue,
-                object => object?,
+                Err(status) => return Err(status),
             };
-            found.searched.push(key);
-            let Some(object) = object else { continue };
-            if let entry @ Some(_) = pick(&object) {
-                let is_proclaimed = object.holders.iter().any(|it| it.value.is_some() && it.revision < object.revision);
-                return Ok(Found { entry, is_proclaimed, ..found });
+            if let Some(object) = &trail.object {
+                found.entry = pick(object);
+                let is_waiter = matches!(found.entry, Some(Entry { role: Role::Waiter(_), .. }));
+                found.is_proclaimed =
+                    !is_waiter && object.holders.iter().any(|it| it.value.is_some() && it.revision < object.revision);
+                if keys::hides_waiters(object) {
+                    found.crowded = Some(key.clone());
+                }
             }
-            if keys::hides_waiters(&object) {
-                found.crowded = Some(object.key);
+            found.trails.push((key, trail));
+            if found.entry.is_some() {
+                break;
             }
         }
-        if has_objects && found.searched.is_empty() { Err(DENIED) } else { Ok(found) }
+        if has_objects && found.trails.is_empty() { Err(DENIED) } else { Ok(found) }
     }
 
     /// Makes sure that a holder's grant is not taken back. Returns false if it has ended.
@@ -89,6 +134,10 @@ impl<B: Backend> Locks<'_, B> {
         }
         if entry.identity.is_some() && self.identity().await?.is_some_and(|own| Some(own) != entry.identity) {
             return Ok(true);
+        }
+        let has_number = entry.object.kind == Kind::Election && entry.kv.create_revision != entry.kv.mod_revision;
+        if has_number && Box::pin(self.is_overtaken(entry)).await? {
+            return self.release(entry).await.map(|_| false);
         }
         let renew = Command::Renew { request: self.new_request(), key: entry.object.clone(), lock_id, lease: None };
         match self.write(renew).await {
@@ -107,29 +156,41 @@ impl<B: Backend> Locks<'_, B> {
         Ok(true)
     }
 
-    /// Gives up a key's grant or its place in the queue. Returns the key, if it was found.
-    pub(super) async fn remove(&self, key: &str) -> Result<Option<Entry>, Status> {
+    /// Gives up a key's grant or its place in the queue. Returns its last state.
+    pub(super) async fn remove(&self, key: &str) -> Result<Found, Status> {
         let target = Target::Key(key.to_owned());
-        let Found { entry, crowded, .. } = self.search(target.objects(), &|object| target.find(object)).await?;
-        let Some(entry) = entry else {
-            if let Some((object, (_, lease))) = crowded.zip(Lease::in_key(key)) {
-                self.displace(object, self.session(lease)?).await?;
+        let mut created = None;
+        for _ in 0..ATTEMPTS {
+            let mut found = self.search(target.objects(), 1, &|object| target.find(object)).await?;
+            // A `Put` gives the key another grant. A later key of the same name stays.
+            found.entry.take_if(|it| *created.get_or_insert(it.kv.create_revision) != it.kv.create_revision);
+            match (&found.entry, &found.crowded, Lease::in_key(key)) {
+                (Some(entry), ..) if !self.remove_entry(&target, entry).await? => continue,
+                (None, Some(object), Some((_, lease))) if created.is_none() => {
+                    self.displace(object.clone(), self.session(lease)?).await?
+                }
+                _ => {}
             }
-            return Ok(None);
-        };
+            return Ok(found);
+        }
+        Err(CONTENDED)
+    }
+
+    /// Returns false if its grant had already ended.
+    pub(super) async fn remove_entry(&self, target: &Target, entry: &Entry) -> Result<bool, Status> {
         let (Role::Waiter(session), Some(ticket)) = (entry.role, entry.ticket) else {
-            return Ok(self.release(&entry).await?.then_some(entry));
+            return self.release(entry).await;
         };
         match self.write(Command::Cancel { session, request: ticket.request(), key: entry.object.clone() }).await? {
             Outcome::Done => {}
             other => return Err(other.into()),
         }
         // The waiter may have been granted the lock and confirmed in the meantime.
-        let granted = self.search(vec![entry.object.clone()], &|object| target.find(object)).await?.entry;
+        let granted = self.search(vec![entry.object.clone()], 0, &|object| target.find(object)).await?.entry;
         if let Some(granted) = granted.filter(|granted| granted.ticket == entry.ticket) {
             self.release(&granted).await?;
         }
-        Ok(Some(entry))
+        Ok(true)
     }
 
     /// Removes a waiter whose ticket is unknown: a session's request that does not wait replaces its waiting one.
@@ -199,6 +260,11 @@ impl<B: Backend> Locks<'_, B> {
     pub(super) fn new_request(&self) -> RequestId {
         RequestId::Keyed { key: self.api.backend().random_key() }
     }
+}
+
+/// Whether the nodes have refused an [`Extension`](wardlock_protocol::internal::Extension), because not all of them know it.
+pub(super) fn is_unsupported(outcome: &Outcome) -> bool {
+    *outcome == Outcome::Limit(Limit::Field)
 }
 
 /// A native client would go on working without its lock, so a careless delete must not end it.

@@ -25,7 +25,7 @@ pub const LEASE: i32 = 4;
 pub const PUT: i32 = 0;
 pub const DELETE: i32 = 1;
 
-/// The revision of a response that shows no holder. No fencing token is lower, and clients take 0 for "now".
+/// The revision of a name without a history. No fencing token is lower, and clients take 0 for "now".
 pub const NO_REVISION: i64 = 1;
 /// All gateways appear as one member, which leads.
 pub const MEMBER: u64 = 1;
@@ -178,7 +178,7 @@ pub struct ResponseOp {
     #[prost(message, optional, tag = "1")]
     pub range: Option<RangeResponse>,
     #[prost(message, optional, tag = "2")]
-    pub put: Option<HeaderResponse>,
+    pub put: Option<PutResponse>,
     #[prost(message, optional, tag = "3")]
     pub delete: Option<DeleteRangeResponse>,
 }
@@ -237,6 +237,8 @@ pub struct WatchResponse {
     pub created: bool,
     #[prost(bool, tag = "4")]
     pub canceled: bool,
+    #[prost(int64, tag = "5")]
+    pub compact_revision: i64,
     #[prost(string, tag = "6")]
     pub cancel_reason: String,
     #[prost(message, repeated, tag = "11")]
@@ -381,4 +383,19 @@ pub struct StatusResponse {
     pub db_size: i64,
     #[prost(uint64, tag = "4")]
     pub leader: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct PutResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: Option<ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub prev_kv: Option<KeyValue>,
+}
+
+/// Of gRPC's health service.
+#[derive(Clone, PartialEq, Message)]
+pub struct HealthCheckResponse {
+    #[prost(int32, tag = "1")]
+    pub status: i32,
 }

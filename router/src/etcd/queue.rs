@@ -5,17 +5,19 @@
 //! watches it. That watch retries the waiter's request, which keeps its place through failovers. Clients resume a watch
 //! at another gateway, so the wait also survives the death of this one.
 //!
-//! A campaign returns only when it has won, because its client uses the transaction's revision for fencing.
+//! A [candidate](super::campaign) waits in the same way.
 
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
-use wardlock_protocol::{Acquire, Command, Grant, Key, Kind, Metadata, Millis, Object, Outcome, limits};
+use wardlock_protocol::{
+    Acquire, Command, Grant, Key, Kind, Metadata, Millis, Object, Outcome, internal::Extension, limits,
+};
 
 use super::{
-    keys::{self, Entry, Role, Target, Ticket},
-    locks::{ATTEMPTS, Locks, TIMEOUT},
+    keys::{self, Entry, Lease, Role, Target, Ticket},
+    locks::{ATTEMPTS, Locks, TIMEOUT, is_unsupported},
     messages::{KeyValue, NO_REVISION},
     recipe::{Claim, refuse},
     status::{CONTENDED, Code, GONE, LOST, STOPPING, Status},
@@ -35,25 +37,40 @@ type Pending<'a> = BoxFuture<'a, Result<Outcome, Error>>;
 pub(super) struct Created {
     /// Whether the key did not exist before.
     pub(super) is_new: bool,
-    /// The key that holds the lock. It is the requested one, unless that `waits`.
-    pub(super) holder: Entry,
-    pub(super) waits: Option<Ticket>,
+    /// The revision of the response.
+    pub(super) revision: i64,
+    pub(super) own: KeyValue,
+    /// The key that holds the mutex, if that is another one.
+    pub(super) first: Option<KeyValue>,
 }
 
 impl Created {
     fn new(holder: Entry) -> Created {
-        Created { is_new: true, holder, waits: None }
+        Created { is_new: true, revision: holder.kv.create_revision, own: holder.kv, first: None }
     }
 
     fn existing(holder: Entry) -> Created {
-        Created { is_new: false, holder, waits: None }
+        Created { is_new: false, revision: holder.kv.mod_revision, own: holder.kv, first: None }
+    }
+
+    fn waiting(claim: &Claim, revision: i64, first: Option<KeyValue>) -> Created {
+        let (key, value, lease) = (claim.key.clone().into(), claim.value.clone(), claim.lease.id());
+        let own = KeyValue { key, create_revision: revision, mod_revision: revision, version: 1, value, lease };
+        Created { is_new: true, revision, own, first }
     }
 }
 
 impl<B: Backend> Locks<'_, B> {
     /// Takes a lock with one key, which has no queue.
     pub(super) async fn try_lock(&self, claim: &Claim) -> Result<Created, Status> {
-        match self.write(Command::Acquire(self.acquire(claim)?)).await? {
+        // The key may be in a queue, with another lease.
+        if Lease::in_key(&claim.key).is_some() {
+            let found = self.find(&Target::Key(claim.key.clone())).await?;
+            if let Some(entry) = found.entry.clone() {
+                return Ok(Created { revision: found.revision(), ..Created::existing(entry) });
+            }
+        }
+        match self.try_once(claim).await? {
             Outcome::Held(by) => Ok(Created::existing(Entry::of_lock(&claim.object, by.holders.first()))),
             outcome => self.granted(claim, outcome).await,
         }
@@ -61,11 +78,18 @@ impl<B: Backend> Locks<'_, B> {
 
     /// Takes a lock, or joins its queue.
     pub(super) async fn join(&self, claim: &Claim) -> Result<Created, Status> {
-        let first = match self.write(Command::Acquire(self.acquire(claim)?)).await? {
+        let first = match self.try_once(claim).await? {
             Outcome::Held(by) => Entry::first(&claim.object, &format!("{}/", claim.object.name), by.holders.first()),
             outcome => return self.granted(claim, outcome).await,
         };
         Box::pin(self.enqueue(claim, first)).await
+    }
+
+    async fn try_once(&self, claim: &Claim) -> Result<Outcome, Status> {
+        match self.write(Command::Acquire(Extension::Spaced.on(self.acquire(claim)?))).await? {
+            outcome if is_unsupported(&outcome) => self.write(Command::Acquire(self.acquire(claim)?)).await,
+            outcome => Ok(outcome),
+        }
     }
 
     async fn enqueue(&self, claim: &Claim, first: Entry) -> Result<Created, Status> {
@@ -80,7 +104,7 @@ impl<B: Backend> Locks<'_, B> {
                 outcome = position => (outcome, Some(pending)),
             };
             let created = match outcome {
-                Ok(Outcome::Queued { .. }) => return Ok(Created { is_new: true, holder: first, waits: Some(ticket) }),
+                Ok(Outcome::Queued { .. }) => return Ok(Created::waiting(claim, ticket.0, Some(first.kv))),
                 // The copy has arrived first, so both are refused.
                 Ok(Outcome::Held(_)) => continue,
                 Ok(outcome) => self.granted(claim, outcome).await,
@@ -94,14 +118,19 @@ impl<B: Backend> Locks<'_, B> {
         Err(CONTENDED)
     }
 
-    /// Returns when the key holds its lock or leads.
-    pub(super) async fn wait_for(&self, claim: &Claim) -> Result<Created, Status> {
+    /// Returns when the key holds its lock or leads, or with `takes_number` as soon as it has one.
+    pub(super) async fn wait_for(&self, claim: &Claim, takes_number: bool) -> Result<Created, Status> {
         let connection = self.call.connection;
         let too_many = Code::ResourceExhausted.with("too many calls of this connection wait for locks");
         let _permit = connection.waits.try_acquire().or(Err(too_many))?;
         loop {
             let (_, acquire) = self.waiting_acquire(claim).await?;
-            let mut pending = self.send(acquire.clone());
+            let mut pending: Pending<'_> = Box::pin(async {
+                match self.send(Extension::Spaced.on(acquire.clone())).await? {
+                    outcome if is_unsupported(&outcome) => self.send(acquire.clone()).await,
+                    outcome => Ok(outcome),
+                }
+            });
             let stopping = async {
                 connection.server.stopping.cancelled().await;
                 // A request for a free lock gets the time to finish.
@@ -111,6 +140,7 @@ impl<B: Backend> Locks<'_, B> {
                 biased;
                 () = self.call.gone.cancelled() => (Err(GONE), Some(pending)),
                 outcome = &mut pending => (outcome.map_err(Status::from), None),
+                number = self.number(&acquire), if takes_number => return Ok(Created::waiting(claim, number, None)),
                 () = stopping => (Err(STOPPING), Some(pending)),
             };
             let created = match outcome {
@@ -130,16 +160,26 @@ impl<B: Backend> Locks<'_, B> {
 
     /// Answers the client whose key has this create revision: the revision of the response, and the key to wait for.
     pub(super) async fn ahead_of(&self, prefix: &str, revision: i64) -> Result<(i64, Option<KeyValue>), Status> {
-        let ticket = Ticket::of(revision);
+        if !prefix.ends_with('/') {
+            return Err(refuse(
+                "a queue whose prefix does not end in a slash (give ResumeElection one)",
+                prefix.as_bytes(),
+            ));
+        }
+        let (name, ticket) = (keys::name_of(prefix), Ticket::of(revision));
         let objects = match ticket {
-            Some(_) => vec![keys::lock(keys::name_of(prefix))?],
-            None => Target::First(prefix.to_owned()).objects(),
+            Some(ticket) => vec![ticket.object(name)?],
+            None => {
+                self.check_prefix(prefix, Some(revision)).await?;
+                Target::First(prefix.to_owned()).objects()
+            }
         };
         let own = |object: &Object| keys::entries(object).find(|entry| entry.was_created_at(revision));
-        let found = self.search(objects, &own).await?;
+        let found = self.search(objects, 0, &own).await?;
         match (found.entry, found.crowded, ticket) {
-            (Some(Entry { role: Role::Waiter(_), object, .. }), _, Some(ticket))
-            | (None, Some(object), Some(ticket)) => Ok((NO_REVISION, Some(ticket.ahead(&object.name)))),
+            (Some(Entry { role: Role::Waiter(_), ticket: Some(ticket), .. }), ..) | (None, Some(_), Some(ticket)) => {
+                Ok((NO_REVISION, Some(ticket.ahead(name))))
+            }
             (Some(entry), ..) if self.confirm(&entry).await? => Ok((entry.kv.mod_revision, None)),
             // Only the first grant of a shard has a reason to ask without a maximum.
             _ if revision == 1 => Err(refuse("reading the last key", prefix.as_bytes())),
@@ -153,11 +193,16 @@ impl<B: Backend> Locks<'_, B> {
             let Some(object) = object else { return };
             let is_own = |metadata: &Metadata| Ticket::in_metadata(metadata) == Some(ticket);
             if let Some(waiter) = object.queue.iter().find(|waiter| is_own(&waiter.metadata)) {
-                let (metadata, acquire) =
-                    (waiter.metadata.clone(), Acquire::new(waiter.session, ticket.request(), key));
+                let (metadata, value) = (waiter.metadata.clone(), waiter.value.clone());
+                let acquire =
+                    Acquire { wait: WAIT, metadata, value, ..Acquire::new(waiter.session, ticket.request(), key) };
                 drop(object);
-                if self.send(Acquire { wait: WAIT, metadata, ..acquire }).await.is_ok() {
-                    return;
+                tokio::select! {
+                    biased;
+                    outcome = self.send(acquire.clone()) => if outcome.is_ok() {
+                        return;
+                    },
+                    never = self.restart_waits(&acquire), if acquire.key.kind == Kind::Election => match never {},
                 }
             } else if !keys::hides_waiters(&object) || object.holders.iter().any(|grant| is_own(&grant.metadata)) {
                 return;
@@ -173,7 +218,14 @@ impl<B: Backend> Locks<'_, B> {
         };
         match outcome {
             // A grant that is made at once is never taken back, and neither is one that a second request has found.
-            Outcome::Granted(grant) if grant.waited == Millis(0) => own(&grant).map(Created::new),
+            Outcome::Granted(grant) if grant.waited == Millis(0) && keys::created(&grant.metadata).is_none() => {
+                own(&grant).map(Created::new)
+            }
+            Outcome::AlreadyHeld(grant)
+                if claim.object.kind == Kind::Election && !self.confirm(&own(&grant)?).await? =>
+            {
+                Err(LOST)
+            }
             Outcome::AlreadyHeld(grant) => own(&grant).map(Created::existing),
             Outcome::Granted(grant) => {
                 let entry = own(&grant)?;
@@ -201,7 +253,7 @@ impl<B: Backend> Locks<'_, B> {
         let _ = timeout(CANCEL_TIMEOUT, cancelled).await;
     }
 
-    fn acquire(&self, claim: &Claim) -> Result<Acquire, Status> {
+    pub(super) fn acquire(&self, claim: &Claim) -> Result<Acquire, Status> {
         let mut acquire = Acquire::new(self.session(claim.lease)?, self.new_request(), claim.object.clone());
         acquire.metadata = Metadata::from([(keys::KEY.into(), claim.key.clone())]);
         let (value, is_election) = (keys::encode_value(&claim.value), claim.object.kind == Kind::Election);
@@ -215,7 +267,8 @@ impl<B: Backend> Locks<'_, B> {
     }
 
     async fn waiting_acquire(&self, claim: &Claim) -> Result<(Ticket, Acquire), Status> {
-        let (ticket, identity) = (Ticket::new(self.api.backend().random_key()), self.identity().await?);
+        let (ticket, identity) =
+            (Ticket::new(claim.object.kind, self.api.backend().random_key()), self.identity().await?);
         if self.call.gone.is_cancelled() {
             return Err(GONE);
         }

@@ -4,7 +4,7 @@
 //! whose meaning is known.
 
 use bytes::Bytes;
-use wardlock_protocol::Key;
+use wardlock_protocol::{Key, Kind};
 
 use super::{
     keys::{self, Entry, Lease, Role, Target},
@@ -98,7 +98,7 @@ pub(super) fn txn(txn: &TxnRequest) -> Result<Recipe, Status> {
     // Only the first step of the success branch may write.
     let (put, reads) = match &txn.success[..] {
         [RequestOp { put: Some(put), range: None, delete: None }, reads @ ..]
-            if put.key == key && put.lease != 0 && !(put.prev_kv || put.ignore_value || put.ignore_lease) =>
+            if put.key == key && (put.lease != 0 || put.ignore_lease) =>
         {
             (Some(put), reads)
         }
@@ -108,7 +108,7 @@ pub(super) fn txn(txn: &TxnRequest) -> Result<Recipe, Status> {
         reads => (None, reads),
     };
     let is_absent = first.result == EQUAL && first.target <= MOD && operand(first) == 0;
-    let create = put.filter(|_| is_absent && txn.compare.len() == 1);
+    let create = put.filter(|put| is_absent && txn.compare.len() == 1 && !put.ignore_value && !put.ignore_lease);
     // The lease may be invalid, and must then get the error for that.
     let queue = create.and_then(|put| {
         let (name, id) = key.rsplit_once('/')?;
@@ -132,16 +132,27 @@ pub(super) fn txn(txn: &TxnRequest) -> Result<Recipe, Status> {
     }
 }
 
-/// Evaluates a comparison. Programs prove ownership in this way, so only a holder's key equals anything.
+/// Evaluates a comparison. Programs prove ownership in this way, so only the key of a holder or a candidate equals anything.
 pub(super) fn holds(compare: &Compare, entry: Option<&Entry>) -> bool {
     let operand = operand(compare);
     let order = match (entry, compare.target) {
         (None, VALUE) => return false,
         (None, _) => 0.cmp(&operand),
-        (Some(entry), _) if compare.result == EQUAL && !matches!(entry.role, Role::Holder(_)) => return false,
+        (Some(entry), _)
+            if compare.result == EQUAL
+                && !matches!(
+                    (entry.role, entry.object.kind),
+                    (Role::Holder(_), _) | (Role::Waiter(_), Kind::Election)
+                ) =>
+        {
+            return false;
+        }
         (Some(entry), VALUE) => entry.kv.value.cmp(&compare.value),
         (Some(entry), VERSION) => entry.kv.version.cmp(&operand),
         (Some(entry), LEASE) => entry.kv.lease.cmp(&operand),
+        (Some(entry), MOD) if entry.kv.version > 1 || !entry.was_created_at(operand) => {
+            entry.kv.mod_revision.cmp(&operand)
+        }
         (Some(entry), _) if entry.was_created_at(operand) => std::cmp::Ordering::Equal,
         (Some(entry), _) => entry.kv.create_revision.cmp(&operand),
     };

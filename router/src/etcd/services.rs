@@ -1,11 +1,12 @@
 //! The Lock and Election services, which use the same keys as the recipes; and the calls of health checks.
 
-use futures_util::{StreamExt, TryStreamExt, future::ready};
+use futures_util::{StreamExt, TryStreamExt, future::ready, stream};
 use wardlock_protocol::{Key, Kind};
 
 use super::{
     calls::Responses,
     grpc::encode,
+    history::put,
     keys::{self, Entry, Role, Target},
     locks::Locks,
     messages::*,
@@ -21,22 +22,23 @@ const DEFAULT_TTL: i64 = 60;
 
 impl<'a, B: Backend> Locks<'a, B> {
     pub(super) async fn lock(&self, request: NameRequest) -> Result<LockResponse, Status> {
-        let Entry { kv, .. } = self.hold(keys::lock(keys::text(&request.name)?)?, &request).await?;
-        Ok(LockResponse { header: header(kv.create_revision), key: kv.key })
+        let kv = self.hold(keys::lock(keys::text(&request.name)?)?, &request).await?;
+        Ok(LockResponse { header: header(kv.mod_revision), key: kv.key })
     }
 
     pub(super) async fn unlock(&self, request: NameRequest) -> Result<HeaderResponse, Status> {
-        let entry = self.remove(keys::text(&request.name)?).await?;
-        Ok(HeaderResponse { header: header(Entry::revision(entry.as_ref())) })
+        let found = self.remove(keys::text(&request.name)?).await?;
+        Ok(HeaderResponse { header: header(found.revision_after_delete()) })
     }
 
     pub(super) async fn campaign(&self, request: NameRequest) -> Result<CampaignResponse, Status> {
-        let entry = self.hold(keys::election(keys::text(&request.name)?)?, &request).await?;
-        if entry.kv.value != request.value && !self.set_value(&entry, &request.value).await? {
-            return Err(NOT_LEADER);
+        let KeyValue { key, create_revision: rev, lease, value, .. } =
+            self.hold(keys::election(keys::text(&request.name)?)?, &request).await?;
+        let leader = Some(LeaderKey { name: request.name, key, rev, lease });
+        if value != request.value {
+            self.proclaim(LeaderKeyRequest { leader: leader.clone(), value: request.value }).await?;
         }
-        let KeyValue { key, create_revision: rev, lease, .. } = entry.kv;
-        Ok(CampaignResponse { header: header(rev), leader: Some(LeaderKey { name: request.name, key, rev, lease }) })
+        Ok(CampaignResponse { header: header(rev), leader })
     }
 
     pub(super) async fn proclaim(&self, request: LeaderKeyRequest) -> Result<HeaderResponse, Status> {
@@ -52,7 +54,7 @@ impl<'a, B: Backend> Locks<'a, B> {
         if let Some(entry) = &entry {
             self.release(entry).await?;
         }
-        Ok(HeaderResponse { header: header(Entry::revision(entry.as_ref())) })
+        Ok(HeaderResponse { header: header(entry.map_or(NO_REVISION, |entry| entry.kv.mod_revision + 1)) })
     }
 
     pub(super) async fn leader(&self, request: NameRequest) -> Result<LeaderResponse, Status> {
@@ -60,7 +62,9 @@ impl<'a, B: Backend> Locks<'a, B> {
     }
 
     pub(super) async fn observe(self, request: NameRequest) -> Result<Responses<'a>, Status> {
-        let (_, events) = self.follow(leader_of(&request)?, NO_REVISION).await?;
+        let (found, later) = self.follow(leader_of(&request)?, 0).await?;
+        let later = stream::iter(later).flatten().map_ok(|events| stream::iter(events).map(Ok)).try_flatten();
+        let events = stream::iter(found.entry.as_ref().map(put)).map(Ok).chain(later);
         let respond = |event: Event| event.kv.filter(|_| event.kind == PUT).map(|kv| encode(&leader_response(kv)));
         Ok(events.try_filter_map(move |event| ready(Ok(respond(event)))).boxed())
     }
@@ -79,19 +83,19 @@ impl<'a, B: Backend> Locks<'a, B> {
         }
     }
 
-    async fn hold(&self, object: Key, request: &NameRequest) -> Result<Entry, Status> {
+    async fn hold(&self, object: Key, request: &NameRequest) -> Result<KeyValue, Status> {
         let lease = match request.lease {
             0 => Box::pin(self.lease_grant(LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 })).await?.id,
             lease => lease,
         };
         let key = format!("{}/{lease:x}", keys::text(&request.name)?);
         let claim = Claim::new(object, &key, lease, &request.value)?;
-        let entry = self.wait_for(&claim).await?.holder;
+        let own = self.wait_for(&claim, false).await?.own;
         // The client cannot renew a lease that it does not know, so the wait must not count.
         if request.lease == 0 && self.keep_alive(claim.lease).await? == 0 {
             return Err(NO_LEASE);
         }
-        Ok(entry)
+        Ok(own)
     }
 
     /// The leader's key, if it still leads.
@@ -99,7 +103,7 @@ impl<'a, B: Backend> Locks<'a, B> {
         let leader = leader.ok_or(Code::Unknown.with("\"leader\" field must be provided"))?;
         let target = Target::Key(keys::text(&leader.key)?.to_owned());
         let elections = target.objects().into_iter().filter(|object| object.kind == Kind::Election).collect();
-        let entry = self.search(elections, &|object| target.find(object)).await?.entry;
+        let entry = self.search(elections, 0, &|object| target.find(object)).await?.entry;
         Ok(entry.filter(|entry| matches!(entry.role, Role::Holder(_)) && entry.was_created_at(leader.rev)))
     }
 }

@@ -16,6 +16,7 @@ pub(crate) enum Code {
     Cancelled = 1,
     Unknown = 2,
     InvalidArgument = 3,
+    DeadlineExceeded = 4,
     NotFound = 5,
     PermissionDenied = 7,
     ResourceExhausted = 8,
@@ -43,6 +44,9 @@ pub(super) const DENIED: Status = Code::PermissionDenied.with("etcdserver: permi
 pub(super) const NO_KEY: Status = Code::InvalidArgument.with("etcdserver: key is not provided");
 pub(super) const NO_LEASE: Status = Code::NotFound.with("etcdserver: requested lease not found");
 pub(super) const TIMED_OUT: Status = Code::Unavailable.with("etcdserver: request timed out");
+pub(super) const NO_QUORUM: Status = Code::Unavailable.with("etcdserver: no leader");
+pub(super) const TTL_TOO_LARGE: Status = Code::OutOfRange.with("etcdserver: too large lease TTL");
+pub(super) const DEADLINE: Status = Code::DeadlineExceeded.with("context deadline exceeded");
 pub(super) const TOO_LARGE: Status = Code::InvalidArgument.with("etcdserver: request is too large");
 pub(super) const NO_LEADER: Status = Code::Unknown.with("election: no leader");
 pub(super) const NOT_LEADER: Status = Code::Unknown.with("election: not leader");
@@ -51,9 +55,16 @@ pub(super) const GONE: Status = Code::Cancelled.with("the client has cancelled t
 pub(super) const STOPPING: Status = Code::Unavailable.with("the gateway is shutting down");
 pub(super) const CONTENDED: Status = Code::Unavailable.with("the lock keeps changing; retry");
 pub(super) const LOST: Status = Code::Aborted.with(
-    "the key has lost its place in the queue: its lease expired, it was deleted or requested again, or no gateway \
-     waited for it for 5 seconds",
+    "the key has lost its place in the queue: its lease expired, it was deleted or requested again, a candidate \
+     with a priority overtook it, or no gateway waited for it for 5 seconds",
 );
+
+impl Status {
+    /// Whether the shard had no leader for the request, which changed nothing.
+    pub(super) fn lacks_leader(&self) -> bool {
+        self.code == Code::Unavailable && self.message.starts_with("unavailable: ")
+    }
+}
 
 impl Code {
     pub(super) const fn with(self, message: &'static str) -> Status {
@@ -115,6 +126,7 @@ impl<T> Answer for Result<T, Status> {
             Code::Cancelled | Code::Unknown | Code::FailedPrecondition | Code::Aborted => StatusCode::CONFLICT,
             Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => StatusCode::UNPROCESSABLE_ENTITY,
             Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+            Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
             Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         }

@@ -11,13 +11,14 @@ use futures_util::{
 
 use super::{
     calls::{Call, Responses},
-    follow::{Events, deleted},
+    follow::Events,
     grpc::{Incoming, decode, encode},
-    keys::{self, Target, Ticket},
+    history::{self, deleted},
+    keys::{Target, Ticket},
     locks::Locks,
     messages::*,
     recipe::{self, is_prefix, refuse},
-    status::{Code, Status, unsupported},
+    status::{Code, Status},
 };
 use crate::api::Backend;
 
@@ -29,7 +30,8 @@ struct Opened<'a> {
     /// The ID that the client has chosen, or 0.
     id: i64,
     revision: i64,
-    events: Events<'a>,
+    /// `None` if its start is compacted.
+    events: Option<Events<'a>>,
 }
 
 struct Watches<'a, B> {
@@ -75,10 +77,9 @@ impl<'a, B: Backend> Watches<'a, B> {
                 Some(WatchRequest { create: Some(request), .. }) => {
                     self.opening = Some(self.call.serve("etcd_watch", |locks| locks.open(request)).boxed());
                 }
-                Some(_) => {
-                    let refusal = Err(unsupported("a request for the progress of watches"));
-                    return self.call.serve("etcd_watch", |_| ready(refusal)).await;
-                }
+                // A client would resume all its watches from the revision of a progress response, but each name has its own. etcd, too,
+                // leaves a request for progress unanswered while a watch is behind.
+                Some(_) => {}
             }
         }
     }
@@ -95,18 +96,30 @@ impl<'a, B: Backend> Watches<'a, B> {
                 return Ok(refused("mvcc: duplicate watch ID provided on the WatchStream".to_owned()));
             }
             Ok(opened) => opened,
-            // Some clients overlook a refused watch, but none a failed call. After `Unavailable` they resume all watches.
-            Err(status) if self.open.is_empty() || status.code == Code::Unavailable => return Err(status),
+            // After `Unavailable`, clients resume all watches.
+            Err(status)
+                if status.code == Code::Unavailable || status.code == Code::Unauthenticated && self.open.is_empty() =>
+            {
+                return Err(status);
+            }
             Err(status) => return Ok(refused(status.message.into_owned())),
         };
         let id = if id == 0 { self.unused_id() } else { id };
-        let respond = move |event: Event| {
-            let revision = event.kv.as_ref().map_or(NO_REVISION, |kv| kv.mod_revision);
-            encode(&WatchResponse { events: vec![event], ..response(id, revision) })
+        let respond = move |events: Vec<Event>| {
+            let revision = events.iter().map(history::revision).fold(NO_REVISION, i64::max);
+            encode(&WatchResponse { events, ..response(id, revision) })
         };
-        let (responses, handle) = stream::abortable(events.map_ok(respond).boxed());
-        self.open.insert(id, handle);
-        self.responses.push(responses);
+        match events {
+            Some(events) => {
+                let (responses, handle) = stream::abortable(events.map_ok(respond).boxed());
+                self.open.insert(id, handle);
+                self.responses.push(responses);
+            }
+            None => {
+                let compacted = WatchResponse { canceled: true, compact_revision: revision, ..response(id, revision) };
+                self.responses.push(stream::abortable(stream::iter([Ok(encode(&compacted))]).boxed()).0);
+            }
+        }
         Ok(WatchResponse { created: true, ..response(id, revision) })
     }
 
@@ -123,28 +136,42 @@ impl<'a, B: Backend> Locks<'a, B> {
     async fn open(self, request: WatchCreateRequest) -> Result<Opened<'a>, Status> {
         let WatchCreateRequest { key, range_end, start_revision, filters, prev_kv, watch_id } = request;
         let text = recipe::start(&key, &range_end)?.to_owned();
-        let (revision, events) = match (range_end.is_empty(), Ticket::in_key(&text)) {
-            (true, Some((name, ticket))) => (NO_REVISION, self.watch_ahead(name, ticket)?),
-            (true, None) => self.follow(Target::Key(text), start_revision).await?,
-            // An observer has its revision from the read that found no leader.
-            _ if is_prefix(text.as_bytes(), &range_end) && start_revision > 0 => {
-                self.follow(Target::First(text), start_revision).await?
+        let target = match (range_end.is_empty(), Ticket::in_key(&text)) {
+            (true, Some((name, ticket))) => {
+                return Ok(Opened {
+                    id: watch_id,
+                    revision: NO_REVISION,
+                    events: Some(self.watch_ahead(name, ticket, start_revision)?),
+                });
             }
+            (true, None) => Target::Key(text),
+            // An observer has its revision from the read that found no leader.
+            _ if is_prefix(text.as_bytes(), &range_end) && start_revision > 0 => Target::First(text),
             _ => return Err(refuse("watching a range of keys", &key)),
         };
+        let (found, events) = self.follow(target, start_revision).await?;
         let wanted = [PUT, DELETE].map(|kind| Some(kind).filter(|kind| !filters.contains(kind)));
-        let events = events
-            .try_filter(move |event| ready(wanted.contains(&Some(event.kind))))
-            .map_ok(move |event| Event { prev_kv: event.prev_kv.filter(|_| prev_kv), ..event });
-        Ok(Opened { id: watch_id, revision, events: events.boxed() })
+        let select = move |mut events: Vec<Event>| {
+            events.retain(|event| wanted.contains(&Some(event.kind)));
+            events.iter_mut().for_each(|event| drop(event.prev_kv.take_if(|_| !prev_kv)));
+            ready(Ok((!events.is_empty()).then_some(events)))
+        };
+        Ok(Opened {
+            id: watch_id,
+            revision: found.revision(),
+            events: events.map(|all| all.try_filter_map(select).boxed()),
+        })
     }
 
-    fn watch_ahead(self, name: &str, ticket: Ticket) -> Result<Events<'a>, Status> {
-        let (lock, slot) = (keys::lock(name)?, self.api.watch_slot()?);
-        let event = deleted(&ticket.ahead(&lock.name).key, NO_REVISION);
+    fn watch_ahead(self, name: &str, ticket: Ticket, start: i64) -> Result<Events<'a>, Status> {
+        let (object, slot) = (ticket.object(name)?, self.api.watch_slot()?);
+        let event = deleted(&ticket.ahead(name).key, start.max(NO_REVISION + 1));
         let turn = async move {
-            self.keep_waiting(lock, ticket).await;
-            Ok(event)
+            tokio::select! {
+                biased;
+                () = self.keep_waiting(object.clone(), ticket) => Ok(vec![event]),
+                status = self.leader_lost(object) => Err(status),
+            }
         };
         // The watch counts toward the gateway's limit until it is cancelled.
         let idle = async move {

@@ -14,6 +14,7 @@ use crate::etcd::grpc::{Incoming, MEDIA_TYPE, encode};
 pub use crate::etcd::messages::*;
 
 pub const TXN: &str = "etcdserverpb.KV/Txn";
+pub const PUT_KEY: &str = "etcdserverpb.KV/Put";
 pub const RANGE: &str = "etcdserverpb.KV/Range";
 pub const DELETE_RANGE: &str = "etcdserverpb.KV/DeleteRange";
 pub const WATCH: &str = "etcdserverpb.Watch/Watch";
@@ -50,6 +51,7 @@ impl From<h2::Error> for Ended {
 pub struct Channel {
     sender: SendRequest<Bytes>,
     pub token: String,
+    pub headers: Vec<(&'static str, &'static str)>,
 }
 
 /// A call, which is cancelled when it is dropped.
@@ -63,12 +65,13 @@ impl Channel {
     pub async fn new(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Channel, Ended> {
         let (sender, connection) = h2::client::handshake(stream).await?;
         tokio::spawn(connection);
-        Ok(Channel { sender, token: String::new() })
+        Ok(Channel { sender, token: String::new(), headers: Vec::new() })
     }
 
     /// Begins a call without a request.
     pub async fn begin(&self, method: &str) -> Result<Call, Ended> {
         let head = Request::post(format!("http://localhost/{method}")).header(CONTENT_TYPE, MEDIA_TYPE);
+        let head = self.headers.iter().fold(head, |head, (name, value)| head.header(*name, *value));
         let head = head.header("token", &self.token).body(()).expect("the method and the token are valid");
         let (head, requests) = self.sender.clone().ready().await?.send_request(head, false)?;
         Ok(Call { requests, head, responses: None })

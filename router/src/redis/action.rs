@@ -109,7 +109,7 @@ impl Action {
             Action::Renew(..)
             | Action::Overwrite(_)
             | Action::Extend { .. }
-            | Action::Redisson(Call::Renew { .. } | Call::RenewEach { .. }) => "redis_renew",
+            | Action::Redisson(Call::Renew { .. } | Call::RenewEach { .. } | Call::Expire { .. }) => "redis_renew",
             Action::Get
             | Action::Exists(_)
             | Action::IsFree

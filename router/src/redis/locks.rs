@@ -24,6 +24,7 @@ use super::{
     action::{Action, Format, LockCommand},
     command::{PURPOSE, lease},
     missed,
+    outages::Outages,
     resp::Reply,
     sessions::{Sessions, check_lease, identity_of, no_session},
     set::{Condition, Expiry, NEEDS_CONDITION, Overwrite},
@@ -51,6 +52,7 @@ pub(super) struct Locks<'a, B> {
     pub(super) caller: &'a Api<B>,
     pub(super) sessions: &'a Sessions<B>,
     pub(super) acquires: &'a Acquires,
+    pub(super) outages: &'a Outages,
     /// The connection, for people who look at a lock.
     pub(super) client: &'a str,
     pub(super) reuses_value: bool,
@@ -285,7 +287,7 @@ impl<B: Backend> Locks<'_, B> {
         let metadata = || Metadata::from([(VALUE.into(), value.clone()), (CLIENT.into(), self.client.into())]);
         let needed = lease.unwrap_or(Millis(0));
         for _ in 0..ATTEMPTS {
-            let session = self.sessions.pick(self.caller, needed, &tried, self.deadline).await?;
+            let session = self.sessions.pick(self.caller, key, needed, &tried, self.deadline).await?;
             if !session.cover(self.caller, needed, self.left()).await? {
                 session.note_full();
                 continue;

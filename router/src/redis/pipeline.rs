@@ -13,6 +13,7 @@ use futures_util::{
 use http::StatusCode;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use wardlock_client::internal::failing_fast;
 use wardlock_protocol::{Key, Name};
 use wardlock_wire::access::Credential;
 
@@ -109,7 +110,9 @@ impl<'a, B: Backend> Pipeline<'a, B> {
                 let (sessions, acquires, deadline) = (&server.sessions, &server.acquires, Instant::now() + TIMEOUT);
                 // This format is Spring's, which has one value for each process.
                 let reuses_value = command.format == Format::Boolean;
-                Locks { caller: &caller, sessions, acquires, client, reuses_value, deadline }.run(command).await
+                Locks { caller: &caller, sessions, acquires, outages: &server.outages, client, reuses_value, deadline }
+                    .run(command)
+                    .await
             });
             let reply = tokio::select! {
                 biased;
@@ -129,7 +132,7 @@ impl<'a, B: Backend> Pipeline<'a, B> {
             };
             sender.wants_reply.then_some(reply)
         };
-        self.in_flight.push_back(run.boxed());
+        self.in_flight.push_back(failing_fast(!self.is_empty(), run).boxed());
     }
 
     pub(super) fn start_pop(&mut self, pop: Pop, sender: Sender) {

@@ -11,13 +11,14 @@
 //! # Invariants
 //! 1. An unlock ends at most one grant, however often it is sent while its latch lasts.
 //! 2. Only a sealed grant is released, and the seal excludes holds. So a late unlock cannot undo a re-entry.
-//! 3. Holds and seals outlast their grant's lease: they are renewed first, and for longer.
+//! 3. Holds and seals outlast their grant's lease: they are renewed first, and for longer. If their shard does not answer, the
+//!    watchdog renews the grant alone: a shard's leases stand still while it has no leader, and [`MARGIN_MS`] covers the rest.
 //!
 //! A command that fails halfway leaves the count too high, never too low. The key then expires.
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use wardlock_protocol::{Grant, Key, Millis, Mode, Name};
+use wardlock_protocol::{Grant, Key, Millis, Mode, Name, Object};
 
 use super::{
     action::{Action, Format, LockCommand},
@@ -34,7 +35,7 @@ const NAME_BYTES: usize = 512;
 /// Maximum number of re-entries. A session holds a lock only once, so each needs its own.
 const HOLDS: usize = 32;
 /// The time by which holds outlast their grant, whose shard may stall while theirs does not.
-const MARGIN_MS: u64 = 60_000;
+const MARGIN_MS: u64 = 3_600_000;
 /// The shortest pause of a waiter. The rest of a lease is an estimate, which can be zero for a while.
 const PAUSE_MS: i64 = 100;
 
@@ -44,14 +45,35 @@ pub(super) enum Script {
     Unlock,
     Renew,
     RenewEach,
+    Expire,
 }
 
 pub(super) enum Call {
-    Lock { owner: Bytes, lease: Millis },
-    Unlock { owner: Bytes, lease: Millis, id: String, latch: Millis },
-    Renew { owner: Bytes, lease: Millis },
-    RenewEach { owners: Vec<Bytes>, lease: Millis },
-    HoldCount { owner: Bytes },
+    Lock {
+        owner: Bytes,
+        lease: Millis,
+    },
+    Unlock {
+        owner: Bytes,
+        lease: Millis,
+        id: String,
+        latch: Millis,
+    },
+    Renew {
+        owner: Bytes,
+        lease: Millis,
+    },
+    RenewEach {
+        owners: Vec<Bytes>,
+        lease: Millis,
+    },
+    HoldCount {
+        owner: Bytes,
+    },
+    /// A multi-lock sets the leases of its locks after it has taken all of them.
+    Expire {
+        lease: Millis,
+    },
 }
 
 /// An owner's grant, and its holds or its seal.
@@ -71,6 +93,7 @@ impl Script {
             }
             (Script::Lock, [_], [lease, owner]) => Call::Lock { owner: value(owner)?, lease: time(lease)? },
             (Script::Renew, [_], [lease, owner]) => Call::Renew { owner: value(owner)?, lease: time(lease)? },
+            (Script::Expire, [_], [lease] | [lease, b""]) => Call::Expire { lease: time(lease)? },
             (Script::Unlock, [_, _channel, id], [_message, lease, owner, _publish, latch]) => {
                 let id = sha1(id).split_off(16);
                 Call::Unlock { owner: value(owner)?, lease: time(lease)?, id, latch: time(latch)? }
@@ -94,11 +117,16 @@ impl<B: Backend> Locks<'_, B> {
             Call::Unlock { owner, lease, id, latch } => {
                 self.unlock(key, owner, *lease, id, *latch).await.map_err(invite_retry)
             }
-            Call::Renew { owner, lease } => self.watchdog(key, owner, *lease).await,
-            Call::RenewEach { owners, lease } => {
-                // A shard that is down must not keep the keys of the others from being renewed.
-                let renewals = Vec::from_iter(keys.iter().zip(owners).map(|(key, by)| self.watchdog(key, by, *lease)));
-                join_all(renewals).await.into_iter().collect::<Result<_, _>>().map(Reply::Array)
+            Call::Renew { owner, lease } => {
+                let renewed = async { self.watchdog(key, self.holder(key).await?, owner, *lease).await };
+                renewed.await.map_err(invite_retry)
+            }
+            Call::RenewEach { owners, lease } => self.renew_each(keys, owners, *lease).await,
+            Call::Expire { lease } => {
+                let owner = self.holder(key).await?.as_ref().and_then(value_of).unwrap_or_default();
+                let Some(owned) = self.owned(key, &owner).await? else { return Ok(Reply::Integer(0)) };
+                self.renew_holds(&owned, *lease).await?;
+                Ok(Reply::Integer(self.renew(key, &owned.grant, *lease).await?.is_some().into()))
             }
             Call::HoldCount { owner } => Ok(match self.owned(key, owner).await? {
                 Some(owned) if !owned.holds.iter().any(is_seal) => Reply::text((1 + owned.holds.len()).to_string()),
@@ -191,24 +219,52 @@ impl<B: Backend> Locks<'_, B> {
         Ok(())
     }
 
-    async fn watchdog(&self, key: &Name, owner: &Bytes, lease: Millis) -> Result<Reply, Problem> {
-        let Some(owned) = self.owned(key, owner).await.map_err(invite_retry)? else { return Ok(Reply::Integer(0)) };
-        Ok(Reply::Integer(self.renew_owned(&owned, lease).await.map_err(invite_retry)?.into()))
+    /// An error would keep Redisson from renewing its other batches, and 0 from ever trying the key again. So a key whose
+    /// shard is down counts as renewed, which only the watchdog sees.
+    async fn renew_each(&self, keys: &[Name], owners: &[Bytes], lease: Millis) -> Result<Reply, Problem> {
+        let renew = |key, owner| async move {
+            let holder = self.read_promptly(key).await?.and_then(|lock| lock.holders.into_iter().next());
+            self.watchdog(key, holder, owner, lease).await
+        };
+        let results = join_all(Vec::from_iter(keys.iter().zip(owners).map(|(key, owner)| renew(key, owner)))).await;
+        let has_answer = results.iter().any(Result::is_ok);
+        let replies = results.into_iter().map(|result| match result {
+            Err(problem) if has_answer && problem.status().is_server_error() => Ok(Reply::Integer(1)),
+            result => result.map_err(invite_retry),
+        });
+        replies.collect::<Result<_, _>>().map(Reply::Array)
+    }
+
+    async fn watchdog(
+        &self,
+        key: &Name,
+        holder: Option<Grant>,
+        owner: &Bytes,
+        lease: Millis,
+    ) -> Result<Reply, Problem> {
+        let Some(mut owned) = Owned::of(key, holder, owner)? else { return Ok(Reply::Integer(0)) };
+        match self.read_promptly(&owned.holds_key).await {
+            Err(problem) if problem.status().is_server_error() => {}
+            holds => owned.set_holds(holds?, owner),
+        }
+        Ok(Reply::Integer(self.renew_owned(&owned, lease).await?.into()))
     }
 
     /// The lease never shrinks, so a hold that a simultaneous renewal has not seen lasts long enough, too.
     async fn renew_owned(&self, owned: &Owned, lease: Millis) -> Result<bool, Problem> {
-        let renew = |hold| self.renew(&owned.holds_key, hold, owned.lease_of_holds(lease));
-        try_join_all(Vec::from_iter(owned.holds.iter().map(renew))).await?;
+        self.renew_holds(owned, lease).await?;
         Ok(self.renew(&owned.key, &owned.grant, owned.lease(lease)).await?.is_some())
     }
 
+    async fn renew_holds(&self, owned: &Owned, lease: Millis) -> Result<(), Problem> {
+        let renew = |hold| self.renew(&owned.holds_key, hold, owned.lease_of_holds(lease));
+        try_join_all(Vec::from_iter(owned.holds.iter().map(renew))).await.map(drop)
+    }
+
     async fn owned(&self, key: &Name, owner: &Bytes) -> Result<Option<Owned>, Problem> {
-        let Some(grant) = self.holder(key).await?.filter(|grant| has_value(grant, owner)) else { return Ok(None) };
-        let holds_key = companion(key, "holds", grant.lock_id.token)?;
-        let lock = self.caller.object(Key::lock(holds_key.clone()), self.left()).await?;
-        let holds = lock.into_iter().flat_map(|lock| lock.holders).filter(|hold| has_value(hold, owner)).collect();
-        Ok(Some(Owned { key: key.clone(), grant, holds_key, holds }))
+        let Some(mut owned) = Owned::of(key, self.holder(key).await?, owner)? else { return Ok(None) };
+        owned.set_holds(self.caller.object(Key::lock(owned.holds_key.clone()), self.left()).await?, owner);
+        Ok(Some(owned))
     }
 
     async fn take(&self, key: &Name, value: &Bytes, lease: Millis, mode: Mode) -> Result<Attempt, Problem> {
@@ -220,6 +276,17 @@ impl<B: Backend> Locks<'_, B> {
 }
 
 impl Owned {
+    /// The grant without its holds, if it is the owner's.
+    fn of(key: &Name, holder: Option<Grant>, owner: &Bytes) -> Result<Option<Owned>, Problem> {
+        let Some(grant) = holder.filter(|grant| has_value(grant, owner)) else { return Ok(None) };
+        let holds_key = companion(key, "holds", grant.lock_id.token)?;
+        Ok(Some(Owned { key: key.clone(), grant, holds_key, holds: Vec::new() }))
+    }
+
+    fn set_holds(&mut self, lock: Option<Object>, owner: &Bytes) {
+        self.holds = lock.into_iter().flat_map(|lock| lock.holders).filter(|hold| has_value(hold, owner)).collect();
+    }
+
     fn lease(&self, asked: Millis) -> Millis {
         self.grant.lease.map_or(asked, |present| present.max(asked))
     }

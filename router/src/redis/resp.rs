@@ -125,7 +125,8 @@ impl Oversized {
 
 /// Parses a decimal integer.
 pub(super) fn integer(digits: &[u8]) -> Option<i64> {
-    str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?.parse().ok()
+    let is_canonical = matches!(digits, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    str::from_utf8(digits).ok().filter(|_| is_canonical)?.parse().ok()
 }
 
 /// The answer to a command.

@@ -4,8 +4,8 @@
 //! longest TTL that the nodes allow and are never closed, and before a lease starts, its session is made to last at
 //! least as long. For locks without an expiry, the gateway also sends keep-alives as long as it runs.
 //!
-//! A session obeys only the identity that opened it, so each identity has its own. It gets another one when those that
-//! it has are full or busy.
+//! A session obeys only the identity that opened it, so each identity has its own. It has one for each shard,
+//! with its home there, so that a key depends on no other shard. It gets more when those are full or busy.
 
 use std::{
     collections::BTreeSet,
@@ -18,6 +18,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
 };
+use wardlock_placement::{GroupId, ShardMap, hash_name, hash_session};
 use wardlock_protocol::{ClientInfo, Command, Metadata, Millis, Name, Outcome, RequestId, SessionId, limits};
 use wardlock_wire::KeptAlive;
 
@@ -34,17 +35,22 @@ const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(600);
 const BUSY: usize = 1_024;
 /// How long a session that was full gets no new locks.
 const FULL_FOR: Duration = Duration::from_secs(30);
+/// Maximum number of random ids for each shard of the cluster, among which one has the wanted home.
+const DRAWS: usize = 32;
 /// The client id of the sessions, which lists show as the holder.
 const CLIENT_ID: &str = "redis";
 
 /// The sessions of all identities. Without access control there is one identity, `None`.
 pub(super) struct Sessions<B> {
-    pools: Mutex<random::Map<Option<Name>, Arc<Pool<B>>>>,
+    pools: Mutex<random::Map<PoolKey, Arc<Pool<B>>>>,
     /// The time between two keep-alives, which suits the shortest TTL so far.
     period: watch::Sender<Duration>,
 }
 
-/// The sessions of one identity.
+/// An identity and a shard.
+type PoolKey = (Option<Name>, Option<GroupId>);
+
+/// The sessions of one identity in one shard.
 struct Pool<B> {
     /// The newest first.
     sessions: Mutex<Vec<Arc<Session<B>>>>,
@@ -86,13 +92,16 @@ impl<B: Backend> Sessions<B> {
     pub(super) async fn pick(
         &self,
         caller: &Api<B>,
+        key: &Name,
         lease: Millis,
         tried: &[SessionId],
         deadline: Instant,
     ) -> Result<Arc<Session<B>>, Problem> {
         let identity = identity_of(caller, deadline).await?;
+        let map = caller.backend().map();
+        let shard = shard_of(&map, key);
         let empty = || Arc::new(Pool { sessions: Mutex::default(), opening: Default::default() });
-        let pool = Arc::clone(lock(&self.pools).entry(identity.clone()).or_insert_with(empty));
+        let pool = Arc::clone(lock(&self.pools).entry((identity.clone(), shard)).or_insert_with(empty));
         let find = || {
             let sessions = lock(&pool.sessions);
             let usable = sessions.iter().filter(|it| it.ttl >= lease && !tried.contains(&it.id) && !it.is_full());
@@ -113,7 +122,10 @@ impl<B: Backend> Sessions<B> {
                 }
             }
         };
-        let (id, alive_at, mut ttl) = (caller.backend().new_session_id(), Instant::now(), SESSION_TTL);
+        let draw = || caller.backend().new_session_id();
+        let mut ids = std::iter::repeat_with(draw).take(DRAWS * map.groups.len());
+        let id = ids.find(|id| map.owner(hash_session(&map.hash_key, id.0)) == shard).unwrap_or_else(draw);
+        let (alive_at, mut ttl) = (Instant::now(), SESSION_TTL);
         loop {
             let holder = ClientInfo { client_id: CLIENT_ID.to_owned(), ttl, metadata: Metadata::new() };
             match caller.backend().write(Command::OpenSession { session: id, holder }, deadline - Instant::now()).await
@@ -232,6 +244,10 @@ pub(super) async fn identity_of<B: Backend>(caller: &Api<B>, deadline: Instant) 
         true => Ok(Box::pin(caller.introduction(deadline - Instant::now())).await?.identity),
         false => Ok(None),
     }
+}
+
+pub(super) fn shard_of(map: &ShardMap, key: &Name) -> Option<GroupId> {
+    map.owner(hash_name(&map.hash_key, key.as_str()))
 }
 
 /// Refuses a lease that could outlast a session with this TTL.

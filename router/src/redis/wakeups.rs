@@ -11,7 +11,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use tokio::time::{Instant, sleep, timeout};
-use wardlock_protocol::{Key, Kind, Name, Object, Pattern};
+use wardlock_protocol::{Key, Kind, Name, Object, Pattern, Query};
 use wardlock_wire::access::Credential;
 
 use super::{
@@ -56,6 +56,19 @@ impl<B: Backend> Waiter<'_, B> {
                 Err(_) => sleep(BACKOFF).await,
             }
         }
+    }
+
+    /// Whether the lock is free and has no history.
+    async fn is_unused(&mut self) -> bool {
+        let (query, op) =
+            (Query::Trail { key: Key::lock(self.key.clone()), limit: 0 }, Op::named("redis_read", Instant::now()));
+        let read = self.api.serve(self.credential.clone(), op, |caller| async move {
+            let answer = caller.backend().read(query, TIMEOUT).await?;
+            Ok(IsFree(
+                matches!(answer, wardlock_protocol::Answer::Trail(it) if it.object.is_none() && it.holds.is_empty()),
+            ))
+        });
+        read.await.map_or(true, |IsFree(is_free)| is_free)
     }
 
     /// Opens the watch before the read, so that no release falls between them. Without a watch, it polls.
@@ -138,18 +151,24 @@ impl<'a> Subscriptions<'a> {
         credential: &Credential,
         channels: &[&[u8]],
     ) -> Result<Reply, Reply> {
-        let keys: Vec<Name> = channels.iter().copied().map(key_of).collect::<Result<_, _>>()?;
+        let keys: Vec<Vec<Name>> = channels.iter().copied().map(keys_of).collect::<Result<_, _>>()?;
         if self.0.len() + channels.len() > CHANNELS {
             return Err(Reply::error(format_args!("a connection has at most {CHANNELS} channels")));
         }
-        let replies = channels.iter().copied().map(Bytes::copy_from_slice).zip(keys).map(|(channel, key)| {
-            let waiter = Waiter { api, credential: credential.clone(), key, watch: None };
-            // A caller who may not read the lock gets no messages, and tries again by its own timer.
-            let wakeups = stream::unfold(waiter, |mut waiter| async move {
-                waiter.until_free().await.ok()?;
-                Some(((), waiter))
+        let replies = channels.iter().copied().map(Bytes::copy_from_slice).zip(keys).map(|(channel, keys)| {
+            let wakeups = keys.into_iter().enumerate().map(|(index, key)| {
+                let waiter = Waiter { api, credential: credential.clone(), key, watch: None };
+                // A caller who may not read the lock gets no messages, and tries again by its own timer.
+                let wakeups = stream::unfold((waiter, index > 0), |(mut waiter, is_unlikely)| async move {
+                    if is_unlikely && waiter.is_unused().await {
+                        return None;
+                    }
+                    waiter.until_free().await.ok()?;
+                    Some(((), (waiter, false)))
+                });
+                wakeups.boxed()
             });
-            self.0.insert(channel.clone(), wakeups.chain(stream::pending()).boxed());
+            self.0.insert(channel.clone(), stream::select_all(wakeups).chain(stream::pending()).boxed());
             self.confirmation("subscribe", Reply::Bulk(channel))
         });
         Ok(Reply::Several(replies.collect()))
@@ -185,11 +204,14 @@ impl<'a> Subscriptions<'a> {
     }
 }
 
-/// The key whose releases Redisson publishes on a channel. It puts the key in braces unless it has one.
-fn key_of(channel: &[u8]) -> Result<Name, Reply> {
+/// The keys whose releases Redisson publishes on a channel. It puts a key in braces unless it has one, so `job` and `{job}`
+/// share theirs.
+fn keys_of(channel: &[u8]) -> Result<Vec<Name>, Reply> {
     match channel.strip_prefix(b"redisson_lock__channel:") {
-        Some([b'{', key @ .., b'}']) if !key.contains(&b'{') => name(key),
-        Some(key) => name(key),
+        Some(whole @ [b'{', key @ .., b'}']) if !key.is_empty() && !key.contains(&b'{') => {
+            Ok(vec![name(key)?, name(whole)?])
+        }
+        Some(key) => Ok(vec![name(key)?]),
         None => Err(unsupported("SUBSCRIBE takes only the channels of Redisson's RLock")),
     }
 }

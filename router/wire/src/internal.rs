@@ -1,6 +1,6 @@
 //! For Wardlock's own crates. It can change in any release.
 
-use wardlock_protocol::{Change, Command};
+use wardlock_protocol::{Change, Command, internal::Extension};
 
 use crate::{Body, Op, access::ClientCall};
 
@@ -36,4 +36,9 @@ pub fn operation(body: &Body) -> Option<&Op> {
         },
         _ => None,
     }
+}
+
+/// Whether an operation has an [`Extension`].
+pub fn is_extended(op: &Op) -> bool {
+    matches!(op, Op::Write(Command::Acquire(acquire)) if Extension::of(acquire).is_some())
 }

@@ -19,10 +19,6 @@ pub(super) const BUSY: f64 = 0.8;
 /// The most shards for each node that are tried. More spread the load more evenly, and cost more entries.
 const SHARDS_PER_NODE: u32 = 4;
 
-/// The operations a second below which a node pauses to gather them. A sweep has no such cells, because its clients
-/// saturate the nodes.
-const LIGHT: f64 = 8_000.0;
-
 /// The requested load and objective.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Demand {
@@ -36,9 +32,22 @@ pub(super) struct Demand {
     pub(super) size: StateSize,
     /// The bytes of memory of each node; `None` for as much as it needs.
     pub(super) memory_per_node: Option<f64>,
+    /// The delays beyond those of the sweep.
+    pub(super) round_trip_ms: f64,
+    pub(super) fsync_ms: f64,
 }
 
 impl Demand {
+    /// The p99 that no cluster can beat: a round trip to the leader, one to a follower, and for a write an fsync.
+    pub(super) fn floor_ms(&self) -> f64 {
+        2.0 * self.round_trip_ms + if self.reads <= 99.0 { self.fsync_ms } else { 0.0 }
+    }
+
+    /// Raises a predicted p99 by an error of the model, which does not apply to the floor.
+    pub(super) fn with_error(&self, p99_ms: f64, error: f64) -> f64 {
+        p99_ms + (p99_ms - self.floor_ms()) * error
+    }
+
     /// The least number of shards that hold the values (promise 4).
     pub(super) fn least_shards(&self) -> u32 {
         (self.size.full_shards() / BUSY).ceil() as u32
@@ -106,9 +115,11 @@ pub(super) fn candidates(fitted: &Fitted, demand: &Demand) -> Vec<Candidate> {
 
 fn candidate(fitted: &Fitted, demand: &Demand, nodes: u32, shards: u32) -> Candidate {
     let with = |alive| state(&fitted.model, demand, (nodes, alive), shards, 1.0);
-    let (degraded, margin) = (with(nodes - 1), 1.0 + fitted.p99_error.median);
+    let degraded = with(nodes - 1);
     let fits_memory = demand.fits_memory(nodes, shards);
-    let is_fast = degraded.is_some_and(|state| state.p99_ms * margin <= demand.p99_ms && state.busy <= BUSY);
+    let is_fast = degraded.is_some_and(|state| {
+        demand.with_error(state.p99_ms, fitted.p99_error.median) <= demand.p99_ms && state.busy <= BUSY
+    });
     let most = most(&fitted.model, demand, nodes, shards, 1.0);
     Candidate { nodes, shards, whole: with(nodes), degraded, most, fits_memory, suffices: is_fast && fits_memory }
 }
@@ -141,8 +152,8 @@ fn state(model: &Model, demand: &Demand, (nodes, alive): (u32, u32), shards: u32
     let shape = Load { nodes: alive, replicas: REPLICAS, shards, reads: demand.reads / 100.0, in_flight: 1.0 };
     let (in_flight, cycle, busy) = model.open_loop(&shape, demand.load, &busiest)?;
     Some(State {
-        p99_ms: model.p99_ms(cycle),
-        mean_ms: model.mean_ms(cycle),
+        p99_ms: model.p99_ms(cycle) + demand.floor_ms(),
+        mean_ms: model.mean_ms(cycle) + 2.0 * demand.round_trip_ms + (1.0 - shape.reads) * demand.fsync_ms,
         busy,
         server_us: model.server_us(&Load { in_flight, ..shape }),
         in_flight,
@@ -164,12 +175,6 @@ pub(super) fn extrapolations(ranges: &Ranges, demand: &Demand, chosen: &Candidat
     beyond("load, operations/s:", demand.load, (0.0, ranges.throughput.1));
     if let Some(state) = chosen.degraded {
         beyond("operations in flight after the loss of a node:", state.in_flight, ranges.in_flight);
-    }
-    let each = demand.load / f64::from(chosen.nodes);
-    if each < LIGHT {
-        words.push(format!(
-            "a node gets {each:.0} operations/s: below {LIGHT} it gathers them, which can add 2 ms to a read and 5 ms to a write"
-        ));
     }
     words
 }

@@ -224,9 +224,20 @@ fn values_outside_the_measured_range_are_named() {
     let (text, _) = plan(&sweep(0.01, &[70.0, 80.0]), &options(3e6, 95.0, 20.0)).expect("planned");
     assert!(text.contains("This extrapolates"), "{text}");
     assert!(text.contains("reads, percent: 95 lies outside the measured 70 to 80"), "{text}");
-    assert!(text.contains("load, operations/s: 3000000 lies outside") && !text.contains("gathers"), "{text}");
-    let (text, _) = plan(&sweep(0.01, &[70.0, 80.0]), &options(9e3, 80.0, 20.0)).expect("planned");
-    assert!(text.contains("a node gets 3000 operations/s: below 8000 it gathers them"), "{text}");
+    assert!(text.contains("load, operations/s: 3000000 lies outside"), "{text}");
+}
+
+#[test]
+fn delays_add_to_the_latency_and_an_objective_below_them_is_refused() {
+    let (sweep, mut options) = (sweep(0.01, &[70.0, 80.0]), options(9e3, 80.0, 1_000.0));
+    let p99 = |options: &PlanArgs| super::plan(&sweep, options).unwrap().chosen().unwrap().whole.unwrap().p99_ms;
+    let without = p99(&options);
+    options.local.delays.round_trip = Some(Duration::from_millis(40));
+    options.local.delays.fsync = Some(Duration::from_millis(2));
+    assert!((p99(&options) - without - 82.0).abs() < 0.5);
+    options.p99 = Duration::from_millis(80);
+    let (text, is_found) = plan(&sweep, &options).unwrap();
+    assert!(!is_found && text.contains("take 82.0 ms"), "{text}");
 }
 
 #[test]

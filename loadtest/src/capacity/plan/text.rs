@@ -13,6 +13,14 @@ use crate::drivers::Protocol;
 pub(super) fn plan(fitted: &Fitted, demand: &Demand, candidates: &[Candidate], gateways: Option<&Gateways>) -> String {
     let mut text = String::new();
     let Some(last) = candidates.last() else { return text };
+    if demand.p99_ms <= demand.floor_ms() {
+        return format!(
+            "No cluster can meet a p99 of {}: the round trips to the leader and to a follower, with the fsync of a write, \
+             take {}.\nAllow a longer p99, move the nodes closer together, or use faster disks.\n",
+            time(demand.p99_ms),
+            time(demand.floor_ms())
+        );
+    }
     answer(fitted, demand, last, &mut text);
     state(demand, last, &mut text);
     if let Some(gateways) = gateways.filter(|_| last.suffices) {
@@ -53,11 +61,11 @@ fn answer(fitted: &Fitted, demand: &Demand, chosen: &Candidate, text: &mut Strin
         );
         return;
     };
-    let sure = match degraded.p99_ms * (1.0 + fitted.p99_error.worst) <= demand.p99_ms {
+    let sure = match demand.with_error(degraded.p99_ms, fitted.p99_error.worst) <= demand.p99_ms {
         true => format!("even if the model is off by its worst {:.0} %,", 100.0 * fitted.p99_error.worst),
         false => format!(
             "unless the model is off by more than {:.0} % (it is by {}),",
-            100.0 * (demand.p99_ms / degraded.p99_ms - 1.0),
+            100.0 * (demand.p99_ms - degraded.p99_ms) / (degraded.p99_ms - demand.floor_ms()),
             error(fitted.p99_error)
         ),
     };
@@ -158,12 +166,13 @@ fn table(demand: &Demand, candidates: &[Candidate], text: &mut String) {
 
 /// Explains why no cluster suffices, and whether more nodes would help.
 fn obstacle(fitted: &Fitted, demand: &Demand, last: &Candidate, text: &mut String) {
-    let floor = fitted.model.p99_ms(0.0) * (1.0 + fitted.p99_error.median);
+    let unloaded = fitted.model.p99_ms(0.0) + demand.floor_ms();
+    let floor = demand.with_error(unloaded, fitted.p99_error.median);
     let _ = match floor > demand.p99_ms {
         true => writeln!(
             text,
             "  More nodes do not help: even without load the p99 is about {}, with the model's error {}.",
-            time(fitted.model.p99_ms(0.0)),
+            time(unloaded),
             time(floor)
         ),
         false if !last.fits_memory => writeln!(
@@ -232,12 +241,14 @@ fn assumptions(fitted: &Fitted, demand: &Demand, text: &mut String) {
          the generator's share is fitted apart and left out;\n  \
          - each shard has 3 replicas, and replicas and leaders are spread evenly: the busiest node sets the pace;\n    \
          a node runs its shards on one core and its log on another: with workers on more cores it may carry more;\n  \
-         - disks and network are as fast as the measured ones: add a round trip of your network to the latency of a read\n    \
-         or a write where it is not loopback;\n  \
+         - a round trip takes {} ms and an fsync {} ms longer than in the sweep (--round-trip, --fsync); a call takes two\n    \
+         round trips, and the way from a client to its gateway is not included;\n  \
          - names spread the load evenly over shards, and the workload is otherwise the sweep's;\n  \
          - the p99 is raised by the model's median error ({:.0} %) before it is held against the objective.\n",
         demand.cores_per_node,
         fitted.cpu,
+        demand.round_trip_ms,
+        demand.fsync_ms,
         100.0 * fitted.p99_error.median,
     );
 }

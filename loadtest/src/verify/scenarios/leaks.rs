@@ -77,7 +77,7 @@ pub(crate) async fn command(options: &LeaksArgs) -> anyhow::Result<ExitCode> {
             eprintln!("leaking {kind:?}");
             let figures = leak(*kind, cluster, &client).await;
             cluster.failed_process().map_or(Ok(()), |failed| bail!("{failed}"))?;
-            let figures = figures?;
+            let figures = figures.map_err(|error| anyhow::anyhow!("{kind:?}: {error:#}"))?;
             let Figures { kind, calls, resident_mib, refill_s, recovery_s, stopped_by } = &figures;
             writeln!(text, "{kind:12}{calls:8}{resident_mib:14}{refill_s:10.1}{recovery_s:12.1}  {stopped_by}")?;
             all.push(figures);
@@ -93,8 +93,11 @@ async fn leak(kind: Leak, cluster: &mut Cluster, client: &Client) -> anyhow::Res
     let leaking = cluster.client().await?;
     let (sessions, calls, limit) = Default::default();
     let leaker = Leaker { client: &leaking, kind, sessions, calls, limit };
-    try_join_all((0..IN_FLIGHT / kind.per_session().max(1)).map(|_| leaker.fill())).await?;
-    // Entries in flight count, too, so the first refusals leave a little room.
+    // History and entries in flight count, too, so the first refusals leave room once those are gone.
+    for _ in 0..3 {
+        try_join_all((0..IN_FLIGHT / kind.per_session().max(1)).map(|_| leaker.fill())).await?;
+        sleep(2 * QUEUED).await;
+    }
     leaker.fill().await?;
     let stopped_by = match leaker.limit.get() {
         Some(limit) => wardlock_client::internal::limit_text(limit),
@@ -111,7 +114,7 @@ async fn leak(kind: Leak, cluster: &mut Cluster, client: &Client) -> anyhow::Res
     let (refill_s, closed) = (wiped.elapsed().as_secs_f64(), Instant::now());
     guard.release().await.context("the bystander's lock")?;
 
-    leaker.close().await?;
+    leaker.close().await.context("closing the leak")?;
     while let Some(finding) = finding(client).await? {
         ensure!(closed.elapsed() < 5 * PERSISTENCE, "after the leak was closed, {finding}");
         sleep(QUEUED).await;
@@ -120,7 +123,13 @@ async fn leak(kind: Leak, cluster: &mut Cluster, client: &Client) -> anyhow::Res
         ensure!(closed.elapsed() < 5 * PERSISTENCE, "the leaked sessions do not end");
         sleep(QUEUED).await;
     }
-    session.lock("held").acquire().await.context("a lock after the leak")?.release().await?;
+    // The nodes learn of each other's room with the next report.
+    loop {
+        match session.lock("held").acquire().await {
+            Err(_) if closed.elapsed() < PERSISTENCE => sleep(QUEUED).await,
+            guard => break guard.context("a lock after the leak")?.release().await?,
+        }
+    }
     session.close().await?;
     let (calls, resident_mib, recovery_s) =
         (leaker.calls.get(), resident.unwrap_or(0) >> 20, closed.elapsed().as_secs_f64());
@@ -181,7 +190,11 @@ impl Leaker<'_> {
         let began = Instant::now();
         loop {
             match self.client.raw().write(command.clone(), TIMEOUT).await {
-                Err(Error::Overloaded | Error::OutcomeUnknown) if began.elapsed() < PERSISTENCE => sleep(QUEUED).await,
+                Err(Error::Overloaded | Error::OutcomeUnknown | Error::Unavailable { .. })
+                    if began.elapsed() < PERSISTENCE =>
+                {
+                    sleep(QUEUED).await
+                }
                 outcome => return outcome,
             }
         }

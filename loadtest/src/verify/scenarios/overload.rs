@@ -23,13 +23,16 @@ use crate::{
 
 /// The part of its peak below which the useful work under overload fails the run.
 const USEFUL_MIN: f64 = 0.7;
+/// The default of --fsync here.
+const FSYNC: Duration = Duration::from_millis(10);
 /// The time in which the latency must be normal again.
 const RECOVERY_MAX: f64 = 5.0;
 
 /// Offer multiples of a cluster's capacity, and measure useful work and latency.
 ///
 /// One client floods the cluster with locks. A modest one takes ten a second, and holds one throughout. The nodes get a
-/// slow disk, so that this generator is not the limit. The run fails if useful work falls below 0.7 of its peak, the
+/// slow disk, whose --fsync is 10ms by default, so that this generator is not the limit.
+/// The run fails if useful work falls below 0.7 of its peak, the
 /// modest client is refused, a lock or a leader is lost, or latency is not normal within 5 s.
 #[derive(Args, Debug)]
 pub(crate) struct OverloadArgs {
@@ -42,9 +45,6 @@ pub(crate) struct OverloadArgs {
     /// Duration of each load.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = args::nonzero_duration)]
     duration: Duration,
-    /// Emulated duration of an fsync.
-    #[arg(long, value_name = "DURATION", default_value = "10ms", value_parser = args::duration, help_heading = "Cluster")]
-    fsync: Duration,
     /// Emulated throughput of each node's disk, in MiB a second; 0 is unlimited.
     #[arg(long, value_name = "MIB", default_value_t = 4, help_heading = "Cluster")]
     disk_mib: u32,
@@ -71,7 +71,7 @@ struct Curve {
 pub(crate) async fn command(options: &OverloadArgs) -> anyhow::Result<ExitCode> {
     options.html.as_deref().map_or(Ok(()), writable)?;
     wardlock_router::open_files::raise();
-    let hardware = Hardware { fsync: options.fsync, disk_mib: options.disk_mib, memory_mib: None };
+    let hardware = Hardware { fsync: FSYNC, disk_mib: options.disk_mib, memory_mib: None };
     let setup = Setup { hardware, gateways: true, ..Setup::default() };
     // A control group can be removed only after its process.
     let mut quotas = Vec::new();
@@ -100,8 +100,10 @@ async fn measure(front: Front, cluster: &Cluster, client: &Client, options: &Ove
     let modest = Locker::connect(front, cluster, "modest", 16).await?;
     let held = modest.acquire().await?;
     let measuring = async {
-        let (normal, capacity) =
-            (load::normal_latency(&modest).await?, load::capacity(&flood, options.duration).await?);
+        let normal = load::normal_latency(&modest).await?;
+        // A new cluster is faster until its logs are long enough for snapshots.
+        load::capacity(&flood, options.duration).await?;
+        let capacity = load::capacity(&flood, options.duration).await?;
         let mut steps = Vec::new();
         for factor in &options.loads {
             eprintln!("{name}: {factor} × {capacity:.0} locks/s");
@@ -164,7 +166,8 @@ fn html(curves: &[Curve], options: &OverloadArgs) -> String {
         });
         (curve.front.clone(), points.collect())
     };
-    let OverloadArgs { scenario: ScenarioArgs { nodes, shards, .. }, fsync, disk_mib, .. } = options;
+    let OverloadArgs { scenario: ScenarioArgs { nodes, shards, local, .. }, disk_mib, .. } = options;
+    let fsync = local.delays.fsync.unwrap_or(FSYNC);
     let lead = format!("--nodes {nodes} --shards {shards} --fsync {fsync:?} --disk-mib {disk_mib}");
     page::html(&lead, &Vec::from_iter(curves.iter().map(line)))
 }

@@ -3,6 +3,7 @@
 //! It reads only, with the same calls as other commands. If it finds something, it looks again a second later, so
 //! that it does not report what passes by itself, such as an election.
 
+mod delays;
 mod diagnose;
 mod diagnosis;
 
@@ -42,7 +43,8 @@ const PAGES: usize = 10;
 ///
 /// Checks nodes and the links between them, shards, replica moves, leader balance, limits, disks, certificates and
 /// clocks, and reports failed backups and what the alerts would. It also finds deadlocks, queues that do not move,
-/// sessions that nearly expired because their client paused, and contended locks that such sessions hold.
+/// sessions that nearly expired because their client paused, and contended locks that such sessions hold. It ends with the
+/// round trips and fsync times that the nodes see; `--output json` has those of each node.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Exit status: 0 healthy, 1 problems found, 2 the cluster could not be checked.
@@ -58,8 +60,14 @@ pub(super) struct DoctorArgs {
 pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
     let unknown = |failure: Failure| Failure::new(Code::Usage, failure.message);
     let client = args.server.connect().await.map_err(unknown)?;
-    let diagnosis = examine(&client).await.map_err(Failure::error).map_err(unknown)?;
-    output::show(args.server.output, || document(&diagnosis), || text(&diagnosis)).map_err(unknown)?;
+    let (diagnosis, delays) = tokio::join!(examine(&client), delays::ask(&client));
+    let diagnosis = diagnosis.map_err(Failure::error).map_err(unknown)?;
+    let json = || {
+        let mut json = document(&diagnosis);
+        json["delays"] = delays::document(&delays);
+        json
+    };
+    output::show(args.server.output, json, || text(&diagnosis) + &delays::text(&delays)).map_err(unknown)?;
     Ok(match diagnosis {
         Diagnosis { findings, .. } if !findings.is_empty() => Code::Error.into(),
         Diagnosis { unseen, .. } if !unseen.is_empty() => Code::Usage.into(),

@@ -1,6 +1,6 @@
 //! The command that requests a lock.
 
-use wardlock_protocol::*;
+use wardlock_protocol::{internal::Extension, *};
 
 use crate::{
     collections::table::{LockHandle, SessionHandle},
@@ -29,6 +29,9 @@ impl Machine {
         }
         let (session, request) = (acquire.session, acquire.request);
         let Some(attachment_at) = self.manager.attached_session(session) else { return Outcome::NotAttached.into() };
+        if let Some(extension) = Extension::of(&acquire) {
+            return self.acquire_extended(extension, acquire, attachment_at, cx);
+        }
         let recall = self.manager.recall(attachment_at, request);
         let attachment = &self.manager.attached[attachment_at];
         if let RequestStatus::Answered(stored) = recall {

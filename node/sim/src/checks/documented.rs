@@ -11,6 +11,7 @@ use crate::event::{Circumstances, Event};
 #[derive(Default)]
 pub(super) struct Documented {
     calm_since: Option<At>,
+    had_small_budget: bool,
 }
 
 impl Documented {
@@ -26,6 +27,10 @@ impl Documented {
             "cancelled" => met_fault && wait.is_some_and(|wait| !wait.is_zero()) && took >= less_drift(GRACE),
             // Only a retry comes too late, and only a fault causes one.
             "request-too-old" => may_be_forgotten && met_fault,
+            // The nodes learn of a larger budget with the next report.
+            "over-quota" => {
+                self.had_small_budget && self.calm_since.is_none_or(|calm| at < calm + took + At::from_secs(2))
+            }
             "unavailable" | "outcome-unknown" => met_fault,
             _ => false,
         }
@@ -39,7 +44,10 @@ impl Check for Documented {
 
     fn event(&mut self, at: At, event: &Event) -> Verdict {
         match event {
-            Event::Fault { .. } => self.calm_since = None,
+            Event::Fault { what } => {
+                self.calm_since = None;
+                self.had_small_budget |= what.starts_with("SmallBudget");
+            }
             Event::Healthy => self.calm_since = Some(at),
             Event::Failed { client, call, code, circumstances } if !self.is_explained(at, code, *circumstances) => {
                 return Err(format!("{call} of client {client} fails with {code}: {circumstances:?}"));

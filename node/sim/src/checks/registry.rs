@@ -29,6 +29,7 @@ pub(super) struct Registry {
     /// The sessions that registered each instance, by revision: one watch may be behind another.
     owners: BTreeMap<Id, BTreeMap<u64, SessionId>>,
     compared: u64,
+    has_gap: bool,
 }
 
 impl Registry {
@@ -91,6 +92,7 @@ impl Check for Registry {
 
     fn event(&mut self, _: At, event: &Event) -> Verdict {
         match event {
+            Event::WatchBroken { .. } => self.has_gap = true,
             Event::Registered { service, instance, session, revision, believes, .. } => {
                 self.learn(service, *revision);
                 self.believed.insert(((service.clone(), instance.clone()), *session), believes.clone());
@@ -121,7 +123,7 @@ impl Check for Registry {
         if let Some((group, left)) = end.instances.iter().find(|(_, left)| **left > 0) {
             return Err(format!("shard {group} still has {left} instances of silent clients"));
         }
-        for (service, revision, ids) in &self.lists {
+        for (service, revision, ids) in self.lists.iter().filter(|_| !self.has_gap) {
             for ((_, id), changes) in self.changes.iter().filter(|((of, _), _)| of == service) {
                 // Changes from before the watches began are unknown.
                 let Some((at, is_there)) = changes.range(..=*revision).next_back() else { continue };

@@ -37,6 +37,9 @@ pub(super) struct WatchDelivery {
     /// The grants from these requests.
     grants: BTreeSet<(String, Token)>,
     delivered: u64,
+    /// A node that is short of memory drops events. After the gap that this explains, the watchers cannot be judged.
+    may_trim: bool,
+    has_gap: bool,
 }
 
 /// The number of watchers.
@@ -130,6 +133,9 @@ impl Check for WatchDelivery {
 
     fn event(&mut self, _: At, event: &Event) -> Verdict {
         match event {
+            _ if self.has_gap => {}
+            Event::Fault { what } => self.may_trim |= what.starts_with("SmallBudget"),
+            Event::WatchBroken { .. } if self.may_trim => self.has_gap = true,
             Event::WatchOpened { watcher } => {
                 self.watchers.entry(*watcher).or_default();
             }
@@ -156,6 +162,9 @@ impl Check for WatchDelivery {
     }
 
     fn end(&mut self, _: &FinalState) -> Verdict {
+        if self.has_gap {
+            return Ok(());
+        }
         for (number, watcher) in &self.watchers {
             for (path, made) in &self.made {
                 let delivered = watcher.versions.get(path).copied().unwrap_or_default();

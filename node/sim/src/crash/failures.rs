@@ -53,7 +53,7 @@ impl fmt::Display for FailureReport {
 
 /// Makes calls of a recording fail in every way: each call, or every `one_in`th.
 pub fn failures(seed: u64, steps: u64, one_in: u64) -> Result<FailureReport, Loss> {
-    let plan = Plan { seed, steps, two_phase: false, restarts: false, failure: None };
+    let plan = Plan { seed, steps, two_phase: false, overlaps: true, restarts: false, failure: None };
     let whole = record(&plan).map_err(|what| Loss { seed, call: None, what, tried: 0 })?;
     let mut report = FailureReport::default();
     for file in [LOG, SNAPSHOTS] {

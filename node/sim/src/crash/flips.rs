@@ -53,7 +53,7 @@ pub fn flips(seed: u64, count: u64) -> Result<FlipReport, Loss> {
     let mut victims = Vec::new();
     for (at, two_phase) in [false, true, false, true].into_iter().enumerate() {
         let seed = seed + at as u64;
-        let plan = Plan { seed, steps: 160, two_phase, restarts: false, failure: None };
+        let plan = Plan { seed, steps: 160, two_phase, overlaps: false, restarts: false, failure: None };
         let loss = |what| Loss { seed, call: None, what, tried: 0 };
         let recording = record(&plan).map_err(loss)?;
         victims.extend(choose(&recording).map_err(loss)?);

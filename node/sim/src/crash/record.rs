@@ -257,7 +257,7 @@ async fn lives(run: &Shared) -> Result<(), String> {
             locked(run).end_life();
             continue;
         };
-        let writer = tokio::spawn(writer.run());
+        let writer = tokio::spawn(wardlock_node::internal::run_log(writer, locked(run).plan.fsync()));
         locked(run).phase = Phase::Running;
         left -= life(run, steps, &snapshots).await;
         {
@@ -396,6 +396,9 @@ async fn life(run: &Shared, steps: u64, snapshots: &Snapshots) -> u64 {
             }
         }
         let yields = locked(run).work.below(4);
+        if yields == 0 {
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
         for _ in 0..yields {
             tokio::task::yield_now().await;
         }

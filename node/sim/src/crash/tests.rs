@@ -7,7 +7,7 @@ use super::{
 use crate::disk::{Call, Disk, Image};
 
 fn plan(seed: u64) -> Plan {
-    Plan { seed, steps: 80, two_phase: false, restarts: true, failure: None }
+    Plan { seed, steps: 80, two_phase: false, overlaps: true, restarts: true, failure: None }
 }
 
 fn calls(recording: &Recording) -> Vec<String> {

@@ -201,6 +201,7 @@ impl Session<'_> {
         let response = timeout(limit, async { self.client.send(method, request).await?.next().await }).await;
         match &response {
             Ok(Err(Ended::Status(5, _))) => self.failed(method, "session-ended", began),
+            Ok(Err(Ended::Status(8, _))) => self.failed(method, "over-quota", began),
             Ok(Err(Ended::Status(10, _))) => self.failed(method, "cancelled", began),
             Ok(Err(Ended::Status(14, _))) => self.failed(method, "unavailable", began),
             Ok(Err(Ended::Status(_, message))) => self.failed(method, message, began),

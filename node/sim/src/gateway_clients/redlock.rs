@@ -151,6 +151,7 @@ impl Redlock {
         let code = match reply.as_deref()? {
             "+OK" | ":1" | ":2" => return Some(true),
             "$-1" | ":0" => return Some(false),
+            error if error.starts_with("-TRYAGAIN over quota") => "over-quota",
             error if error.starts_with("-TRYAGAIN") => "unavailable",
             error if error.starts_with("-ERR outcome unknown") => "outcome-unknown",
             other => other,

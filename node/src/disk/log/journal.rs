@@ -2,8 +2,8 @@
 //!
 //! A commit of the database writes half a dozen pages in different places, and each is a request to the disk: 300 µs of
 //! processor time for a commit on the measured machine, most of it in the kernel. A row in the journal is one run of
-//! pages behind the last one, and takes 110 µs. So a commit that consists of a row alone goes here. From time to time,
-//! or when a commit has more than a row, all rows move into the database at once and the journal starts again.
+//! pages behind the last one, and takes 110 µs. So a commit that consists of a row alone goes here. From time to time its
+//! rows are copied into the database. When that has all of them, the journal can start again.
 //!
 //! The file has a page with the header, the pages of the journal, and then the database.
 //!
@@ -11,21 +11,22 @@
 //! - A record starts on a page: `salt u64 · round u64 · row u64 · length u32 · row's bytes`, then zeros up to the next
 //!   page. The round counts the writes of the database, and names the state on which the record builds. Until the
 //!   journal starts again, no page with a record is written again, so a torn write damages nothing that was confirmed.
+//! - If the zeros have room, they begin with `salt XOR the last row that was durable`, a `u64`. Releases before 0.4.0
+//!   ignore it.
 //!
 //! # Why a restart finds every confirmed row, and no others
-//! 1. A record counts if the checksum of its row, which covers the row's number, is right. Records follow each other
-//!    from the first page on, and their rows are numbered without a gap. The first one that does not follow ends the
-//!    journal.
+//! 1. A record counts if the checksum of its row, which covers the row's number, is right. The rows follow the last one
+//!    in the database without a gap. The first missing row ends the journal.
 //! 2. The journal starts again only when the database durably has every row up to the last. The rows that an earlier
 //!    round left behind the end have lower numbers, so they do not follow.
-//! 3. A commit is synced before the next one starts. So only the last record can be torn, and that was not confirmed.
-//!    If there is a complete record with a higher number behind the end, a record before it was damaged, and the log
-//!    does not open.
+//! 3. A row is confirmed only when all rows up to it are synced. Up to [`MAX_UNSYNCED`] others may be torn or complete, in
+//!    any order. Complete ones behind the end are erased, because their numbers will be used again. But if one of them says
+//!    that a missing row was durable, that row was damaged, and the log does not open.
 //! 4. If a record has a later round than the database, the database has lost its last commit, perhaps with a vote. The
 //!    log does not open.
 //! 5. The salt is chosen with the file and never leaves it. So no bytes from a client can pass for a record.
 
-use std::{io, ops::Bound, sync::Arc};
+use std::{collections::BTreeMap, io, ops::Bound, sync::Arc};
 
 use redb::{BackendError, StorageBackend};
 
@@ -40,6 +41,8 @@ const HEAD: usize = 28;
 const HEADER: usize = 24;
 /// The largest journal, because its length is read from the disk.
 const MAX_PAGES: u32 = 1 << 16;
+/// Maximum number of records that are written and not yet synced.
+pub(super) const MAX_UNSYNCED: usize = 8;
 
 /// The reasons why the journal cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -82,6 +85,8 @@ struct Record<'a> {
     round: u64,
     row: u64,
     value: &'a [u8],
+    /// The rows up to this one were durable when it was written.
+    durable: u64,
 }
 
 /// The database's part of the file, behind the journal.
@@ -134,27 +139,34 @@ impl Journal {
         Ok((Journal { storage, salt, pages: u64::from(pages), used: 0, buf: Vec::new() }, database))
     }
 
-    /// The rows in the journal, in order. `known` is the last row in the database, which was written `round` times.
-    pub(super) fn rows(&self, known: u64, round: u64) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
+    pub(super) fn storage(&self) -> Arc<dyn StorageBackend> {
+        Arc::clone(&self.storage)
+    }
+
+    /// Returns the rows after `known`, the last one in the database, which was written `round` times. Erases those behind
+    /// a gap.
+    pub(super) fn recover(&self, known: u64, round: u64) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
         let mut bytes = vec![0; self.pages as usize * PAGE];
         self.storage.read(PAGE as u64, &mut bytes)?;
-        let mut rows: Vec<(u64, Vec<u8>)> = Vec::new();
-        let mut at = 0;
-        while let Some(record) = self.record(&bytes[at..])
-            && rows.last().is_none_or(|(last, _)| last.checked_add(1) == Some(record.row))
-        {
-            rows.push((record.row, record.value.to_vec()));
-            at += span(record.value.len());
-        }
-        let last = rows.last().map_or(known, |(last, _)| known.max(*last));
-        for page in (0..bytes.len()).step_by(PAGE) {
-            let Some(record) = self.record(&bytes[page..]) else { continue };
+        let mut later = BTreeMap::new();
+        for at in (0..bytes.len()).step_by(PAGE) {
+            let Some(record) = self.record(&bytes[at..]) else { continue };
             if record.round > round {
                 return Err(JournalError::DatabaseBehind { expected: record.round, found: round });
             }
-            if page >= at && record.row > last {
-                return Err(JournalError::Damaged { later: record.row });
+            if record.row > known {
+                later.insert(record.row, (at, record));
             }
+        }
+        let rows = Vec::from_iter(
+            (known..u64::MAX).map_while(|last| Some((last + 1, later.remove(&(last + 1))?.1.value.to_vec()))),
+        );
+        if let Some((_, record)) = later.values().find(|(_, record)| record.durable > known + rows.len() as u64) {
+            return Err(JournalError::Damaged { later: record.row });
+        }
+        for (at, record) in later.values() {
+            self.storage.write((PAGE + at) as u64, &vec![0; span(record.value.len())])?;
+            self.storage.sync_data()?;
         }
         Ok(rows)
     }
@@ -166,7 +178,11 @@ impl Journal {
         let (salt, round, row) = (number(0), number(8), number(16));
         let length = u32::from_le_bytes(*head.last_chunk()?) as usize;
         let value = rest.get(..length)?;
-        (salt == self.salt && read_row(row, value).is_ok()).then_some(Record { round, row, value })
+        let possible = row.saturating_sub(MAX_UNSYNCED as u64)..row;
+        let durable =
+            bytes.get(HEAD + length..span(length))?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes) ^ salt);
+        let durable = durable.filter(|durable| possible.contains(durable)).unwrap_or(possible.start);
+        (salt == self.salt && read_row(row, value).is_ok()).then_some(Record { round, row, value, durable })
     }
 
     /// Whether a row of this size fits.
@@ -174,8 +190,9 @@ impl Journal {
         self.used + (span(length) / PAGE) as u64 <= self.pages
     }
 
-    /// Writes a row behind the last one, durably. The database was written `round` times.
-    pub(super) fn append(&mut self, round: u64, row: u64, value: &[u8]) -> io::Result<()> {
+    /// Writes a row behind the last one, without a sync. The database was written `round` times.
+    pub(super) fn append(&mut self, round: u64, durable: u64, row: u64, value: &[u8]) -> io::Result<()> {
+        assert!(row - durable <= MAX_UNSYNCED as u64, "point 3: row {row} is too far ahead of row {durable}");
         assert!(self.has_room(value.len()), "row {row} of {} bytes does not fit the journal", value.len());
         let length = u32::try_from(value.len()).map_err(io::Error::other)?;
         self.buf.clear();
@@ -184,9 +201,9 @@ impl Journal {
         self.buf.extend_from_slice(&row.to_le_bytes());
         self.buf.extend_from_slice(&length.to_le_bytes());
         self.buf.extend_from_slice(value);
+        self.buf.extend_from_slice(&(self.salt ^ durable).to_le_bytes());
         self.buf.resize(span(value.len()), 0);
         self.storage.write(PAGE as u64 * (1 + self.used), &self.buf)?;
-        self.storage.sync_data()?;
         self.used += (self.buf.len() / PAGE) as u64;
         Ok(())
     }

@@ -127,26 +127,26 @@ impl Queue {
             let queue = Arc::clone(self);
             tokio::spawn(async move {
                 tokio::task::yield_now().await;
-                queue.work.notify_one();
+                queue.work.notify_last();
             });
         } else if wake {
-            self.work.notify_one();
+            self.work.notify_last();
         }
         Ok(())
     }
 
-    /// Waits for operations and takes all of them. False: the log is closed and the queue is empty.
-    pub(super) async fn drain(&self, batch: &mut Vec<Queued>) -> bool {
+    /// Waits for operations. False: the log is closed and the queue is empty.
+    pub(super) async fn wait(&self) -> bool {
         loop {
+            let notified = self.work.notified();
             {
                 let inner = locked(&self.inner);
                 if inner.urgent || inner.closed {
-                    break;
+                    return !inner.ops.is_empty();
                 }
             }
-            self.work.notified().await;
+            notified.await;
         }
-        self.drain_now(batch)
     }
 
     /// Takes all operations. False: there were none.
@@ -165,7 +165,7 @@ impl Queue {
     pub(super) fn close(&self) {
         locked(&self.inner).closed = true;
         self.space.close();
-        self.work.notify_one();
+        self.work.notify_waiters();
     }
 
     pub(super) fn add_live(&self, bytes: u64) {

@@ -3,22 +3,23 @@
 //! A commit that consists of a row alone goes to the journal, if that has room. Any other commit goes to the database,
 //! together with all rows of the journal.
 //!
-//! The writer has no thread and no clock of its own except tokio's. So the same loop runs on a thread of a node and as
-//! a task of a simulated cluster. Only the commit itself blocks.
+//! The writer has no thread and no clock. The [`pipeline`] drives it, on the threads of a node or as a task of a simulated
+//! cluster.
 
+mod flush;
 mod idle_groups;
+mod pipeline;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    fs::File,
     io,
     sync::{Arc, atomic::Ordering::Relaxed},
-    thread,
     time::Duration,
 };
 
-use redb::{Database, Durability};
-use tokio::time::Instant;
-use wardlock_link::wakeups::batched;
+use bytes::Bytes;
+use redb::Database;
 use wardlock_placement::GroupId;
 
 use super::{
@@ -27,7 +28,6 @@ use super::{
     journal::Journal,
     layout::Layout,
     queue::{Group, Op, Queue, Queued},
-    recover::{HARD_STATES, ROWS, next_round},
     row::{DecodeError, RowBuilder},
 };
 use crate::{
@@ -35,14 +35,8 @@ use crate::{
     raft::types,
 };
 
-/// The most rows that one commit deletes. A snapshot can free thousands at once, and each takes some 20 µs, for which
-/// all groups wait. Between two flushes of the journal come a quarter as many rows.
-const DEAD_ROWS: usize = 128;
-/// redb reads a row to delete it. So a commit stops at this many bytes, plus twice the bytes that it adds.
-const DEAD_BYTES: u64 = 1 << 20;
-/// All groups wait while the journal's rows move into the database, which takes about twice as long as writing them did.
-/// So rows of this many bytes move as soon as the disk has been busy for this long.
-const SLOW_FLUSH: (usize, Duration) = (128 << 10, Duration::from_millis(50));
+/// The number of syncs whose times are kept.
+const RECENT_SYNCS: usize = 64;
 
 /// The reasons why a commit failed. It is not repeated.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +62,17 @@ pub struct LogWriter {
     db: Database,
     journal: Journal,
     /// The rows that are in the journal and not in the database, oldest first.
-    journaled: VecDeque<(u64, Vec<u8>)>,
+    journaled: VecDeque<(u64, Bytes)>,
+    /// A handle of the file for each worker. Linux reports a failed write once for each open file, so with a shared one,
+    /// a sync could succeed because another has taken its error.
+    pub(super) sync_files: Vec<File>,
+    /// All rows up to this one are durable.
+    durable_row: u64,
+    /// The operations that are written, oldest first, each with the row that must be durable for it.
+    unconfirmed: VecDeque<(u64, Queued)>,
+    flushes_concurrently: bool,
+    is_flushing: bool,
+    has_failed: bool,
     /// How often the database was written.
     round: u64,
     layout: Layout,
@@ -77,13 +81,20 @@ pub struct LogWriter {
     committed_pending: BTreeMap<GroupId, Arc<Group>>,
     /// The number of commits since the database was written.
     commits_unflushed: u32,
-    /// The duration of those commits, and of that write.
+    /// The duration of their syncs.
     busy: Duration,
     row: RowBuilder,
     queue: Arc<Queue>,
     counters: Arc<Counters>,
     options: Options,
     on_fatal: OnFatal,
+}
+
+/// A commit that is written.
+struct Written {
+    entries: u64,
+    /// Its row, if that is in the journal and needs a sync.
+    unsynced_row: Option<u64>,
 }
 
 impl LogWriter {
@@ -100,6 +111,12 @@ impl LogWriter {
             db,
             journal,
             journaled: VecDeque::new(),
+            sync_files: Vec::new(),
+            durable_row: layout.next_row().saturating_sub(1),
+            unconfirmed: VecDeque::new(),
+            flushes_concurrently: false,
+            is_flushing: false,
+            has_failed: false,
             round,
             layout,
             hard_states,
@@ -114,42 +131,41 @@ impl LogWriter {
         }
     }
 
-    /// Runs the writer on a thread of its own. It ends when the log is closed.
-    pub fn spawn_thread(self) -> io::Result<thread::JoinHandle<()>> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        thread::Builder::new().name("wardlock-log".into()).spawn(move || runtime.block_on(batched(self.run())))
+    fn last_row(&self) -> u64 {
+        self.layout.next_row().saturating_sub(1)
     }
 
-    /// Writes until the log is closed or the disk fails.
-    pub async fn run(mut self) {
-        let fsync = metrics::histogram!("wardlock_log_fsync_duration_seconds");
-        let batch_entries = metrics::histogram!("wardlock_log_batch_entries");
-        self.count_rows();
-        let mut batch = Vec::new();
-        while self.queue.drain(&mut batch).await {
-            // Groups that are about to append get a turn first. On a shared thread this makes the batch larger.
-            tokio::task::yield_now().await;
-            self.queue.drain_now(&mut batch);
-            let started = Instant::now();
-            match self.commit(&batch) {
-                Ok(entries) => {
-                    let took = started.elapsed();
-                    self.busy = if self.commits_unflushed == 0 { took } else { self.busy + took };
-                    fsync.record(took.as_secs_f64());
-                    batch_entries.record(entries as f64);
-                    self.counters.commits.fetch_add(1, Relaxed);
-                    self.counters.entries.fetch_add(entries, Relaxed);
-                    self.count_rows();
-                    self.confirm(&mut batch);
-                }
-                Err(error) => return self.fail(batch, &error),
-            }
+    /// Writes the queue. `None`: it is empty, or the disk has failed.
+    fn write_queue(&mut self) -> Option<Written> {
+        let (mut batch, row) = (Vec::new(), self.layout.next_row());
+        if !self.queue.drain_now(&mut batch) {
+            return None;
         }
-        self.commits_unflushed = self.options.settle_every;
-        if !(self.committed_pending.is_empty() && self.journaled.is_empty())
-            && let Err(error) = self.commit(&[])
-        {
-            self.fail(batch, &error);
+        let (committed, last_row) = (self.commit(&batch), self.last_row());
+        self.unconfirmed.extend(batch.into_iter().map(|queued| (last_row, queued)));
+        let entries = committed.map_err(|error| self.fail(&error)).ok()?;
+        self.counters.commits.fetch_add(1, Relaxed);
+        self.counters.entries.fetch_add(entries, Relaxed);
+        self.count_rows();
+        self.confirm();
+        Some(Written { entries, unsynced_row: (row == last_row && row > self.durable_row).then_some(row) })
+    }
+
+    /// Notes the end of a sync that began after this row was written.
+    fn synced(&mut self, row: u64, took: Duration) {
+        self.durable_row = self.durable_row.max(row);
+        self.busy += took;
+        self.confirm();
+        let mut syncs = locked(&self.counters.syncs);
+        syncs.truncate(RECENT_SYNCS - 1);
+        syncs.push_front(took);
+    }
+
+    /// Moves all that is left into the database.
+    fn close(&mut self) {
+        let is_done = self.has_failed || self.committed_pending.is_empty() && self.journaled.is_empty();
+        if !is_done && let Err(error) = self.flush(BTreeSet::new()) {
+            self.fail(&error);
         }
     }
 
@@ -228,8 +244,8 @@ impl LogWriter {
         });
     }
 
-    /// Makes the row and the hard states durable.
-    fn write(&mut self, row: u64, mut changed: BTreeSet<GroupId>) -> Result<(), WriteError> {
+    /// Appends the row to the journal, or makes it durable in the database with the hard states.
+    fn write(&mut self, row: u64, changed: BTreeSet<GroupId>) -> Result<(), WriteError> {
         let has_row = !self.row.is_empty();
         assert_eq!(
             has_row,
@@ -240,68 +256,24 @@ impl LogWriter {
             let sealed = self.row.finish(row);
             self.layout.seal_row(sealed.len() as u64);
             self.counters.bytes_written.fetch_add(sealed.len() as u64, Relaxed);
-            self.journaled.push_back((row, sealed.to_vec()));
+            self.journaled.push_back((row, Bytes::copy_from_slice(sealed)));
         }
-        let is_slow =
-            self.busy >= SLOW_FLUSH.1 && self.journaled.iter().map(|(_, row)| row.len()).sum::<usize>() >= SLOW_FLUSH.0;
-        let flushes = self.commits_unflushed >= self.options.settle_every || is_slow || !changed.is_empty();
+        let flushes = !changed.is_empty() || !self.flushes_concurrently && self.is_flush_due();
         if !flushes && !has_row {
             return Ok(());
         }
         match self.journaled.back() {
             Some((_, sealed)) if !flushes && self.journal.has_room(sealed.len()) => {
-                self.journal.append(self.round, row, sealed).map_err(WriteError::Journal)
+                self.journal.append(self.round, self.durable_row, row, sealed).map_err(WriteError::Journal)
             }
-            _ => {
-                self.commits_unflushed = 0;
-                self.take_committed(&mut changed);
-                self.flush_journal(&changed)
-            }
+            _ => self.flush(changed),
         }
     }
 
-    /// Moves the journal's rows into the database, with the hard states of these groups, and deletes rows without live
-    /// entries.
-    fn flush_journal(&mut self, changed: &BTreeSet<GroupId>) -> Result<(), WriteError> {
-        let dead = self.layout.take_dead(DEAD_ROWS, DEAD_BYTES + 2 * self.journaled_bytes());
-        let mut txn = self.db.begin_write()?;
-        txn.set_durability(Durability::Immediate)?;
-        txn.set_two_phase_commit(self.options.two_phase);
-        {
-            let mut rows = txn.open_table(ROWS)?;
-            // Rows that are dead already never get there.
-            for (row, sealed) in self.journaled.iter().filter(|(row, _)| *row >= dead.end) {
-                rows.insert(row, sealed.as_slice())?;
-            }
-            for row in dead.clone() {
-                rows.remove(row)?;
-            }
-        }
-        if !changed.is_empty() {
-            let mut table = txn.open_table(HARD_STATES)?;
-            for &id in changed {
-                match self.hard_states.get(&id) {
-                    Some(hard_state) => table.insert(id.0, hard_state.encode(id)?.as_slice())?,
-                    None => table.remove(id.0)?,
-                };
-            }
-        }
-        let round = next_round(&txn)?;
-        txn.commit()?;
-        self.round = round;
-        self.journaled.clear();
-        self.journal.clear();
-        Ok(())
-    }
-
-    fn journaled_bytes(&self) -> u64 {
-        self.journaled.iter().map(|(_, row)| row.len() as u64).sum()
-    }
-
-    /// Confirms all operations, in the order of the calls.
-    fn confirm(&self, batch: &mut Vec<Queued>) {
-        let mut space = 0;
-        for queued in batch.drain(..) {
+    /// Confirms the operations that are durable, in the order of the calls.
+    fn confirm(&mut self) {
+        let (durable, mut space) = (self.unconfirmed.partition_point(|(row, _)| *row <= self.durable_row), 0);
+        for (_, queued) in self.unconfirmed.drain(..durable) {
             space += queued.space;
             match queued.op {
                 Op::Append { done, .. } => done.io_completed(Ok(())),
@@ -318,11 +290,19 @@ impl LogWriter {
     }
 
     /// Handles a disk error: reports the reason first, then fails all operations.
-    fn fail(&self, batch: Vec<Queued>, error: &WriteError) {
-        let why = format!("the log cannot be written: {error}");
-        self.queue.close();
-        (self.on_fatal)(&why);
-        refuse(batch, &why);
+    fn fail(&mut self, error: &WriteError) {
+        if !std::mem::replace(&mut self.has_failed, true) {
+            let why = format!("the log cannot be written: {error}");
+            self.queue.close();
+            (self.on_fatal)(&why);
+            self.refuse_all(&why);
+        }
+    }
+
+    fn refuse_all(&mut self, why: &str) {
+        let mut left = Vec::from_iter(self.unconfirmed.drain(..).map(|(_, queued)| queued));
+        self.queue.drain_now(&mut left);
+        refuse(left, why);
     }
 
     fn count_rows(&self) {
@@ -335,9 +315,7 @@ impl Drop for LogWriter {
     /// Fails the operations that nothing will write.
     fn drop(&mut self) {
         self.queue.close();
-        let mut left = Vec::new();
-        self.queue.drain_now(&mut left);
-        refuse(left, "the log writer has stopped");
+        self.refuse_all("the log writer has stopped");
     }
 }
 

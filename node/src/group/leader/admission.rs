@@ -28,7 +28,7 @@ const SESSIONS_NEAR_EXPIRY: usize = 200;
 impl Leader {
     /// Whether the next entry can take another of the clients' writes.
     pub(in crate::group) fn has_room(&self) -> bool {
-        self.queue_bytes < self.batch_limit.bytes() && self.queue.len() < limits::BATCH_COMMANDS
+        self.queue_bytes < self.window.room() && self.queue.len() < limits::BATCH_COMMANDS
     }
 
     /// The memory of the requests that wait here.

@@ -56,7 +56,7 @@ impl Runner {
         // Proposals and rounds end by themselves. Their events have this leader's number and are dropped.
         state.proposals.clear();
         state.queued_since = None;
-        state.rounds = 0;
+        (state.rounds, state.reads) = (0, 0);
         state.awaits_turn = false;
         state.is_broken = false;
         state.leader += 1;

@@ -71,7 +71,7 @@ impl Runner {
                     }
                 }
                 let has_memory = self.group.replica.memory.has_room_for_requests();
-                self.metrics.shed(leader.backlog.shed(machine, leader.batch_limit.bytes(), has_memory, now));
+                self.metrics.shed(leader.backlog.shed(machine, leader.window.room(), has_memory, now));
                 while state.proposals.len() < PROPOSALS
                     && leader.has_room()
                     && let Some(request) = leader.backlog.pop()

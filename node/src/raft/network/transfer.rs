@@ -3,9 +3,9 @@
 use std::{fmt::Display, pin::pin, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt, future::try_join_all, stream};
 use openraft::errors::{RPCError, Unreachable};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use wardlock_placement::Level;
 use wardlock_wire::{
     Lane,
@@ -18,10 +18,10 @@ use crate::{
     raft::{snapshot::SnapshotData, store::run_blocking, types::Types},
 };
 
-/// The rate in bytes a second, unless the log grows too fast for it.
-const RATE: f64 = (16 << 20) as f64;
-/// The number of parts in flight, so that a distant node's round trip is not the limit.
-const PARTS_IN_FLIGHT: usize = 4;
+/// The number of parts in one step of [background work](crate::pacer::load). They are in flight together.
+const PARTS_PER_STEP: usize = 4;
+/// The receiver would take a much longer rest for the end of the sender.
+const REST_MAX: Duration = Duration::from_millis(500);
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the receiver may take to install a snapshot, and a second more for each MiB.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -56,35 +56,23 @@ impl ReplicaClient {
         };
         let reader = run_blocking(move || snapshots.reader(group)).await.map_err(failed)?.map_err(failed)?;
         let reader = reader.filter(|reader| reader.meta().last == last).ok_or_else(replaced)?;
+        let began = Instant::now();
         part(0, Bytes::new()).await?;
-        let (began, total, checksum) = (Instant::now(), reader.len(), reader.checksum());
-        let parts = stream::try_unfold((reader, 0), |(reader, offset)| self.next_part(reader, offset, began));
-        let sent = parts.map_ok(|(offset, data)| {
-            self.follower.sending(index, offset, total);
-            part(offset, data)
-        });
-        let mut answers = sent.try_buffered(PARTS_IN_FLIGHT).boxed();
-        while answers.try_next().await?.is_some() {}
-        self.install(index, total, RaftRequest::SnapshotEnd { vote, meta, checksum }).await
-    }
-
-    /// The part at `offset` when it is due, and the place of the next one.
-    async fn next_part(
-        &self,
-        mut reader: Reader,
-        offset: u64,
-        began: Instant,
-    ) -> Result<Option<((u64, Bytes), (Reader, u64))>, RPCError<Types>> {
-        if !self.follower.must_hurry() {
-            sleep_until(began + Duration::from_secs_f64(offset as f64 / RATE)).await;
+        let (round_trip, total, checksum) = (began.elapsed(), reader.len(), reader.checksum());
+        let mut steps = stream::try_unfold((reader, 0), next_part).try_chunks(PARTS_PER_STEP).boxed();
+        while let Some(parts) = steps.try_next().await.map_err(|failed| failed.1)? {
+            let began = Instant::now();
+            try_join_all(parts.into_iter().map(|(offset, data)| {
+                part(offset, data).inspect_ok(move |_| self.follower.sending(index, offset, total))
+            }))
+            .await?;
+            if !self.follower.must_hurry() {
+                // The distance occupies neither node.
+                sleep(self.traffic.load.rest_after(began.elapsed().saturating_sub(round_trip)).min(REST_MAX)).await;
+            }
         }
-        let read = move || {
-            let mut data = Vec::new();
-            let has_more = reader.read(&mut data).map_err(failed)?;
-            let end = offset + data.len() as u64;
-            Ok(has_more.then(|| ((offset, data.into()), (reader, end))))
-        };
-        run_blocking(read).await.map_err(failed)?
+        drop(steps);
+        self.install(index, total, RaftRequest::SnapshotEnd { vote, meta, checksum }).await
     }
 
     /// Sends the last message. The snapshot counts as on its way until the answer, so that the log behind it stays.
@@ -97,6 +85,19 @@ impl ReplicaClient {
             }
         }
     }
+}
+
+/// The part at `offset`, and the place of the next one.
+async fn next_part(
+    (mut reader, offset): (Reader, u64),
+) -> Result<Option<((u64, Bytes), (Reader, u64))>, RPCError<Types>> {
+    let read = move || {
+        let mut data = Vec::new();
+        let has_more = reader.read(&mut data).map_err(failed)?;
+        let end = offset + data.len() as u64;
+        Ok(has_more.then(|| ((offset, data.into()), (reader, end))))
+    };
+    run_blocking(read).await.map_err(failed)?
 }
 
 fn failed(why: impl Display) -> RPCError<Types> {

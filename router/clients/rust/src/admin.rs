@@ -16,6 +16,7 @@
 
 mod access;
 mod deadlocks;
+pub(crate) mod delays;
 mod members;
 mod stats;
 

@@ -110,6 +110,7 @@ pub use self::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        admin::delays::node_delays,
         background::in_background,
         clock::less_drift,
         connect::{address::split_host_port, gateway::fetch},
@@ -119,6 +120,7 @@ pub mod internal {
         },
         error::text::{blocked_text, limit_text},
         routing::credentials::{finishing, split_bearer},
+        routing::retry_budget::failing_fast,
         watch::pattern_index::PatternIndex,
         work::record_run,
     };

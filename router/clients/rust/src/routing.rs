@@ -12,7 +12,7 @@ pub(crate) mod credentials;
 mod leader_reach;
 pub(crate) mod request;
 pub(crate) mod retry;
-mod retry_budget;
+pub(crate) mod retry_budget;
 pub(crate) mod route_table;
 pub(crate) mod token_reader;
 pub(crate) mod unpack;

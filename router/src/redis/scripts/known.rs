@@ -143,6 +143,8 @@ pub(super) const KNOWN: &[(&str, &[Row])] = &[
             &["8e19a1ddbdee9138df9f32a480c57addab4353d1"]),
         ("e9cfa1a0016d10a52019dd6cfa56ace4f59da0c6", Redisson(RLock::RenewEach),
             &["6a3d31570dc6f4b0bd32bcdc8e75667747c6f635"]),
+        ("b284020b517e887147d9a98131e38ac071907215", Redisson(RLock::Expire),
+            &["3fd750e0b43af99dbd223e5523718f18cded3664"]),
         ("5c78f8e0f1a5e0043cabf78f4b3533d025d4f43f", Delete, &["605e338249a7a1d40df83b04f7658354f883b41b"]),
         ("1de9b2f7ab20baa2f63c8123be07b729810ae24f", Refused(OLD_REDISSON),
             &["9401052d872adfd0179ef8c8e8c028512707629a"]),

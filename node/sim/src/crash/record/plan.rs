@@ -1,5 +1,7 @@
 //! The plan of a recording, and its numbers.
 
+use std::time::Duration;
+
 use wardlock_node::disk::log::Options;
 
 use super::{super::work::Did, JOURNAL_PAGES};
@@ -53,6 +55,8 @@ pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) steps: u64,
     pub(crate) two_phase: bool,
+    /// Whether syncs may overlap, so that one covers several commits.
+    pub(crate) overlaps: bool,
     /// Whether the node restarts, after a stop or a power cut, before all steps are done.
     pub(crate) restarts: bool,
     /// The failure, and the disk that has it.
@@ -60,6 +64,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// With a slow fsync, several records of the journal are unsynced at once.
+    pub(crate) fn fsync(&self) -> Duration {
+        Duration::from_millis([0, 4, 0, 2, 1][(self.seed % 5) as usize] * u64::from(self.overlaps))
+    }
+
     /// Small limits, so that groups move and rows are deleted all the time. The rows of the journal go to the
     /// database after each commit, after some, or when the journal is full.
     pub(crate) fn options(&self) -> Options {

@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed};
 
+use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase};
 use wardlock_placement::GroupId;
 
@@ -64,7 +65,7 @@ impl LogWriter {
 /// All rows, in the database and in the journal.
 struct Rows<'a> {
     in_database: ReadOnlyTable<u64, &'static [u8]>,
-    journaled: &'a VecDeque<(u64, Vec<u8>)>,
+    journaled: &'a VecDeque<(u64, Bytes)>,
 }
 
 impl Rows<'_> {

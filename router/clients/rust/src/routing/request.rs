@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use wardlock_placement::{GroupId, NodeId, Order, PLACEMENT};
-use wardlock_protocol::{BeginTxn, Change, Command, Configure, Outcome, Query, QueryTarget, RangeEpoch};
+use wardlock_protocol::{BeginTxn, Change, Command, Configure, Outcome, Query, QueryTarget, RangeEpoch, RequestId};
 use wardlock_wire::{
     Body, Op, Response,
     access::{AccessCall, ClientCall},
@@ -152,6 +152,13 @@ impl ShardRequest {
     pub(crate) fn is_answered_by(&self, response: &Response) -> bool {
         // A caller that names a group handles a stale epoch itself.
         self.group.is_some() || !matches!(response, Response::Outcome(Outcome::StaleEpoch { .. }))
+    }
+
+    /// Returns whether a retry may get this failure because an earlier attempt has succeeded. A busy session soon evicts
+    /// the outcome of a keyed release, and the shard then knows only that the grant has ended.
+    pub(crate) fn may_be_own_effect(&self, response: &Response) -> bool {
+        matches!(self.operation(), Some(Op::Write(Command::Release { request: RequestId::Keyed { .. }, .. })))
+            && matches!(response, Response::Outcome(Outcome::Expired))
     }
 
     /// Returns how long the leader may hold the request before it answers.

@@ -255,6 +255,9 @@ impl ShardRouter {
                 let known = routes.map().version;
                 let Some(group) = routes.group(attempt.group) else { continue };
                 let next = match answered {
+                    Some(Ok(response)) if call.maybe_applied && request.may_be_own_effect(&response) => {
+                        return Err(Error::OutcomeUnknown);
+                    }
                     Some(Ok(response)) if request.is_answered_by(&response) => {
                         return Ok(ShardReply { response, sent });
                     }

@@ -13,6 +13,16 @@ use tokio::time::Instant;
 const BURST: u32 = 10_000;
 const INTERVAL: Duration = Duration::from_millis(5);
 
+tokio::task_local! {
+    static FAILS_FAST: bool;
+}
+
+/// Runs calls, with `fails_fast` as if the budget were used up. A gateway that replies in order must not let the backoff
+/// of one command hold up the others.
+pub fn failing_fast<F: Future>(fails_fast: bool, calls: F) -> impl Future<Output = F::Output> {
+    FAILS_FAST.scope(fails_fast, calls)
+}
+
 /// The time at which the bucket is full again.
 #[derive(Default)]
 pub(crate) struct RetryBudget(Mutex<Option<Instant>>);
@@ -22,7 +32,7 @@ impl RetryBudget {
     pub(crate) fn take(&self, now: Instant) -> bool {
         let mut full_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let next = full_at.map_or(now, |at| at.max(now)) + INTERVAL;
-        let has_token = next <= now + BURST * INTERVAL;
+        let has_token = next <= now + BURST * INTERVAL && !FAILS_FAST.try_get().unwrap_or(false);
         if has_token {
             *full_at = Some(next);
         }

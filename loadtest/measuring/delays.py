@@ -1,0 +1,60 @@
+"""Emulates the round trips and the fsync time of any server."""
+
+import contextlib
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from .shell import output
+
+SOURCES = Path(__file__).resolve().parents[1]
+DEVICE, NEAR, FAR = "slow", "10.99.0.1", "10.99.0.2"
+# Marks the process that runs in the namespace.
+INSIDE = "DELAYS_NAMESPACE"
+
+
+@dataclass(frozen=True)
+class Delays:
+    """The words in front of a server's command, the IP address that it listens on, and the one that its peers dial."""
+
+    prefix: tuple[str, ...] = ()
+    near_ip: str = "127.0.0.1"
+    far_ip: str = "127.0.0.1"
+
+    def near(self, address: str) -> str:
+        return address.replace("127.0.0.1", self.near_ip)
+
+    def far(self, address: str) -> str:
+        return address.replace("127.0.0.1", self.far_ip)
+
+
+LOOPBACK = Delays()
+
+
+def enter_namespace(tools: Path) -> None:
+    """Builds the tools, and starts this program again in a network namespace of its own."""
+    if INSIDE not in os.environ:
+        subprocess.run([SOURCES / "go/build", tools], check=True)
+        for source in (SOURCES / "measuring/slow_link.c", SOURCES / "src/cluster/slow_disk.c"):
+            output("cc", "-O", "-o", str(tools / source.stem), str(source))
+        user = ["--map-root-user"] if os.getuid() else []
+        direct = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+        os.execvpe("unshare", ["unshare", "--net", *user, sys.executable, *sys.argv], direct | {INSIDE: "yes"})
+    device = f"tuntap add {DEVICE} mode tun", f"address add {NEAR} peer {FAR} dev {DEVICE}"
+    for command in ("link set lo up", *device, f"link set {DEVICE} txqueuelen 10000 up"):
+        output("ip", *command.split())
+
+
+@contextlib.contextmanager
+def emulate(tools: Path, round_trip_ms: int, fsync_ms: int) -> Iterator[Delays]:
+    with subprocess.Popen([str(tools / "slow_link"), DEVICE, str(500 * round_trip_ms)]) as link:
+        try:
+            # A real network does not wait for a core.
+            with contextlib.suppress(PermissionError):
+                os.setpriority(os.PRIO_PROCESS, link.pid, -15)
+            yield Delays((str(tools / "slow_disk"), str(1000 * fsync_ms), "0"), NEAR, FAR)
+        finally:
+            link.kill()

@@ -1,0 +1,126 @@
+//! Overlaps the syncs of the journal, so that a write does not wait for an earlier fsync before its own.
+//!
+//! Several workers take turns with the [`LogWriter`]. Each writes a row, and then syncs without holding the writer. A sync
+//! covers all rows before it, so confirmations keep their order whichever sync ends first.
+//!
+//! The number of active workers follows the time of a sync. A fast disk gets one, because larger commits save CPU time.
+
+use std::{fs::File, io, sync::Mutex, thread, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::{sync::watch, time::Instant};
+use wardlock_link::wakeups::batched;
+
+use super::{super::journal::MAX_UNSYNCED, LogWriter, WriteError};
+use crate::disk::locked;
+
+/// There is one worker for each such time in a sync. So overlapping causes at most 2,000 syncs a second, which is within
+/// the IOPS of common cloud volumes.
+const SYNC_INTERVAL: Duration = Duration::from_micros(500);
+
+struct Pipeline {
+    writer: Mutex<LogWriter>,
+    workers: usize,
+    /// The number of active workers.
+    depth: watch::Sender<usize>,
+}
+
+impl LogWriter {
+    /// Runs the writer on threads of its own. They end when the log is closed.
+    pub fn spawn_thread(mut self) -> io::Result<thread::JoinHandle<()>> {
+        let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+        let named = || thread::Builder::new().name("wardlock-log".into());
+        let files = std::mem::take(&mut self.sync_files);
+        named().spawn(move || {
+            let Some((first, others)) = files.split_first() else { return runtime.block_on(batched(self.run())) };
+            let pipeline = Pipeline::new(self, files.len());
+            let work = |worker, file: &File| {
+                runtime.handle().block_on(batched(pipeline.work(worker, || async { file.sync_data() })));
+            };
+            thread::scope(|scope| {
+                for (worker, file) in (1..).zip(others) {
+                    if let Err(error) = named().spawn_scoped(scope, move || work(worker, file)) {
+                        tracing::warn!("cannot start a thread for the log, so fewer syncs overlap: {error}");
+                    }
+                }
+                work(0, first);
+            });
+            locked(&pipeline.writer).close();
+        })
+    }
+
+    /// Writes until the log is closed or the disk fails.
+    pub async fn run(self) {
+        self.run_with_latency(Duration::ZERO).await;
+    }
+
+    /// The same on a simulated disk, where each sync of the journal takes this long by tokio's clock.
+    pub(crate) async fn run_with_latency(self, latency: Duration) {
+        let storage = self.journal.storage();
+        let sync = || async {
+            if !latency.is_zero() {
+                tokio::time::sleep(latency).await;
+            }
+            storage.sync_data()
+        };
+        let pipeline = Pipeline::new(self, if latency.is_zero() { 1 } else { MAX_UNSYNCED });
+        join_all((0..pipeline.workers).map(|worker| pipeline.work(worker, sync))).await;
+        locked(&pipeline.writer).close();
+    }
+}
+
+impl Pipeline {
+    fn new(writer: LogWriter, workers: usize) -> Pipeline {
+        writer.count_rows();
+        Pipeline { writer: Mutex::new(writer), workers, depth: watch::Sender::new(1) }
+    }
+
+    async fn work<F: Future<Output = io::Result<()>>>(&self, worker: usize, sync: impl Fn() -> F) {
+        let fsync = metrics::histogram!("wardlock_log_fsync_duration_seconds");
+        let batch_entries = metrics::histogram!("wardlock_log_batch_entries");
+        let (queue, mut depth) = (locked(&self.writer).queue.clone(), self.depth.subscribe());
+        while depth.wait_for(|depth| worker < *depth).await.is_ok() && queue.wait().await {
+            // Groups that are about to append get a turn first. On a shared thread this makes the batch larger.
+            tokio::task::yield_now().await;
+            let started = Instant::now();
+            let committed = self.commit(&sync).await;
+            if let Ok(Some(entries)) = committed {
+                fsync.record(started.elapsed().as_secs_f64());
+                batch_entries.record(entries as f64);
+            }
+            if let Err(error) = committed.and_then(|_| self.flush_if_due()) {
+                locked(&self.writer).fail(&error);
+            }
+        }
+        // The inactive workers must see the end, too.
+        self.depth.send_replace(self.workers);
+    }
+
+    /// Commits the queue. Returns the number of new entries, or `None` if another worker has taken them.
+    async fn commit<F: Future<Output = io::Result<()>>>(
+        &self,
+        sync: impl Fn() -> F,
+    ) -> Result<Option<u64>, WriteError> {
+        let Some(written) = locked(&self.writer).write_queue() else { return Ok(None) };
+        if let Some(row) = written.unsynced_row {
+            let began = Instant::now();
+            sync().await.map_err(WriteError::Journal)?;
+            let (took, mut writer) = (began.elapsed(), locked(&self.writer));
+            writer.synced(row, took);
+            // A busy CPU or a queue at the disk lengthens some syncs, and overlapping would help with neither.
+            let shortest = locked(&writer.counters.syncs).iter().min().copied().unwrap_or_default();
+            let depth = (shortest.div_duration_f64(SYNC_INTERVAL) as usize).clamp(1, self.workers);
+            writer.flushes_concurrently = depth > 1;
+            self.depth.send_if_modified(|known| std::mem::replace(known, depth) < depth);
+        }
+        Ok(Some(written.entries))
+    }
+
+    /// Copies the journal's rows into the database, while the other workers add to the journal.
+    fn flush_if_due(&self) -> Result<(), WriteError> {
+        let Some(flush) = locked(&self.writer).begin_concurrent_flush()? else { return Ok(()) };
+        let flushed = flush.commit()?;
+        locked(&self.writer).end_concurrent_flush(flushed);
+        Ok(())
+    }
+}

@@ -1,0 +1,54 @@
+//! Measures the round trips and fsync times of a node, for `wardlock doctor`.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wardlock_link::Replier;
+use wardlock_placement::NodeId;
+use wardlock_wire::{Finding, NodeHealth, Response};
+
+use super::{context::Context, health::probe};
+
+/// The number of round trips to each node.
+const PROBES: usize = 5;
+
+/// The delays that one node sees, as medians.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Delays {
+    /// The time of its log's recent syncs, if there were any.
+    pub fsync: Option<Duration>,
+    /// The round trip to each other node that answers.
+    pub round_trips: BTreeMap<NodeId, Duration>,
+}
+
+/// The messages are frozen, so the answer travels as the text of a finding.
+pub(super) fn answer(cx: &Arc<Context>, reply: Replier) {
+    let host = Arc::clone(cx);
+    cx.answer_later(reply, async move |reply| {
+        let json = serde_json::to_string(&measure(&host).await).expect("numbers always encode");
+        let findings = vec![Finding::new("delays", json, "", "")];
+        reply.send(Ok(Response::Health(Box::new(NodeHealth { findings, ..NodeHealth::default() }))));
+    });
+}
+
+async fn measure(cx: &Context) -> Delays {
+    let others = Vec::from_iter(cx.map().nodes.keys().copied().filter(|node| *node != cx.parts.node));
+    let round_trips = others.into_iter().map(|node| async move {
+        let mut times = Vec::new();
+        for _ in 0..PROBES {
+            let began = Instant::now();
+            probe(cx, node).await.ok()?;
+            times.push(began.elapsed());
+        }
+        Some((node, median(times)?))
+    });
+    let round_trips = join_all(round_trips).await.into_iter().flatten().collect();
+    Delays { fsync: median(cx.parts.log.recent_syncs()), round_trips }
+}
+
+fn median(mut times: Vec<Duration>) -> Option<Duration> {
+    times.sort_unstable();
+    times.get(times.len() / 2).copied()
+}
