@@ -88,15 +88,12 @@ impl Budgets {
     /// Takes another node's message. Returns false if it is not a report.
     pub(super) fn receive(&self, node: NodeId, findings: &[Finding]) -> bool {
         let report = findings.iter().find(|finding| finding.code == REPORT);
-        report
-            .and_then(|report| serde_json::from_str(&report.what).ok())
-            .inspect(|report: &Report| {
-                if report.is_urgent {
-                    self.report_now.notify_one();
-                }
-            })
-            .map(|report| self.note(node, report))
-            .is_some()
+        let Some(report) = report.and_then(|it| serde_json::from_str::<Report>(&it.what).ok()) else { return false };
+        if report.is_urgent {
+            self.report_now.notify_one();
+        }
+        self.note(node, report);
+        true
     }
 
     fn note(&self, node: NodeId, report: Report) {
@@ -196,14 +193,10 @@ pub(super) fn ask_for_level(cx: &Context) -> bool {
         return false;
     }
     let mut known = locked(&cx.budgets.known);
-    known
-        .asked
-        .get_or_insert_with(|| {
-            cx.budgets.report_now.notify_one();
-            Instant::now()
-        })
-        .elapsed()
-        < PERIOD * 3 / 2
+    if known.asked.is_none() {
+        cx.budgets.report_now.notify_one();
+    }
+    known.asked.get_or_insert_with(Instant::now).elapsed() < PERIOD * 3 / 2
 }
 
 /// The level rises only when it is needed, because an upgrade cannot be rolled back afterwards.

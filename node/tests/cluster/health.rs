@@ -157,3 +157,15 @@ fn the_findings_of_a_router_reach_the_nodes_and_end_with_their_cause_or_their_ro
         assert!(reported(11).await.is_empty());
     });
 }
+
+#[test]
+fn a_node_reports_its_round_trips_and_its_fsync_time() {
+    paused(async {
+        let fsync = Duration::from_millis(3);
+        let cluster = Cluster { fsync, ..Cluster::unstarted(3) }.started().await;
+        let json = wardlock_client::internal::node_delays(&cluster.client().await, THIRD, TIMEOUT).await.unwrap();
+        let delays: wardlock_node::internal::Delays = serde_json::from_str(&json).unwrap();
+        assert_eq!(delays.fsync, Some(fsync));
+        assert_eq!(Vec::from_iter(delays.round_trips.into_values()), [Duration::from_millis(2); 2]);
+    });
+}

@@ -44,3 +44,23 @@ fn a_flood_delays_neither_a_modest_client_nor_a_release() {
         assert_eq!(holders.iter().sum::<usize>(), 0, "a refused acquire is never proposed");
     });
 }
+
+#[test]
+fn disks_that_are_slower_than_the_lease_depose_no_leader() {
+    paused(async {
+        let cluster = Cluster { fsync: Duration::from_millis(700), ..Cluster::unstarted(3) }.started().await;
+        sleep(Duration::from_secs(20)).await;
+        let client = cluster.client().await;
+        let terms =
+            || Vec::from_iter(cluster.hosts.values().flat_map(|(host, _)| host.status().groups).map(|it| it.term));
+        let (before, session) = (terms(), crate::support::open_session(&client, 600_000).await);
+        for number in 0..10 {
+            let outcome = client
+                .raw()
+                .write(crate::support::acquire(&client, session, &format!("{{a}}{number}"), 0), TIMEOUT)
+                .await;
+            assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
+        }
+        assert_eq!(terms(), before);
+    });
+}
