@@ -35,6 +35,12 @@ pub struct Pacer {
 /// Says that a read round or an entry is counted. The pacer does not need to know its end.
 pub struct UnderWay(());
 
+// Part of the released API.
+impl Drop for UnderWay {
+    fn drop(&mut self) {}
+}
+
+
 impl Default for Pacer {
     fn default() -> Pacer {
         let schedule = Mutex::new(Schedule::new(Instant::now()));

@@ -42,7 +42,7 @@ pub(crate) struct OverloadArgs {
     /// Loads, in multiples of the capacity.
     #[arg(long, value_name = "FACTOR", value_delimiter = ',', default_value = "0.5,1,2,5,10", value_parser = args::rate)]
     loads: Vec<f64>,
-        /// Duration of each load. Short loads vary more, since only some share the disk with a log compaction.
+    /// Duration of each load. Short loads vary more, since only some share the disk with a log compaction.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = args::nonzero_duration)]
     duration: Duration,
     /// Emulated throughput of each node's disk, in MiB a second; 0 is unlimited.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use proptest::{collection::vec, prelude::*};
 use wardlock_machine::*;
+use wardlock_protocol::internal::Extension;
 
 const SESSIONS: u8 = 4;
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -159,6 +160,18 @@ fn commands(machine: &Machine, op: &Op) -> Vec<Command> {
             vec![Command::Detached { session: session(of), shard: ShardId(shard.into()) }]
         }
     }
+}
+
+/// Adds one of the etcd front's extensions to most acquires.
+fn extend(machine: &Machine, command: Command, pick: u8) -> Command {
+    let Command::Acquire(acquire) = command else { return command };
+    let holder = object(machine, &acquire.key).and_then(|object| Some(object.holders.first()?.lock_id.token));
+    Command::Acquire(match pick {
+        0 => Extension::Spaced.on(acquire),
+        1 => Extension::Number.on(acquire),
+        2 => Extension::Replace(holder.unwrap_or(Token(1))).on(acquire),
+        _ => acquire,
+    })
 }
 
 fn object(machine: &Machine, key: &Key) -> Option<Object> {
@@ -325,6 +338,23 @@ proptest! {
                     prop_assert!(told || old.get(&key) == new.get(&key), "invariant 11");
                 }
             }
+        }
+    }
+
+        #[test]
+    fn extended_acquires_keep_the_invariants_and_survive_a_snapshot(history in history(), picks in vec(0..4u8, 7)) {
+        let mut machine = fresh();
+        let (mut at, mut last, mut held) = (0, Token(0), BTreeMap::new());
+        for ((pass, op), pick) in history.iter().zip(picks.iter().cycle()) {
+            at += pass;
+            let commands: Vec<_> = commands(&machine, op).into_iter().map(|plain| extend(&machine, plain, *pick)).collect();
+            let mut restored = Machine::restore(&machine.snapshot()).unwrap();
+            prop_assert_eq!(apply(&mut restored, at, commands.clone()).0, apply(&mut machine, at, commands).0);
+            prop_assert!(restored.snapshot() == machine.snapshot());
+            let after = objects(&machine);
+            check_holders(&after);
+            last = check_tokens(&after, &held, last);
+            held = leases(&after, &held, None, machine.now());
         }
     }
 

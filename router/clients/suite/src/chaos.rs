@@ -77,7 +77,12 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
     let ((routers, leaders), _, summaries) = tokio::try_join!(faults, work, redis_work)?;
 
     retry(SETTLE, async || {
-        let left = api::get(cluster.api, "/locks", &json!({"prefix": participant::PREFIX})).await?["locks"].take();
+        let mut left = api::get(cluster.api, "/locks", &json!({"prefix": participant::PREFIX})).await?["locks"].take();
+        // After an interrupted unlock, Redisson's hold count outlasts its grant by an hour. It blocks no later grant.
+        left.as_array_mut().context("the response has no list of locks")?.retain(|lock| {
+            !(lock["lockName"].as_str().is_some_and(|name| name.contains(":holds:")) && lock["expiresAt"].is_string())
+        });
+
         ensure!(left == json!([]), "check 2: locks are left behind: {left}");
         Ok(())
     })
