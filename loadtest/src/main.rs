@@ -195,9 +195,13 @@ mod tests {
                 assert!(command.is_hide_set() || is_named_so == is(TypeId::of::<Duration>()), "{name}");
                 if is(TypeId::of::<Duration>()) {
                     durations += 1;
-                    for value in ["5", "5s", "5000ms"] {
+                    // Emulated delays must stay below the election timeout.
+                    let millis: u32 =
+                        if ["round_trip", "fsync"].contains(&argument.get_id().as_str()) { 50 } else { 5000 };
+                    let seconds = f64::from(millis) / 1000.0;
+                    for value in &[format!("{seconds}"), format!("{seconds}s"), format!("{millis}ms")] {
                         let parsed = parse(argument, value).and_then(|mut matches| matches.remove_one("value"));
-                        assert_eq!(parsed, Some(Duration::from_secs(5)), "{name} {value}");
+                        assert_eq!(parsed, Some(Duration::from_millis(millis.into())), "{name} {value}");
                     }
                 } else if !is(TypeId::of::<String>()) && !is(TypeId::of::<PathBuf>()) {
                     // A duration inside another type, such as that of --hold.

@@ -40,7 +40,6 @@ impl Drop for UnderWay {
     fn drop(&mut self) {}
 }
 
-
 impl Default for Pacer {
     fn default() -> Pacer {
         let schedule = Mutex::new(Schedule::new(Instant::now()));

@@ -104,7 +104,7 @@ fn every_finding_of_the_doctor_has_a_remedy() {
     let is_code =
         |text: &&str| text.contains('-') && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_lowercase());
     let reported = all.split("Finding::new(\"").skip(1).filter_map(|rest| rest.split('"').next());
-        // This one only carries measurements from a node, and is never shown as a finding.
+    // This one only carries measurements from a node, and is never shown as a finding.
     let reported = reported.filter(|code| *code != "delays");
     let listed = code(&rows(&read("deploy/RUNBOOKS.md"), "### Findings of `wardlock doctor`"), 0);
     for code in quoted(&doctor).filter(is_code).chain(reported) {
