@@ -100,6 +100,11 @@ func (s *etcdSequence) receive(side int, timeout time.Duration) *pb.WatchRespons
 		}
 		start := w.next[side]
 		for _, event := range response.Events {
+						if side == original && event.PrevKv == nil && event.Kv.Version != 1 {
+				// etcd starts a watch before it records that previous values are wanted, so the first events can lack them.
+				before := &pb.RangeRequest{Key: event.Kv.Key, Revision: event.Kv.ModRevision - 1}
+				event.PrevKv = must(pb.NewKVClient(s.clients[0][original]).Range(s.ctx, before)).Kvs[0]
+			}
 			isProclamation := s.recipe == "election" && event.Type == mvccpb.Event_PUT
 			s.expect(event.Kv.ModRevision >= start || isProclamation, "event before the start of its watch", event, start)
 			w.events[side], w.next[side] = append(w.events[side], event), event.Kv.ModRevision+1

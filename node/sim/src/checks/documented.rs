@@ -18,6 +18,9 @@ impl Documented {
     fn is_explained(&self, at: At, code: &str, circumstances: Circumstances) -> bool {
         let Circumstances { took, wait, session_is_over, lease_is_over, may_be_forgotten } = circumstances;
         let met_fault = self.calm_since.is_none_or(|calm| at < calm + took);
+        // The nodes learn of a larger budget with the next report.
+        let met_budget =
+            self.had_small_budget && self.calm_since.is_none_or(|calm| at < calm + took + At::from_secs(2));
         match code {
             "held" => wait.is_some_and(|wait| wait.is_zero()),
             "wait-timeout" => wait.is_some_and(|wait| !wait.is_zero() && took >= less_drift(wait)),
@@ -27,11 +30,11 @@ impl Documented {
             "cancelled" => met_fault && wait.is_some_and(|wait| !wait.is_zero()) && took >= less_drift(GRACE),
             // Only a retry comes too late, and only a fault causes one.
             "request-too-old" => may_be_forgotten && met_fault,
-            // The nodes learn of a larger budget with the next report.
-            "over-quota" => {
-                self.had_small_budget && self.calm_since.is_none_or(|calm| at < calm + took + At::from_secs(2))
-            }
-            "unavailable" | "outcome-unknown" => met_fault,
+            "over-quota" => met_budget,
+            // One shard can refuse a part of a lock set after another has reserved its own.
+            "outcome-unknown" => met_fault || met_budget,
+            "unavailable" => met_fault,
+
             _ => false,
         }
     }
