@@ -11,10 +11,10 @@ use crate::args;
 #[derive(clap::Args, Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Delays {
     /// Round trip between any two nodes, and between a node and the Rust client. [default: loopback's]
-    #[arg(long, value_name = "DURATION", value_parser = round_trip)]
+    #[arg(long, value_name = "DURATION", value_parser = delay)]
     pub(crate) round_trip: Option<Duration>,
     /// Duration of an fsync. Emulating it needs a C compiler. [default: this disk's]
-    #[arg(long, value_name = "DURATION", value_parser = fsync)]
+    #[arg(long, value_name = "DURATION", value_parser = delay)]
     pub(crate) fsync: Option<Duration>,
     /// Percentage of lost packets, in each direction. [default: 0]
     #[arg(long, value_name = "PERCENT", value_parser = args::percent)]
@@ -30,21 +30,10 @@ impl Delays {
     }
 }
 
-fn round_trip(text: &str) -> Result<Duration, String> {
-    at_most(100, text)
-}
-
-fn fsync(text: &str) -> Result<Duration, String> {
-    at_most(250, text)
-}
-
-fn at_most(millis: u64, text: &str) -> Result<Duration, String> {
-    let too_long = || {
-        format!(
-            "the default heartbeat and election timeouts allow at most {millis}ms; a number without a unit is in seconds"
-        )
-    };
-    Some(args::duration(text)?).filter(|delay| *delay <= Duration::from_millis(millis)).ok_or_else(too_long)
+/// A vote takes a round trip and an fsync, and must arrive before the election times out.
+fn delay(text: &str) -> Result<Duration, String> {
+    let too_long = "the default election timeout allows at most 100ms; a number without a unit is in seconds";
+    Some(args::duration(text)?).filter(|delay| *delay <= Duration::from_millis(100)).ok_or_else(|| too_long.to_owned())
 }
 
 /// The hardware that a scenario gives each node. [`Delays`] override it.
