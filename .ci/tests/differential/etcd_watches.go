@@ -100,7 +100,7 @@ func (s *etcdSequence) receive(side int, timeout time.Duration) *pb.WatchRespons
 		}
 		start := w.next[side]
 		for _, event := range response.Events {
-						if side == original && event.PrevKv == nil && event.Kv.Version != 1 {
+			if side == original && event.PrevKv == nil && event.Kv.Version != 1 {
 				// etcd starts a watch before it records that previous values are wanted, so the first events can lack them.
 				before := &pb.RangeRequest{Key: event.Kv.Key, Revision: event.Kv.ModRevision - 1}
 				event.PrevKv = must(pb.NewKVClient(s.clients[0][original]).Range(s.ctx, before)).Kvs[0]
