@@ -8,8 +8,9 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 import network
-from container import build_images, log_name
+from container import log_name
 from control_plane import ControlPlane
+from image import build_images
 from kubelet import Kubelet
 from load import SEEDS, Load
 from shell import LOGS, ROOT, SCRATCH, Json, expect, run, until
@@ -23,7 +24,7 @@ class Cluster:
         self.binary, self.released, self.dir = binary, released, SCRATCH / "steps"
         self.load: Load | None = None
         self.dir.mkdir(parents=True)
-        build_images(binary, released)
+        build_images(binary, {"released": released} if released else {})
         network.create()
         api = ControlPlane()
         self.kubelet = Kubelet(api)

@@ -1,28 +1,15 @@
 """A container as a process: in the files of its image, in its pod's network, as its user, and with its probes."""
 
-import os
-import shutil
 import time
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from tempfile import mkdtemp
 
+import dns
+from image import pull
 from inputs import expand
-from network import HOSTS
-from shell import PRIORITY, ROOT, SCRATCH, Json, run, start
-
-IMAGES = SCRATCH / "images"
-
-
-def build_images(binary: Path, released: Path | None) -> None:
-    build = ROOT / "deploy/container/root"
-    run(build, binary, IMAGES / "current")
-    if released:
-        run(build, released, IMAGES / "released")
-    if rclone := shutil.which("rclone"):
-        run(build, "/bin/cp", IMAGES / "rclone")
-        (IMAGES / "rclone/usr/bin/wardlock").rename(IMAGES / "rclone/usr/bin/cp")
-        run("install", "-D", rclone, IMAGES / "rclone/usr/local/bin/rclone")
+from network import PodNetwork
+from shell import PRIORITY, SCRATCH, Json, expect, run, start
 
 
 def log_name(pod: Json) -> str:
@@ -32,23 +19,31 @@ def log_name(pod: Json) -> str:
 class Container:
     """One run of a container."""
 
-    def __init__(self, pod: Json, spec: Json, address: str, env: dict[str, str], volumes: dict[str, Path]) -> None:
-        self._spec, self._address, self._env = spec, address, env
+    def __init__(self, pod: Json, spec: Json, net: PodNetwork, env: dict[str, str], volumes: dict[str, Path]) -> None:
+        image = pull(spec["image"])
+        self._spec, self._address = spec, net.addresses[0]
+        self._env = dict(variable.split("=", 1) for variable in image.config["Env"]) | env
         security = pod["spec"]["securityContext"] | spec.get("securityContext", {})
         self._root = Path(mkdtemp(dir=SCRATCH))
+        run("cp", "--archive", "--link", "--no-target-directory", image.files, self._root)
+        for name, text in dns.pod_files(pod, net.addresses).items():
+            (self._root / "etc" / name).write_text(text)
         self._mount(volumes, security.get("readOnlyRootFilesystem", False))
-        user = f"--userspec={security.get('runAsUser', 65532)}:{security.get('runAsGroup', 65532)}"
+        uid, gid = (security["runAsUser"], 0) if "runAsUser" in security else image.config["User"].split(":")
+        expect(int(uid) or not security.get("runAsNonRoot"), f"{spec['image']} has a user other than root")
+        user = f"--userspec={uid}:{security.get('runAsGroup', gid)}"
         groups = f"--groups={security.get('fsGroup', '')}"
         self._enter = [
             "/usr/bin/nsenter",
-            f"--net=/run/netns/{address}",
+            f"--net=/run/netns/{net.name}",
             "/usr/sbin/chroot",
             user,
             groups,
             str(self._root),
         ]
-        argv = [expand(word, env) for word in spec.get("command", ["wardlock"]) + spec.get("args", [])]
-        self.process = start(log_name(pod), *PRIORITY, *self._enter, *argv, env=env)
+        command, args = ([expand(word, env) for word in spec.get(key, [])] for key in ("command", "args"))
+        argv = command + args if command else image.config["Entrypoint"] + (args or image.config["Cmd"])
+        self.process = start(log_name(pod), *PRIORITY, *self._enter, *argv, env=self._env)
         probes = ("startupProbe", "livenessProbe", "readinessProbe")
         self._due = {kind: 0.0 for kind in probes if kind in spec}
         self._failures = dict.fromkeys(probes, 0)
@@ -99,9 +94,7 @@ class Container:
             connection.close()
 
     def _mount(self, volumes: dict[str, Path], is_read_only: bool) -> None:
-        image = next((name for name in ("released", "rclone") if name in self._spec["image"]), "current")
-        shutil.copytree(IMAGES / image, self._root, copy_function=os.link, dirs_exist_ok=True)
-        mounts = [(self._root, "/", False), (HOSTS, "/etc/hosts", True)]
+        mounts = [(self._root, "/", False)]
         mounts += [(Path(path), path, False) for path in ("/proc", "/dev/null", "/dev/urandom")]
         for mount in self._spec.get("volumeMounts", []):
             part = mount.get("subPath") or expand(mount.get("subPathExpr", ""), self._env)

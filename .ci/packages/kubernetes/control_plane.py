@@ -6,7 +6,7 @@ import secrets
 import ssl
 from http.client import HTTPResponse, HTTPSConnection
 
-from network import HOST
+from network import HOST, SERVICE_RANGES, URL_HOST
 from shell import SCRATCH, Failure, Json, background, run, start, until
 
 NAME = "kubernetes.default.svc"
@@ -28,8 +28,9 @@ class ControlPlane:
         self._tls = ssl.create_default_context(cafile=ca)
         self._token = secrets.token_hex()
         (SCRATCH / "tokens").write_text(f"{self._token},admin,admin,system:masters\n")
+        cluster = {"server": f"https://{URL_HOST}", "certificate-authority": str(ca)}
         config = {
-            "clusters": [{"name": "test", "cluster": {"server": f"https://{HOST}", "certificate-authority": str(ca)}}],
+            "clusters": [{"name": "test", "cluster": cluster}],
             "users": [{"name": "admin", "user": {"token": self._token}}],
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "admin", "namespace": "wardlock"}}],
             "current-context": "test",
@@ -52,7 +53,7 @@ class ControlPlane:
             f"--service-account-issuer=https://{NAME}.cluster.local",
             f"--service-account-key-file={key}",
             f"--service-account-signing-key-file={key}",
-            "--service-cluster-ip-range=10.96.0.0/16",
+            f"--service-cluster-ip-range={','.join(SERVICE_RANGES)}",
             "--disable-admission-plugins=TaintNodesByCondition",
         )
         until("the API server is ready", lambda: self._send("GET", "/readyz").status == 200, 300)
@@ -92,6 +93,6 @@ class ControlPlane:
     def _send(self, method: str, path: str, body: Json | None = None) -> HTTPResponse:
         kind = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": kind, "Connection": "close"}
-        connection = HTTPSConnection(HOST, context=self._tls)
+        connection = HTTPSConnection(URL_HOST, context=self._tls)
         connection.request(method, path, None if body is None else json.dumps(body), headers)
         return connection.getresponse()

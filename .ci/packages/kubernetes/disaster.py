@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from tempfile import mkdtemp
 
 from cluster import Cluster
-from network import HOST
+from network import HOST, URL_HOST
 from rollouts import install
 from shell import expect, run, start, until
 
@@ -67,7 +67,7 @@ def _s3_server(k: Cluster) -> Iterator[dict[str, str]]:
     remote = {
         "TYPE": "s3",
         "PROVIDER": "SeaweedFS",
-        "ENDPOINT": f"http://{HOST}:8333",
+        "ENDPOINT": f"http://{URL_HOST}:8333",
         "ACCESS_KEY_ID": "test",
         "SECRET_ACCESS_KEY": secret,
     }

@@ -32,7 +32,7 @@ class Inputs:
         self.claims = api.watch("/api/v1/persistentvolumeclaims")
 
     def environment(self, pod: Json, container: Json) -> dict[str, str]:
-        env = {"PATH": "/usr/bin:/usr/local/bin", "KUBERNETES_SERVICE_HOST": HOST, "KUBERNETES_SERVICE_PORT": "443"}
+        env = {"KUBERNETES_SERVICE_HOST": HOST, "KUBERNETES_SERVICE_PORT": "443"}
         for source in container.get("envFrom", []):
             [(kind, reference)] = source.items()
             env |= {key: value.decode() for key, value in self._data(pod, kind.removesuffix("Ref"), reference).items()}

@@ -1,52 +1,50 @@
-"""A bridge with a network namespace for each pod, and a hosts file in place of the cluster's DNS and proxy."""
+"""A bridge with a network namespace for each pod."""
 
 import itertools
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
-from ipaddress import IPv4Address
+import os
+from ipaddress import ip_interface
 
-from shell import SCRATCH, Json, run
+from shell import run
 
+# The primary family comes first.
+FAMILIES = os.environ["KUBERNETES_IP_FAMILIES"].split(",")
+SERVICE_RANGES = [{"IPv4": "10.96.0.0/16", "IPv6": "fd00:10:96::/112"}[family] for family in FAMILIES]
+BRIDGE = [ip_interface({"IPv4": "10.244.0.1/16", "IPv6": "fd00:10:244::1/64"}[family]) for family in FAMILIES]
 # The address at which pods reach the test's own servers.
-HOST = "10.244.0.1"
-HOSTS = SCRATCH / "hosts"
+HOST = str(BRIDGE[0].ip)
+URL_HOST = f"[{HOST}]" if ":" in HOST else HOST
 
 _numbers = itertools.count(1)
 
 
 def create() -> None:
-    _ip("link set lo up", "link add name pods address 02:00:00:00:00:01 up type bridge", f"addr add {HOST}/16 dev pods")
-    HOSTS.touch()
-    publish([], [])
-    run("mount", "--bind", HOSTS, "/etc/hosts")
+    _ip("link set lo up", "link add name pods address 02:00:00:00:00:01 up type bridge", *_assign("pods", 0))
 
 
-@contextmanager
-def pod_address() -> Iterator[str]:
-    """Yields an address that no pod has had, which is also the name of its namespace."""
-    address = str(IPv4Address(HOST) + next(_numbers))
-    _ip(f"netns add {address}", f"link add name {address} up master pods type veth peer name eth0 netns {address}")
-    _ip("link set lo up", "link set eth0 up", f"addr add {address}/16 dev eth0", options=("-netns", address))
-    yield address
-    _ip(f"netns delete {address}")
+class PodNetwork:
+    """A network namespace with addresses that no pod has had."""
+
+    def __init__(self) -> None:
+        number = next(_numbers)
+        self.name = name = f"pod-{number}"
+        self.addresses = [str(bridge.ip + number) for bridge in BRIDGE]
+        _ip(f"netns add {name}", f"link add name {name} up master pods type veth peer name eth0 netns {name}")
+        _ip("link set lo up", "link set eth0 up", *_assign("eth0", number), options=("-netns", name))
+
+    def disconnect(self) -> None:
+        """Packets get no answer from now on, not even a refusal."""
+        _ip(f"link set {self.name} nomaster")
+
+    def connect(self) -> None:
+        _ip(f"link set {self.name} master pods")
+
+    def close(self) -> None:
+        _ip(f"netns delete {self.name}")
 
 
-def publish(endpoint_slices: Iterable[Json], cached_slices: Iterable[Json]) -> None:
-    """Names the ready endpoints. Only the names of pods can be stale, because a Service keeps its address."""
-    names = list(_ready(endpoint_slices))
-    names += [(pod, f"{pod['hostname']}.{service}") for pod, service in _ready(cached_slices) if "hostname" in pod]
-    text = "127.0.0.1 localhost\n"
-    text += "".join(f"{endpoint['addresses'][0]} {name} {name}.cluster.local\n" for endpoint, name in names)
-    # A mounted file cannot be replaced, and a reader must never find it empty.
-    with HOSTS.open("r+") as file:
-        file.write(text.ljust(HOSTS.stat().st_size, "\n"))
-
-
-def _ready(endpoint_slices: Iterable[Json]) -> Iterator[tuple[Json, str]]:
-    for endpoints in endpoint_slices:
-        metadata = endpoints["metadata"]
-        service = f"{metadata['labels']['kubernetes.io/service-name']}.{metadata['namespace']}.svc"
-        yield from ((each, service) for each in endpoints.get("endpoints") or [] if each["conditions"]["ready"])
+def _assign(device: str, number: int) -> list[str]:
+    # With duplicate address detection, an IPv6 address is unusable for its first second.
+    return [f"addr add {bridge.ip + number}/{bridge.network.prefixlen} dev {device} nodad" for bridge in BRIDGE]
 
 
 def _ip(*commands: str, options: tuple[str, ...] = ()) -> None:
