@@ -9,7 +9,7 @@ from pathlib import Path
 
 from .bench import Bench
 from .loads import EVERYDAY, FLEET_RATE, NODES, SHARDS, SUSTAINED
-from .results import Results
+from .results import number
 from .scenarios import FAULTS, FLEET, PLAN, SWEEP
 
 PEERS = {"redis": "Redis", "etcd": "etcd", "zookeeper": "ZooKeeper"}
@@ -19,6 +19,8 @@ COLUMNS = (
 )
 # The page's own text begins at this section.
 METHOD = "Machine and method"
+# The README names one build and one machine, so its figures change only together.
+HEADLINES = {"sustained", "everyday 200", "faults"}
 
 
 @dataclass
@@ -42,50 +44,42 @@ def merge(page: str, measured: list[Section]) -> str:
     return "\n".join([intro, *filter(None, texts)]) + page[start:]
 
 
-def headlines(readme: str, results: Results, measured: list[Section]) -> str:
-    """Updates the README's list of figures from the complete sections."""
-    median = results.median
-    written = {name for section in measured if not section.missing for name in section.found}
-    # The measurement of each item, the words that identify its line, and its text.
-    items = [
-        (
-            "sustained",
-            "for minutes",
-            f"**{median('sustained', 'ops/s')} operations/s for minutes, with a p99 of {median('sustained', 'write p99')} ms for writes,**"
-            f" on 100 MB of data ({median('sustained', 'refused %')} % of acquires refused).",
-        ),
-        (
-            "everyday 200",
-            "taken and released",
-            f"**{median('everyday 200', 'locks/s')} locks taken and released per second** by 200 clients;"
-            f" etcd reaches {median('everyday 200-etcd', 'locks/s')}."
-            f" A single client acquires in {median('everyday 1', 'acquire p50')} ms.",
-        ),
-        (
-            "faults",
-            "Failover",
-            f"**Failover in {median('faults', 'kill median')} seconds** when a node is killed, and your locks stay held.",
-        ),
-    ]
+def headlines(readme: str, bench: Bench, label: str) -> str:
+    """Replaces the README's list of figures, and the paragraph on their origin."""
+
+    def span(name: str, *keys: str) -> str:
+        """The range of all rounds, to two significant digits."""
+        values = [float(f"{value:.2g}") for key in keys for value in bench.results.values[name][key].values()]
+        return " to ".join(map(number, sorted({min(values), max(values)})))
+
+    text = f"""\
+- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes,** on 100 MB of data.
+- **{span("everyday 200", "locks/s")} locks taken and released per second** by 200 clients; etcd {bench.version("etcd")} reaches {span("everyday 200-etcd", "locks/s")}.
+- **Failover in {span("faults", "kill median", "kill max")} seconds** (median to longest) when a node is killed, and your locks stay held.
+
+Three nodes and the load generator share {cores()}. The network is loopback, and each write is synced to a disk that
+takes {span("disk", "ms")} ms for it. The build is {label}.
+"""
     before, heading, rest = readme.partition("## Why Wardlock\n\n")
-    old, after = rest.split("\n\n", 1)
-    lines: list[str] = []
-    for name, words, text in items:
-        lines += [f"- {text}"] if name in written else [line for line in old.splitlines() if words in line]
-    return before + heading + "\n".join(lines) + "\n\n" + after
+    _figures, _origin, after = rest.split("\n\n", 2)
+    return f"{before}{heading}{text}\n{after}"
+
+
+def cores() -> str:
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    return f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else os.uname().machine}"
 
 
 def origin(bench: Bench, label: str, names: list[str]) -> str:
     """Says which build and machine these measurements are from."""
     results = bench.results
-    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     peers = [f"{title} {bench.version(peer)}" for peer, title in PEERS.items() if any(peer in name for name in names)]
     rounds = sorted({len(results.rounds(name) - {0}) for name in names} - {0}) or [1]
     steal = statistics.mean([value for name in names for value in results.values[name]["steal %"].values()] or [0])
     unanswered = results.unanswered(names)
     return (
         f"*Build: {'; '.join([label, *peers])}. Rounds: {' or '.join(map(str, rounds))}.\n"
-        f"Machine: {len(os.sched_getaffinity(0))} cores of {model[1] if model else os.uname().machine},"
+        f"Machine: {cores()},"
         f" {steal:.1f} % CPU steal, {results.median('disk', 'ms')} ms to write and sync 4 KiB.*"
         + (f"\nOperations without a response: {unanswered}." if unanswered else "")
         + ("\n**This is a trial with tiny loads. Its figures mean nothing.**" if bench.is_trial else "")
@@ -141,14 +135,25 @@ def sections(bench: Bench, label: str) -> list[Section]:
     def pair(name: str, first: str, second: str) -> str:
         return f"{median(name, first)} / {median(name, second)}"
 
-    def forecast(title: str, name: str) -> str:
-        return f"| {title} | {median(name, 'busiest µs/op')} | {median(name, 'forecast')} |"
-
-    def by_shards(title: str, key: str) -> str:
-        return f"| {title} | {' | '.join(median(f'shards-{shards}', key) for shards in SHARDS)} |"
+    def against_three(shards: int) -> str:
+        used.update([f"shards-{shards}", "shards-3"])
+        return results.ratio(f"shards-{shards}", "shards-3", "ops/s")
 
     other_rate = "" if bench.rate == FLEET_RATE else f" The full planned rate is {FLEET_RATE:,} operations/s."
-    against_three = (results.ratio(f"shards-{shards}", "shards-3", "ops/s") for shards in SHARDS[1:])
+    add(
+        "Everyday loads",
+        f"""\
+![Locks taken and released per second by Wardlock and etcd, as in the table below](everyday.svg)
+
+| clients | locks taken and released per second: Wardlock | etcd | time to acquire, p50 / p99 in ms: Wardlock | etcd |
+|---|---|---|---|---|
+{everyday()}
+
+Both systems run three nodes that sync each write, talk over loopback, and share the machine with the load generator. Each client
+has its own [socket](../router/SOCKET.md) or connection, and takes and releases one of 100,000 locks as fast as it can, except in the
+last row. Figures are [medians, with their range](#machine-and-method). [Emulated delays](#emulated-delays) show a slower network and disk.
+""",
+    )
     add(
         "Sustained load",
         f"""\
@@ -176,23 +181,12 @@ from the moment at which an operation was due.
 """,
     )
     add(
-        "Everyday loads",
-        f"""\
-Each client has its own [socket](../router/SOCKET.md), or connection to etcd. It takes one of 100,000 locks and releases it, so
-hardly any acquire is refused. The clients run as fast as they can, except in the last row.
-
-| clients | locks taken and released per second: Wardlock | etcd | time to acquire, p50 / p99 in ms: Wardlock | etcd |
-|---|---|---|---|---|
-{everyday()}
-""",
-    )
-    add(
         "Beside etcd, ZooKeeper and Redis",
         f"""\
-Throughput depends most on how the clients connect, because calls that share a connection also share its system calls. Each
-client sends its next operation when the last one is answered: 80 % read a lock's holder, and 20 % try to acquire a lock or release
-it. Wardlock, etcd and ZooKeeper have three replicas, and Redis has one. The Rust client runs
-[on the generator's runtime](../router/clients/rust/README.md#the-runtime), not on its background thread.
+Throughput depends most on how the clients connect, because calls that share a connection also share its system calls. Except at
+the fixed rate, each client sends its next operation when the last one is answered: 80 % read a lock's holder, and 20 % try to acquire
+a lock or release it. Redis is a single server, and the others have three replicas. The Rust client runs
+[on the generator's runtime](../router/clients/rust/README.md#the-runtime).
 
 All clients compete for 1,000 locks, and **a refused acquire counts as an operation**. The column *locks/s* counts only the locks
 that were taken and released. Rows with the same number of clients do the same work.
@@ -205,12 +199,7 @@ that were taken and released. Rows with the same number of clients do the same w
 {rows("10,000, a connection each (HTTP)", "each-10k", "redis")}
 {rows("10,000 on 100 sockets or connections", "sockets", "redis", "etcd")}
 {rows("10,000 on one shared client (Rust)", "shared-10k")}
-
-At a fixed rate, where latency counts from the moment at which an operation was due:
-
-| clients | system | {COLUMNS} |
-|---|---|---|---|---|---|---|---|
-{rows("10,000, a connection each, send 10,000/s", "steady", "redis")}
+{rows("10,000, a connection each, at a fixed 10,000/s", "steady", "redis")}
 
 | the comparison favours the others | it disadvantages them |
 |---|---|
@@ -230,27 +219,13 @@ client, and send 80 % reads to 100,000 locks.
 {by_nodes("nodes", lambda name: str(NODES[name].nodes))}
 |---|{"---|" * len(NODES)}
 {by_nodes("CPU of the busiest node, µs per operation of the cluster", lambda name: spread(name, "node µs/op"))}
-{by_nodes("÷ that of three nodes in the same round", lambda name: results.ratio(name, "nodes-3", "node µs/op") if name != "nodes-3" else "1")}
 {by_nodes("CPU of all nodes, µs per operation", lambda name: median(name, "µs/op"))}
 {by_nodes("acquires refused, %", lambda name: median(name, "refused %"))}
 {by_nodes("measured on shared cores, operations/s", lambda name: median(name, "ops/s"))}
 {by_nodes("**forecast**, operations/s", lambda name: median(name, "node forecast"))}
-{by_nodes("CPU of the busiest node as `plan` predicts it, µs", lambda name: median("predicted", f"{name} model"))}
-{by_nodes("error of `plan`, %", lambda name: spread("predicted", f"{name} error"))}
+{by_nodes("error of `plan` for the busiest node, %", lambda name: spread("predicted", f"{name} error"))}
 
 `plan` knows only [a sweep of three nodes](#costs-and-the-error-of-plan). Its error includes the machine's drift between the runs.
-""",
-    )
-    add(
-        "Forecast for more cores",
-        f"""\
-With a core for each thread, the busiest thread would limit the cluster. These rates are **forecasts, not measurements**.
-
-| clients | CPU of the busiest thread, µs per operation of the cluster | forecast, operations/s |
-|---|---|---|
-{forecast("1,000, a connection each", "each-1k")}
-{forecast("1,000 on 100 sockets", "sockets-1k")}
-{forecast("1,000 on one shared Rust client", "shared")}
 """,
     )
     add(
@@ -261,10 +236,7 @@ clients on one shared Rust client:
 
 | shards | {" | ".join(map(str, SHARDS))} |
 |---|{"---|" * len(SHARDS)}
-{by_shards("operations/s", "ops/s")}
-| ÷ that of three shards in the same round | 1 | {" | ".join(against_three)} |
-{by_shards("CPU of servers, µs per operation", "µs/op")}
-{by_shards("write p99, ms", "write p99")}
+| throughput ÷ that of three shards in the same round | 1 | {" | ".join(map(against_three, SHARDS[1:]))} |
 """,
     )
     add(
