@@ -22,7 +22,7 @@ jobs:
       options: --privileged --init
     timeout-minutes: 360
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
           # The upgrade tests build earlier releases.
@@ -30,12 +30,14 @@ jobs:
       - uses: ./.github/actions/setup
       - run: .ci/night --partition ${{ matrix.partition }}/${{ strategy.job-total }}
       - if: always()
-        uses: actions/upload-artifact@v6
+        uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: night-${{ matrix.partition }}
           path: |
             target/night/*.log
             target/night/totals.md
+            target/kubernetes
+            target/porcupine/*.jsonl
             node/fuzz/artifacts
 
   advisories:
@@ -43,7 +45,7 @@ jobs:
     container: rust:1.95-bookworm
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
