@@ -46,8 +46,8 @@ impl Position {
                 if let Some(kv) = &mut event.kv {
                     if Ticket::of(kv.mod_revision).is_some() {
                         kv.mod_revision = self.next.max(found.revision());
-                    } else if event.kind == DELETE {
-                        kv.mod_revision = self.next.max(kv.mod_revision);
+                    } else if event.kind == DELETE && kv.mod_revision < self.next {
+                        kv.mod_revision = self.next.max(last_before_successor(found, kv.mod_revision).unwrap_or(0));
                     }
                     self.next = self.next.max(kv.mod_revision.saturating_add(1));
                 }
@@ -61,7 +61,7 @@ impl Position {
 
 fn replay(target: &Target, start: i64, found: &Found) -> Option<Vec<Event>> {
     let reaches_back = start <= NO_REVISION + 1 || found.tokens().any(|token| token <= start);
-    let is_known = match &found.entry {
+    let mut is_known = match &found.entry {
         Some(entry) => reaches_back || entry.kv.create_revision < start,
         None => reaches_back && start <= found.revision() + 1,
     };
@@ -72,9 +72,13 @@ fn replay(target: &Target, start: i64, found: &Found) -> Option<Vec<Event>> {
     events.retain_mut(|Event { kind, kv, .. }| {
         let Some(kv) = kv.as_mut().filter(|kv| Ticket::of(kv.mod_revision).is_none()) else { return false };
         // A candidate's number lies between the tokens of a leader and its successor, and before that leader's end.
-        let successor = found.tokens().filter(|token| *token >= kv.mod_revision).min();
-        if *kind == DELETE && kv.mod_revision + 1 < start && Some(start) < successor {
-            kv.mod_revision = start;
+        if *kind == DELETE
+            && kv.mod_revision + 1 < start
+            && let Some(last) = last_before_successor(found, kv.mod_revision).filter(|last| start <= *last)
+        {
+            // If the name was free in between, the client may have got the deletion with the revision before `start`.
+            is_known &= found.was_waiting(last + 1, kv.mod_revision - 1);
+            kv.mod_revision = last;
         }
         let is_creation = *kind == PUT && kv.version == 1 && matches!(target, Target::Key(_));
         start <= if is_creation { kv.create_revision } else { kv.mod_revision }
@@ -83,6 +87,12 @@ fn replay(target: &Target, start: i64, found: &Found) -> Option<Vec<Event>> {
     let proclaimed = found.entry.as_ref().filter(|_| found.is_proclaimed && events.is_empty());
     events.extend(proclaimed.map(put));
     is_known.then_some(events)
+}
+
+/// The highest revision that a deletion can have. A watch that resumes after it cannot be taken for one that begins at a
+/// candidate's number, so it does not get the deletion again.
+fn last_before_successor(found: &Found, deleted: i64) -> Option<i64> {
+    found.tokens().filter(|token| *token >= deleted).min().map(|successor| successor - 1)
 }
 
 /// The states of the key with later tokens than `after`, oldest first. The last is the present one.

@@ -65,6 +65,16 @@ impl Found {
         self.revision() + i64::from(matches!(self.entry, Some(Entry { role: Role::Holder(_), .. })))
     }
 
+    /// Whether the holder of the token `successor` was in the queue when the grant of `token` ended.
+    pub(super) fn was_waiting(&self, successor: i64, token: i64) -> bool {
+        let ends = self.trails.iter().flat_map(|(_, trail)| &trail.ends);
+        let Some(end) = ends.clone().find(|end| end.lock_id.token.0 as i64 == token) else { return false };
+        let holders = self.trails.iter().filter_map(|(_, trail)| trail.object.as_ref()?.holders.first());
+        let present = holders.map(|grant| (grant.lock_id.token, grant.acquired, grant.waited));
+        let mut grants = present.chain(ends.map(|grant| (grant.lock_id.token, grant.acquired, grant.waited)));
+        grants.any(|(token, acquired, waited)| token.0 as i64 == successor && acquired.0 <= end.ended.0 + waited.0)
+    }
+
     fn held(&self) -> impl Iterator<Item = i64> {
         self.trails.iter().filter_map(|(_, trail)| Some(trail.object.as_ref()?.holders.first()?.lock_id.token.0 as i64))
     }

@@ -125,3 +125,30 @@ fn a_watch_from_before_the_history_is_compacted() {
         assert!(response.canceled && response.compact_revision > revision);
     });
 }
+
+#[test]
+fn a_watch_from_a_candidates_revision_gets_the_leaders_deletion_once() {
+    paused(async {
+        let (_cluster, _, one, _) = start().await;
+        let ((leader, _), (successor, revision)) = (one.campaign().await, one.campaign().await);
+        let (withdrawn, last) = one.campaign().await;
+        let live = one.watch(leader.as_bytes(), revision + 1).await;
+        one.unlock(&withdrawn).await;
+        one.unlock(&leader).await;
+        for mut watch in [live, one.watch(leader.as_bytes(), last).await] {
+            let response: WatchResponse = next(&mut watch).await;
+            assert_eq!(response.events[0].kind, DELETE);
+            let seen = response.events[0].kv.as_ref().unwrap().mod_revision;
+            assert!(is_silent(&mut one.watch(leader.as_bytes(), seen + 1).await).await);
+        }
+
+        // Without a handover, the history does not tell whether the client has had the deletion.
+        let (withdrawn, revision) = one.campaign().await;
+        one.unlock(&withdrawn).await;
+        one.unlock(&successor).await;
+        sleep(SECOND).await;
+        one.campaign().await;
+        let response: WatchResponse = next(&mut one.watch(successor.as_bytes(), revision + 2).await).await;
+        assert!(response.canceled && response.compact_revision > revision);
+    });
+}
