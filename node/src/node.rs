@@ -85,7 +85,7 @@ pub struct Node {
     _gauges: metrics::Source,
     _findings: Vec<findings::Source>,
     // Dropped last, because it holds the lock on the directory.
-    _dir: Arc<Mutex<DataDir>>,
+    dir: Arc<Mutex<DataDir>>,
 }
 
 /// The reasons why a node cannot start.
@@ -322,7 +322,7 @@ impl Node {
             _workers: workers,
             _gauges: gauges,
             _findings: findings,
-            _dir: dir,
+            dir,
         })
     }
 
@@ -377,6 +377,11 @@ impl Node {
         drop(self.dns);
         self.host.shutdown().await;
         self.stop.cancel();
+        // Copies of the directory lack this entry, so the peers refuse them while this node is down.
+        let dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner).path().to_owned();
+        if let Ok(starts) = disk::starts::record(&dir, wardlock_link::random::any()) {
+            self.endpoint.announce_starts(starts).await;
+        }
         self.endpoint.close().await;
         self.log.close();
         let writer = self.writer;

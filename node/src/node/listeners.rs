@@ -1,8 +1,9 @@
 //! Starts the fronts that a node's settings ask for.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 use wardlock_client::Client;
+use wardlock_link::internal::bind_tcp;
 use wardlock_router::{
     findings::Findings,
     front::Front,
@@ -32,7 +33,7 @@ pub(super) fn start(
     let (mut listeners, mut addresses) = (Vec::new(), Addresses::default());
     let mut listen = |front: Front, address: SocketAddr, tls| {
         let what = format!("cannot listen for {} at {address}", front.protocol());
-        let listener = TcpListener::bind(address).and_then(|socket| Listener::new(front, socket, tls));
+        let listener = bind_tcp(address).and_then(|socket| Listener::new(front, socket, tls));
         let listener = listener.map_err(|source| StartError::Io { what, source })?;
         let address = listener.address();
         listeners.push(listener);

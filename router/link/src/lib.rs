@@ -27,6 +27,7 @@ pub mod quic;
 #[doc(hidden)]
 pub mod race;
 pub mod random;
+mod sockets;
 pub mod tls;
 mod transport;
 #[doc(hidden)]
@@ -34,3 +35,9 @@ pub mod wakeups;
 
 pub use log_throttle::LogThrottle;
 pub use transport::*;
+
+/// For Wardlock's own crates. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::sockets::{bind_tcp, bind_udp};
+}

@@ -27,6 +27,7 @@ mod error;
 mod hello;
 mod lane;
 mod peer_timeout;
+mod probe;
 mod renewal;
 mod resolve;
 mod settings;
@@ -47,7 +48,7 @@ use std::{
 };
 
 use dial::Dial;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use table::PeerTable;
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
@@ -234,7 +235,18 @@ impl Endpoint {
 
     /// Sets the starts of this node's data directory, which its hellos name from now on. Only the first call counts.
     pub fn set_starts(&self, starts: Starts) {
-        self.0.duplicates.own.get_or_init(|| starts);
+        self.0.duplicates.own().get_or_insert(starts);
+    }
+
+    /// Replaces the starts, and tells the connected nodes. That replaces the connections, so it is for a node that stops.
+    #[doc(hidden)]
+    pub async fn announce_starts(&self, starts: Starts) {
+        *self.0.duplicates.own() = Some(starts);
+        let tell = |node| async move {
+            let address = self.0.table.current(node)?.remote_address().to_string();
+            dial::dial(&self.0, &address, Some(node), FLUSH, Dial::Again).await.ok()
+        };
+        join_all(self.connected().into_iter().map(tell)).await;
     }
 
     /// Resolves with the reason when another node refuses this process as a duplicate of a node. It should stop then.

@@ -75,7 +75,7 @@ pub trait Transport: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Checks that a new connection to `address` reaches `node`. The error is the reason why it does not.
+    /// Checks that a new connection to `address` reaches the connected process of `node`. The error says why not.
     fn probe(&self, _node: NodeId, _address: String) -> BoxFuture<'static, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }

@@ -52,8 +52,8 @@ impl Listener {
     pub async fn bind(at: SocketAddr) -> io::Result<Listener> {
         let mut tries = 0;
         loop {
-            let tcp = TcpListener::bind(at).await?;
-            match UdpSocket::bind(tcp.local_addr()?).await {
+            let tcp = TcpListener::from_std(wardlock_link::internal::bind_tcp(at)?)?;
+            match wardlock_link::internal::bind_udp(tcp.local_addr()?).and_then(UdpSocket::from_std) {
                 Ok(udp) => return Ok(Listener { udp, tcp }),
                 Err(error) if at.port() != 0 || tries >= TRIES || error.kind() != ErrorKind::AddrInUse => {
                     return Err(error);

@@ -374,3 +374,17 @@ async fn a_node_whose_name_does_not_resolve_is_dialed_at_its_last_address() {
     client.set_peer(NodeId(1), "no..name:1".to_owned());
     until("it connects again", || client.is_connected(NodeId(1))).await;
 }
+
+#[tokio::test]
+async fn a_probe_that_another_process_answers_refuses_the_connected_one() {
+    let authority = Authority::new();
+    let [member, original, copy] = [1, 2, 2].map(|id| node(&authority, id, here()).0);
+    copy.set_peer(NodeId(1), address(&member));
+    until("the copy is connected", || member.is_connected(NodeId(2))).await;
+    assert_eq!(member.probe(NodeId(2), address(&copy)).await, Ok(()));
+    assert!(member.is_connected(NodeId(2)));
+    let why = format!("node 2 runs already, at {}", address(&original));
+    assert!(member.probe(NodeId(2), address(&original)).await.unwrap_err().contains(&why));
+    let refusal = tokio::time::timeout(Duration::from_secs(10), copy.refused_as_duplicate()).await;
+    assert!(refusal.unwrap().contains(&why));
+}

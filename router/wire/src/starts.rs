@@ -34,6 +34,12 @@ impl Starts {
         let differs = |since| self.latest.iter().rev().nth(since).is_some_and(|id| Some(id) != seen.latest.last());
         self.first == seen.first && since.is_none_or(differs)
     }
+
+    /// Returns whether this history has the last start of `earlier`.
+    #[doc(hidden)]
+    pub fn continues(&self, earlier: &Starts) -> bool {
+        earlier.latest.last().is_some_and(|id| self.latest.contains(id))
+    }
 }
 
 #[cfg(test)]

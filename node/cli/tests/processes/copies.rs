@@ -2,6 +2,7 @@
 
 use std::{fs, net::UdpSocket, process::Stdio, time::Duration};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::support::{
@@ -69,8 +70,20 @@ fn a_copy_of_a_node_is_refused_and_ends_with_the_reason() {
 
     // To the members a dead original looks like one behind a partition.
     fleet.kill(3);
-    let said = start(&fleet, &format!("--data-dir cold {cloned}"));
-    assert!(said.contains("outdated copy") && said.contains("empty data directory"), "{said}");
+    for copy in ["cold", "hot"] {
+        let said = start(&fleet, &format!("--data-dir {copy} {cloned}"));
+        assert!(said.contains("outdated copy") && said.contains("empty data directory"), "{copy}: {said}");
+    }
+    fleet.start(3, &format!("{join} --data-dir d3"));
+    fleet.wait_until_ready(3);
+
+    // This copy starts for the first time during a planned restart of the original.
+    fleet.copy("d3", "late");
+    let mut stopping = fleet.nodes.remove(&3).unwrap();
+    kill_process(Pid::from_child(&stopping), Signal::TERM).unwrap();
+    assert!(stopping.wait().unwrap().success());
+    let said = start(&fleet, &format!("--data-dir late {cloned}"));
+    assert!(said.contains("outdated copy"), "{said}");
     fleet.start(3, &format!("{join} --data-dir d3"));
     fleet.wait_until_ready(3);
 }

@@ -27,6 +27,8 @@ pub(super) enum CloseCode {
     Silent = 9,
     /// The peer is a second process with a node's number, or runs on an outdated copy of the node's data.
     Duplicate = 20,
+    /// The answer to a [probe](super::probe).
+    Probed = 21,
 }
 
 /// Closes a connection with a code and a reason.

@@ -9,7 +9,7 @@ use super::{
     DialError, Shared,
     code::{self, CloseCode},
     connection::Connection,
-    hello,
+    hello, probe,
     renewal::{Certificates, Renewal},
     tunnel,
 };
@@ -93,7 +93,7 @@ pub(super) enum Dial {
     Once,
     /// Replace it by a new one.
     Again,
-    /// Keep it, and close the new one as soon as the node has shown its certificate.
+    /// Keep it, and close the new one as soon as it is known which process answers.
     Probe,
 }
 
@@ -139,7 +139,10 @@ async fn connect(
     if shared.hello.node == Some(certified) {
         return Err(DialError::Myself);
     }
-    if mode == Dial::Probe || mode == Dial::Once && shared.table.is_connected(certified) {
+    if mode == Dial::Probe {
+        return probe::verify(shared, &quic, certified).await.map(|()| certified);
+    }
+    if mode == Dial::Once && shared.table.is_connected(certified) {
         return Ok(certified);
     }
     let certificates = Certificates::new(shared, &quic, shown)?;

@@ -1,15 +1,19 @@
 //! Refuses a second process with a node's number, such as one that runs on a copy of the node's disk.
 //!
 //! Two such processes would vote twice, and each would lack entries that the other has acknowledged. A node refuses a
-//! peer's process in two cases:
-//! - Its data directory lacks a start that this node has seen ([`Starts`]). That needs no contact with the original.
-//! - Another process with its number still answers. This finds a copy that was made while the original ran.
+//! peer's process in three cases:
+//! - Its data directory lacks a start that this node has seen ([`Starts`]). That needs no contact with the original. A
+//!   clean shutdown counts as a start, so it outdates the copies that were made while the node ran.
+//! - Another process with its number still answers, on its connection or to a [probe](super::probe).
+//! - Its data directory was refused earlier, while the original answered. Otherwise a copy that a supervisor keeps
+//!   restarting would get in when the original crashes.
 //!
 //! The refused process learns the reason and is to stop. The starts that a node has seen are only in its memory.
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, OnceLock, PoisonError},
+    net::SocketAddr,
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use quinn::{ConnectionError, VarInt};
@@ -24,14 +28,42 @@ use crate::CallError;
 #[derive(Default)]
 pub(super) struct Duplicates {
     /// The starts of this node's own data directory.
-    pub(super) own: OnceLock<Starts>,
+    own: Mutex<Option<Starts>>,
     /// The reason why a peer has refused this process.
     pub(super) refusal: watch::Sender<Option<String>>,
-    /// The starts that each node has named last.
-    seen: Mutex<BTreeMap<NodeId, Starts>>,
+    seen: Mutex<BTreeMap<NodeId, Seen>>,
+}
+
+/// The data directories of a node.
+struct Seen {
+    /// The starts that it has named last.
+    accepted: Starts,
+    /// Those of the last copy that was refused.
+    copy: Option<Starts>,
+}
+
+impl Seen {
+    fn is_outdated(&self, starts: &Starts) -> bool {
+        starts.lacks(&self.accepted) || self.copy.as_ref().is_some_and(|copy| starts.continues(copy))
+    }
+
+    /// A directory that began empty is no copy: it may replace the node's once that process has stopped.
+    fn note_refusal(&mut self, starts: Starts) {
+        if self.accepted.lacks(&starts) {
+            self.copy = Some(starts);
+        }
+    }
 }
 
 impl Duplicates {
+    pub(super) fn own(&self) -> MutexGuard<'_, Option<Starts>> {
+        self.own.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn seen(&self) -> MutexGuard<'_, BTreeMap<NodeId, Seen>> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Notes it if `node` has closed a connection because this process is a duplicate.
     pub(super) fn note_close(&self, node: NodeId, connection: &quinn::Connection) {
         if let Some(ConnectionError::ApplicationClosed(close)) = connection.close_reason()
@@ -54,11 +86,10 @@ pub(super) async fn admit(
         // A restarted process resets this connection at once, and that to a dead one times out.
         match other.call(Lane::Urgent, &Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 }).await {
             Ok(_) | Err(CallError::Refused(_)) => {
-                let why = format!(
-                    "node {node} runs already, at {}; another node needs its own number and an empty data directory",
-                    other.remote_address()
-                );
-                return Err(Unacceptable(CloseCode::Duplicate, why));
+                if let Some((seen, starts)) = shared.duplicates.seen().get_mut(&node).zip(starts) {
+                    seen.note_refusal(starts);
+                }
+                return Err(Unacceptable(CloseCode::Duplicate, runs_already(node, other.remote_address())));
             }
             Err(_) if other.is_open() => {
                 let why = format!("the connection to another process of node {node} is still open");
@@ -68,14 +99,19 @@ pub(super) async fn admit(
         }
     }
     let Some(starts) = starts else { return Ok(()) };
-    let mut seen = shared.duplicates.seen.lock().unwrap_or_else(PoisonError::into_inner);
-    if seen.get(&node).is_some_and(|seen| starts.lacks(seen)) {
+    let mut seen = shared.duplicates.seen();
+    let seen = seen.entry(node).or_insert_with(|| Seen { accepted: starts.clone(), copy: None });
+    if seen.is_outdated(&starts) {
         let why = format!(
             "its data directory is an outdated copy: node {node} has run on another copy since. Use that one, or if it \
              is gone for good, start node {node} with an empty data directory"
         );
         return Err(Unacceptable(CloseCode::Duplicate, why));
     }
-    seen.insert(node, starts);
+    seen.accepted = starts;
     Ok(())
+}
+
+pub(super) fn runs_already(node: NodeId, at: SocketAddr) -> String {
+    format!("node {node} runs already, at {at}; another node needs its own number and an empty data directory")
 }

@@ -17,7 +17,7 @@ use wardlock_wire::{
 use super::{
     DialError, Shared,
     code::{self, CloseCode},
-    duplicates, lane,
+    duplicates, lane, probe,
 };
 use crate::tls::{PROTOCOLS, client_identity, holder, peer_node};
 
@@ -54,7 +54,7 @@ fn shown(connection: &Connection) -> Option<CertificateDer<'static>> {
 }
 
 /// Returns the level on which the TLS handshake has agreed.
-fn level(connection: &Connection) -> Level {
+pub(super) fn level(connection: &Connection) -> Level {
     let agreed = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok()?.protocol);
     let above_first = PROTOCOLS.iter().rev().position(|name| Some(*name) == agreed.as_deref());
     Level(Level::FIRST.0 + above_first.unwrap_or(0) as u16)
@@ -70,7 +70,7 @@ struct Greeting {
 /// Exchanges hellos with a node that this side dialed.
 pub(super) async fn dialed(connection: &Connection, own: &Shared, node: NodeId) -> Result<Handshake, DialError> {
     let sending = send_hello(connection, own, Some(node)).await?;
-    let read = read_hello(connection).await.inspect_err(|_| own.duplicates.note_close(node, connection));
+    let read = read_hello(connection, own).await.inspect_err(|_| own.duplicates.note_close(node, connection));
     let (greeting, receiving, buffer) = read?;
     let (hello, lineage) = check(connection, greeting, own, Some(node)).await?;
     Ok(Handshake { hello, level: level(connection), lineage, sending, receiving, buffer })
@@ -82,7 +82,7 @@ pub(super) async fn accepted(
     own: &Shared,
     node: Option<NodeId>,
 ) -> Result<Handshake, DialError> {
-    let (greeting, receiving, buffer) = read_hello(connection).await?;
+    let (greeting, receiving, buffer) = read_hello(connection, own).await?;
     let (hello, lineage) = check(connection, greeting, own, node).await?;
     let sending = send_hello(connection, own, node).await?;
     Ok(Handshake { hello, level: level(connection), lineage, sending, receiving, buffer })
@@ -93,9 +93,10 @@ async fn send_hello(connection: &Connection, own: &Shared, to: Option<NodeId>) -
     let _ = stream.set_priority(lane::priority(Lane::Urgent));
     let mut bytes = BytesMut::from(&[Lane::Urgent as u8][..]);
     let (hello, lineage) = (own.hello.clone(), own.restriction().map(|(lineage, _)| lineage));
-    let hello = match (lineage, own.duplicates.own.get()) {
+    let starts = own.duplicates.own().clone();
+    let hello = match (lineage, starts) {
         (_, Some(starts)) if to.is_some() && level(connection) >= Level::HEALTH => {
-            Message::NodeHello(hello, lineage, Box::new(starts.clone()))
+            Message::NodeHello(hello, lineage, Box::new(starts))
         }
         (Some(lineage), _) if level(connection) > Level::FIRST => Message::Greeting(hello, lineage),
         _ => Message::Hello(hello),
@@ -108,9 +109,13 @@ async fn send_hello(connection: &Connection, own: &Shared, to: Option<NodeId>) -
     }
 }
 
-async fn read_hello(connection: &Connection) -> Result<(Greeting, RecvStream, BytesMut), DialError> {
+async fn read_hello(connection: &Connection, own: &Shared) -> Result<(Greeting, RecvStream, BytesMut), DialError> {
     let mut stream = connection.accept_uni().await.map_err(DialError::from)?;
     let first = stream.read_u8().await.map_err(|error| ended(connection, &error))?;
+    if first == probe::REQUEST {
+        probe::answer(own, connection);
+        return Err(DialError::Unreachable("the connection was a probe".into()));
+    }
     if Lane::from_number(first) != Some(Lane::Urgent) {
         return Err(refuse(
             connection,

@@ -11,7 +11,7 @@ use quinn_proto::{
     crypto::{CryptoError, HmacKey},
 };
 use rustls::crypto::tls13::{Hkdf, OkmBlock};
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::Socket;
 use wardlock_wire::Lane;
 
 use super::accept::HANDSHAKES;
@@ -145,15 +145,11 @@ impl HmacKey for ResetKey {
     }
 }
 
-/// Binds a socket with large buffers. An IPv6 socket also accepts IPv4.
+/// Binds a socket with large buffers.
 pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    if address.is_ipv6() {
-        socket.set_only_v6(false)?;
-    }
+    let socket = Socket::from(crate::sockets::bind_udp(address)?);
     // Best effort: the kernel limits these sizes, and smaller buffers only cost throughput.
     let _ = socket.set_recv_buffer_size(SOCKET_BYTES);
     let _ = socket.set_send_buffer_size(SOCKET_BYTES);
-    socket.bind(&address.into())?;
     Ok(socket.into())
 }

@@ -9,7 +9,7 @@ use std::{
     convert::Infallible,
     future::poll_fn,
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{Ipv6Addr, SocketAddr},
     pin::pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use socket2::{Domain, Socket, Type};
+use socket2::Socket;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{UdpSocket, lookup_host},
@@ -95,7 +95,7 @@ struct Route {
 
 impl<'a, B: Backend> Relay<'a, B> {
     fn new(api: &'a Api<B>) -> io::Result<Relay<'a, B>> {
-        let udp = bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into()))?;
+        let udp = bind()?;
         let is_ipv6 = udp.local_addr()?.is_ipv6();
         Ok(Relay { api, udp, is_ipv6, routes: BTreeMap::new(), lookups: FuturesUnordered::new() })
     }
@@ -193,15 +193,9 @@ impl<'a, B: Backend> Relay<'a, B> {
 }
 
 /// Binds any port. An IPv6 socket reaches IPv4, too.
-fn bind(ip: IpAddr) -> io::Result<UdpSocket> {
-    let address = SocketAddr::new(ip, 0);
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
-    if ip.is_ipv6() {
-        socket.set_only_v6(false)?;
-    }
+fn bind() -> io::Result<UdpSocket> {
+    let socket = Socket::from(wardlock_link::internal::bind_udp((Ipv6Addr::UNSPECIFIED, 0).into())?);
     // A smaller buffer only costs throughput.
     let _ = socket.set_recv_buffer_size(RECEIVE_BYTES);
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
     UdpSocket::from_std(socket.into())
 }
