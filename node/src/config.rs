@@ -18,6 +18,7 @@ mod extended;
 mod fields;
 mod log_format;
 mod peers;
+mod ports;
 mod settings;
 
 pub use backup::BackupFields;
@@ -25,6 +26,8 @@ pub use extended::{NodeFields, NodeSettings};
 pub use fields::Fields;
 pub use log_format::LogFormat;
 pub use peers::Peers;
+#[doc(hidden)]
+pub use ports::check_ports;
 pub use settings::{BackupSchedule, Disk, Settings, Timing};
 
 use std::{path::Path, time::Duration};

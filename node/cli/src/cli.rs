@@ -13,6 +13,7 @@ pub mod args;
 mod audit;
 mod backup;
 pub mod certs;
+mod check;
 mod cluster;
 mod completions;
 mod config;
@@ -134,6 +135,7 @@ fn run() -> Result<ExitCode, Failure> {
         matches => matches.unwrap_or_else(|error| error.exit()),
     };
     let cli = Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit());
+    kubernetes::pod::check_namespace()?;
     match cli.command {
         Command::Dev(args) => crate::dev::run(&args, doctor::report),
         Command::Node(args) => node::run(*args),

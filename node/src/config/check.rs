@@ -146,7 +146,9 @@ impl Fields {
                 format!("{replicas} replicas need as many peers, but there are only {}", peers.len()),
             );
         }
-        let domain = fields.domain.map(|domain| name("domain", domain)).transpose()?;
+        // Kubernetes passes an empty value for a pod without a zone.
+        let domain =
+            fields.domain.filter(|domain| !domain.is_empty()).map(|domain| name("domain", domain)).transpose()?;
         let timing = check_timing(
             required("heartbeat_ms", fields.heartbeat_ms)?,
             required("election_min_ms", fields.election_min_ms)?,
@@ -167,13 +169,14 @@ impl Fields {
         let dns = check_dns(fields.dns_listen, &zone, ttl, fields.dns_beyond_loopback.unwrap_or(false))?;
 
         let certs = required("certs", fields.certs)?;
-        let identity = load(&certs, key_file, node)?;
+        // Files come last: `NodeFields::check_settings` relies on it.
         let webhooks = check_webhooks(
             fields.webhook_targets.unwrap_or_default(),
             fields.webhook_private_targets.unwrap_or_default(),
             fields.webhook_ca.as_deref(),
             fields.webhook_retry_s,
         )?;
+        let identity = load(&certs, key_file, node)?;
         let http_identity = fields.listen_http.filter(|at| !at.ip().is_loopback()).map(|_| identity.clone());
         let others = peers.iter().filter(|(peer, _)| **peer != node).map(|(_, address)| address.clone());
         let seeds = join.into_iter().chain(others).filter(|seed| *seed != advertise_quic).collect();

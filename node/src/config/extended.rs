@@ -14,7 +14,9 @@ use figment::{
 use serde::Deserialize;
 use wardlock_machine::{Millis, limits};
 
-use super::{BackupFields, Error, Fields, LogFormat, Settings, duration, fields::to_toml, layer_over, read};
+use super::{
+    BackupFields, Error, Fields, LogFormat, Settings, check_ports, duration, fields::to_toml, layer_over, read,
+};
 use crate::{backup::ScheduleOptions, pacer::load::BACKGROUND_PERCENT};
 
 const BACKGROUND: &str = "background_percent";
@@ -154,6 +156,18 @@ impl NodeFields {
             + &self.base.clone().effective().to_toml()
     }
 
+    /// Like [`NodeFields::check_start`], but accepts missing or unusable certificates.
+    ///
+    /// # Errors
+    /// [`Error::Field`], for the first field that is wrong.
+    pub fn check_settings(self, bootstrap: bool) -> Result<(), Error> {
+        let names_certs = self.base.certs.is_some();
+        match self.check_start(bootstrap) {
+            Err(Error::Field { field: "certs" | KEY_FILE | "webhook_ca", .. }) if names_certs => Ok(()),
+            checked => checked.map(drop),
+        }
+    }
+
     /// Checks all settings, as [`Fields::check_start`] does.
     ///
     /// # Errors
@@ -177,6 +191,15 @@ impl NodeFields {
         if !(1..=100).contains(&background_percent) {
             return Err(Error::Field { field: BACKGROUND, why: "must be between 1 and 100".to_owned() });
         }
+        let Fields { listen_quic, listen_http, listen_probes, redis_listen, dns_listen, .. } = self.base;
+        check_ports(&[("listen_quic", listen_quic), ("dns_listen", dns_listen)])?;
+        check_ports(&[
+            ("listen_http", listen_http),
+            ("listen_probes", listen_probes),
+            ("redis_listen", redis_listen),
+            (ETCD_LISTEN, self.etcd_listen),
+            ("dns_listen", dns_listen),
+        ])?;
         let backup = self.backup.check(self.base.backup_dir.is_some())?;
         Ok(NodeSettings {
             base: self.base.check_with_key(bootstrap, self.key_file.as_deref())?,

@@ -121,23 +121,20 @@ impl DataDir {
 
     /// Like [`DataDir::claim`], for a caller that has the directory's [`lock`].
     pub(crate) fn claim_locked(path: &Path, lock: File, cluster: &str, node: NodeId) -> Result<DataDir, ClaimError> {
-        let record = match read(path)? {
-            Some(found) => {
-                check(path, &found, cluster, node)?;
-                found
-            }
+        let record = match inspect(path, cluster, node)? {
+            Some(found) => found,
             None => {
-                for name in [log::FILE, snapshots::FILE] {
-                    if path.join(name).exists() {
-                        return Err(ClaimError::Unclaimed { path: path.into(), name: name.into() });
-                    }
-                }
                 let fresh = Record { format: Level::FIRST, cluster: cluster.into(), node, used: false };
                 write(path, &fresh)?;
                 fresh
             }
         };
         Ok(DataDir { path: path.into(), record, lock })
+    }
+
+    /// Checks that the directory belongs to this node or is new, without locking or changing it.
+    pub fn verify(path: &Path, cluster: &str, node: NodeId) -> Result<(), ClaimError> {
+        inspect(path, cluster, node).map(drop)
     }
 
     /// Notes that the log exists. From then on the directory is refused without it.
@@ -173,6 +170,17 @@ impl DataDir {
     /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+}
+
+/// Returns the record of this node's directory, or `None` for a new one.
+fn inspect(path: &Path, cluster: &str, node: NodeId) -> Result<Option<Record>, ClaimError> {
+    if let Some(found) = read(path)? {
+        return check(path, &found, cluster, node).map(|()| Some(found));
+    }
+    match [log::FILE, snapshots::FILE].into_iter().find(|name| path.join(name).exists()) {
+        Some(name) => Err(ClaimError::Unclaimed { path: path.into(), name: name.into() }),
+        None => Ok(None),
     }
 }
 

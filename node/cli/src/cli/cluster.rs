@@ -2,7 +2,7 @@
 
 pub(super) mod can_stop;
 pub(super) mod members;
-mod recover;
+pub(super) mod recover;
 pub(super) mod survey;
 
 use std::process::ExitCode;

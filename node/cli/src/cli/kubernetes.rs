@@ -6,17 +6,20 @@
 mod access;
 mod api;
 mod certs;
+pub(super) mod pod;
+mod recover;
+mod zone;
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
 use self::api::Api;
-use crate::common::failure::Failure;
+use crate::common::{failure::Failure, log, output};
 
 /// Run a job of the Helm chart.
 ///
-/// These commands run in a pod, and call the API server as the pod's service account.
+/// These commands run in a pod, and all but `recover` call the API server as the pod's service account.
 #[derive(Args, Debug)]
 pub(super) struct KubernetesArgs {
     #[command(subcommand)]
@@ -27,13 +30,26 @@ pub(super) struct KubernetesArgs {
 enum KubernetesCommand {
     Certs(certs::CertsArgs),
     Access(access::AccessArgs),
+    Zone(zone::ZoneArgs),
+    Recover(recover::RecoverArgs),
 }
 
 /// Runs the command.
 pub(super) async fn run(KubernetesArgs { command }: KubernetesArgs) -> Result<ExitCode, Failure> {
-    let api = Api::of_pod()?;
+    log::start(concat!(module_path!(), "=info"));
     match command {
-        KubernetesCommand::Certs(args) => certs::renew(&api, args).await,
-        KubernetesCommand::Access(args) => access::run(&api, args).await,
+        KubernetesCommand::Certs(args) => certs::renew(&Api::of_pod()?, args).await,
+        KubernetesCommand::Access(args) => access::run(&Api::of_pod()?, args).await,
+        KubernetesCommand::Zone(args) => zone::run(&Api::of_pod()?, args).await,
+        KubernetesCommand::Recover(args) => recover::run(args).await,
     }
+}
+
+/// Reports a result: as a line on stdout, or as a record of the JSON log.
+fn say(line: &str) -> Result<(), Failure> {
+    if log::is_json() {
+        tracing::info!("{line}");
+        return Ok(());
+    }
+    output::print(&format!("{line}\n"))
 }

@@ -10,10 +10,11 @@ struct Line {
     log_format: LogFormat,
 }
 
-/// The format that this process is asked for, if it is a node or a router.
+/// The format that this process is asked for, if it is a node, a router, or a job of the Helm chart.
 pub(super) fn requested() -> Option<LogFormat> {
     let args: Vec<String> = env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
-    let command = args.first().filter(|command| matches!(command.as_str(), "node" | "router"))?;
+    let command =
+        args.first().filter(|command| matches!(command.as_str(), "node" | "router" | "kubernetes" | "backup"))?;
     let words = || args.iter().flat_map(|arg| arg.splitn(if arg.starts_with("--") { 2 } else { 1 }, '='));
     let given = |flag: &str, variable: &str| {
         words().skip_while(|word| *word != flag).nth(1).map(str::to_owned).or_else(|| env::var(variable).ok())

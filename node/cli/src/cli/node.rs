@@ -14,13 +14,18 @@ use clap::{Args, Command};
 use rustix::process::Signal;
 use wardlock_node::{
     config::{self, NodeFields, NodeSettings},
+    disk::identity::DataDir,
     node::{Node, StartError},
     notify,
 };
 use wardlock_placement::Rejected;
 use wardlock_router::open_files;
 
-use super::support_bundle::settings::LastStart;
+use super::{
+    check::{CheckArgs, Scope},
+    kubernetes::pod,
+    support_bundle::settings::LastStart,
+};
 use crate::common::{
     failure::{Code, Failure, chain},
     log, output, runtime, shutdown,
@@ -34,6 +39,7 @@ Precedence: flag, environment variable, configuration file, default.
 
 Examples:
   wardlock node --config /etc/wardlock/wardlock.toml --node 2
+  wardlock node --config /etc/wardlock/wardlock.toml --check
   wardlock node --bootstrap --certs certs --data-dir data
   wardlock node --join wl1:7401 --certs certs --data-dir data --listen-quic 10.0.0.4:7401")]
 pub(super) struct NodeArgs {
@@ -47,8 +53,11 @@ pub(super) struct NodeArgs {
     pub bootstrap: bool,
 
     /// Print the effective configuration and exit.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "check")]
     pub print_config: bool,
+
+    #[command(flatten)]
+    pub check: CheckArgs,
 
     /// Stop when stdin is closed. With a pipe as stdin, the node stops with its parent process, even if that is killed.
     #[arg(long)]
@@ -90,7 +99,8 @@ fn variables() -> BTreeSet<String> {
 /// Runs the command.
 pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     let usage = |e: config::Error| Failure::new(Code::Usage, chain(&e));
-    let fields = args.layered().map_err(usage)?;
+    let mut fields = args.layered().map_err(usage)?;
+    pod::set_domain(&mut fields);
     log::set_format(fields.log_format.unwrap_or_default());
     if let Some(file) = args.members_file() {
         sync_members::listed(file).map_err(|why| Failure::usage(format!("--sync-members: {why}")))?;
@@ -100,8 +110,18 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
         fields.check_start(args.bootstrap).map_err(usage)?;
         return Ok(ExitCode::SUCCESS);
     }
+    if args.check.scope == Some(Scope::Settings) {
+        fields.check_settings(args.bootstrap).map_err(usage)?;
+        return Scope::Settings.report_success();
+    }
     let last_start = LastStart::of(&fields);
     let mut settings = fields.check_start(args.bootstrap).map_err(usage)?;
+    if args.check.scope == Some(Scope::All) {
+        let node = &settings.base;
+        DataDir::verify(&node.data_dir, &node.cluster, node.node).map_err(|e| Failure::error(chain(&e)))?;
+        return Scope::All.report_success();
+    }
+    pod::check_volume(&settings.base.data_dir)?;
     settings.base.doctor = Some(super::doctor::report);
     if args.exit_with_stdin {
         // No member of such a cluster outlives the process that has started its founders.

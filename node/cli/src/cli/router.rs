@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use wardlock_client::{Client, internal::split_host_port};
 use wardlock_link::tls::Identity;
 use wardlock_node::{
-    config::{LogFormat, duration},
+    config::{LogFormat, check_ports, duration},
     connections::{self, ConnectionLimit},
     dns::{self, DnsThread, ZONE},
     notify, threads,
@@ -25,6 +25,7 @@ use wardlock_router::{
     webhook::{Origin, Targets},
 };
 
+use super::check::{CheckArgs, Scope};
 use crate::common::{
     failure::{Failure, chain},
     gateway::{self, Router},
@@ -134,6 +135,9 @@ pub(super) struct RouterArgs {
     /// Allow DNS on a non-loopback address. DNS is unauthenticated: anyone who can reach it can look up services.
     #[arg(long)]
     dns_beyond_loopback: bool,
+
+    #[command(flatten)]
+    check: CheckArgs,
 }
 
 fn seed(text: &str) -> Result<String, String> {
@@ -150,6 +154,22 @@ pub(super) fn run(args: RouterArgs) -> Result<ExitCode, Failure> {
 }
 
 async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
+    let dns = args.dns_listen.map(|listen| {
+        let settings = dns::Settings::new(listen, &args.dns_zone, args.dns_ttl, args.dns_beyond_loopback);
+        settings.map_err(|e| Failure::usage(format!("--{}: {e}", e.field().replace('_', "-"))))
+    });
+    let dns = dns.transpose()?;
+    check_ports(&[
+        ("--listen-http", Some(args.http)),
+        ("--listen-probes", args.listen_probes),
+        ("--redis-listen", args.redis_listen),
+        ("--etcd-listen", args.etcd_listen),
+        ("--dns-listen", args.dns_listen),
+    ])
+    .map_err(|e| Failure::usage(chain(&e)))?;
+    if args.check.scope == Some(Scope::Settings) {
+        return Scope::Settings.report_success();
+    }
     let mut signals = Signals::to_stop()?;
     tokio::spawn(notify::alive());
     let unusable = |e| Failure::usage(format!("--certs: {}", chain(&e)));
@@ -163,11 +183,12 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
         false => MutualTls::new(&identity).map(Some).map_err(unusable),
     };
     let tls = tls_at(args.http)?;
-    let dns = args.dns_listen.map(|listen| {
-        let settings = dns::Settings::new(listen, &args.dns_zone, args.dns_ttl, args.dns_beyond_loopback);
-        settings.map_err(|e| Failure::usage(format!("--{}: {e}", e.field().replace('_', "-"))))
-    });
-    let dns = dns.transpose()?;
+    if args.check.scope == Some(Scope::All) {
+        for address in args.redis_listen.into_iter().chain(args.etcd_listen) {
+            tls_at(address)?;
+        }
+        return Scope::All.report_success();
+    }
     let console = Console::new(args.console, Some(super::doctor::report));
     let http = gateway::bind(Front::Http(console), args.http, tls).await?;
     let address = http.address();

@@ -36,8 +36,8 @@ pub(crate) fn loopback(text: &str) -> Result<SocketAddr, String> {
 /// # Errors
 /// If the address cannot be used. The message names the port.
 pub async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
-    TcpListener::bind(address)
-        .await
+    wardlock_link::internal::bind_tcp(address)
+        .and_then(TcpListener::from_std)
         .map_err(|e| Failure::error(format!("TCP port {} on {} cannot be used: {e}", address.port(), address.ip())))
 }
 

@@ -5,6 +5,8 @@ use std::{
     process::{Command, Output},
 };
 
+use crate::support::fleet::Fleet;
+
 const FILE: &str = "node = 1\ndata_dir = \"from-file\"\nshards = 8\ncerts = \"c\"\n[peers]\n1 = \"127.0.0.1:7401\"\n";
 
 struct Node {
@@ -102,4 +104,30 @@ fn a_file_that_is_not_there_is_no_empty_file() {
 fn no_listener_leaves_loopback_without_certificates() {
     let flags = ["--listen-http", "0.0.0.0:7400", "--advertise-http", "h:7400"];
     Node::new(FILE).refuses(&flags, &[], "certs: cannot read c/ca.pem");
+}
+
+#[test]
+fn a_check_beside_the_running_node_finds_what_would_fail_its_next_start() {
+    let fleet = Fleet::of(1);
+    let node = format!("node --node 1 --data-dir d1 --listen-quic {} --check", fleet.address(1));
+    assert!(fleet.ok(&format!("{node} --certs certs")).contains("is valid"));
+    assert!(fleet.ok(&format!("{node} settings --certs missing --webhook-ca missing")).contains("not checked"));
+    for (flags, expected) in [
+        ("--certs certs --cluster other", "belongs to node 1 of cluster"),
+        ("--certs missing", "certs"),
+        ("settings", "certs"),
+        ("settings --certs missing --heartbeat-ms 500", "heartbeat_ms"),
+        ("settings --certs missing --webhook-targets https://example.net/path", "webhook_targets"),
+        ("settings --certs missing --redis-listen [::]:7 --etcd-listen 127.0.0.1:7", "already used by redis_listen"),
+    ] {
+        let said = fleet.fails(&format!("{node} {flags}"));
+        assert!(said.contains(expected), "{flags}: {said}");
+    }
+    fleet.ok("node --check --bootstrap --node 1 --certs certs --data-dir new --domain=");
+    assert!(!fleet.dir.path().join("new").exists());
+
+    let router = format!("router --join {0} --listen-http {0} --check", fleet.address(1));
+    fleet.ok(&format!("{router} --certs certs"));
+    assert!(fleet.fails(&format!("{router} --certs missing")).contains("--certs"));
+    assert!(fleet.fails(&format!("{router} settings --certs missing --dns-listen [::]:7")).contains("--dns-"));
 }

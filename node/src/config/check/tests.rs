@@ -58,7 +58,7 @@ fn wrong_values_name_their_field() {
         ("shards", |f| f.shards = Some(0)),
         ("replicas", |f| f.replicas = Some(4)),
         ("replicas", |f| f.replicas = Some(0)),
-        ("domain", |f| f.domain = Some(String::new())),
+        ("domain", |f| f.domain = Some("rack 1".into())),
         ("heartbeat_ms", |f| f.heartbeat_ms = Some(0)),
         ("heartbeat_ms", |f| f.heartbeat_ms = Some(1000)),
         ("election_min_ms", |f| f.election_min_ms = Some(2000)),

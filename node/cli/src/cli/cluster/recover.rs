@@ -1,6 +1,9 @@
 //! `wardlock cluster recover`: makes a cluster of one node from the disks that are left of another.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -52,11 +55,21 @@ pub(super) async fn run(args: &RecoverArgs, format: Format) -> Result<ExitCode, 
         // A caught signal lets the incomplete directory be deleted.
         Signals::to_clean_up()?.interrupt(async { recovery.write(dir).await.map_err(failed) }).await?;
     }
+    report(&recovery, args.force_new.as_deref(), &advice(args, &recovery), format)
+}
+
+/// Prints the source of each shard, and what may be missing from it.
+pub(in crate::cli) fn report(
+    recovery: &Recovery,
+    written: Option<&Path>,
+    advice: &str,
+    format: Format,
+) -> Result<ExitCode, Failure> {
     let shards =
         || recovery.sources.iter().filter(|(id, _)| **id != PLACEMENT).map(|(id, source)| (*id, source.as_ref()));
     let document = || {
         json!({
-            "cluster": recovery.cluster(), "node": recovery.node.0, "incarnation": recovery.incarnation, "written": args.force_new,
+            "cluster": recovery.cluster(), "node": recovery.node.0, "incarnation": recovery.incarnation, "written": written,
             "shards": shards().map(|(id, source)| shard_json(id, source)).collect::<Vec<_>>(),
         })
     };
@@ -68,7 +81,7 @@ pub(super) async fn run(args: &RecoverArgs, format: Format) -> Result<ExitCode, 
             let entries = cell(|source| source.last.index.to_string());
             table.row([id.to_string(), cell(|source| source.node.to_string()), copies, entries, missing(source)]);
         }
-        format!("{}\n{}", table.lines(), wrap::fill(&advice(args, &recovery), wrap::columns(), 3))
+        format!("{}\n{}", table.lines(), wrap::fill(advice, wrap::columns(), 3))
     };
     output::show(format, document, text)
 }

@@ -23,7 +23,7 @@ use crate::{
     },
     common::{
         failure::{Code, Failure},
-        output::{self, printable},
+        output::printable,
     },
 };
 
@@ -56,7 +56,7 @@ pub(super) struct AccessArgs {
 pub(super) async fn run(api: &Api, args: AccessArgs) -> Result<ExitCode, Failure> {
     let rules = with_issuer(api, &text_file::read(&args.file, FILE_BYTES)?, &args.audience).await?;
     let book = Rulebook::parse(&rules).map_err(|why| Failure::usage(format!("{}: {why}", args.file.display())))?;
-    book.warnings().iter().for_each(|warning| output::complain(&format!("wardlock: {}\n", printable(warning))));
+    book.warnings().iter().for_each(|warning| tracing::warn!("{}", printable(warning)));
     let mode = if args.observe { AccessMode::Observe } else { AccessMode::On };
     let published = publish(api, &args.publish).await;
     let deadline = Instant::now() + PATIENCE;
@@ -65,7 +65,7 @@ pub(super) async fn run(api: &Api, args: AccessArgs) -> Result<ExitCode, Failure
             // A node that has not confirmed the change is no failure: one is down during each rollout.
             Ok(state) => return show_state(&state, args.server.output).map(|_| published),
             Err(failure) if failure.code == Code::Usage || Instant::now() > deadline => return Err(failure),
-            Err(failure) => output::complain(&format!("wardlock: {}; retrying\n", printable(&failure.message))),
+            Err(failure) => tracing::warn!("{}; retrying", printable(&failure.message)),
         }
         sleep(BACKOFF).await;
     }

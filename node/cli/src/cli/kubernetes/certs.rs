@@ -5,16 +5,19 @@ use std::{path::PathBuf, process::ExitCode, time::SystemTime};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use clap::Args;
 use serde_json::{Value, json};
+use wardlock_link::tls::read_certificates;
 use wardlock_node::certs::{Authority, Bundle, Holder, Wanted, make_ca};
 use wardlock_placement::NodeId;
 
-use super::api::{self, Api, DATA_BYTES, Object};
+use super::{
+    api::{self, Api, DATA_BYTES, Object},
+    say,
+};
 use crate::{
     cli::text_file,
     common::{
         certs::{AUTHORITY_LIFE, LIFE},
         failure::Failure,
-        output,
     },
 };
 
@@ -55,6 +58,10 @@ pub(super) struct PublishArgs {
     /// ConfigMap that gets the file as its entry `ca.pem`.
     #[arg(long = "ca-config-map", value_name = "NAME", default_value = "wardlock-ca", value_parser = api::name)]
     config_map: String,
+    /// Another ConfigMap for the file, whose name no other cluster uses. With it, --ca-config-map is left alone where
+    /// it has another cluster's CA.
+    #[arg(long = "own-ca-config-map", value_name = "NAME", value_parser = api::name)]
+    own_config_map: Option<String>,
 }
 
 pub(super) async fn renew(api: &Api, args: CertsArgs) -> Result<ExitCode, Failure> {
@@ -80,24 +87,24 @@ pub(super) async fn renew(api: &Api, args: CertsArgs) -> Result<ExitCode, Failur
             if let Some(file) = wanted.iter().flat_map(Wanted::files).find(|file| !bundle.contains_key(file)) {
                 return Err(Failure::error(format!("the certificates in {name} lack {file}: add it, or {remedy}")));
             }
-            output::print(&format!("kept the certificates in {name}; to have them renewed, {remedy}\n"))?;
+            say(&format!("kept the certificates in {name}; to have them renewed, {remedy}"))?;
             return Ok(ExitCode::SUCCESS);
         }
         _ => {
             let authority = make_ca("Wardlock", AUTHORITY_LIFE).map_err(Failure::error)?;
             let files = [("ca.pem", authority.issued().certificate.as_str()), ("ca.key", authority.issued().key())];
             api.write(&ca_secret, encode(files)).await?;
-            output::print(&format!("created a CA in {ca_name}\n"))?;
+            say(&format!("created a CA in {ca_name}"))?;
             authority
         }
     };
     let changes = authority.renewals(&bundle, &wanted, LIFE, SystemTime::now());
     let changes = changes.map_err(|error| Failure::error(format!("the Secret {name}: {error}")))?;
     if changes.is_empty() {
-        output::print(&format!("the certificates in {name} are up to date\n"))?;
+        say(&format!("the certificates in {name} are up to date"))?;
     } else {
         api.write(&secret, encode(&changes)).await?;
-        output::print(&format!("wrote {} to {name}\n", Vec::from_iter(changes.into_keys()).join(", ")))?;
+        say(&format!("wrote {} to {name}", Vec::from_iter(changes.into_keys()).join(", ")))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -106,26 +113,47 @@ pub(super) async fn renew(api: &Api, args: CertsArgs) -> Result<ExitCode, Failur
 pub(super) async fn publish(api: &Api, args: &PublishArgs) -> ExitCode {
     let mut status = ExitCode::SUCCESS;
     for namespace in &args.namespaces {
-        let copy = async {
-            let text = text_file::read(&args.ca_file, DATA_BYTES)?;
-            if !text.contains("BEGIN CERTIFICATE") || text.contains("PRIVATE KEY") {
-                return Err(Failure::usage(format!(
-                    "{} must have PEM certificates, and no key",
-                    args.ca_file.display()
-                )));
-            }
-            let map = api.read("ConfigMap", namespace, &args.config_map).await?;
-            if !map.data().any(|entry| entry == ("ca.pem", text.as_str())) {
-                api.write(&map, json!({ "ca.pem": text })).await?;
-                output::complain(&format!("copied the CA to {namespace}/{}\n", args.config_map));
-            }
-            Ok(())
-        };
-        if let Err(failure) = copy.await {
+        if let Err(failure) = publish_in(api, namespace, args).await {
             status = failure.report();
         }
     }
     status
+}
+
+async fn publish_in(api: &Api, namespace: &str, args: &PublishArgs) -> Result<(), Failure> {
+    let text = text_file::read(&args.ca_file, DATA_BYTES)?;
+    if !text.contains("BEGIN CERTIFICATE") || text.contains("PRIVATE KEY") {
+        return Err(Failure::usage(format!("{} must have PEM certificates, and no key", args.ca_file.display())));
+    }
+    let update = async |map: &Object, name: &str| {
+        if ca_in(map) != Some(&text) {
+            api.write(map, json!({ "ca.pem": text })).await?;
+            tracing::info!("copied the CA to {namespace}/{name}");
+        }
+        Ok::<_, Failure>(())
+    };
+    let name = &args.config_map;
+    let shared = api.read("ConfigMap", namespace, name).await?;
+    let Some(own_name) = &args.own_config_map else { return update(&shared, name).await };
+    let own = api.read("ConfigMap", namespace, own_name).await?;
+    // After a change of the CA, only the own ConfigMap shows whose the shared one is. So it is written last.
+    if ca_in(&shared).is_none_or(|found| Some(found) == ca_in(&own) || share_a_certificate(found, &text)) {
+        update(&shared, name).await?;
+    } else {
+        tracing::warn!(
+            "{namespace}/{name} has another cluster's CA: mount {own_name}, or delete {name} if it is outdated"
+        );
+    }
+    update(&own, own_name).await
+}
+
+fn ca_in(map: &Object) -> Option<&str> {
+    map.data().find_map(|(file, text)| (file == "ca.pem").then_some(text))
+}
+
+fn share_a_certificate(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|text| read_certificates("ca.pem", text.as_bytes()).unwrap_or_default());
+    one.iter().any(|certificate| other.contains(certificate))
 }
 
 fn decode(secret: &Object) -> Result<Bundle, Failure> {

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
 };
 
 use futures_util::future::join_all;
@@ -124,7 +124,8 @@ fn gateway_url(address: &str, is_loopback: bool) -> String {
 
 fn dialable(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
-        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        // `[::]` accepts IPv4 too, and not every host has `::1`.
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     address
 }

@@ -58,7 +58,8 @@ pub(super) fn leaders(Observations { survey, .. }: &Observations, diagnosis: &mu
             format!("{} lost a majority: the data is missing on {}", list(lost.keys().map(shard)), nodes_named(&nodes)),
             "they are unavailable, and cannot elect a leader or get new replicas on their own",
             "if these nodes have only just started, retry; if their disks still exist, restart them with those; if \
-             the data is permanently lost, stop all nodes and run `wardlock cluster recover`"
+             the data is permanently lost, stop all nodes and run `wardlock cluster recover` (in the Helm chart: \
+             `recover.enabled`)"
                 .to_owned(),
         );
     }
@@ -72,7 +73,8 @@ pub(super) fn leaders(Observations { survey, .. }: &Observations, diagnosis: &mu
     let act = match () {
         () if !silent.is_empty() => format!(
             "restart {}, or repair the network; if the data of a majority is permanently lost, stop all nodes and run \
-             `wardlock cluster recover`",
+             `wardlock cluster recover` (in the Helm chart: \
+             `recover.enabled`)",
             nodes_named(&silent)
         ),
         () if !survey.broken_links().is_empty() => "repair the broken links between the nodes".to_owned(),

@@ -1,0 +1,92 @@
+//! What a process learns from the chart's pod around it. Outside such a pod, nothing here has an effect.
+//!
+//! A copy of a namespace has the original's addresses and certificates, in its objects and on its volumes. So its
+//! processes must stop before they dial anything.
+//!
+//! The variables have names that a node of 0.3.0 accepts, because the chart also runs that image.
+
+use std::{env, fs, path::Path};
+
+use wardlock_node::{
+    backup::Draft,
+    config::NodeFields,
+    disk::{
+        identity::DataDir,
+        inventory::Inventory,
+        snapshots::{self, Snapshots},
+    },
+};
+
+use crate::common::failure::Failure;
+
+/// The namespace that the chart was rendered for.
+const SERVICE_NAMESPACE: &str = "WARDLOCK_SERVICE_NAMESPACE";
+/// An empty directory beside the data directory, which the pod of a restore leaves behind.
+const RESTORE_MARK: &str = "restore-begun";
+const COPIES: &str = "see \"Copies of a namespace\" in deploy/KUBERNETES-RECOVERY.md";
+
+/// Fails in a pod that was copied from another namespace.
+pub(in crate::cli) fn check_namespace() -> Result<(), Failure> {
+    match (env::var(SERVICE_NAMESPACE), env::var("POD_NAMESPACE")) {
+        (Ok(original), Ok(own)) if original != own => Err(Failure::usage(format!(
+            "this pod runs in the namespace {own}, but was made for the namespace {original}, and would connect to the \
+             cluster there; {COPIES}"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Makes the pod's zone the node's failure domain, unless a setting names one.
+pub(in crate::cli) fn set_domain(fields: &mut NodeFields) {
+    if env::var_os(SERVICE_NAMESPACE).is_some() && fields.base.domain.is_none() {
+        let saved = env::var_os("POD_ZONE_FILE").and_then(|file| fs::read_to_string(file).ok());
+        fields.base.domain = saved.or_else(|| env::var("POD_ZONE").ok()).filter(|zone| !zone.is_empty());
+    }
+}
+
+/// Fails on a volume that was copied from another namespace, or whose restore is incomplete.
+pub(in crate::cli) fn check_volume(data_dir: &Path) -> Result<(), Failure> {
+    let Ok(own) = env::var(SERVICE_NAMESPACE) else { return Ok(()) };
+    if data_dir.with_file_name(RESTORE_MARK).exists() && !Draft::is_complete(data_dir) {
+        return Err(Failure::usage(
+            "the restore onto this volume has not completed, so this node would bootstrap an empty cluster; repeat \
+             \"Restore\" in deploy/KUBERNETES-RECOVERY.md, or delete the volume claim to start without data",
+        ));
+    }
+    match other_namespace(&member_addresses(data_dir).unwrap_or_default(), &own) {
+        Some(original) => Err(Failure::usage(format!(
+            "this volume is from the namespace {original}, and this node would join the cluster there; {COPIES}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// `None` if the directory is new or unreadable. The node's start reports the latter.
+fn member_addresses(data_dir: &Path) -> Option<Vec<String>> {
+    let (cluster, node) = DataDir::owner(data_dir).ok()?.filter(|_| data_dir.join(snapshots::FILE).exists())?;
+    let _lock = DataDir::claim(data_dir, &cluster, node).ok()?;
+    let inventory = Inventory::load(&Snapshots::open_dir(data_dir, 1 << 20).ok()?).ok()??;
+    Some(inventory.map.nodes.into_values().map(|node| node.quic).collect())
+}
+
+/// A single member does not count: after a restore or a recovery it has an old address, which it replaces at its start.
+fn other_namespace<'a>(addresses: &'a [String], own: &str) -> Option<&'a str> {
+    let namespace = |address: &'a String| address.rsplit_once(".svc:")?.0.rsplit('.').next();
+    let namespaces: Vec<&str> = addresses.iter().filter_map(namespace).collect();
+    (namespaces.len() > 1 && !namespaces.contains(&own)).then(|| namespaces[0])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_a_copy_if_all_of_several_members_are_elsewhere() {
+        let members = |namespaces: &[&str]| Vec::from_iter(namespaces.iter().map(|it| format!("a.b.{it}.svc:7401")));
+        assert_eq!(other_namespace(&members(&["prod", "prod", "prod"]), "drill"), Some("prod"));
+        for namespaces in [&[][..], &["prod"], &["prod", "drill"], &["drill", "drill"]] {
+            assert_eq!(other_namespace(&members(namespaces), "drill"), None, "{namespaces:?}");
+        }
+        assert_eq!(other_namespace(&["wl1:7401".to_owned(), "[::1]:7401".to_owned()], "drill"), None);
+    }
+}
