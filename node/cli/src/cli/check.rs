@@ -23,9 +23,9 @@ pub(super) enum Scope {
 
 impl Scope {
     pub(super) fn report_success(self) -> Result<ExitCode, Failure> {
-        output::print(match self {
-            Scope::All => "the configuration is valid\n",
-            Scope::Settings => "the settings are valid; the files that they name were not checked\n",
+        output::say(match self {
+            Scope::All => "the configuration is valid",
+            Scope::Settings => "the settings are valid; the files that they name were not checked",
         })?;
         Ok(ExitCode::SUCCESS)
     }

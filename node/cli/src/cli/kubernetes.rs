@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use self::api::Api;
-use crate::common::{failure::Failure, log, output};
+use crate::common::{failure::Failure, log};
 
 /// Run a job of the Helm chart.
 ///
@@ -43,13 +43,4 @@ pub(super) async fn run(KubernetesArgs { command }: KubernetesArgs) -> Result<Ex
         KubernetesCommand::Zone(args) => zone::run(&Api::of_pod()?, args).await,
         KubernetesCommand::Recover(args) => recover::run(args).await,
     }
-}
-
-/// Reports a result: as a line on stdout, or as a record of the JSON log.
-fn say(line: &str) -> Result<(), Failure> {
-    if log::is_json() {
-        tracing::info!("{line}");
-        return Ok(());
-    }
-    output::print(&format!("{line}\n"))
 }

@@ -9,6 +9,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
+use tracing::Level;
 use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
 use wardlock_link::log_queue;
 use wardlock_node::config::LogFormat;
@@ -50,9 +51,14 @@ pub(crate) fn start(default: &str) {
 /// Formats an error that is printed whatever the filter says.
 pub(super) fn error_line(target: &str, text: &str) -> String {
     match is_json() {
-        true => json::error(target, text.trim_start_matches("wardlock: ").trim_end()),
+        true => json::line(Level::ERROR, target, text.trim_start_matches("wardlock: ").trim_end()),
         false => text.to_owned(),
     }
+}
+
+/// Writes a line that is no error to stderr, whatever the filter says.
+pub(crate) fn note(line: &str) {
+    stderr::write(if is_json() { json::line(Level::INFO, "wardlock", line) } else { format!("wardlock: {line}\n") });
 }
 
 /// Makes a panic log its message and abort the process, because a node must not go on without one of its tasks. The

@@ -9,7 +9,7 @@ use std::{
 use serde::Serialize;
 use wardlock_link::log_queue;
 
-use super::failure::Failure;
+use super::{failure::Failure, log};
 pub use super::{
     stderr::complain,
     terminal::{printable, word},
@@ -96,6 +96,15 @@ pub fn show_line<J: Display>(
         Format::Json => print(&format!("{}\n", json())),
         Format::Table => print(&format!("{}\n", text())),
     }
+}
+
+/// Reports the result of a job: as a line on stdout, or as a record of the JSON log.
+pub(crate) fn say(line: &str) -> Result<(), Failure> {
+    if log::is_json() {
+        log::note(line);
+        return Ok(());
+    }
+    print(&format!("{line}\n"))
 }
 
 /// Writes to stdout.

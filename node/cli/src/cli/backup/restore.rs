@@ -18,6 +18,7 @@ use crate::{
     cli::{args, connect::Server, status_line::with_status_line, view},
     common::{
         failure::Failure,
+        log,
         output::{self, printable},
         signals::Signals,
         wrap,
@@ -188,7 +189,7 @@ async fn wait_until(safe_at: Option<WallMs>, holders: Option<&HolderTimes>) {
         view::time(safe_at),
         reason.unwrap_or_default()
     );
-    output::complain(&format!("wardlock: {}\n", printable(&line)));
+    log::note(&printable(&line));
     with_status_line(async || Some(format!("{} left", length(left.saturating_sub(began.elapsed())))), sleep(left))
         .await;
 }

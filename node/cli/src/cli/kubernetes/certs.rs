@@ -9,15 +9,13 @@ use wardlock_link::tls::read_certificates;
 use wardlock_node::certs::{Authority, Bundle, Holder, Wanted, make_ca};
 use wardlock_placement::NodeId;
 
-use super::{
-    api::{self, Api, DATA_BYTES, Object},
-    say,
-};
+use super::api::{self, Api, DATA_BYTES, Object};
 use crate::{
     cli::text_file,
     common::{
         certs::{AUTHORITY_LIFE, LIFE},
         failure::Failure,
+        output::say,
     },
 };
 

@@ -47,7 +47,9 @@ pub(in crate::cli) fn set_domain(fields: &mut NodeFields) {
 /// Fails on a volume that was copied from another namespace, or whose restore is incomplete.
 pub(in crate::cli) fn check_volume(data_dir: &Path) -> Result<(), Failure> {
     let Ok(own) = env::var(SERVICE_NAMESPACE) else { return Ok(()) };
-    if data_dir.with_file_name(RESTORE_MARK).exists() && !Draft::is_complete(data_dir) {
+    if Draft::is_complete(data_dir) {
+        clear_restore_mark(data_dir);
+    } else if data_dir.with_file_name(RESTORE_MARK).exists() {
         return Err(Failure::usage(
             "the restore onto this volume has not completed, so this node would bootstrap an empty cluster; repeat \
              \"Restore\" in deploy/KUBERNETES-RECOVERY.md, or delete the volume claim to start without data",
@@ -59,6 +61,11 @@ pub(in crate::cli) fn check_volume(data_dir: &Path) -> Result<(), Failure> {
         ))),
         None => Ok(()),
     }
+}
+
+/// Lets a node start on this volume without data again.
+pub(super) fn clear_restore_mark(data_dir: &Path) {
+    let _ = fs::remove_dir(data_dir.with_file_name(RESTORE_MARK));
 }
 
 /// `None` if the directory is new or unreadable. The node's start reports the latter.

@@ -26,13 +26,13 @@ use wardlock_node::{
 };
 use wardlock_placement::NodeId;
 
-use super::say;
+use super::pod::clear_restore_mark;
 use crate::{
     cli::{args, cluster::recover::report, view},
     common::{
         failure::{Failure, chain},
         log,
-        output::Format,
+        output::{Format, say},
         signals::Signals,
     },
 };
@@ -65,7 +65,7 @@ pub(super) struct RecoverArgs {
     #[arg(long, requires = "wait")]
     force_new: bool,
     /// How long to wait before that, because old clients may still rely on their locks.
-    #[arg(long, value_name = "DURATION", value_parser = args::seconds)]
+    #[arg(short, long, value_name = "DURATION", value_parser = args::seconds)]
     wait: Option<Duration>,
     /// The new cluster's incarnation. After an earlier recovery from the same data, give a higher one. [default: the
     /// next one]
@@ -131,6 +131,7 @@ async fn collect(args: &RecoverArgs, identity: &Identity, new: &Path) -> Result<
 
 fn set_aside(dir: &Path) -> Result<(), Failure> {
     let old = dir.with_file_name(format!("before-recovery-{}", view::wall_now().0));
+    clear_restore_mark(dir);
     rename(dir, &old)?;
     say(&format!("the old data is in {}", old.display()))
 }

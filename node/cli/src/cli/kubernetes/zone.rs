@@ -5,11 +5,8 @@ use std::{fs, path::PathBuf, process::ExitCode, time::Duration};
 use clap::Args;
 use tokio::time::timeout;
 
-use super::{
-    api::{self, Api},
-    say,
-};
-use crate::common::failure::Failure;
+use super::api::{self, Api};
+use crate::common::{failure::Failure, output::say};
 
 /// The node's start waits this long for the API server.
 const TIMEOUT: Duration = Duration::from_secs(10);

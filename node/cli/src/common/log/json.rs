@@ -26,9 +26,9 @@ impl<S: Subscriber> Layer<S> for JsonLayer {
     }
 }
 
-/// The line of an error that is not an event.
-pub(super) fn error(target: &str, message: &str) -> String {
-    Record::new(Level::ERROR, target, message).line()
+/// The line of a record that is not an event.
+pub(super) fn line(level: Level, target: &str, message: &str) -> String {
+    Record::new(level, target, message).line()
 }
 
 #[derive(Serialize)]
