@@ -20,10 +20,24 @@ TOOL = {"image": "rclone/rclone"}
 RESTORE = {"enabled": True, "stoppedAt": "now"}
 PEERS = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
 SSD = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "ssd", "operator": "Exists"}]}]}
+EXTRAS = {
+    "extraEnv": [
+        {"name": "EMPTY", "value": ""},
+        {"name": "IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}},
+    ],
+    "extraVolumes": [{"name": "extra", "secret": {"secretName": "extra"}}],
+    "extraVolumeMounts": [{"name": "extra", "mountPath": "/extra"}],
+}
 EVERYTHING: Json = {
+    **EXTRAS,
+    "global": {"imageRegistry": "mirror.example.net", "imagePullSecrets": [{"name": "mirror"}, "pull"]},
+    "commonLabels": {"team": "locks", "cost": "1"},
+    "commonAnnotations": {"owner": "a: b"},
+    "resources": {"requests": {"cpu": 0.5, "memory": "1.5Gi"}, "limits": {"cpu": "2000m", "memory": "2048Mi"}},
+    "zones": {"spread": "required", "label": "example.net/rack"},
     "image": {"repository": "registry.example.net:5000/wardlock", "tag": "1", "pullSecrets": ["pull"]},
     "nodes": 11,
-    "storage": {"size": "1Ti", "className": "fast"},
+    "storage": {"size": "1024Gi", "className": "fast"},
     "spread": "preferred",
     "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": SSD}},
     "priorityClassName": "high",
@@ -35,8 +49,13 @@ EVERYTHING: Json = {
     "podSecurityContext": {"runAsUser": None, "runAsGroup": None, "fsGroup": None},
     "logFormat": "json",
     "settings": {"cluster": "blue", "replace_after_s": 2_000_000, "webhook_targets": ["https://a.example"]},
-    "service": {"type": "LoadBalancer", "annotations": {"internal": "true"}},
-    "routers": {"replicas": 2, "args": ["--http-threads=2"]},
+    "service": {
+        "type": "LoadBalancer",
+        "annotations": {"internal": "true"},
+        "loadBalancerSourceRanges": ["192.0.2.0/24"],
+        "ipFamilyPolicy": "PreferDualStack",
+    },
+    "routers": {"replicas": 2, "args": ["--http-threads=2"], **EXTRAS},
     "redis": {"enabled": True},
     "etcd": {"enabled": True},
     "certificates": {"hosts": ["*.example.net", "192.0.2.1", "2001:db8::1"]},
@@ -48,7 +67,7 @@ EVERYTHING: Json = {
     },
     "monitoring": {"monitors": True, "rules": True, "dashboards": True},
     "networkPolicy": {"enabled": True, "clients": PEERS, "monitoring": PEERS},
-    "backup": {"enabled": True, "claimName": "backups", "serviceAccountName": "backups"},
+    "backup": {"enabled": True, "claimName": "backups", "serviceAccountName": "backups", **EXTRAS},
 }
 VARIANTS: list[Json] = [
     {},
@@ -59,6 +78,8 @@ VARIANTS: list[Json] = [
     {"certificates": {"source": "cert-manager", "certManager": {"issuerRef": {"kind": "ClusterIssuer", "name": "a"}}}},
     {"restore": RESTORE | {"download": "rclone cat s3:a/b", "identitySecret": "key"}, "backup": {"tool": TOOL}},
     EVERYTHING | {"restore": RESTORE | {"file": "a.backup"}},
+    EVERYTHING | {"recover": {"enabled": True, "from": [11, 2], "confirm": True, "wait": "1m"}},
+    {"settings": {"heartbeat_ms": "0.5s", "election_min_ms": 1000, "election_max_ms": "1s 500ms"}},
 ]
 ROLE = "access.enabled=true,access.roles.a"
 MISTAKES = {
@@ -74,6 +95,24 @@ MISTAKES = {
     "resources.memory=1Gi": "'memory' not allowed",
     "settings.data_dir=/data": "'data_dir' not allowed",
     "settings.max_session_ttl_s=long": "must be a duration",
+    "settings.heartbeat_ms=500": "less than settings.election_min_ms",
+    "settings.election_min_ms=1s": "less than settings.election_max_ms",
+    "settings.election_max_ms=200": "2.5 must be less",
+    "settings.max_session_ttl_s=1d1s": "between 1 and 86400",
+    "settings.disk_reserve_mib=512": "less than settings.disk_low_mark_mib",
+    "settings.webhook_targets={https://a.example/hook}": "without a path",
+    "settings.http_origins={a.example}": "http(s)://HOST",
+    "settings.cluster=a b": "1 to 64 letters",
+    "settings.webhook_ca=/a/ca.pem": "extraVolumeMounts",
+    "extraEnv[0].name=WARDLOCK_CLUSTER": "the chart sets",
+    "extraVolumes[0].name=data": "is taken",
+    "routers.extraVolumeMounts[0].name=a,routers.extraVolumeMounts[0].mountPath=/a": "not in routers.extraVolumes",
+    "fullnameOverride=A": "must start with a letter",
+    "commonLabels.a=b c": "at most 63",
+    "service.loadBalancerSourceRanges={192.0.2.0/24}": "need service.type",
+    "recover.enabled=true": "whose volumes are left",
+    "recover.enabled=true,recover.from={4}": "no node 4",
+    "recover.enabled=true,recover.from={1},recover.confirm=true": "longest TTL",
     r"podLabels.app\.kubernetes\.io/name=a": "cannot be changed",
     "certificates.source=certmanager": "must be one of",
     "certificates.hosts={a.example:7400}": "without a scheme or a port",
@@ -108,7 +147,7 @@ def admit_variants(k: Cluster) -> None:
 
 
 def admit_all_features(k: Cluster) -> None:
-    """Checks the packaged chart, which has the files in place of the symbolic links."""
+    """Checks the packaged chart."""
     define_custom_kinds(k)
     as_root = _render(k, "podSecurityContext: {runAsUser: 0}")
     expect("violate PodSecurity" in _dry_run(k, as_root, fails=True), "the level `restricted` is in force")
@@ -126,6 +165,9 @@ def check_manifest(k: Cluster) -> None:
     expect(
         run(ROOT / "deploy/kubernetes/generate") == manifest, "wardlock.yml is what deploy/kubernetes/generate prints"
     )
+    for name in ("prometheus/alerts.yml", "prometheus/recording.yml", "grafana/dashboards"):
+        # The chart has copies, because a link out of it breaks when the chart is copied.
+        run("diff", "--recursive", "--no-dereference", ROOT / "deploy" / name, CHART / "files" / Path(name).name)
     version = run(k.binary, "--version").split()[1]
     expect(f'"wardlock:{version}"' in manifest, f"the appVersion in Chart.yaml is {version}")
     released = run("git", "show", f"{COMMIT}:deploy/kubernetes/wardlock.yml")
@@ -155,6 +197,9 @@ def change_storage(k: Cluster) -> None:
     k.upgrade(larger)
     k.settle()
     expect([pod["metadata"]["uid"] for pod in k.nodes().values()] == pods, "the new StatefulSet keeps the pods")
+    expect("StatefulSet" in k.helm("rollback", "wardlock", fails=True), "a rollback to the old size fails")
+    k.upgrade(larger)
+    k.settle()
     k.reset()
 
 

@@ -1,7 +1,10 @@
-"""Backs up to a volume, and restores from it after two mistakes that the chart must catch."""
+"""Backs up to a volume, and restores from it after mistakes that the chart must catch."""
 
-from cluster import NAMESPACE, Cluster
-from shell import SCRATCH, expect
+import json
+
+from cluster import CHART, NAMESPACE, Cluster
+from identities import expect_json
+from shell import SCRATCH, expect, until
 
 
 def restore_from_a_claim(k: Cluster) -> None:
@@ -10,12 +13,15 @@ def restore_from_a_claim(k: Cluster) -> None:
     claim = {"metadata": {"name": "backups"}, "spec": spec}
     k.kubelet.api.call("POST", f"/api/v1/namespaces/{NAMESPACE}/persistentvolumeclaims", claim)
     # The step starts the CronJob itself.
-    values = {"backup": {"enabled": True, "claimName": "backups", "keep": 1, "schedule": "0 0 29 2 *"}}
+    values = {
+        "logFormat": "json",
+        "backup": {"enabled": True, "claimName": "backups", "keep": 1, "schedule": "0 0 29 2 *"},
+    }
     k.upgrade(values)
     k.settle()
     for value in ("old", "new"):
         k.wardlock("config", "set", "greeting", value)
-        k.run_cron_job("wardlock-backup")
+        expect_json(k.run_cron_job("wardlock-backup"))
     files = [file.name for file in (SCRATCH / "volumes" / k.get("pvc", "backups")["metadata"]["uid"]).iterdir()]
     expect(len(files) == 1, f"one backup is kept: {files}")
 
@@ -25,7 +31,28 @@ def restore_from_a_claim(k: Cluster) -> None:
     k.kubectl("delete", "pvc", "--selector=app.kubernetes.io/name=wardlock")
     k.upgrade(values | {"restore": restore | {"file": "misspelled"}})
     expect("an empty cluster" in k.upgrade(values, fails=True), "no node starts after a failed restore")
+    expect_json(until("the job fails", lambda: k.job_logs("wardlock-restore")))
+    k.helm("uninstall", "wardlock")
+    k.upgrade(values)
+    until("node 1 refuses where Helm cannot", lambda: "has not completed" in k.logs("wardlock-1"))
+    k.helm("uninstall", "wardlock")
+    k.kubectl("delete", "pvc", "--selector=app.kubernetes.io/name=wardlock")
     k.upgrade(values | {"restore": restore}, "--wait", "--wait-for-jobs")
     k.upgrade(values)
     k.settle()
     expect(k.wardlock("config", "get", "greeting").strip() == "new", "the newest value is restored")
+
+    drill = (
+        "upgrade",
+        "--install",
+        "drill",
+        str(CHART),
+        "--values=-",
+        "--set=settings.cluster=wardlock-drill",
+        "--wait",
+    )
+    restore = {"enabled": True, "file": files[0], "args": ["--drill"]}
+    k.helm(*drill, "--wait-for-jobs", stdin=json.dumps(values | {"restore": restore}))
+    k.helm(*drill, stdin="{}")
+    expect("new" in k.exec("drill-wardlock-1", "wardlock", "config", "get", "greeting"), "a drill runs beside it")
+    k.helm("uninstall", "drill")

@@ -20,11 +20,11 @@ NAMESPACE = "wardlock"
 
 
 class Cluster:
-    def __init__(self, binary: Path, released: Path | None) -> None:
+    def __init__(self, binary: Path, released: dict[str, Path]) -> None:
         self.binary, self.released, self.dir = binary, released, SCRATCH / "steps"
         self.load: Load | None = None
         self.dir.mkdir(parents=True)
-        build_images(binary, {"released": released} if released else {})
+        build_images(binary, {f"{version}-released": path for version, path in released.items()})
         network.create()
         api = ControlPlane()
         self.kubelet = Kubelet(api)
@@ -42,10 +42,10 @@ class Cluster:
     def get(self, kind: str, name: str) -> Json:
         return dict(json.loads(self.kubectl("get", kind, name, "--output=json")))
 
-    def upgrade(self, values: Json, *flags: str, fails: bool = False) -> str:
+    def upgrade(self, values: Json, *flags: str, chart: Path = CHART, fails: bool = False) -> str:
         """Installs or upgrades the release with exactly these values."""
         command = ("upgrade", "--install", "--reset-values", "--values=-", *flags)
-        return self.helm(*command, "wardlock", CHART, stdin=json.dumps(values), fails=fails)
+        return self.helm(*command, "wardlock", chart, stdin=json.dumps(values), fails=fails)
 
     def settle(self) -> None:
         """Waits until the rollout is complete, and the cluster has exactly the pods as its members."""
@@ -70,6 +70,7 @@ class Cluster:
         self.helm("uninstall", "wardlock", "--ignore-not-found")
         self.kubelet.broken.update(self.nodes())
         self.kubectl("delete", "--all", "jobs,pods,persistentvolumeclaims,secrets")
+        self.kubectl("delete", "configmap", "wardlock", "--ignore-not-found")
         until("the nodes are gone", lambda: not self.nodes())
         self.kubelet.broken.clear()
 
@@ -89,6 +90,11 @@ class Cluster:
         pods = self.kubelet.pods.copy()
         expect((namespace, pod) in pods, f"{pod} exists")
         return (LOGS / f"{log_name(pods[namespace, pod])}.log").read_text()
+
+    def job_logs(self, name: str, namespace: str = NAMESPACE) -> str:
+        """The logs of the pods that have this label `app.kubernetes.io/name`."""
+        pods = self.kubectl("get", "pods", "-n", namespace, f"-lapp.kubernetes.io/name={name}", "--output=name")
+        return "".join(self.logs(pod.removeprefix("pod/"), namespace) for pod in pods.split())
 
     def run_cron_job(self, name: str) -> str:
         """Runs it once, and returns its log."""

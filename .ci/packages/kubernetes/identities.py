@@ -44,17 +44,28 @@ def lock_as_a_pod(k: Cluster) -> None:
 
 def lock_through_routers(k: Cluster) -> None:
     k.reset()
-    files, env = _enable(k, {"routers": {"replicas": 1}, "redis": {"enabled": True}, "etcd": {"enabled": True}})
+    files, env = _enable(
+        k, {"logFormat": "json", "routers": {"replicas": 1}, "redis": {"enabled": True}, "etcd": {"enabled": True}}
+    )
     token = (files / "token").read_text()
     for host in (ROUTERS, NODES):
         _lock(files, host)
-        _lock_with_python(env | {"WARDLOCK_SERVER": f"https://{host}:7400"})
+        _lock_with_python(env | {"WARDLOCK_SERVER": f"https://{host.removesuffix('.svc')}:7400"})
         tls = ssl.create_default_context(cafile=files / "ca.pem")
         with tls.wrap_socket(socket.create_connection((host, 6379), 30), server_hostname=host) as redis:
             redis.sendall(f"AUTH {token}\r\nSET payments/redis/{host} me NX PX 9000\r\n".encode())
             expect(redis.makefile("rb").read(10) == b"+OK\r\n" * 2, f"a Redis client locks at {host}")
         etcd = (f"--endpoints=https://{host}:2379", f"--cacert={files}/ca.pem", f"--user=pod:{token}")
         run("etcdctl", *etcd, "--dial-timeout=30s", "--command-timeout=30s", "lock", "payments/etcd", "true")
+
+    [router] = (pod for _, pod in k.kubelet.containers() if pod.startswith("wardlock-router-"))
+    bundle = k.exec(router, "wardlock", "support-bundle", "-")
+    expect(
+        '"findings"' in bundle and "wardlock_leader_changes_total" in bundle,
+        "a router's bundle has findings and metrics",
+    )
+    for job in ("certs", "access"):
+        expect_json(k.job_logs(f"wardlock-{job}"))
 
     before = k.wardlock("access", "status")
     k.run_cron_job("wardlock-access")
@@ -70,6 +81,10 @@ def lock_through_routers(k: Cluster) -> None:
     until("the token's key is unknown", lambda: _post(files, NODES, "sessions", {"clientId": "pod"})[0] == 401)
     k.run_cron_job("wardlock-access")
     _open_session(files, NODES)
+
+
+def expect_json(log: str) -> None:
+    expect(log and all(line.startswith("{") and json.loads(line) for line in log.splitlines()), f"JSON lines: {log}")
 
 
 def _enable(k: Cluster, values: Json) -> tuple[Path, dict[str, str]]:

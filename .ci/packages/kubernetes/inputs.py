@@ -22,7 +22,8 @@ def expand(text: str, env: dict[str, str]) -> str:
 
 def field(pod: Json, path: str) -> str:
     path, *key = path.removesuffix("']").split("['")
-    return str(reduce(lambda value, name: value[name], path.split(".") + key, pod))
+    found = reduce(lambda value, name: value[name], path.split("."), pod)
+    return str(found.get(key[0], "") if key else found)
 
 
 class Inputs:
@@ -37,13 +38,15 @@ class Inputs:
             [(kind, reference)] = source.items()
             env |= {key: value.decode() for key, value in self._data(pod, kind.removesuffix("Ref"), reference).items()}
         for variable in container.get("env", []):
-            value = expand(variable.get("value", ""), env)
+            value: str | None = expand(variable.get("value", ""), env)
             for kind, reference in variable.get("valueFrom", {}).items():
                 if kind == "fieldRef":
                     value = field(pod, reference["fieldPath"])
                 else:
-                    value = self._data(pod, kind.removesuffix("KeyRef"), reference)[reference["key"]].decode()
-            env[variable["name"]] = value
+                    data = self._data(pod, kind.removesuffix("KeyRef"), reference)
+                    value = data[reference["key"]].decode() if data else None
+            if value is not None:
+                env[variable["name"]] = value
         return env
 
     def volume(self, pod: Json, volume: Json) -> Path:

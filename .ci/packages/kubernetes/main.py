@@ -2,7 +2,6 @@
 
 import argparse
 import os
-import shutil
 import sys
 import time
 from collections.abc import Callable
@@ -13,8 +12,13 @@ import backups
 import certificates
 import disaster
 import identities
+import ipv6
+import lifecycle
+import namespaces
 import released
+import rendering
 import rollouts
+import zones
 from cluster import Cluster
 from shell import LOGS, Failure, run
 
@@ -28,12 +32,16 @@ SHORT: list[Step] = [
     identities.lock_as_a_pod,
     rollouts.restart_with_a_pod_down,
 ]
+FROM_MANIFEST: list[Step] = [released.upgrade_with_kubectl_and_roll_back, released.upgrade_with_helm]
 LONG: list[Step] = [
     admission.refuse_mistakes,
     admission.admit_variants,
-    released.upgrade_with_kubectl_and_roll_back,
+    rendering.nest_in_a_parent,
+    rendering.store_as_rendered,
     # One load holds its locks from here to the deletion in `restore_from_s3`.
-    released.upgrade_with_helm,
+    released.upgrade_the_chart,
+    namespaces.copy_the_namespace,
+    lifecycle.refuse_bad_upgrades,
     rollouts.restart,
     rollouts.restart_with_a_pod_down,
     rollouts.drain,
@@ -42,23 +50,30 @@ LONG: list[Step] = [
     rollouts.scale,
     rollouts.scale_with_faults,
     disaster.restore_from_s3,
+    disaster.recover_three_nodes,
     rollouts.sync,
     rollouts.stop_and_start,
     certificates.renew_and_rotate,
     admission.change_storage,
+    zones.lose_a_zone,
+    lifecycle.reinstall,
+    disaster.recover_a_lost_majority,
     identities.lock_through_routers,
+    namespaces.publish_two_cas,
     backups.restore_from_a_claim,
     certificates.use_cert_manager,
     certificates.use_own_secret,
+    ipv6.run_on_ipv6,
 ]
 
 
 def main() -> None:
-    steps = {step.__name__: step for step in SHORT + LONG}
+    steps = {step.__name__: step for step in SHORT + FROM_MANIFEST + LONG + [ipv6.serve_each_family]}
     parser = argparse.ArgumentParser(prog=".ci/packages/kubernetes/run")
     parser.add_argument("binary", type=binary)
     parser.add_argument("--long", action="store_true", help="run the long form, which needs --old")
-    parser.add_argument("--old", type=binary, metavar="BINARY", help="the binary of 0.2.0")
+    parser.add_argument("--old", type=binary, metavar="BINARY", help="the binary of 0.3.0")
+    parser.add_argument("--oldest", type=binary, metavar="BINARY", help="the binary of 0.2.0, which adds its steps")
     parser.add_argument("steps", nargs="*", default=[], metavar="STEP", help=f"run only these: {', '.join(steps)}")
     args = parser.parse_intermixed_args()
     if unknown := set(args.steps) - steps.keys():
@@ -66,11 +81,10 @@ def main() -> None:
     if os.getpid() != 1:
         parser.error("start it with .ci/packages/kubernetes/run, because it changes the mounts and the network")
 
-    shutil.rmtree(LOGS, ignore_errors=True)
-    LOGS.mkdir(parents=True)
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
-    k = Cluster(args.binary, args.old)
-    for step in [steps[name] for name in args.steps] or (LONG if args.long else SHORT):
+    k = Cluster(args.binary, {version: path for version, path in [("0.3.0", args.old), ("0.2.0", args.oldest)] if path})
+    long = FROM_MANIFEST + LONG if args.oldest else LONG
+    for step in [steps[name] for name in args.steps] or (long if args.long else SHORT):
         began = time.monotonic()
         try:
             step(k)

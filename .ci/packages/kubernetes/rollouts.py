@@ -51,7 +51,7 @@ def upgrade_with_a_lost_volume(k: Cluster) -> None:
 def roll_back_a_bad_upgrade(k: Cluster) -> None:
     install(k)
     before = uids(k)
-    k.upgrade({"settings": {"heartbeat_ms": 0}})
+    k.upgrade({"extraEnv": [{"name": "WARDLOCK_HEARTBEAT_MS", "value": "0"}], "skipCheck": True})
     until("the new pod fails", lambda: "heartbeat_ms" in k.logs("wardlock-3"))
     k.helm("rollback", "wardlock")
     k.settle()
@@ -73,8 +73,8 @@ def drain(k: Cluster) -> None:
 
 def scale(k: Cluster) -> None:
     install(k)
-    for nodes in (5, 3):
-        k.upgrade({"nodes": nodes})
+    for command in (("upgrade", "wardlock", str(CHART), "--set=nodes=5"), ("rollback", "wardlock")):
+        k.helm(*command)
         k.settle()
         members = json.loads(k.wardlock("cluster", "nodes", "--output=json"))["nodes"]
         expect(all(member["replicas"] > 1 for member in members), f"each node has a shard: {members}")

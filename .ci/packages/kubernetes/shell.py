@@ -1,6 +1,7 @@
 """Runs commands, threads and waits."""
 
 import atexit
+import os
 import subprocess
 import threading
 import time
@@ -10,7 +11,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 ROOT = Path(__file__).resolve().parents[3]
-LOGS = ROOT / "target/kubernetes"
+LOGS = Path(os.environ["KUBERNETES_LOGS"])
 # In a tmpfs that only the test sees.
 SCRATCH = Path("/run/test")
 # Stands in for CPU requests: on a busy machine, starved nodes keep electing leaders, and sessions expire.
