@@ -31,6 +31,8 @@ mod text;
 
 use std::{collections::BTreeMap, hash::Hash, time::Duration};
 
+use serde::{Deserialize, Serialize};
+
 /// The time since the run began.
 pub(crate) type At = Duration;
 /// The id of a session.
@@ -83,7 +85,7 @@ pub(crate) enum Step<S> {
 }
 
 /// An operation of a client.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Op<W = LockOp> {
     /// The session of the client.
     pub(crate) session: Session,
@@ -96,7 +98,8 @@ pub(crate) struct Op<W = LockOp> {
 }
 
 /// An operation on a lock, with its answer.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum LockOp {
     /// An acquire that was granted.
     Granted {
@@ -149,7 +152,7 @@ impl<W: Model> Op<W> {
 }
 
 /// All operations on one object.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct History<W = LockOp> {
     /// The name of the object.
     pub(crate) name: String,

@@ -38,6 +38,7 @@ mod inject;
 mod outcome;
 mod pool;
 mod probe;
+pub(crate) mod recheck;
 mod schedule;
 mod sockets;
 mod verdict;
@@ -163,6 +164,9 @@ pub(crate) struct ChaosArgs {
     /// Write the figures to this file, too.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     json: Option<PathBuf>,
+    /// Write all histories to this file as JSON Lines, for `recheck` or another checker.
+    #[arg(long, value_name = "FILE", help_heading = "Output")]
+    histories: Option<PathBuf>,
 }
 
 fn ttl(text: &str) -> Result<Duration, String> {
@@ -225,7 +229,7 @@ async fn chaos(
     let history = HistoryRecorder::new(options.names as usize, options.clients, sockets::WATCHER + 1, seed);
     let think = Duration::from_secs_f64(f64::from(options.clients) / options.rate);
     let context = Arc::new(ChaosContext::new(pool, history, options.ttl, think));
-    let checker = Checker::start()?;
+    let checker = Checker::start(options.histories.as_deref())?;
     let probes = Probes::new(&context)?;
     let mut reads = JoinSet::new();
     let mut watching = watchers::watch(&context, seed).await.context("the watches cannot be opened")?;
@@ -272,6 +276,7 @@ async fn chaos(
     let _ = timeout(FINISH, all_told).await;
     drop(watching);
     let checked = checker.end();
+    failures.extend(checked.write_error.clone());
     let (operations, watched, violations, examples) = {
         let mut history = context.history();
         history.watches.end();

@@ -14,6 +14,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::{At, History, Model, Op, Step};
 
 pub(crate) type Version = u64;
@@ -24,7 +26,8 @@ pub(crate) type Value = u64;
 const KEPT: u64 = 31;
 
 /// A change of a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Change {
     /// Write a value.
     Put(Value),
@@ -35,7 +38,8 @@ pub(crate) enum Change {
 }
 
 /// An operation on a path, with its answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum PathOp {
     /// A successful change; or one with an unknown outcome if there was no answer.
     Made {

@@ -1,12 +1,16 @@
 //! Checks complete histories for linearizability on its own thread.
 
 use std::{
+    fs::File,
+    io::{self, Write},
+    path::Path,
     sync::{Arc, Mutex, PoisonError, mpsc},
     thread::JoinHandle,
     time::{Duration, Instant},
 };
 
-use serde::Serialize;
+use anyhow::Context;
+use serde::{Deserialize, Serialize};
 
 use crate::verify::checks::linearizability::{self, History, Verdict, path};
 
@@ -53,6 +57,8 @@ impl Checked {
 pub(super) struct CheckResults {
     pub(super) locks: Checked,
     pub(super) paths: Checked,
+    /// Why the file of histories is incomplete.
+    pub(super) write_error: Option<String>,
 }
 
 impl CheckResults {
@@ -62,10 +68,25 @@ impl CheckResults {
     }
 }
 
-/// A complete history.
+/// A complete history. As JSON, it is a line in the file of `--histories`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(super) enum CompleteHistory {
     Lock(History),
     Path(History<path::PathOp>),
+}
+
+impl CompleteHistory {
+    pub(super) fn check(&self) -> Verdict {
+        match self {
+            CompleteHistory::Lock(history) => linearizability::check(history, BUDGET),
+            CompleteHistory::Path(history) => linearizability::check(history, BUDGET),
+        }
+    }
+
+    fn write(&self, file: &mut File) -> io::Result<()> {
+        writeln!(file, "{}", serde_json::to_string(self)?)
+    }
 }
 
 /// Checks histories on its own thread.
@@ -76,24 +97,27 @@ pub(super) struct Checker {
 }
 
 impl Checker {
-    pub(super) fn start() -> anyhow::Result<Checker> {
+    /// Starts the thread, which also writes each history to the file at `save_to`.
+    pub(super) fn start(save_to: Option<&Path>) -> anyhow::Result<Checker> {
+        let create = |path: &Path| File::create(path).with_context(|| format!("cannot create {}", path.display()));
+        let mut file = save_to.map(create).transpose()?;
         let (send, receive) = mpsc::sync_channel::<CompleteHistory>(WAITING);
         let found: Arc<Mutex<CheckResults>> = Arc::default();
         let into = Arc::clone(&found);
         let work = move || {
             for whole in receive {
+                let written = file.as_mut().map(|file| whole.write(file));
                 let began = Instant::now();
-                let (operations, verdict) = match &whole {
-                    CompleteHistory::Lock(history) => (history.ops.len(), linearizability::check(history, BUDGET)),
-                    CompleteHistory::Path(history) => (history.ops.len(), linearizability::check(history, BUDGET)),
-                };
+                let verdict = whole.check();
                 let took = began.elapsed();
                 let mut into = into.lock().unwrap_or_else(PoisonError::into_inner);
-                let checked = match whole {
-                    CompleteHistory::Lock(_) => &mut into.locks,
-                    CompleteHistory::Path(_) => &mut into.paths,
-                };
-                checked.add(operations, verdict, took);
+                match whole {
+                    CompleteHistory::Lock(history) => into.locks.add(history.ops.len(), verdict, took),
+                    CompleteHistory::Path(history) => into.paths.add(history.ops.len(), verdict, took),
+                }
+                if let Some(Err(error)) = written {
+                    into.write_error = Some(format!("cannot write the histories: {error}"));
+                }
             }
         };
         let thread = std::thread::Builder::new().name("checker".to_owned()).spawn(work)?;

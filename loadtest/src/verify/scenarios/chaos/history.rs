@@ -374,7 +374,7 @@ mod tests {
         assert!(history.locks.closing(9).is_empty(), "once");
         let closed = history.close(name);
         assert_eq!((closed.ops.len(), closed.sessions.len()), (2, 1));
-        let checker = Checker::start().unwrap();
+        let checker = Checker::start(None).unwrap();
         checker.take(CompleteHistory::Lock(closed));
         let found = checker.end().locks;
         assert_eq!((found.histories, found.violations, found.undecided), (1, 1, 0), "a read missed the holder");
@@ -396,7 +396,7 @@ mod tests {
         };
         history.record_path(name, made(1, 1));
         history.record_path(name, made(2, 3));
-        let checker = Checker::start().unwrap();
+        let checker = Checker::start(None).unwrap();
         checker.take(CompleteHistory::Path(history.close_path(name)));
         let found = checker.end();
         assert!(found.is_bad() && found.paths.violations == 1, "a version was left out");

@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn violations_missing_verdicts_and_too_few_operations_fail_a_run() {
         let checked = Checked { histories: 9, operations: 900, ..Checked::default() };
-        let right = CheckResults { locks: checked.clone(), paths: checked.clone() };
+        let right = CheckResults { locks: checked.clone(), paths: checked.clone(), write_error: None };
         assert!(find_failures(&right, 0, 500.0, 100.0).is_empty());
         let locks = |locks| CheckResults { locks, ..right.clone() };
         for wrong in [
