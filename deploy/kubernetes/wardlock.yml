@@ -4,10 +4,10 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: wardlock
-  namespace: "wardlock"
   labels:
     app.kubernetes.io/part-of: wardlock
+  name: wardlock
+  namespace: wardlock
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -18,30 +18,58 @@ spec:
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: wardlock-certs
-  namespace: "wardlock"
   labels:
     app.kubernetes.io/part-of: wardlock
+  name: wardlock-certs
+  namespace: wardlock
 ---
+# With any values, because pods still use it while the cluster shrinks to three nodes.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  labels:
+    app.kubernetes.io/part-of: wardlock
+  name: wardlock-zone
+  namespace: wardlock
+---
+# It stays with the volumes, so that the next installation can compare its values with theirs.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: wardlock
-  namespace: "wardlock"
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     app.kubernetes.io/part-of: wardlock
+  name: wardlock
+  namespace: wardlock
 data:
   wardlock.toml: |
+    cluster = "wardlock"
     data_dir = "/var/lib/wardlock/data"
     certs = "/certs"
-    listen_quic = "0.0.0.0:7401"
-    listen_http = "0.0.0.0:7400"
-    listen_probes = "0.0.0.0:7409"
+    listen_quic = "[::]:7401"
+    listen_http = "[::]:7400"
+    listen_probes = "[::]:7409"
     shards = 3
     [peers]
     1 = "wardlock-1.nodes.wardlock.svc:7401"
     2 = "wardlock-2.nodes.wardlock.svc:7401"
     3 = "wardlock-3.nodes.wardlock.svc:7401"
+---
+# Once nodes run, the API server refuses another name, and a return to a restore or a recovery. A tool that gets this error
+# deletes nothing.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  annotations:
+    argocd.argoproj.io/sync-wave: "-1"
+  labels:
+    app.kubernetes.io/part-of: wardlock
+  name: wardlock-cluster
+  namespace: wardlock
+immutable: true
+data:
+  name: "wardlock"
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -71,10 +99,10 @@ subjects:
 apiVersion: v1
 kind: Service
 metadata:
-  name: nodes
-  namespace: "wardlock"
   labels:
     app.kubernetes.io/part-of: wardlock
+  name: nodes
+  namespace: wardlock
 spec:
   clusterIP: None
   # A node gets ready only after it has found the others.
@@ -82,31 +110,31 @@ spec:
   selector:
     app.kubernetes.io/name: wardlock
   ports:
-    - {name: quic, port: 7401, protocol: UDP}
-    - {name: probes, port: 7409}
+    - {name: quic, port: 7401, targetPort: 7401, protocol: UDP}
+    - {name: probes, port: 7409, targetPort: 7409, protocol: TCP}
 ---
 # Leads to any node that is ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: api
-  namespace: "wardlock"
   labels:
     app.kubernetes.io/part-of: wardlock
+  name: api
+  namespace: wardlock
 spec:
   type: ClusterIP
   selector:
     app.kubernetes.io/name: wardlock
   ports:
-    - {name: https, port: 7400}
+    - {name: https, port: 7400, targetPort: 7400, protocol: TCP}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: wardlock
-  namespace: "wardlock"
   labels:
     app.kubernetes.io/part-of: wardlock
+  name: wardlock
+  namespace: wardlock
 spec:
   serviceName: nodes
   replicas: 3
@@ -120,11 +148,11 @@ spec:
     matchLabels: {app.kubernetes.io/name: wardlock}
   template:
     metadata:
+      annotations:
+        checksum/settings: f9a9c0eba8b6ebde2bf142dbf226476136e6b7fabe33423454654eee74c81003
       labels:
         app.kubernetes.io/name: wardlock
         app.kubernetes.io/part-of: wardlock
-      annotations:
-        checksum/settings: "cc9c9b90f210169a5c91343e430fc2714027951a34bcd701dd1ddbc04581cdb3"
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 86400
@@ -152,7 +180,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: wardlock}
       containers:
         - name: wardlock
-          image: "wardlock:0.3.0"
+          image: "wardlock:0.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -163,17 +191,27 @@ spec:
           env:
             - name: WARDLOCK_NODE
               valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+                fieldRef: {apiVersion: v1, fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            # In a copy of the namespace these two differ, and the process refuses to start.
+            - {name: WARDLOCK_SERVICE_NAMESPACE, value: "wardlock"}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {apiVersion: v1, fieldPath: "metadata.namespace"}
+            - name: WARDLOCK_CLUSTER
+              valueFrom:
+                configMapKeyRef: {name: wardlock-cluster, key: name, optional: true}
             - {name: WARDLOCK_ADVERTISE_HTTP, value: "api.wardlock.svc:7400"}
             - {name: WARDLOCK_KEY_FILE, value: /keys/node.key}
+            - name: POD_ZONE
+              valueFrom:
+                fieldRef: {apiVersion: v1, fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
             # For the command line in the pod.
             - {name: WARDLOCK_SERVER, value: "127.0.0.1:7401"}
             - {name: WARDLOCK_CERTS, value: /certs}
           ports:
             - {name: quic, containerPort: 7401, protocol: UDP}
-            - {name: https, containerPort: 7400}
-            - {name: probes, containerPort: 7409}
+            - {name: https, containerPort: 7400, protocol: TCP}
+            - {name: probes, containerPort: 7409, protocol: TCP}
           # A node reads its log before it listens.
           startupProbe:
             httpGet: {path: /livez, port: probes}
@@ -234,20 +272,25 @@ spec:
                     - {key: node-1.key, path: node-1.key}
                     - {key: node-2.key, path: node-2.key}
                     - {key: node-3.key, path: node-3.key}
+  # This list is compared as a whole, so it has all fields that the API server would add.
   volumeClaimTemplates:
-    - metadata: {name: data}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      status: {phase: Pending}
       spec:
         accessModes: [ReadWriteOnce]
+        volumeMode: Filesystem
         resources:
           requests: {storage: 20Gi}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: wardlock-certs-8173f128
-  namespace: "wardlock"
   labels:
     app.kubernetes.io/part-of: wardlock
+  name: wardlock-certs-d4663e84
+  namespace: wardlock
 spec:
   backoffLimit: 10
   template:
@@ -270,7 +313,7 @@ spec:
       serviceAccountName: wardlock-certs
       containers:
         - name: wardlock
-          image: "wardlock:0.3.0"
+          image: "wardlock:0.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -283,7 +326,13 @@ spec:
             - --secret=wardlock-certs
             - --ca-secret=wardlock-ca
             - --nodes=3
-            - "--hosts=localhost,api.wardlock.svc,api.wardlock.svc.cluster.local,wardlock-router.wardlock.svc,wardlock-router.wardlock.svc.cluster.local"
+            - "--hosts=localhost,api,api.wardlock,api.wardlock.svc,api.wardlock.svc.cluster.local,wardlock-router,wardlock-router.wardlock,wardlock-router.wardlock.svc,wardlock-router.wardlock.svc.cluster.local,nodes,nodes.wardlock,nodes.wardlock.svc,nodes.wardlock.svc.cluster.local"
+          env:
+            # In a copy of the namespace these two differ, and the process refuses to start.
+            - {name: WARDLOCK_SERVICE_NAMESPACE, value: "wardlock"}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {apiVersion: v1, fieldPath: "metadata.namespace"}
           resources:
             requests: {cpu: 10m, memory: 64Mi}
             limits: {memory: 256Mi}
@@ -291,10 +340,10 @@ spec:
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: wardlock-certs
-  namespace: "wardlock"
   labels:
     app.kubernetes.io/part-of: wardlock
+  name: wardlock-certs
+  namespace: wardlock
 spec:
   schedule: "17 3 * * *"
   concurrencyPolicy: Forbid
@@ -323,7 +372,7 @@ spec:
           serviceAccountName: wardlock-certs
           containers:
             - name: wardlock
-              image: "wardlock:0.3.0"
+              image: "wardlock:0.4.0"
               imagePullPolicy: IfNotPresent
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
@@ -336,7 +385,13 @@ spec:
                 - --secret=wardlock-certs
                 - --ca-secret=wardlock-ca
                 - --nodes=3
-                - "--hosts=localhost,api.wardlock.svc,api.wardlock.svc.cluster.local,wardlock-router.wardlock.svc,wardlock-router.wardlock.svc.cluster.local"
+                - "--hosts=localhost,api,api.wardlock,api.wardlock.svc,api.wardlock.svc.cluster.local,wardlock-router,wardlock-router.wardlock,wardlock-router.wardlock.svc,wardlock-router.wardlock.svc.cluster.local,nodes,nodes.wardlock,nodes.wardlock.svc,nodes.wardlock.svc.cluster.local"
+              env:
+                # In a copy of the namespace these two differ, and the process refuses to start.
+                - {name: WARDLOCK_SERVICE_NAMESPACE, value: "wardlock"}
+                - name: POD_NAMESPACE
+                  valueFrom:
+                    fieldRef: {apiVersion: v1, fieldPath: "metadata.namespace"}
               resources:
                 requests: {cpu: 10m, memory: 64Mi}
                 limits: {memory: 256Mi}

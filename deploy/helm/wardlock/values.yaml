@@ -1,6 +1,19 @@
 # The manual is deploy/KUBERNETES.md. NAME is the release's name, with `-wardlock` added unless it contains that word.
+# If a parent chart has this one several times, each alias takes the place of `wardlock`.
 
-# No image is published: build it from the same sources as this chart, as the manual shows.
+# Replace `wardlock` in NAME, or all of NAME. The volumes are found by NAME, so choose before you install.
+nameOverride: ""
+fullnameOverride: ""
+# For all objects. The labels also go on the pods.
+commonLabels: {}
+commonAnnotations: {}
+
+global:
+  # Replaces the registry of `image.repository` and `backup.tool.image`.
+  imageRegistry: ""
+  imagePullSecrets: []
+
+# No image is published: push the one of this chart's version to your registry, as deploy/INSTALL.md shows.
 image:
   repository: wardlock
   # The default is the chart's appVersion. To pin a digest, write "TAG@sha256:…".
@@ -27,6 +40,16 @@ resources:
 
 # `required` gives each node its own machine. `preferred` also runs on one, as with kind or minikube.
 spread: required
+# A node's zone is its failure domain: the replicas of a shard go to different zones.
+zones:
+  # machine: an init container reads the machine's label, for which the chart creates a ClusterRole.
+  # pod:     the pod's own label, which Kubernetes sets from 1.35 on.
+  # auto:    `machine` with more than three nodes, and `pod` otherwise.
+  # none:    no failure domains.
+  source: auto
+  label: topology.kubernetes.io/zone
+  # With `required`, a pod stays Pending unless the nodes are spread evenly over at least three zones.
+  spread: preferred
 affinity: {}
 priorityClassName: ""
 # How long a node may wait for its turn to stop. It usually takes seconds.
@@ -37,7 +60,8 @@ nodeSelector: {}
 tolerations: []
 podLabels: {}
 podAnnotations: {}
-# On OpenShift, which assigns the ids, set the three numbers to null.
+# Leaves out runAsUser, runAsGroup and fsGroup, which OpenShift assigns.
+openShift: false
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -46,15 +70,28 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 
-# `text` or `json`.
+# `text` or `json`, for nodes, routers and jobs.
 logFormat: text
 # More settings from deploy/CONFIG.md, except for paths and addresses. For example: {max_session_ttl_s: 10m, console: read-only}
+# The only path is `webhook_ca`, which names a file in `extraVolumeMounts`.
 settings: {}
+# For the nodes, as in a pod's spec. `routers` and `backup` have their own.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+# Skips the hook that runs `wardlock node --check` before each upgrade and rollback.
+skipCheck: false
 
 # Of the Service `api`, which leads to the nodes, and of the routers' Service.
 service:
   type: ClusterIP
   annotations: {}
+  loadBalancerSourceRanges: []
+  loadBalancerClass: ""
+  externalTrafficPolicy: ""
+  # These two also apply to the nodes' headless Service. The default is the cluster's primary IP family.
+  ipFamilyPolicy: ""
+  ipFamilies: []
 clusterDomain: cluster.local
 
 # Routers take the clients' connections off the nodes. Their Service is NAME-router.
@@ -65,6 +102,9 @@ routers:
     limits: {memory: 512Mi}
   # More flags, from `wardlock router --help`.
   args: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 # Listeners for Redis clients (port 6379) and etcd clients (port 2379) on nodes and routers. Both use TLS.
 redis:
@@ -100,7 +140,7 @@ access:
   quotas: {}
   # The audience of the workloads' projected tokens.
   audience: wardlock
-  # Existing namespaces that get the ConfigMap NAME-ca, with the `ca.pem` by which clients verify the cluster.
+  # Existing namespaces that get the ConfigMaps NAME-ca and NAME-ca.NAMESPACE, with the `ca.pem` by which clients verify the cluster.
   publishCA: []
   # When to fetch the API server's signing keys again.
   schedule: "*/5 * * * *"
@@ -139,6 +179,9 @@ backup:
   envSecret: ""
   # An existing service account, for a cloud's workload identity.
   serviceAccountName: ""
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
   resources:
     requests: {cpu: 100m, memory: 1Gi}
     limits: {memory: 1Gi}
@@ -154,4 +197,16 @@ restore:
   # When the last node of the old cluster stopped, such as "2026-01-01T10:00:00Z", or "now".
   stoppedAt: ""
   # More flags, from `wardlock backup restore --help`.
+  args: []
+
+# Makes a new cluster from the volumes that are left after a majority was lost, and starts no nodes. It has the nodes' `resources`.
+recover:
+  enabled: false
+  # The nodes whose volumes are left, such as [2, 5]. The first gets the new cluster.
+  from: []
+  # Without it, the job only reports what may be missing.
+  confirm: false
+  # For `confirm`: how long old clients may still rely on their locks, such as 10m.
+  wait: ""
+  # More flags, from `wardlock kubernetes recover --help`.
   args: []

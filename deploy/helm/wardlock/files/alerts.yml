@@ -1,1 +1,253 @@
-../../../prometheus/alerts.yml
+# Alerts for Wardlock. `page` wakes an operator, `warn` waits for the morning. Each comment gives the reason for a threshold.
+groups:
+  - name: wardlock.alerts
+    rules:
+      # An election takes less than a second: three scrapes in a row do not meet one. If no node answers, no shard
+      # reports.
+      - alert: WardlockShardsDown
+        expr: |
+          count by (cluster) (max by (cluster, shard) (wardlock_server_has_leader) == 0)
+            or max by (cluster) (up{job="wardlock"}) == 0
+        for: 30s
+        labels: {severity: page}
+        annotations:
+          summary: "Shards of {{ $labels.cluster }} have no leader, or no node answers"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockshardsdown
+
+      # A restart takes seconds.
+      - alert: WardlockNodeDown
+        expr: up{job="wardlock"} == 0
+        for: 2m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.cluster }} does not answer"
+          # The number that commands take. A node that is down has told it before.
+          node: &node >-
+            {{ range printf "last_over_time(wardlock_node_info{cluster=%q, instance=%q}[1d])" $labels.cluster $labels.instance
+            | query }}{{ .Labels.node }}{{ end }}
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodedown
+
+      # Of three nodes no further one may fail.
+      - alert: WardlockNodeDown
+        expr: up{job="wardlock"} == 0
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.cluster }} does not answer"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodedown
+
+      # systemd restarts a node within a second, so a crash loop never looks down for long. An upgrade and its rollback
+      # are two.
+      - alert: WardlockNodeRestarts
+        expr: changes(process_start_time_seconds{job="wardlock"}[15m]) > 3
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.cluster }} restarts again and again"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknoderestarts
+
+      # The other nodes have a leader, and this one does not hear it.
+      - alert: WardlockNodeCutOff
+        expr: |
+          wardlock_shards_without_leader > 0
+            unless on (cluster) max by (cluster, shard) (wardlock_server_has_leader) == 0
+        for: 2m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.cluster }} runs, but does not hear the leaders"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodecutoff
+
+      # A restart takes seconds.
+      - alert: WardlockRouterDown
+        expr: up{job="wardlock-router"} == 0
+        for: 2m
+        labels: {severity: warn}
+        annotations:
+          summary: "The router {{ $labels.instance }} of {{ $labels.cluster }} does not answer"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrouterdown
+
+      # A change counts twice, where it ends and where it begins. A rolling restart moves a leadership up to twice for
+      # each replica.
+      - alert: WardlockLeadersFlap
+        expr: count by (cluster) (sum by (cluster, shard) (increase(wardlock_leader_changes_total[10m])) > 24)
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} shards of {{ $labels.cluster }} change their leader again and again"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockleadersflap
+
+      # It lacks an entry that another replica had a minute ago. Less is only the time between two scrapes.
+      - alert: WardlockReplicaBehind
+        expr: |
+          count by (cluster, instance) (
+            wardlock_raft_proposals_applied_total
+              < on (cluster, shard) group_left () max by (cluster, shard) (wardlock_raft_proposals_applied_total offset 1m)
+          )
+        for: 5m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} of {{ $labels.cluster }} are more than a minute behind"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockreplicabehind
+
+      # Only while all nodes run and the shard has a leader: other alerts name those causes.
+      - alert: WardlockReplicaMissing
+        expr: |
+          count by (cluster) (
+            (max by (cluster, shard) (wardlock_shard_replicas{state="present"}) > 0)
+              < max by (cluster, shard) (wardlock_shard_replicas{state="wanted"})
+          ) and min by (cluster) (up{job="wardlock"}) == 1
+        for: 5m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value }} shards of {{ $labels.cluster }} lack a replica although all nodes run"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockreplicamissing
+
+      # Six commits of 50 ms in a row are the silence that starts an election.
+      - alert: WardlockDiskSlow
+        expr: instance:wardlock_slow_fsyncs:ratio_rate5m > 0.01
+        for: 10m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the fsyncs on {{ $labels.instance }} take more than 50 ms"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdiskslow
+
+      # Four times the mark below which the node refuses new locks, as in `wardlock doctor`.
+      - alert: WardlockDiskFull
+        expr: wardlock_disk_free_bytes < 4 * wardlock_disk_low_bytes
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdiskfull
+
+      # A leak fills the last fifth quickly, and then every client is refused.
+      - alert: WardlockMemoryFull
+        expr: wardlock_memory_used_bytes / wardlock_memory_budget_bytes >= 0.8
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockmemoryfull
+
+      # In the last fifth of a certificate's lifetime, as in `wardlock doctor`. An earlier release does not report that time.
+      - alert: WardlockCertificateEnds
+        expr: |
+          wardlock_cert_renewal_timestamp_seconds < time()
+            or wardlock_client_cert_renewal_timestamp_seconds < time()
+            or (wardlock_cert_expiry_timestamp_seconds < time() + 30 * 86400 unless wardlock_cert_renewal_timestamp_seconds)
+        for: 1m
+        labels: {severity: warn}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }}, of its CA or of a client there is due for renewal"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockcertificateends
+
+      # One wrong token is a typo. A steady stream is a rotated key of an issuer, or a credential that has expired.
+      - alert: WardlockUnauthenticated
+        expr: sum by (cluster) (rate(wardlock_access_refusals_total{result="unauthenticated"}[5m])) > 0
+        for: 10m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.cluster }} keeps refusing credentials"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockunauthenticated
+
+      # At 1 requests are refused. The last fifth is the time to act.
+      - alert: WardlockLimitNear
+        expr: |
+          wardlock_limit_used_ratio > 0.8
+            or label_replace(process_open_fds{job=~"wardlock(-router)?"} / process_max_fds, "limit", "open_files", "", "") > 0.8
+        for: 5m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocklimitnear
+
+      # Waits and watches are refused already. The use drops below 1 whenever a connection ends, so its peak counts.
+      - alert: WardlockGatewayFull
+        expr: max_over_time(wardlock_limit_used_ratio{limit="http_connections"}[1m]) >= 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has reached its limit of HTTP connections, and refuses waits and watches"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockgatewayfull
+
+      # Single clients die every day. One in twenty at once is a network or a release.
+      - alert: WardlockSessionsLost
+        expr: |
+          sum by (cluster) (increase(wardlock_session_expired_total{reason="session-expired"}[5m]))
+            > 10 + 0.05 * sum by (cluster) (wardlock_sessions)
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value | humanize }} sessions of {{ $labels.cluster }} expired within five minutes"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocksessionslost
+
+      # Clients send a keep-alive with two thirds of the TTL left. With a fifth left they have missed one and are late.
+      - alert: WardlockSessionsAtRisk
+        expr: cluster:wardlock_late_keepalives:ratio_rate5m > 0.01
+        for: 10m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the keep-alives of {{ $labels.cluster }} come almost too late"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocksessionsatrisk
+
+      # One stuck lock hides behind a thousand busy ones in every rate. Candidates of elections do not count.
+      - alert: WardlockQueueStands
+        expr: max by (cluster) (wardlock_oldest_seconds{what="waiter"}) > 600
+        labels: {severity: page}
+        annotations:
+          summary: "A request in {{ $labels.cluster }} has waited for a lock for {{ $value | humanizeDuration }}"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockqueuestands
+
+      # Ten times what an availability of 99.9 % allows.
+      - alert: WardlockHttpFails
+        expr: cluster:wardlock_failed_requests:ratio_rate2m > 0.01
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the HTTP requests to {{ $labels.cluster }} fail"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockhttpfails
+
+      # Ten times the 10 ms that a write should take. The time in the queue of a lock is no part of it.
+      - alert: WardlockWritesSlow
+        expr: cluster:wardlock_slow_commits:ratio_rate5m > 0.01
+        for: 10m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the commits of {{ $labels.cluster }} take more than 100 ms"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockwritesslow
+
+      # Each dead letter is an event that its target has not got.
+      - alert: WardlockWebhooksDead
+        expr: sum by (cluster) (increase(wardlock_webhook_deliveries_total{result="dead"}[1h])) > 0
+        labels: {severity: warn}
+        annotations:
+          summary: "Webhooks of {{ $labels.cluster }} gave up on {{ $value | humanize }} events within an hour"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockwebhooksdead
+
+      # The age also shows a backup that hangs, which counts no failure. A node without any backup reports the time 0, and
+      # gets ten minutes for its first one.
+      - alert: WardlockBackupOld
+        expr: time() - wardlock_backup_last_success_timestamp_seconds > 3 * (wardlock_backup_interval_seconds > 0)
+        for: 10m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.cluster }} has missed three scheduled backups, or has never saved one"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockbackupold
+
+      # Without targets all other alerts are silent.
+      - alert: WardlockNotScraped
+        expr: absent(up{job="wardlock"})
+        for: 5m
+        labels: {severity: warn}
+        annotations:
+          summary: "Prometheus has no target in the job wardlock"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknotscraped

@@ -5,8 +5,9 @@
 {{/* The names by which clients reach a gateway, separated by commas. `localhost` is for `kubectl port-forward`. */}}
 {{- define "wardlock.hosts" -}}
 {{- $hosts := list "localhost" }}
-{{- range list (include "wardlock.apiHost" .) (printf "%s-router.%s.svc" (include "wardlock.name" .) .Release.Namespace) }}
-{{- $hosts = concat $hosts (list . (printf "%s.%s" . $.Values.clusterDomain)) }}
+{{- range list (include "wardlock.apiService" .) (print (include "wardlock.name" .) "-router") (include "wardlock.nodesService" .) }}
+{{- $name := print . "." $.Release.Namespace }}
+{{- $hosts = concat $hosts (list . $name (print $name ".svc") (print $name ".svc." $.Values.clusterDomain)) }}
 {{- end -}}
 {{ concat $hosts (.Values.certificates.hosts | default list) | uniq | join "," }}
 {{- end }}
@@ -72,4 +73,11 @@ No file is optional: the kubelet would create a directory for a missing subPath,
 - {name: tls, mountPath: /certs, readOnly: true}
 # Only this node's key. Such a mount is never updated, so a renewal keeps the key.
 - {name: keys, mountPath: /keys/node.key, subPathExpr: node-$(WARDLOCK_NODE).key, readOnly: true}
+{{- end }}
+
+{{/* The CAs in an existing Secret, as a JSON array. Takes (list $ SECRET). */}}
+{{- define "wardlock.authorities" -}}
+{{- $data := (lookup "v1" "Secret" (first .).Release.Namespace (last .)).data | default dict }}
+{{- $pem := get $data "ca.pem" | default (get $data "ca.crt") | b64dec | nospace }}
+{{- regexFindAll "BEGINCERTIFICATE-----[^-]+" $pem -1 | uniq | toJson }}
 {{- end }}

@@ -1,60 +1,35 @@
-{{/* The name of the StatefulSet, and the prefix of the other objects' names. */}}
-{{- define "wardlock.name" -}}
-{{ .Release.Name }}{{ if not (contains "wardlock" .Release.Name) }}-wardlock{{ end }}
+{{/*
+`helm upgrade --reuse-values` keeps the defaults of the previous chart. So every value that 0.3.0 lacks may be missing.
+*/}}
+
+{{/* "restore" or "recover" while a job has the volumes, and no node runs. Otherwise empty. */}}
+{{- define "wardlock.offline" -}}
+{{ if .Values.restore.enabled }}restore{{ else if (.Values.recover).enabled }}recover{{ end }}
 {{- end }}
 
-{{/* The release `wardlock` has the Services of the 0.2.0 manifest, whose names have no prefix. */}}
-{{- define "wardlock.nodesService" -}}
-{{ if ne .Release.Name "wardlock" }}{{ include "wardlock.name" . }}-{{ end }}nodes
+{{/* Empty for an image of 0.3, which lacks `--check`, `kubernetes zone` and `kubernetes recover`. */}}
+{{- define "wardlock.isCurrentImage" -}}
+{{ if not (regexMatch "^v?0\\.3([^0-9]|$)" .Values.image.tag) }}true{{ end }}
 {{- end }}
 
-{{- define "wardlock.apiService" -}}
-{{ if ne .Release.Name "wardlock" }}{{ include "wardlock.name" . }}-{{ end }}api
+{{/* Empty under `helm template`, which knows API versions but not their kinds. */}}
+{{- define "wardlock.knowsCluster" -}}
+{{ if .Capabilities.APIVersions.Has "apps/v1/StatefulSet" }}true{{ end }}
 {{- end }}
 
-{{- define "wardlock.apiHost" -}}
-{{ include "wardlock.apiService" . }}.{{ .Release.Namespace }}.svc
-{{- end }}
-
-{{/* Takes (list $ NUMBER). */}}
-{{- define "wardlock.nodeHost" -}}
-{{- $ := first . -}}
-{{ include "wardlock.name" $ }}-{{ last . }}.{{ include "wardlock.nodesService" $ }}.{{ $.Release.Namespace }}.svc
-{{- end }}
-
-{{/* The QUIC addresses of the first three nodes, from which a client learns the others. */}}
-{{- define "wardlock.seeds" -}}
-{{ range until 3 }}{{ if . }},{{ end }}{{ include "wardlock.nodeHost" (list $ (add1 .)) }}:7401{{ end }}
+{{/* A map as YAML, without its empty entries, which the API server would drop. */}}
+{{- define "wardlock.fields" -}}
+{{- $fields := dict }}
+{{- range $field, $value := . }}{{ if $value }}{{ $_ := set $fields $field $value }}{{ end }}{{ end }}
+{{- with $fields }}{{ toYaml . }}{{ end }}
 {{- end }}
 
 {{/*
-The next four take (list $ COMPONENT), where the nodes' component is "". A StatefulSet's selector is immutable, and that
-of 0.2.0 has only this label, so its value must tell releases and components apart.
+Takes (list $ COMPONENT), where the nodes' component is "". A StatefulSet's selector is immutable, and that of 0.2.0 has only
+this label, so its value must tell releases and components apart.
 */}}
 {{- define "wardlock.selector" -}}
-app.kubernetes.io/name: {{ include "wardlock.name" (first .) }}{{ with last . }}-{{ . }}{{ end }}
-{{- end }}
-
-{{- define "wardlock.metadata" -}}
-name: {{ include "wardlock.name" (first .) }}{{ with last . }}-{{ . }}{{ end }}
-{{ include "wardlock.namespaceAndLabels" (first .) }}
-{{- end }}
-
-{{- define "wardlock.podLabels" -}}
-{{ include "wardlock.selector" . }}
-{{ include "wardlock.labels" (first .) }}
-{{- with (first .).Values.podLabels }}
-{{ toYaml . }}
-{{- end }}
-{{- end }}
-
-{{- define "wardlock.podMetadata" -}}
-labels:
-  {{- include "wardlock.podLabels" . | nindent 2 }}
-{{- with (first .).Values.podAnnotations }}
-annotations:
-  {{- toYaml . | nindent 2 }}
-{{- end }}
+app.kubernetes.io/name: {{ include "wardlock.name" (first .) }}{{ with index . 1 }}-{{ . }}{{ end }}
 {{- end }}
 
 {{/* No label has a version, so a new chart alone restarts no pod. */}}
@@ -62,43 +37,28 @@ annotations:
 app.kubernetes.io/part-of: {{ include "wardlock.name" . }}
 {{- end }}
 
-{{- define "wardlock.namespaceAndLabels" -}}
-namespace: {{ .Release.Namespace | quote }}
-labels:
-  {{- include "wardlock.labels" . | nindent 2 }}
+{{/*
+Takes (list $ COMPONENT), and optionally a map that adds or replaces fields.
+
+A copy of the namespace has Helm's record of the release, too. If that named the namespace of each object, `helm uninstall` in
+the copy would delete the originals.
+*/}}
+{{- define "wardlock.metadata" -}}
+{{- $ := first . }}
+{{- $fields := dict "labels" $.Values.commonLabels "annotations" $.Values.commonAnnotations | include "wardlock.fields" | fromYaml }}
+{{- $_ := set $fields "name" (list (include "wardlock.name" $) (index . 1) | compact | join "-") }}
+{{- if not (include "wardlock.knowsCluster" $) }}{{ $_ = set $fields "namespace" $.Release.Namespace }}{{ end }}
+{{- $own := dict "labels" (include "wardlock.labels" $ | fromYaml) }}
+{{- mergeOverwrite $fields $own (slice . 2 | first | include "wardlock.fields" | fromYaml) | toYaml }}
 {{- end }}
 
-{{/* The fields that all pods share. */}}
-{{- define "wardlock.pod" -}}
-enableServiceLinks: false
-securityContext:
-  {{- toYaml .Values.podSecurityContext | nindent 2 }}
-{{- with .Values.image.pullSecrets }}
-imagePullSecrets:
-  {{- range . }}
-  - name: {{ quote . }}
-  {{- end }}
-{{- end }}
-{{- range $field, $value := pick .Values "nodeSelector" "tolerations" }}
-{{- if $value }}
-{{ toYaml (dict $field $value) }}
-{{- end }}
-{{- end }}
-{{- end }}
-
-{{/* The fields that all containers with Wardlock's image share. */}}
-{{- define "wardlock.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-imagePullPolicy: {{ .Values.image.pullPolicy }}
-terminationMessagePolicy: FallbackToLogsOnError
-{{ include "wardlock.restricted" . }}
-{{- end }}
-
-{{- define "wardlock.restricted" -}}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+{{/* Takes (list $ COMPONENT), and optionally a map of more annotations. */}}
+{{- define "wardlock.podMetadata" -}}
+{{- $ := first . }}
+{{- $own := print (include "wardlock.selector" .) "\n" (include "wardlock.labels" $) | fromYaml }}
+{{- $labels := merge $own ($.Values.podLabels | default dict) ($.Values.commonLabels | default dict) }}
+{{- $annotations := merge (slice . 2 | first | default dict) ($.Values.podAnnotations | default dict) }}
+{{- include "wardlock.fields" (dict "labels" $labels "annotations" $annotations) }}
 {{- end }}
 
 {{/* The ports of the Service `api`, by name. */}}
@@ -108,36 +68,21 @@ https: 7400
 {{ if .Values.etcd.enabled }}etcd: 2379{{ end }}
 {{- end }}
 
-{{/* The Service of the nodes' gateways or of the routers, without its name. Takes (list $ COMPONENT). */}}
+{{/* The Service of the nodes' gateways or of the routers. Takes (list $ COMPONENT NAME). */}}
 {{- define "wardlock.gatewayService" -}}
-{{- $ := first . }}
-  {{- include "wardlock.namespaceAndLabels" $ | nindent 2 }}
-  {{- with $.Values.service.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+{{- $ := first . -}}
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "wardlock.metadata" (list $ "" (dict "name" (last .) "annotations" $.Values.service.annotations)) | nindent 2 }}
 spec:
-  type: {{ $.Values.service.type }}
+  {{- include "wardlock.fields" (omit $.Values.service "annotations") | nindent 2 }}
   selector:
     {{- include "wardlock.selector" . | nindent 4 }}
   ports:
     {{- range $name, $port := include "wardlock.clientPorts" $ | fromYaml }}
-    - {name: {{ $name }}, port: {{ $port }}}
+    - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $port }}, protocol: TCP}
     {{- end }}
-{{- end }}
-
-{{/* The TCP ports of a node or a router. */}}
-{{- define "wardlock.ports" -}}
-{{- range $name, $port := include "wardlock.clientPorts" . | fromYaml -}}
-- {name: {{ $name }}, containerPort: {{ $port }}}
-{{ end -}}
-- {name: probes, containerPort: 7409}
-{{- end }}
-
-{{/* The environment of a job that calls the cluster. It mounts "wardlock.clientVolume" at /certs. */}}
-{{- define "wardlock.clientEnv" -}}
-- {name: WARDLOCK_SERVER, value: {{ include "wardlock.seeds" . | quote }}}
-- {name: WARDLOCK_CERTS, value: /certs}
 {{- end }}
 
 {{/* A flat map as TOML. `toToml` would write the integers of a values file as floats. */}}
@@ -147,29 +92,20 @@ spec:
 {{- end }}
 {{- end }}
 
-{{/* The nodes' configuration file, without the members. */}}
-{{- define "wardlock.settings" -}}
-data_dir = "/var/lib/wardlock/data"
-certs = "/certs"
-listen_quic = "0.0.0.0:7401"
-listen_http = "0.0.0.0:7400"
-listen_probes = "0.0.0.0:7409"
-shards = {{ .Values.shards }}
-{{- if .Values.redis.enabled }}
-redis_listen = "0.0.0.0:6379"
+{{/* A quantity as the API server stores it: 0.5 is 500m, and 1024Mi is 1Gi. */}}
+{{- define "wardlock.quantity" -}}
+{{- $text := toString . }}
+{{- if regexMatch "^[0-9]*\\.?[0-9]+([mkMGT]|[KMGT]i)?$" $text }}
+  {{- $unit := trimAll "0123456789." $text }}
+  {{- $factors := dict "m" 0.001 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 }}
+  {{- $amount := mulf (trimSuffix $unit $text) (get $factors $unit) 1000 | ceil | int64 }}
+  {{- $text = print $amount "m" }}
+  {{- range hasSuffix "i" $unit | ternary (list "" "Ki" "Mi" "Gi" "Ti") (list "" "k" "M" "G" "T") }}
+    {{- $factor := mul (get $factors .) 1000 }}
+    {{- if not (mod $amount $factor) }}{{ $text = print (div $amount $factor) (empty $amount | ternary "" .) }}{{ end }}
+  {{- end }}
 {{- end }}
-{{- include "wardlock.toml" .Values.settings }}
-{{- end }}
-
-{{/* Settings that 0.2.0 lacks. A pod of 0.2.0 that restarts during an upgrade would reject them in the shared file. */}}
-{{- define "wardlock.nodeEnv" -}}
-- {name: WARDLOCK_KEY_FILE, value: /keys/node.key}
-{{- if ne .Values.logFormat "text" }}
-- {name: WARDLOCK_LOG_FORMAT, value: {{ .Values.logFormat }}}
-{{- end }}
-{{- if .Values.etcd.enabled }}
-- {name: WARDLOCK_ETCD_LISTEN, value: "0.0.0.0:2379"}
-{{- end }}
+{{- $text }}
 {{- end }}
 
 {{- define "wardlock.claimSpec" -}}
@@ -177,8 +113,9 @@ accessModes: [ReadWriteOnce]
 {{- with .Values.storage.className }}
 storageClassName: {{ quote . }}
 {{- end }}
+volumeMode: Filesystem
 resources:
-  requests: {storage: {{ .Values.storage.size }}}
+  requests: {storage: {{ include "wardlock.quantity" .Values.storage.size }}}
 {{- end }}
 
 {{/* Takes (list $ COMPONENT). */}}

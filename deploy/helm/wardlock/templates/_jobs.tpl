@@ -1,9 +1,9 @@
 {{/*
-A job's pod is the template "wardlock.COMPONENTPod". No job is a Helm hook, so Helm, GitOps tools and `kubectl apply`
-treat them alike.
+A job's pod is the template "wardlock.COMPONENTPod". No job that changes anything is a Helm hook, so Helm, GitOps tools and
+`kubectl apply` treat them alike.
 */}}
 
-{{/* Takes (list $ COMPONENT). */}}
+{{/* Takes the same as "wardlock.podMetadata". */}}
 {{- define "wardlock.jobTemplate" -}}
 template:
   metadata:
@@ -12,7 +12,7 @@ template:
     # A pod that has failed keeps its log.
     restartPolicy: Never
     {{- include "wardlock.pod" (first .) | nindent 4 }}
-    {{- include (printf "wardlock.%sPod" (last .)) (first .) | nindent 4 }}
+    {{- include (printf "wardlock.%sPod" (index . 1)) (first .) | nindent 4 }}
 {{- end }}
 
 {{/* Takes (list $ COMPONENT RETRIES). A Job is immutable, so each version of it has its own name. */}}
@@ -51,17 +51,16 @@ resources:
 {{- end }}
 
 {{/*
-Lets a job's service account write the named objects, and no others. Takes (list $ COMPONENT NAMESPACE RESOURCE NAMES).
+Lets a job's service account write the named objects, and no others. Takes (list $ COMPONENT METADATA RESOURCE NAMES).
 `create` can be limited to names because the jobs create with server-side apply.
 */}}
 {{- define "wardlock.role" -}}
 {{- $ := first . }}
-{{- $name := printf "%s-%s" (include "wardlock.name" $) (index . 1) -}}
-{{- $metadata := dict "name" $name "namespace" (index . 2) "labels" (include "wardlock.labels" $ | fromYaml) -}}
+{{- $metadata := include "wardlock.metadata" (slice . 0 3) -}}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  {{- toYaml $metadata | nindent 2 }}
+  {{- $metadata | nindent 2 }}
 rules:
   - apiGroups: [""]
     resources: [{{ index . 3 }}]
@@ -71,8 +70,15 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  {{- toYaml $metadata | nindent 2 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+  {{- $metadata | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ (fromYaml $metadata).name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote $.Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ include "wardlock.name" $ }}-{{ index . 1 }}, namespace: {{ quote $.Release.Namespace }}}
+{{- end }}
+
+{{- define "wardlock.jobEnv" -}}
+{{ include "wardlock.env" . }}
+{{- if eq .Values.logFormat "json" }}
+- {name: WARDLOCK_OUTPUT, value: json}
+{{- end }}
 {{- end }}

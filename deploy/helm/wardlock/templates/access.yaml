@@ -42,8 +42,12 @@ containers:
       {{- with .Values.access.publishCA }}
       - --publish-ca={{ join "," . }}
       - --ca-config-map={{ include "wardlock.name" $ }}-ca
+      {{- if include "wardlock.isCurrentImage" $ }}
+      - --own-ca-config-map={{ include "wardlock.uniqueName" (list $ "ca") }}
+      {{- end }}
       {{- end }}
     env:
+      {{- include "wardlock.jobEnv" . | nindent 6 }}
       {{- include "wardlock.clientEnv" . | nindent 6 }}
     {{- include "wardlock.jobResources" . | nindent 4 }}
     volumeMounts:
@@ -55,7 +59,7 @@ volumes:
     configMap: {name: {{ include "wardlock.name" . }}-access}
 {{- end }}
 
-{{- if and .Values.access.enabled (not .Values.restore.enabled) }}
+{{- if and .Values.access.enabled (not (include "wardlock.offline" .)) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -68,9 +72,10 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   {{- include "wardlock.metadata" (list . "access") | nindent 2 }}
+{{- $maps := list (print (include "wardlock.name" .) "-ca") (include "wardlock.uniqueName" (list . "ca")) }}
 {{- range .Values.access.publishCA }}
 ---
-{{ include "wardlock.role" (list $ "access" . "configmaps" (list (printf "%s-ca" (include "wardlock.name" $)))) }}
+{{ include "wardlock.role" (list $ "access" (dict "name" (include "wardlock.uniqueName" (list $ "access")) "namespace" .) "configmaps" $maps) }}
 {{- end }}
 ---
 {{ include "wardlock.job" (list . "access" 10) }}

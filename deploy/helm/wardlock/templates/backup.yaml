@@ -9,7 +9,7 @@ serviceAccountName: {{ quote . }}
 {{- with $backup.tool.image }}
 initContainers:
   - name: tool
-    image: {{ quote . }}
+    image: {{ include "wardlock.image" (list $ .) }}
     command: [cp, {{ quote $backup.tool.path }}, /tools/]
     {{- include "wardlock.restricted" $ | nindent 4 }}
     {{- include "wardlock.jobResources" $ | nindent 4 }}
@@ -22,24 +22,26 @@ containers:
     args:
       {{- index . 1 | toYaml | nindent 6 }}
     env:
+      {{- include "wardlock.jobEnv" $ | nindent 6 }}
       {{- include "wardlock.clientEnv" $ | nindent 6 }}
       - {name: PATH, value: "/tools:/usr/local/bin:/usr/bin:/bin"}
       - {name: HOME, value: /tmp}
+      - {name: WARDLOCK_CLUSTER, value: {{ include "wardlock.cluster" $ | trimSuffix (has "--drill" (index . 1) | ternary "-drill" "") | quote }}}
+      {{- include "wardlock.extraEnv" (list $backup 6) }}
     {{- with $backup.envSecret }}
     envFrom:
       - secretRef: {name: {{ quote . }}}
     {{- end }}
-    resources:
-      {{- toYaml $backup.resources | nindent 6 }}
+    {{- include "wardlock.resources" $backup.resources | nindent 4 }}
     volumeMounts:
-      {{- index . 2 | toYaml | nindent 6 }}
+      {{- concat (index . 2) ($backup.extraVolumeMounts | default list) | toYaml | nindent 6 }}
       - {name: tools, mountPath: /tools, readOnly: true}
       - {name: tmp, mountPath: /tmp}
       {{- if $backup.claimName }}
       - {name: backups, mountPath: /backups}
       {{- end }}
 volumes:
-  {{- last . | toYaml | nindent 2 }}
+  {{- concat (last .) ($backup.extraVolumes | default list) | toYaml | nindent 2 }}
   - {name: tools, emptyDir: {}}
   - {name: tmp, emptyDir: {}}
   {{- with $backup.claimName }}
@@ -61,6 +63,8 @@ volumes:
 
 {{- define "wardlock.restorePod" -}}
 {{- $mounts := list (dict "name" "data" "mountPath" "/var/lib/wardlock") }}
+{{- /* The kubelet creates this directory. A node that finds it without data refuses to bootstrap a cluster. */}}
+{{- $mounts = append $mounts (dict "name" "data" "mountPath" "/restore-begun" "subPath" "restore-begun") }}
 {{- $claim := dict "claimName" (printf "data-%s-1" (include "wardlock.name" .)) }}
 {{- $volumes := list (dict "name" "data" "persistentVolumeClaim" $claim) }}
 {{- with .Values.affinity }}
@@ -69,7 +73,8 @@ volumes:
 {{ end }}
 {{- with .Values.restore }}
 {{- $source := empty .file | ternary (print "--download=" .download) (print "/backups/" .file) }}
-{{- $args := list "backup" "restore" $source "--data-dir=/var/lib/wardlock/data" (print "--stopped-at=" .stoppedAt) }}
+{{- $args := list "backup" "restore" $source "--data-dir=/var/lib/wardlock/data" }}
+{{- if not (has "--drill" .args) }}{{ $args = append $args (print "--stopped-at=" .stoppedAt) }}{{ end }}
 {{- with .identitySecret }}
 {{- $args = append $args "--identity=/identity/identity" }}
 {{- $mounts = append $mounts (dict "name" "identity" "mountPath" "/identity" "readOnly" true) }}
@@ -79,24 +84,25 @@ volumes:
 {{- end }}
 {{- end }}
 
+{{/* The annotations of an object that outlives its release. */}}
+{{- define "wardlock.keep" -}}
+helm.sh/resource-policy: keep
+argocd.argoproj.io/sync-options: Prune=false,Delete=false
+argocd.argoproj.io/compare-options: IgnoreExtraneous
+kustomize.toolkit.fluxcd.io/prune: disabled
+{{- end }}
+
 {{- if .Values.restore.enabled }}
 # The StatefulSet finds this claim by its name, after the release has let go of it.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: data-{{ include "wardlock.name" . }}-1
-  namespace: {{ quote .Release.Namespace }}
-  labels:
-    {{- include "wardlock.selector" (list . "") | nindent 4 }}
-  annotations:
-    helm.sh/resource-policy: keep
-    argocd.argoproj.io/sync-options: Prune=false,Delete=false
-    argocd.argoproj.io/compare-options: IgnoreExtraneous
-    kustomize.toolkit.fluxcd.io/prune: disabled
+  {{- $own := dict "name" (printf "data-%s-1" (include "wardlock.name" .)) "labels" (include "wardlock.selector" (list . "") | fromYaml) }}
+  {{- include "wardlock.metadata" (list . "" (set $own "annotations" (include "wardlock.keep" . | fromYaml))) | nindent 2 }}
 spec:
   {{- include "wardlock.claimSpec" . | nindent 2 }}
 ---
 {{ include "wardlock.job" (list . "restore" 1) }}
-{{- else if .Values.backup.enabled }}
+{{- else if and .Values.backup.enabled (not (include "wardlock.offline" .)) }}
 {{ include "wardlock.cronJob" (list . "backup" .Values.backup.schedule 3000) }}
 {{- end }}

@@ -18,7 +18,7 @@ spec:
   issuerRef: {name: {{ $name }}-self-signed}
   isCA: true
   commonName: Wardlock
-  duration: 87600h
+  duration: 87600h0m0s
   # With the same key, certificates from before and after a renewal of the CA trust each other.
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
 ---
@@ -43,7 +43,7 @@ metadata:
 spec:
   secretName: {{ $name }}-{{ . }}
   issuerRef: {{ $options.issuerRef | default (dict "name" (print $name "-issuer")) | toJson }}
-  duration: {{ $options.duration }}
+  duration: {{ $options.duration }}0m0s
   {{- $identity := eq . "router" | ternary "router.client.wardlock" (print . ".wardlock") }}
   commonName: {{ $identity }}
   {{- if eq . "client" }}

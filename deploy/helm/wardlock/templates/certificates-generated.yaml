@@ -13,6 +13,8 @@ containers:
       {{- if .Values.routers.replicas }}
       - --router
       {{- end }}
+    env:
+      {{- include "wardlock.jobEnv" . | nindent 6 }}
     {{- include "wardlock.jobResources" . | nindent 4 }}
 {{- end }}
 
@@ -23,7 +25,7 @@ kind: ServiceAccount
 metadata:
   {{- include "wardlock.metadata" (list . "certs") | nindent 2 }}
 ---
-{{ include "wardlock.role" (list . "certs" .Release.Namespace "secrets" $secrets) }}
+{{ include "wardlock.role" (list . "certs" dict "secrets" $secrets) }}
 ---
 {{ include "wardlock.job" (list . "certs" 10) }}
 ---

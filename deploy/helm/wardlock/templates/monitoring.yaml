@@ -6,8 +6,7 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  {{- include "wardlock.metadata" (list $ $component) | nindent 2 }}
-    {{- with $.Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "wardlock.metadata" (list $ $component (dict "labels" $.Values.monitoring.labels)) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -29,13 +28,11 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  {{- include "wardlock.metadata" (list . "") | nindent 2 }}
-    {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "wardlock.metadata" (list . "" (dict "labels" .Values.monitoring.labels)) | nindent 2 }}
 spec:
   groups:
     {{- range list "files/recording.yml" "files/alerts.yml" }}
-    {{- $lost := printf "%s has no rules: it must be a symbolic link into deploy/prometheus" . }}
-    {{- ($.Files.Get . | fromYaml).groups | required $lost | toYaml | nindent 4 }}
+    {{- ($.Files.Get . | fromYaml).groups | toYaml | nindent 4 }}
     {{- end }}
     {{- $jobs := printf "{namespace=%q, cronjob=~\"%s-(certs|access|backup)\"}" .Release.Namespace $name }}
     - name: wardlock.kubernetes
@@ -65,13 +62,10 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "wardlock.metadata" (list . "dashboards") | nindent 2 }}
-    {{- with .Values.monitoring.dashboardLabels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "wardlock.metadata" (list . "dashboards" (dict "labels" .Values.monitoring.dashboardLabels)) | nindent 2 }}
 data:
   {{- /* The sidecar writes the files of all ConfigMaps into one directory. */}}
   {{- range $path, $_ := .Files.Glob "files/dashboards/*.json" }}
   wardlock-{{ base $path }}: {{ $.Files.Get $path | toRawJson }}
-  {{- else }}
-  {{- fail "files/dashboards is empty: it must be a symbolic link to deploy/grafana/dashboards" }}
   {{- end }}
 {{- end }}

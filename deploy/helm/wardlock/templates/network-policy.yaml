@@ -19,13 +19,13 @@ spec:
       ports:
         - {port: 7401, protocol: UDP}
         {{- range include "wardlock.clientPorts" $ | fromYaml }}
-        - {port: {{ . }}}
+        - {port: {{ . }}, protocol: TCP}
         {{- end }}
     {{- end }}
     {{- with .Values.networkPolicy.monitoring }}
     - from:
         {{- toYaml . | nindent 8 }}
       ports:
-        - {port: 7409}
+        - {port: 7409, protocol: TCP}
     {{- end }}
 {{- end }}

@@ -1,11 +1,7 @@
-{{- if and .Values.routers.replicas (not .Values.restore.enabled) }}
+{{- if and .Values.routers.replicas (not (include "wardlock.offline" .)) }}
 {{- $routers := list . "router" }}
 {{- $selector := include "wardlock.selector" $routers | printf "{%s}" }}
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ include "wardlock.name" . }}-router
-  {{- include "wardlock.gatewayService" $routers }}
+{{ include "wardlock.gatewayService" (append $routers (print (include "wardlock.name" .) "-router")) }}
 ---
 {{ include "wardlock.disruptionBudget" $routers }}
 ---
@@ -35,27 +31,10 @@ spec:
         - name: wardlock
           {{- include "wardlock.container" . | nindent 10 }}
           args:
-            - router
-            - --join={{ include "wardlock.seeds" . }}
-            - --certs=/certs
-            - --listen-http=0.0.0.0:7400
-            - --listen-probes=0.0.0.0:7409
-            {{- range $name, $port := omit (include "wardlock.clientPorts" . | fromYaml) "https" }}
-            - --{{ $name }}-listen=0.0.0.0:{{ $port }}
-            {{- end }}
-            {{- range .Values.routers.args }}
-            - {{ quote . }}
-            {{- end }}
+            {{- include "wardlock.routerArgs" . | nindent 12 }}
           env:
-            - {name: WARDLOCK_LOG_FORMAT, value: {{ .Values.logFormat }}}
-            {{- /* A client gets the same answer from a router as from a node. */}}
-            {{- $settings := .Values.settings | default dict }}
-            {{- $targets := concat ($settings.webhook_targets | default list) ($settings.webhook_private_targets | default list) }}
-            {{- range $key, $value := set (pick $settings "cluster" "console" "http_origins") "webhook_targets" $targets }}
-            {{- if $value }}
-            - {name: WARDLOCK_{{ upper $key }}, value: {{ join "," $value | quote }}}
-            {{- end }}
-            {{- end }}
+            {{- include "wardlock.routerEnv" . | nindent 12 }}
+            {{- include "wardlock.extraEnv" (list .Values.routers 12) }}
           ports:
             {{- include "wardlock.ports" . | nindent 12 }}
           livenessProbe:
@@ -67,11 +46,12 @@ spec:
           # The Service must stop sending here before the gateway closes.
           lifecycle:
             preStop: {sleep: {seconds: 5}}
-          resources:
-            {{- toYaml .Values.routers.resources | nindent 12 }}
+          {{- include "wardlock.resources" .Values.routers.resources | nindent 10 }}
           volumeMounts:
             - {name: tls, mountPath: /certs, readOnly: true}
+            {{- with .Values.routers.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         {{- $files := dict "ca.pem" "ca.pem" "client.pem" "router.pem" "client.key" "router.key" }}
         {{- include "wardlock.filesVolume" (list . "tls" $files) | nindent 8 }}
+        {{- with .Values.routers.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
 {{- end }}

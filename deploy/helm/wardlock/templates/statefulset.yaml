@@ -1,4 +1,5 @@
-{{- if not .Values.restore.enabled }}
+{{- if not (include "wardlock.offline" .) }}
+{{- $zones := include "wardlock.zoneSource" . }}
 {{- $selector := include "wardlock.selector" (list . "") | printf "{%s}" }}
 {{- include "wardlock.disruptionBudget" (list . "") }}
 ---
@@ -19,13 +20,7 @@ spec:
     matchLabels: {{ $selector }}
   template:
     metadata:
-      labels:
-        {{- include "wardlock.podLabels" (list . "") | nindent 8 }}
-      annotations:
-        checksum/settings: {{ include "wardlock.settings" . | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- include "wardlock.podMetadata" (list . "" (dict "checksum/settings" (include "wardlock.settings" . | sha256sum))) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
@@ -49,25 +44,35 @@ spec:
           {{- end }}
           labelSelector:
             matchLabels: {{ $selector }}
-        - topologyKey: topology.kubernetes.io/zone
+        - topologyKey: {{ include "wardlock.zoneLabel" . }}
           maxSkew: 1
+          {{- if eq ((.Values.zones).spread | default "") "required" }}
+          minDomains: 3
+          whenUnsatisfiable: DoNotSchedule
+          {{- else }}
           whenUnsatisfiable: ScheduleAnyway
+          {{- end }}
           labelSelector:
             matchLabels: {{ $selector }}
+      {{- if eq $zones "machine" }}
+      {{- include "wardlock.zoneLookup" . | nindent 6 }}
+      {{- end }}
       containers:
         - name: wardlock
           {{- include "wardlock.container" . | nindent 10 }}
           args: [node, --config=/etc/wardlock/wardlock.toml, --safe-stop, --sync-members]
           env:
-            - name: WARDLOCK_NODE
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
-            - {name: WARDLOCK_ADVERTISE_HTTP, value: "{{ include "wardlock.apiHost" . }}:7400"}
+            {{- include "wardlock.fieldEnv" (list "WARDLOCK_NODE" "metadata.labels['apps.kubernetes.io/pod-index']") | nindent 12 }}
             {{- include "wardlock.nodeEnv" . | nindent 12 }}
+            {{- if eq $zones "machine" }}
+            - {name: POD_ZONE_FILE, value: /var/lib/wardlock/zone}
+            {{- else if eq $zones "pod" }}
+            {{- include "wardlock.fieldEnv" (list "POD_ZONE" (printf "metadata.labels['%s']" (include "wardlock.zoneLabel" .))) | nindent 12 }}
+            {{- end }}
             # For the command line in the pod.
             - {name: WARDLOCK_SERVER, value: "127.0.0.1:7401"}
             - {name: WARDLOCK_CERTS, value: /certs}
+            {{- include "wardlock.extraEnv" (list .Values 12) }}
           ports:
             - {name: quic, containerPort: 7401, protocol: UDP}
             {{- include "wardlock.ports" . | nindent 12 }}
@@ -88,18 +93,26 @@ spec:
           # The Service must stop sending here before the gateway closes.
           lifecycle:
             preStop: {sleep: {seconds: 5}}
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
+          {{- include "wardlock.resources" .Values.resources | nindent 10 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/wardlock}
             - {name: config, mountPath: /etc/wardlock, readOnly: true}
             {{- include "wardlock.nodeCertMounts" . | nindent 12 }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
           configMap: {name: {{ include "wardlock.name" . }}}
         {{- include "wardlock.nodeCertVolumes" . | nindent 8 }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- if eq $zones "machine" }}
+        {{- include "wardlock.zoneVolume" . | nindent 8 }}
+        {{- end }}
+  # This list is compared as a whole, so it has all fields that the API server would add.
   volumeClaimTemplates:
-    - metadata: {name: data}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      status: {phase: Pending}
       spec:
         {{- include "wardlock.claimSpec" . | nindent 8 }}
 {{- end }}

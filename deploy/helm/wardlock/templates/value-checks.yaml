@@ -2,7 +2,14 @@
 
 {{- $name := include "wardlock.name" . }}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,44}$" $name) }}
-  {{- fail (printf "choose another release name: %q must start with a letter, and have at most 45 letters, digits and dashes" $name) }}
+  {{- fail (printf "choose another release name or fullnameOverride: %q must start with a letter, and have at most 45 letters, digits and dashes" $name) }}
+{{- end }}
+{{- $names := include "wardlock.allNames" . | splitList " " }}
+{{- if ne (len $names) (len (uniq $names)) }}
+  {{- fail (printf "the instances of the chart in this release have the names %s: give each its own fullnameOverride" (join ", " $names)) }}
+{{- end }}
+{{- if contains "://" ((.Values.global).imageRegistry | default "") }}
+  {{- fail "global.imageRegistry: write it without a scheme, such as registry.example.net" }}
 {{- end }}
 {{- if not (regexMatch "^([1-9][0-9]*(\\.[0-9]+)?[GT]|[1-9][0-9]{3,}M)i?$" .Values.storage.size) }}
   {{- fail (printf "storage.size: %q must be a size of at least 1Gi, such as 20Gi" .Values.storage.size) }}
@@ -29,15 +36,13 @@
     {{- fail (printf "%s must be the name of an object in the namespace %s, not its content or a path" $path $.Release.Namespace) }}
   {{- end }}
 {{- end }}
-{{- if gt (int (.Values.settings).replicas) (int .Values.nodes) }}
-  {{- fail (printf "settings.replicas: %v replicas need as many nodes, but there are %v" .Values.settings.replicas .Values.nodes) }}
-{{- end }}
-{{- range $label, $_ := pick (.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/part-of" }}
-  {{- fail (printf "podLabels: the chart selects its pods by %s, so it cannot be changed" $label) }}
-{{- end }}
-{{- range $key, $value := .Values.settings }}
-  {{- if and (regexMatch "_m?s$" $key) (kindIs "string" $value) (not (regexMatch "^([0-9.]+ ?(ms|s|m|h|d)? ?)+$" $value)) }}
-    {{- fail (printf "settings.%s: %q must be a duration, such as 500ms or 10m" $key $value) }}
+{{- range $section, $labels := pick .Values "podLabels" "commonLabels" }}
+  {{- range $label, $value := $labels }}
+    {{- if has $label (list "app.kubernetes.io/name" "app.kubernetes.io/part-of") }}
+      {{- fail (printf "%s: the chart selects its pods by %s, so it cannot be changed" $section $label) }}
+    {{- else if not (regexMatch "^([A-Za-z0-9]([\\w.-]{0,61}[A-Za-z0-9])?)?$" $value) }}
+      {{- fail (printf "%s.%s: %q must have at most 63 letters, digits, '-', '_' and '.'" $section $label $value) }}
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- range $section, $values := pick .Values "access" "backup" }}
@@ -147,8 +152,70 @@
       {{- fail "restore needs either restore.file or restore.download" }}
     {{- else if and .file (not $.Values.backup.claimName) }}
       {{- fail "restore.file needs backup.claimName, the claim that has the file" }}
+    {{- else if has "--drill" .args }}
+      {{- if not (hasSuffix "-drill" (include "wardlock.cluster" $)) }}
+        {{- fail (printf "settings.cluster: --drill adds to the cluster's name, so set it to %s-drill" (include "wardlock.cluster" $)) }}
+      {{- end }}
     {{- else if not (regexMatch "^(now$|[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:)" .stoppedAt) }}
       {{- fail "restore.stoppedAt must say when the old cluster stopped: a time such as 2026-01-01T10:00:00Z, or now" }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- if (.Values.recover).enabled }}
+  {{- with .Values.recover }}
+    {{- if $.Values.restore.enabled }}
+      {{- fail "set either restore.enabled or recover.enabled" }}
+    {{- else if not .from }}
+      {{- fail "recover.from must list the nodes whose volumes are left, such as [2, 5]" }}
+    {{- else if and .confirm (not (regexMatch "^(0|([0-9]+[smh])+)$" (toString .wait))) }}
+      {{- fail "recover.wait must be the longest TTL of the old cluster's sessions, such as 10m, or 0s if that has passed" }}
+    {{- end }}
+    {{- range .from }}
+      {{- if gt (int .) (int $.Values.nodes) }}
+        {{- fail (printf "recover.from: there is no node %v among %v nodes" . $.Values.nodes) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- if and (not (include "wardlock.isCurrentImage" .)) (or (.Values.recover).enabled (has (.Values.zones).source (list "machine" "pod"))) }}
+  {{- fail "image.tag: recover.enabled and zones.source need 0.4.0 or later" }}
+{{- end }}
+
+{{- with .Values.service }}
+  {{- if and (or .loadBalancerSourceRanges .loadBalancerClass) (ne .type "LoadBalancer") }}
+    {{- fail "service.loadBalancerSourceRanges and service.loadBalancerClass need service.type: LoadBalancer" }}
+  {{- else if and .externalTrafficPolicy (eq .type "ClusterIP") }}
+    {{- fail "service.externalTrafficPolicy needs service.type: LoadBalancer or NodePort" }}
+  {{- else if and (eq (len (.ipFamilies | default list)) 2) (not (hasSuffix "DualStack" (toString .ipFamilyPolicy))) }}
+    {{- fail "two service.ipFamilies need service.ipFamilyPolicy: PreferDualStack or RequireDualStack" }}
+  {{- end }}
+  {{- range .loadBalancerSourceRanges }}
+    {{- if not (regexMatch "^[0-9A-Fa-f:.]+/[0-9]+$" .) }}
+      {{- fail (printf "service.loadBalancerSourceRanges: %q must be a CIDR range, such as 192.0.2.0/24" .) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- $own := "^(POD_NAMESPACE|WARDLOCK_(SERVICE_NAMESPACE|CLUSTER|NODE|DATA_DIR|CERTS|KEY_FILE|SERVER|PEERS|JOIN|LOG_FORMAT|(LISTEN|ADVERTISE)_.*|(REDIS|ETCD)_LISTEN))$" }}
+{{- range $section, $values := dict "" .Values "routers." .Values.routers "backup." .Values.backup }}
+  {{- range .extraEnv }}
+    {{- if regexMatch $own .name }}
+      {{- fail (printf "%sextraEnv: the chart sets %s, from its other values" $section .name) }}
+    {{- end }}
+  {{- end }}
+  {{- $taken := get (dict "" "data config tls keys api-token" "routers." "tls" "backup." "data tls tools tmp backups identity") $section | splitList " " }}
+  {{- range .extraVolumes }}
+    {{- if has .name $taken }}
+      {{- fail (printf "%sextraVolumes: the name %s is taken" $section .name) }}
+    {{- end }}
+    {{- $taken = append $taken .name }}
+  {{- end }}
+  {{- range .extraVolumeMounts }}
+    {{- if not (has .name $taken) }}
+      {{- fail (printf "%sextraVolumeMounts: %s is not in %sextraVolumes" $section .name $section) }}
+    {{- else if regexMatch "^/(certs|keys|etc/wardlock|var/lib/wardlock(/data)?)$" (clean .mountPath) }}
+      {{- fail (printf "%sextraVolumeMounts: the chart has its own files in %s" $section .mountPath) }}
     {{- end }}
   {{- end }}
 {{- end }}

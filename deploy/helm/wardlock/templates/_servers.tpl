@@ -1,0 +1,80 @@
+{{/* The configuration of nodes and routers, which their pods share with the job that checks it. */}}
+
+{{/* All addresses of a pod, in both IP families. An image of 0.3 cannot bind that on a kernel without IPv6. */}}
+{{- define "wardlock.anyAddress" -}}
+{{ if include "wardlock.isCurrentImage" . }}[::]{{ else }}0.0.0.0{{ end }}
+{{- end }}
+
+{{/* The part of the nodes' configuration file whose change restarts them. */}}
+{{- define "wardlock.settings" -}}
+{{- $any := include "wardlock.anyAddress" . -}}
+data_dir = "/var/lib/wardlock/data"
+certs = "/certs"
+listen_quic = "{{ $any }}:7401"
+listen_http = "{{ $any }}:7400"
+listen_probes = "{{ $any }}:7409"
+shards = {{ .Values.shards }}
+{{- if .Values.redis.enabled }}
+redis_listen = "{{ $any }}:6379"
+{{- end }}
+{{- include "wardlock.toml" (omit (.Values.settings | default dict) "cluster" "webhook_ca") }}
+{{- end }}
+
+{{- define "wardlock.configFile" -}}
+cluster = {{ include "wardlock.cluster" . | quote }}
+{{ include "wardlock.settings" . }}
+
+[peers]
+{{- range until (int .Values.nodes) }}
+{{ add1 . }} = "{{ include "wardlock.nodeHost" (list $ (add1 .)) }}:7401"
+{{- end }}
+{{- end }}
+
+{{/* The cluster's name comes from the immutable ConfigMap, so a tool that applies the rest of a rename breaks no pod. */}}
+{{- define "wardlock.serverEnv" -}}
+{{ include "wardlock.env" . }}
+- name: WARDLOCK_CLUSTER
+  valueFrom:
+    configMapKeyRef: {name: {{ include "wardlock.name" . }}-cluster, key: name, optional: true}
+{{- end }}
+
+{{/* An old pod that restarts during an upgrade reads the new file. So settings that need a new binary or mount are here. */}}
+{{- define "wardlock.nodeEnv" -}}
+{{ include "wardlock.serverEnv" . }}
+- {name: WARDLOCK_ADVERTISE_HTTP, value: "{{ include "wardlock.apiHost" . }}:7400"}
+- {name: WARDLOCK_KEY_FILE, value: /keys/node.key}
+{{- if .Values.etcd.enabled }}
+- {name: WARDLOCK_ETCD_LISTEN, value: "{{ include "wardlock.anyAddress" . }}:2379"}
+{{- end }}
+{{- with (.Values.settings).webhook_ca }}
+- {name: WARDLOCK_WEBHOOK_CA, value: {{ quote . }}}
+{{- end }}
+{{- end }}
+
+{{- define "wardlock.routerArgs" -}}
+{{- $any := include "wardlock.anyAddress" . -}}
+- router
+- --join={{ include "wardlock.seeds" . }}
+- --listen-http={{ $any }}:7400
+{{- range $name, $port := omit (include "wardlock.clientPorts" . | fromYaml) "https" }}
+- --{{ $name }}-listen={{ $any }}:{{ $port }}
+{{- end }}
+{{- range .Values.routers.args }}
+- {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{- define "wardlock.routerEnv" -}}
+{{ include "wardlock.serverEnv" . }}
+# `wardlock support-bundle` in the pod reads these three, too.
+{{ include "wardlock.clientEnv" . }}
+- {name: WARDLOCK_LISTEN_PROBES, value: "{{ include "wardlock.anyAddress" . }}:7409"}
+{{- /* A client gets the same answer from a router as from a node. */}}
+{{- $settings := .Values.settings | default dict }}
+{{- $targets := concat ($settings.webhook_targets | default list) ($settings.webhook_private_targets | default list) }}
+{{- range $key, $value := set (pick $settings "console" "http_origins") "webhook_targets" $targets }}
+{{- if $value }}
+- {name: WARDLOCK_{{ upper $key }}, value: {{ join "," $value | quote }}}
+{{- end }}
+{{- end }}
+{{- end }}
