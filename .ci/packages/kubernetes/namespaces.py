@@ -50,7 +50,9 @@ def copy_the_namespace(k: Cluster) -> None:
     expect(config("get", "place").strip() == "original", "the copy has the data")
     config("set", "place", "copy")
     expect(k.wardlock("config", "get", "place").strip() == "original", "a write to the copy stays there")
-    k.kubectl("delete", "namespace", COPY)
+    # The empty namespace lingers for minutes.
+    k.kubectl("delete", "namespace", COPY, "--wait=false")
+    until("the copy stops", lambda: all(namespace != COPY for namespace, _ in k.kubelet.containers()))
     k.upgrade({})
     k.settle()
     expect(uids(k) == pods, "the original keeps its pods")

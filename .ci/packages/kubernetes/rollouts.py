@@ -111,6 +111,8 @@ def sync(k: Cluster) -> None:
     expect(uids(k) == before, "a sync without a change restarts nothing")
     k.wardlock("cluster", "replicas", "5")
     apply(3)
+    # Argo CD would prune these.
+    k.kubectl("delete", "clusterrole,clusterrolebinding", "wardlock-zone.wardlock")
 
 
 def stop_and_start(k: Cluster) -> None:
