@@ -1,4 +1,4 @@
-//! What a process learns from the chart's pod around it. Outside such a pod, nothing here has an effect.
+//! Checks the namespace and reads the zone of the chart's pod. Outside such a pod, nothing here has an effect.
 //!
 //! A copy of a namespace has the original's addresses and certificates, in its objects and on its volumes. So its
 //! processes must stop before they dial anything.
