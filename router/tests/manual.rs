@@ -15,35 +15,11 @@ const HTTP: &str = include_str!("../HTTP.md");
 #[rustfmt::skip]
 #[allow(dead_code, unused_variables, reason = "they are only compiled")]
 mod examples {
-use wardlock_machine::Token;
 use wardlock_router::{Client, Kind, Session};
 
-use std::{error::Error, time::Duration};
+use std::error::Error;
 
-/// The storage that the lock guards.
-struct Store;
-
-impl Store {
-    async fn write(&self, _: Token, _: &str) -> Result<(), Box<dyn Error>> {
-        Ok(())
-    }
-}
-
-async fn first_lock(store: Store, order: String) -> Result<(), Box<dyn Error>> {
-let client = Client::at("http://127.0.0.1:7400", None).await?;
-let session = client.session("worker-7").open().await?;
-let guard = session.lock("orders/42").wait(Duration::from_secs(15)).acquire().await?;
-store.write(guard.fencing_token(), &order).await?;
-guard.release().await?;
-Ok(())
-}
-
-async fn guide(client: Client, session: Session) -> Result<(), Box<dyn Error>> {
-let leadership = session.election("scheduler").priority(5).campaign(Duration::from_secs(60)).await?;
-leadership.proclaim("worker-7: ready").await?;
-let challenger = leadership.outranked().await;
-leadership.resign().await?;
-
+async fn data(client: Client, session: Session) -> Result<(), Box<dyn Error>> {
 let limit = client.config("payments/limit");
 if let Some(entry) = limit.get().await? {
     limit.expecting(entry.version).put("text/plain", b"200").await?;
