@@ -10,7 +10,7 @@ use wardlock_machine::{Acquire, ClientInfo, Command, Key, Metadata, Millis, Name
 use wardlock_node::internal::{memory_used, set_memory};
 use wardlock_placement::NodeId;
 
-use crate::{checks::Verdict, cluster::Cluster};
+use crate::{checks::Verdict, cluster::Cluster, event::Event};
 
 /// The number of acquires in a burst, and the metadata of each: several times what a new leader's entries take.
 const ACQUIRES: usize = 160;
@@ -46,6 +46,7 @@ impl Bursts {
 pub(crate) fn limit_memory(cluster: &Cluster, node: NodeId, random: &mut StdRng) {
     for (_, host) in cluster.hosts().filter(|(at, _)| *at == node) {
         set_memory(host, None, Some(memory_used(host) * random.random_range(70..200) / 100));
+        cluster.run_log.record(Event::MemoryLimited);
     }
 }
 
@@ -54,6 +55,8 @@ pub(crate) async fn leak_and_recover(client: &Client, cluster: &Cluster, random:
     let (node, host) = cluster.hosts().filter(|(_, host)| memory_used(host) > 0).choose(random).ok_or("no shards")?;
     let budget = memory_used(host) + ROOM;
     set_memory(host, None, Some(budget));
+    cluster.run_log.record(Event::MemoryLimited);
+
     let (mut sessions, mut errors) = (Vec::new(), Vec::new());
     while errors.is_empty() && sessions.len() < 100 {
         sleep(TIMEOUT).await;

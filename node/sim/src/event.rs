@@ -376,6 +376,8 @@ pub enum Event {
     },
     /// All faults have ended. The cluster must become healthy within a limit.
     Healed,
+    /// A node is given a small memory budget, so its shards may refuse writes and drop history.
+    MemoryLimited,
     /// The cluster is healthy, as far as the operator can see.
     Healthy,
 }
@@ -436,6 +438,7 @@ impl Event {
             Event::Inspected { .. } => "names inspected",
             Event::Failed { .. } => "calls failed",
             Event::Fault { .. } => "faults",
+            Event::MemoryLimited => "memory limited",
             Event::Healed => "healed",
             Event::Healthy => "healthy",
         }

@@ -47,10 +47,8 @@ impl Check for Documented {
 
     fn event(&mut self, at: At, event: &Event) -> Verdict {
         match event {
-            Event::Fault { what } => {
-                self.calm_since = None;
-                self.had_small_budget |= what.starts_with("SmallBudget");
-            }
+            Event::Fault { .. } => self.calm_since = None,
+            Event::MemoryLimited => self.had_small_budget = true,
             Event::Healthy => self.calm_since = Some(at),
             Event::Failed { client, call, code, circumstances } if !self.is_explained(at, code, *circumstances) => {
                 return Err(format!("{call} of client {client} fails with {code}: {circumstances:?}"));

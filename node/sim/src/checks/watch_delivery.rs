@@ -134,7 +134,7 @@ impl Check for WatchDelivery {
     fn event(&mut self, _: At, event: &Event) -> Verdict {
         match event {
             _ if self.has_gap => {}
-            Event::Fault { what } => self.may_trim |= what.starts_with("SmallBudget"),
+            Event::MemoryLimited => self.may_trim = true,
             Event::WatchBroken { .. } if self.may_trim => self.has_gap = true,
             Event::WatchOpened { watcher } => {
                 self.watchers.entry(*watcher).or_default();
