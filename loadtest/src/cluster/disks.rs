@@ -146,7 +146,11 @@ impl Disk {
     fn cut_power(&self) -> anyhow::Result<()> {
         run(Command::new("perl").args(["-e", SHUT_DOWN]).arg(&self.at))?;
         run(Command::new("umount").arg(&self.at))?;
-        self.mount()
+        self.mount()?;
+        // While another mount keeps the file system alive, mounting returns it as it is: shut down.
+        tempfile::tempfile_in(&self.at).map(drop).context(
+            "the disk stays off, probably because another mount namespace has it: run this under `unshare --mount`",
+        )
     }
 }
 
@@ -214,5 +218,16 @@ mod tests {
         assert!(writing.await.unwrap() >= Duration::from_millis(90), "no write had to wait");
         drop(disks);
         assert!(std::fs::read_dir(&at).unwrap().next().is_none(), "it is still mounted");
+    }
+
+    #[test]
+    fn a_power_cut_fails_while_the_disk_is_mounted_elsewhere() {
+        let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let at = dir.path().join("node-1");
+        let Ok(disks) = Disks::mount(&[(1, at.clone())].into()) else { return };
+        run(Command::new("mount").arg("--bind").arg(&at).arg(elsewhere.path())).unwrap();
+        let cut = disks.cut_power(1);
+        run(Command::new("umount").arg(elsewhere.path())).unwrap();
+        assert!(format!("{:#}", cut.unwrap_err()).contains("the disk stays off"));
     }
 }
