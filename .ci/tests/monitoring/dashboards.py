@@ -10,6 +10,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from servers import DEPLOY, Cluster, query, request, until
 
+# Five rows of three.
+MAX_PANELS = 15
 # Takes the place of Grafana, which Debian does not have: it serves the provisioning folder that it is given.
 GRAFANA = f"""#!/bin/sh
 exec {sys.executable} -m http.server -b "$GF_SERVER_HTTP_ADDR" -d "$GF_PATHS_PROVISIONING" "$GF_SERVER_HTTP_PORT"
@@ -29,7 +31,8 @@ def queries():
     assert len({dashboard["uid"] for dashboard in dashboards}) == len(dashboards) == 6
     for dashboard in dashboards:
         name, panels = dashboard["title"], dashboard["panels"]
-        assert len({panel["id"] for panel in panels}) == len(panels) <= 12, name
+        assert len({panel["id"] for panel in panels}) == len(panels), f"{name} repeats a panel's id"
+        assert len(panels) <= MAX_PANELS, f"{name} has more than {MAX_PANELS} panels"
         variables = dashboard["templating"]["list"]
         used = set(re.findall(r"\$\{?([a-z]+)", json.dumps(dashboard)))
         assert used == {variable["name"] for variable in variables}, name
