@@ -1,10 +1,9 @@
-"""The text of FIGURES.md, and the README's figures. Each section names its build, so it can be measured alone."""
+"""The text of FIGURES.md, and the README's figures."""
 
 import os
 import re
 import statistics
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 from .bench import Bench
@@ -19,29 +18,11 @@ COLUMNS = (
 )
 # The page's own text begins at this section.
 METHOD = "Machine and method"
-# The README names one build and one machine, so its figures change only together.
-HEADLINES = {"sustained", "everyday 200", "faults"}
 
 
-@dataclass
-class Section:
-    """A section of the page."""
-
-    title: str
-    # With the heading.
-    text: str
-    # The measurements that it shows, with and without figures.
-    found: list[str]
-    missing: list[str]
-
-
-def merge(page: str, measured: list[Section]) -> str:
-    """Puts the complete sections into the page."""
-    start = page.index(f"\n## {METHOD}\n")
-    intro, *parts = re.split(r"\n(?=## )", page[:start])
-    old = {part.splitlines()[0].removeprefix("## "): part for part in parts}
-    texts = (old.get(section.title) if section.missing else section.text for section in measured)
-    return "\n".join([intro, *filter(None, texts)]) + page[start:]
+def merge(page: str, measured: str) -> str:
+    """Replaces the part of the page that precedes its own text."""
+    return measured + page[page.index(f"\n## {METHOD}\n") :]
 
 
 def headlines(readme: str, bench: Bench, label: str) -> str:
@@ -53,7 +34,7 @@ def headlines(readme: str, bench: Bench, label: str) -> str:
         return " to ".join(map(number, sorted({min(values), max(values)})))
 
     text = f"""\
-- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes,** on 100 MB of data.
+- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes,** on 100 MB of data; the peak rate is {span("shared", "ops/s")}.
 - **{span("everyday 200", "locks/s")} locks taken and released per second** by 200 clients; etcd {bench.version("etcd")} reaches {span("everyday 200-etcd", "locks/s")}.
 - **Failover in {span("faults", "kill median", "kill max")} seconds** (median to longest) when a node is killed, and your locks stay held.
 
@@ -67,35 +48,37 @@ takes {span("disk", "ms")} ms for it. The build is {label}.
 
 def cores() -> str:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
-    return f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else os.uname().machine}"
+    name = re.sub(r"\((R|TM)\)| Processor", "", model[1]) if model else os.uname().machine
+    return f"{len(os.sched_getaffinity(0))} cores of {name}"
 
 
-def origin(bench: Bench, label: str, names: list[str]) -> str:
-    """Says which build and machine these measurements are from."""
+def origin(bench: Bench, label: str) -> str:
+    """Says which build and machine the measurements are from."""
     results = bench.results
-    peers = [f"{title} {bench.version(peer)}" for peer, title in PEERS.items() if any(peer in name for name in names)]
-    rounds = sorted({len(results.rounds(name) - {0}) for name in names} - {0}) or [1]
-    steal = statistics.mean([value for name in names for value in results.values[name]["steal %"].values()] or [0])
-    unanswered = results.unanswered(names)
-    return (
-        f"*Build: {'; '.join([label, *peers])}. Rounds: {' or '.join(map(str, rounds))}.\n"
-        f"Machine: {cores()},"
-        f" {steal:.1f} % CPU steal, {results.median('disk', 'ms')} ms to write and sync 4 KiB.*"
-        + (f"\nOperations without a response: {unanswered}." if unanswered else "")
-        + ("\n**This is a trial with tiny loads. Its figures mean nothing.**" if bench.is_trial else "")
-    )
+    peers = ", ".join(f"{title} {bench.version(peer)}" for peer, title in PEERS.items())
+    steal = [value for figures in results.values.values() for value in figures["steal %"].values()]
+    return f"""\
+- **Machine:** {cores()}, shared by all servers and the load generator, with {statistics.mean(steal or [0]):.1f} % CPU steal.
+- **Disk and network:** {results.median("disk", "ms")} ms to write and sync 4 KiB, and loopback. [Emulated delays](#emulated-delays) show slower ones.
+- **Versions:** {label}; {peers}.
+- **Figures:** medians of {max(results.rounds("everyday 200"), default=0)} [rounds](#machine-and-method), with the range in brackets."""
 
 
-def sections(bench: Bench, label: str) -> list[Section]:
+def sections(bench: Bench, label: str) -> tuple[list[str], list[str]]:
+    """Returns the sections that have figures, and the names of the measurements that the page lacks."""
     results = bench.results
-    done: list[Section] = []
+    done: list[str] = []
+    missing: set[str] = set()
     # The measurements that the text of the next section has read.
     used: set[str] = set()
 
     def add(title: str, text: str) -> None:
         found = sorted(filter(results.rounds, used))
-        text = f"## {title}\n\n{text}\n{origin(bench, label, found)}\n"
-        done.append(Section(title, text, found, sorted(used.difference(found))))
+        if unanswered := results.unanswered(found):
+            text += f"\nOperations without a response: {unanswered}.\n"
+        if found:
+            done.append(f"## {title}\n\n{text}")
+        missing.update(used.difference(found))
         used.clear()
 
     def median(name: str, key: str) -> str:
@@ -139,7 +122,7 @@ def sections(bench: Bench, label: str) -> list[Section]:
         used.update([f"shards-{shards}", "shards-3"])
         return results.ratio(f"shards-{shards}", "shards-3", "ops/s")
 
-    other_rate = "" if bench.rate == FLEET_RATE else f" The full planned rate is {FLEET_RATE:,} operations/s."
+    other_rate = "" if bench.rate == FLEET_RATE else f"\n  The default of {FLEET_RATE:,} would fill this machine's cores."
     add(
         "Everyday loads",
         f"""\
@@ -149,9 +132,10 @@ def sections(bench: Bench, label: str) -> list[Section]:
 |---|---|---|---|---|
 {everyday()}
 
-Both systems run three nodes that sync each write, talk over loopback, and share the machine with the load generator. Each client
-has its own [socket](../router/SOCKET.md) or connection, and takes and releases one of 100,000 locks as fast as it can, except in the
-last row. Figures are [medians, with their range](#machine-and-method). [Emulated delays](#emulated-delays) show a slower network and disk.
+Both systems run three nodes that sync each write. Each client has its own [socket](../router/SOCKET.md) or connection, and takes
+and releases one of 100,000 locks as fast as it can, except in the last row.
+
+{origin(bench, label)}
 """,
     )
     add(
@@ -174,7 +158,6 @@ from the moment at which an operation was due.
 {sustained("read p50 / p99, ms", "read", latency)}
 {sustained("write p50, ms", "write p50")}
 {sustained("write p99, ms", "write p99")}
-{sustained("p99 of the median second, ms", "median second")}
 {sustained("p99 of the worst second, ms", "worst second")}
 {sustained("longest [stall](README.md#read-the-report) of a shard, ms", "stall")}
 {sustained("peak memory of a node, MB", "peak MB")}
@@ -240,11 +223,10 @@ clients on one shared Rust client:
 """,
     )
     add(
-        "Latency and rates",
+        "Other rates",
         f"""\
 | with the Rust client | figure | options of `wardlock-loadtest run` |
 |---|---|---|
-| acquire or release of a single client, p50 in ms | {spread("single", "write p50")} | `--workload locks --closed-loop --clients 1` |
 | handoffs of one lock among 50 clients, per second | {spread("handoff", "handoffs/s")} | `--workload handoff --clients 50` |
 | keep-alives of 10,000 sessions, per second | {spread("keepalive", "ops/s")} | `--workload keepalive --closed-loop --sessions 10000` |
 | cores of all nodes at 10,000 operations/s, 16 shards | {spread("light", "cores")} | `--rate 10000` |
@@ -304,4 +286,4 @@ themselves. One run of `wardlock-loadtest {FAULTS}`.
 | cut off: the other nodes do not hear it | {median("faults", "cut median")} | {median("faults", "cut max")} |
 """,
     )
-    return done
+    return done, sorted(missing)

@@ -16,6 +16,8 @@ SWEEP = f"sweep {GRID} {SPREAD} --gateways --warmup 300ms --duration 1s"
 PLAN = "--rate 100K --reads 80 --p99 50ms"
 FLEET = "fleet --clients 10000 --duration 5s"
 FAULTS = "faults --kills 4 --pauses 2 --cuts 2 --every 4s --reads 0"
+# A single pair of runs can differ by more than access control costs.
+ACCESS_PAIRS = 6
 # A role for the generator among 100 others, and a rule for its locks among 20 others.
 OTHERS = "".join(f"[role.team-{n}]\nmembers = ['team-{n}-*']\nrules = ['write * team-{n}/*']\n" for n in range(100))
 RULES = f"""{OTHERS}
@@ -26,17 +28,19 @@ rules = {["administer cluster", "write lock load/*", *(f"write lock job-{n}/*" f
 
 
 def access(bench: Bench, wardlock: str) -> Figures:
-    """Runs a load with access control on and off. The runs are short, because long ones differ more by drift."""
+    """Runs a load with access control on and off by turns. The runs are short, because long ones differ more by drift."""
     rules = bench.scratch / "access.toml"
     rules.write_text(RULES)
-    by_mode = {}
+    ratios = []
     with clusters.dev(wardlock, 3) as dev:
         output(wardlock, "access", "apply", str(rules), "--server", dev.target)
-        for mode in ("on", "off") if bench.results.round % 2 else ("off", "on"):
-            output(wardlock, "access", mode, "--server", dev.target)
-            by_mode[mode] = bench.run(dev.target, f"--closed-loop --clients 1000 {BRIEF}")["ops/s"]
-    on, off = by_mode["on"], by_mode["off"]
-    return {"on ÷ off": on and off and on / off}
+        for pair in range(1 if bench.is_trial else ACCESS_PAIRS):
+            rates = {}
+            for mode in ("on", "off") if pair % 2 else ("off", "on"):
+                output(wardlock, "access", mode, "--server", dev.target)
+                rates[mode] = bench.run(dev.target, f"--closed-loop --clients 1000 {BRIEF}")["ops/s"] or 0
+            ratios.append(rates["on"] / rates["off"])
+    return {"on ÷ off": statistics.median(ratios)}
 
 
 def idle(bench: Bench, wardlock: str, shards: int) -> Figures:
