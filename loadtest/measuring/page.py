@@ -34,7 +34,7 @@ def headlines(readme: str, bench: Bench, label: str) -> str:
         return " to ".join(map(number, sorted({min(values), max(values)})))
 
     text = f"""\
-- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes,** on 100 MB of data; the peak rate is {span("shared", "ops/s")}.
+- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes,** on 100 MB of data; 1,000 clients at full speed reach {span("shared", "ops/s")}.
 - **{span("everyday 200", "locks/s")} locks taken and released per second** by 200 clients; etcd {bench.version("etcd")} reaches {span("everyday 200-etcd", "locks/s")}.
 - **Failover in {span("faults", "kill median", "kill max")} seconds** (median to longest) when a node is killed, and your locks stay held.
 
@@ -122,7 +122,7 @@ def sections(bench: Bench, label: str) -> tuple[list[str], list[str]]:
         used.update([f"shards-{shards}", "shards-3"])
         return results.ratio(f"shards-{shards}", "shards-3", "ops/s")
 
-    other_rate = "" if bench.rate == FLEET_RATE else f"\n  The default of {FLEET_RATE:,} would fill this machine's cores."
+    other_rate = "" if bench.rate == FLEET_RATE else f"\n  The full planned rate is {FLEET_RATE:,} operations/s."
     add(
         "Everyday loads",
         f"""\
