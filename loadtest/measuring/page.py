@@ -4,6 +4,7 @@ import os
 import re
 import statistics
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 
 from .bench import Bench
@@ -18,11 +19,29 @@ COLUMNS = (
 )
 # The page's own text begins at this section.
 METHOD = "Machine and method"
+# The README names one build and one machine, so its figures change only together.
+HEADLINES = {"sustained", "everyday 200", "faults"}
 
 
-def merge(page: str, measured: str) -> str:
-    """Replaces the part of the page that precedes its own text."""
-    return measured + page[page.index(f"\n## {METHOD}\n") :]
+@dataclass
+class Section:
+    """A section of the page."""
+
+    title: str
+    # With the heading.
+    text: str
+    # The measurements that it shows, with and without figures.
+    found: list[str]
+    missing: list[str]
+
+
+def merge(page: str, measured: list[Section]) -> str:
+    """Puts the complete sections into the page."""
+    start = page.index(f"\n## {METHOD}\n")
+    intro, *parts = re.split(r"\n(?=## )", page[:start])
+    old = {part.splitlines()[0].removeprefix("## "): part for part in parts}
+    texts = (old.get(section.title) if section.missing else section.text for section in measured)
+    return "\n".join([intro, *filter(None, texts)]) + page[start:]
 
 
 def headlines(readme: str, bench: Bench, label: str) -> str:
@@ -34,7 +53,7 @@ def headlines(readme: str, bench: Bench, label: str) -> str:
         return " to ".join(map(number, sorted({min(values), max(values)})))
 
     text = f"""\
-- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes,** on 100 MB of data; 1,000 clients at full speed reach {span("shared", "ops/s")}.
+- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes,** on 100 MB of data.
 - **{span("everyday 200", "locks/s")} locks taken and released per second** by 200 clients; etcd {bench.version("etcd")} reaches {span("everyday 200-etcd", "locks/s")}.
 - **Failover in {span("faults", "kill median", "kill max")} seconds** (median to longest) when a node is killed, and your locks stay held.
 
@@ -55,20 +74,20 @@ def cores() -> str:
 def origin(bench: Bench, label: str) -> str:
     """Says which build and machine the measurements are from."""
     results = bench.results
-    peers = ", ".join(f"{title} {bench.version(peer)}" for peer, title in PEERS.items())
+    ran = {peer for peer in PEERS for name in list(results.values) if peer in name and results.rounds(name)}
+    peers = [f"{title} {bench.version(peer)}" for peer, title in PEERS.items() if peer in ran]
     steal = [value for figures in results.values.values() for value in figures["steal %"].values()]
     return f"""\
 - **Machine:** {cores()}, shared by all servers and the load generator, with {statistics.mean(steal or [0]):.1f} % CPU steal.
 - **Disk and network:** {results.median("disk", "ms")} ms to write and sync 4 KiB, and loopback. [Emulated delays](#emulated-delays) show slower ones.
-- **Versions:** {label}; {peers}.
-- **Figures:** medians of {max(results.rounds("everyday 200"), default=0)} [rounds](#machine-and-method), with the range in brackets."""
+- **Versions:** {"; ".join([label, *peers])}.
+- **Figures:** medians of {max((turn for name in list(results.values) for turn in results.rounds(name)), default=0) or 1} [rounds](#machine-and-method), with the range in brackets."""
 
 
-def sections(bench: Bench, label: str) -> tuple[list[str], list[str]]:
-    """Returns the sections that have figures, and the names of the measurements that the page lacks."""
+def sections(bench: Bench, label: str) -> list[Section]:
+    """If all sections are complete, the first names the origin of all. Otherwise each names its own."""
     results = bench.results
-    done: list[str] = []
-    missing: set[str] = set()
+    done: list[Section] = []
     # The measurements that the text of the next section has read.
     used: set[str] = set()
 
@@ -76,9 +95,7 @@ def sections(bench: Bench, label: str) -> tuple[list[str], list[str]]:
         found = sorted(filter(results.rounds, used))
         if unanswered := results.unanswered(found):
             text += f"\nOperations without a response: {unanswered}.\n"
-        if found:
-            done.append(f"## {title}\n\n{text}")
-        missing.update(used.difference(found))
+        done.append(Section(title, f"## {title}\n\n{text}", found, sorted(used.difference(found))))
         used.clear()
 
     def median(name: str, key: str) -> str:
@@ -134,8 +151,6 @@ def sections(bench: Bench, label: str) -> tuple[list[str], list[str]]:
 
 Both systems run three nodes that sync each write. Each client has its own [socket](../router/SOCKET.md) or connection, and takes
 and releases one of 100,000 locks as fast as it can, except in the last row.
-
-{origin(bench, label)}
 """,
     )
     add(
@@ -227,6 +242,7 @@ clients on one shared Rust client:
         f"""\
 | with the Rust client | figure | options of `wardlock-loadtest run` |
 |---|---|---|
+| acquire or release of a single client, p50 in ms | {spread("single", "write p50")} | `--workload locks --closed-loop --clients 1` |
 | handoffs of one lock among 50 clients, per second | {spread("handoff", "handoffs/s")} | `--workload handoff --clients 50` |
 | keep-alives of 10,000 sessions, per second | {spread("keepalive", "ops/s")} | `--workload keepalive --closed-loop --sessions 10000` |
 | cores of all nodes at 10,000 operations/s, 16 shards | {spread("light", "cores")} | `--rate 10000` |
@@ -286,4 +302,6 @@ themselves. One run of `wardlock-loadtest {FAULTS}`.
 | cut off: the other nodes do not hear it | {median("faults", "cut median")} | {median("faults", "cut max")} |
 """,
     )
-    return done, sorted(missing)
+    for section in done if any(section.missing for section in done) else done[:1]:
+        section.text += f"\n{origin(bench, label)}\n"
+    return done
