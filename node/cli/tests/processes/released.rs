@@ -118,6 +118,11 @@ fn data_of_0_3_0_keeps_its_access_rules() {
 }
 
 #[test]
+fn data_of_0_4_0_is_whole() {
+    opens_whole("0.4.0");
+}
+
+#[test]
 fn a_backup_of_0_2_0_restores_every_value_with_its_versions() {
     restores_whole("0.2.0-config", None);
 }
