@@ -96,7 +96,9 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 		// The caller holds nothing yet, so a wait can go on in another session, or in another request.
 		isLost := codeOf(err) == ErrLost && a.session == nil
 		isLongWait := codeOf(err) == ErrWaitTimeout && waitOf(ctx) == maxWait
-		if !isLost && !isLongWait && codeOf(err) != errTooOld {
+		// The cluster cancels a wait that is not sent again soon after its gateway or leader has failed.
+		isDropped := codeOf(err) == ErrCancelled && ctx.Err() == nil
+		if !isLost && !isLongWait && !isDropped && codeOf(err) != errTooOld {
 			return err
 		}
 	}

@@ -184,7 +184,7 @@ async fn campaign(args: Campaign, server: &Server) -> Result<ExitCode, Failure> 
     let (client, session) = hold::connect(server, candidacy.ttl, None, &mut signals).await?;
     let key = Key::election(args.name.clone());
     let election = session.election(args.name.as_str()).candidate(candidate.as_str()).priority(candidacy.priority);
-    let campaign = election.campaign(candidacy.wait.length());
+    let campaign = hold::requeue(candidacy.wait.length(), |wait| election.clone().campaign(wait), |error| error);
     let subject = refusals::subject(&key);
     let not_elected = |error| refusals::not_acquired(&subject, error);
     let campaign = async { hold::queue(&client, std::slice::from_ref(&key), campaign).await.map_err(not_elected) };

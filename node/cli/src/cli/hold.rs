@@ -3,9 +3,9 @@
 //! A session of a command is one of two kinds. A [`Session`] is kept alive by this process and ends with it. A session
 //! from [`open_unattended`] lives on after the command, until its TTL runs out or another command keeps it alive.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use wardlock_client::{Client, Error, Guard, Session, WatchError};
+use wardlock_client::{Client, Error, Guard, LockError, Session, WatchError};
 use wardlock_machine::*;
 use wardlock_wire::KeptAlive;
 
@@ -94,6 +94,24 @@ pub(super) async fn queue<T>(client: &Client, keys: &[Key], work: impl Future<Ou
         None
     };
     with_status_line(line, work).await
+}
+
+/// Calls `acquire` with the rest of `wait` until the cluster does not cancel it, as it does after a long disconnection.
+/// The session must be this process's own, because another user of it could have replaced the request on purpose.
+pub(super) async fn requeue<T, E, F: Future<Output = Result<T, E>>>(
+    wait: Duration,
+    acquire: impl Fn(Duration) -> F,
+    cause: impl Fn(&E) -> &LockError,
+) -> Result<T, E> {
+    let (began, mut rest) = (Instant::now(), wait);
+    loop {
+        match acquire(rest).await {
+            Err(error) if *cause(&error) == LockError::Cancelled && !rest.is_zero() => {
+                rest = wait.saturating_sub(began.elapsed());
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Completes when a guard has lost its lock. A guard itself learns of a break or a revocation by its next keep-alive, but

@@ -365,3 +365,25 @@ fn a_scheduled_job_is_skipped_after_it_has_run_even_if_it_failed() {
     assert!(code == Some(75) && said.contains("already run"), "{said}");
     assert_eq!(run(&dev, &["run", "job", "--", "true"]).0, Some(0));
 }
+
+#[test]
+fn a_waiter_that_loses_its_place_queues_again() {
+    let _place = place();
+    let dev = Dev::anywhere(&[]);
+    let (session, timeout) = (dev.open("holder", 600.0), Duration::from_secs(60));
+    assert_eq!(dev.acquire("busy", &session).status, 200);
+    let commands = [&["run", "busy"][..], &["run", "busy", "--also", "other"]];
+    let waiters = commands.map(|command| {
+        lock(&dev, command).args(["--ttl", "300", "--", "echo", "ran"]).stdout(Stdio::piped()).spawn().unwrap()
+    });
+    let await_queue = |length: u64| dev.until("/locks/busy", timeout, |lock| lock.number("queueLength") == length);
+    await_queue(2);
+    for (signal, length) in [(Signal::STOP, 0), (Signal::CONT, 2)] {
+        waiters.iter().for_each(|waiter| send(waiter.id(), signal));
+        await_queue(length);
+    }
+    assert_eq!(run(&dev, &["break", "busy", "--reason", "test"]).0, Some(0));
+    for waiter in waiters {
+        assert_eq!(end(waiter, timeout), (Some(0), "ran\n".to_owned()));
+    }
+}

@@ -181,10 +181,12 @@ impl<'a> PooledAcquire<'a> {
         if self.until.is_some() { LockError::WaitTimeout(by) } else { LockError::Held(by) }
     }
 
-    /// Returns whether to try again in a new session. The caller has not chosen the lost one, and has had no lock in it.
+    /// Returns whether to send a new request. The caller has not chosen a lost session, and has had no lock in it. Only
+    /// the cluster cancels a request of the pool, when the client has been disconnected for too long.
     pub(crate) fn retries_after(&mut self, error: &LockError) -> bool {
         let has_time = self.until.is_some_and(|until| Instant::now() < until);
-        *error == LockError::SessionLost && (!std::mem::replace(&mut self.has_retried, true) || has_time)
+        matches!(error, LockError::SessionLost | LockError::Cancelled)
+            && (!std::mem::replace(&mut self.has_retried, true) || has_time)
     }
 }
 

@@ -71,7 +71,9 @@ export async function acquire<Grant, G extends Guard>(
         // The client undoes whatever an aborted request has done, so its outcome is not unknown.
         signal?.throwIfAborted();
         if (hasCode(error, "closed")) throw error;
-        const isVoid = (slot.session.signal.aborted && !pool.explicit) || hasCode(error, "request-too-old");
+        // The cluster cancels a wait that is not sent again soon after its gateway or leader has failed.
+        const isDropped = hasCode(error, "request-too-old", "cancelled");
+        const isVoid = (slot.session.signal.aborted && !pool.explicit) || isDropped;
         if (!isVoid && !(outlastsRequest && hasCode(error, "wait-timeout"))) throw error;
         if (timeLeft() === 0) throw pool.transport.timeoutError();
       }

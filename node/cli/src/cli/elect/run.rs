@@ -110,7 +110,7 @@ async fn campaign(
     let (key, ttl) = (Key::election(args.name.clone()), args.candidacy.ttl);
     let session = signals.interrupt(hold::open(client, ttl, None)).await?;
     let election = session.election(args.name.as_str()).candidate(candidate).priority(args.candidacy.priority);
-    let campaign = election.campaign(args.candidacy.wait.length());
+    let campaign = hold::requeue(args.candidacy.wait.length(), |wait| election.clone().campaign(wait), |error| error);
     let not_elected = |e| match e {
         // The cluster was unreachable: an error, after which the caller retries.
         LockError::SessionLost | LockError::Expired if again => Failure::error(e),

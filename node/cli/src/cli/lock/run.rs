@@ -87,10 +87,11 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
     let guarded = GuardedCommand { key: key.clone(), called: "lock", ttl: args.ttl, grace: Duration::ZERO };
     let (done, released) = match names {
         None => {
-            let lock = args.mode.on(session.lock(name)).wait(wait);
+            let lock = args.mode.on(session.lock(name));
+            let acquire = hold::requeue(wait, |wait| lock.clone().wait(wait).acquire(), |error| error);
             let subject = refusals::subject(&key);
             let not_acquired = |error| refusals::not_acquired(&subject, error);
-            let acquire = async { hold::queue(&client, &[key], lock.acquire()).await.map_err(not_acquired) };
+            let acquire = async { hold::queue(&client, &[key], acquire).await.map_err(not_acquired) };
             let guard = hold::acquire(&session, &mut signals, acquire).await?;
             if let Some(at_least) = args.at_least {
                 hold::acquire(&session, &mut signals, begin_once(&guard, &subject, at_least)).await?;
@@ -102,8 +103,9 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
             let keys: Vec<Key> = names.iter().cloned().map(Key::lock).collect();
             let locks = session.locks([""; 0]);
             let locks = names.iter().fold(locks, |locks, name| locks.with(name.as_str(), args.mode.mode()));
+            let acquire = hold::requeue(wait, |wait| locks.clone().wait(wait).acquire(), |error| &error.why);
             let not_acquired = |error| refusals::set_not_acquired(&keys, error);
-            let acquire = async { hold::queue(&client, &keys, locks.wait(wait).acquire()).await.map_err(not_acquired) };
+            let acquire = async { hold::queue(&client, &keys, acquire).await.map_err(not_acquired) };
             let guards = hold::acquire(&session, &mut signals, acquire).await?;
             // The first guard names the lock and its token for the command.
             let mut held: Vec<&Guard> = guards.iter().collect();

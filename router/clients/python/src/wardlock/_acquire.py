@@ -186,6 +186,10 @@ class Request(Generic[G]):
                     raise
                 if now() >= claim.deadline:
                     raise Unavailable(f"no session has lasted long enough: {reason}") from error
+            except Error as error:
+                # The cluster cancels a wait that is not sent again soon after its gateway or leader has failed.
+                if error.code != "cancelled" or now() >= claim.deadline:
+                    raise
 
 
 async def _ask(session: LiveSession, claim: Claim, path: str, body: Json, make_guard: Callable[[Json], G]) -> G:

@@ -31,7 +31,8 @@ pub enum LockError {
     SessionLost,
     /// The grant has ended: its lease expired, or an operator broke it. Nothing was changed.
     Expired,
-    /// The request was cancelled while it waited.
+    /// The request was cancelled while it waited: its session has replaced it, or the client was disconnected for more
+    /// than 5 seconds. An acquire without an explicit session queues again instead.
     Cancelled,
     /// The wait was part of a deadlock and was ended so that the other sessions can go on. Release what you hold, and
     /// retry with backoff.

@@ -234,7 +234,8 @@ final class Acquisition<G extends Guard> {
         } else {
             pool.loop.whenDone(undo(turn.session(), sent), (response, ignored) -> giveBack(turn));
         }
-        if (error.endsSession() || error.is("request-too-old")) {
+        // The cluster cancels a wait that is not sent again soon after its gateway or leader has failed.
+        if (error.endsSession() || error.is("request-too-old") || error.is("cancelled")) {
             submit();
         } else {
             fail(error);
