@@ -145,11 +145,13 @@ def test_example_django(command: str, wardlock_url: str, client: Client, monkeyp
 @pytest.mark.parametrize("pool", ["prefork", "gevent", "eventlet", "threads"])
 def test_example_celery(python: Python, pool: str) -> None:
     script = f"""
-import celery, os, signal, sys
+import celery, faulthandler, signal, sys
+from os import write  # before the patch, because eventlet's own refuses two greenlets at once
 celery.maybe_patch_concurrency(["celery", "--pool={pool}"])
 sys.path.append({str(EXAMPLES)!r})
 from celery import signals
 from celery_tasks import *
+faulthandler.register(signal.SIGALRM, chain=True)
 signal.alarm({2 * PATIENCE})
 parents = client.lock("feeds/1").acquire()
 @signals.worker_init.connect
@@ -157,14 +159,17 @@ def send(**_):
     rebuild_index.delay(), import_feed.delay(1), import_feed.delay(2)
 @signals.task_postrun.connect
 def show(retval, **_):
-    os.write(1, f"result {{retval}}\\n".encode())
+    write(1, f"result {{retval}}\\n".encode())
 app.conf.update(broker_url="memory://", broker_transport_options={{"polling_interval": 0.05}})
 app.worker_main(["worker", "--pool={pool}", "--concurrency=2", "--without-mingle", "--without-gossip"])
 """
     worker = python("-c", script)
     try:
-        results = (line.split()[1] for line in worker.stdout if line.startswith("result "))
-        assert {next(results) for _ in range(3)} == {"rebuilt", "skipped", "imported"}
+        lines, results = [], []
+        while len(results) < 3 and (line := worker.stdout.readline()):
+            lines.append(line)
+            results += line.split()[1:2] if line.startswith("result ") else []
+        assert set(results) == {"rebuilt", "skipped", "imported"}, "".join(lines)
     finally:
         worker.terminate()
         output(worker)
