@@ -342,9 +342,12 @@ impl Node {
         self.host.removed().await;
     }
 
-    /// Resolves with the reason when a member refuses this process as a second one with its node's number.
+    /// Resolves with the reason when a member refuses this process as a second one with its node's number. The data
+    /// directory is marked as a copy by then.
     pub async fn refused_as_duplicate(&self) -> String {
-        self.endpoint.refused_as_duplicate().await
+        let why = self.endpoint.refused_as_duplicate().await;
+        disk::starts::mark_as_copy(self.dir.lock().unwrap_or_else(PoisonError::into_inner).path());
+        why
     }
 
     /// The node's own client, to which no access rule applies.

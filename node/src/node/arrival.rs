@@ -15,7 +15,7 @@ use wardlock_link::{
 use wardlock_placement::{MapVersion, PLACEMENT, ShardMap};
 use wardlock_wire::{Body, Lane};
 
-use crate::{config::Settings, host::HostService};
+use crate::{config::Settings, disk::starts, host::HostService};
 
 /// How long a seed may take to accept a connection, and then to send its map.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ enum Answer {
     Silence,
 }
 
-/// Fails if a node with data is a copy of one that runs at an address of its own, or at a seed's.
+/// Fails, and marks the data as a copy, if the original runs at an address of this node or at a seed's.
 ///
 /// The other members refuse a copy when it connects, so their addresses need no check here. Neither does the node's
 /// present address, unless the node is a whole cluster by itself.
@@ -54,7 +54,9 @@ pub(super) async fn rule_out_original(settings: &Settings, map: &ShardMap) -> Re
     let dial = |at| async move { matches!(endpoint.connect_seed(at).await, Err(DialError::Myself)).then_some(at) };
     let original = join_all(addresses.into_iter().map(|at| dial(at.as_str()))).await.into_iter().flatten().next();
     endpoint.close().await;
-    original.map_or(Ok(()), |at| Err(taken(settings, at)))
+    let Some(at) = original else { return Ok(()) };
+    starts::mark_as_copy(&settings.data_dir);
+    Err(taken(settings, at))
 }
 
 /// Returns whether a seed has a cluster. A node that joins goes on without the silent seeds, which may start later. A

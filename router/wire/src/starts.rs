@@ -35,10 +35,11 @@ impl Starts {
         self.first == seen.first && since.is_none_or(differs)
     }
 
-    /// Returns whether this history has the last start of `earlier`.
+    /// Returns a history of the same directory that lacks all of its starts so far.
     #[doc(hidden)]
-    pub fn continues(&self, earlier: &Starts) -> bool {
-        earlier.latest.last().is_some_and(|id| self.latest.contains(id))
+    #[must_use]
+    pub fn cleared(&self) -> Starts {
+        Starts { first: self.first, count: 0, latest: Vec::new() }
     }
 }
 
@@ -55,6 +56,17 @@ mod tests {
         let seen = history([1, 2, 3]);
         for copy in [history([1]), history([1, 7]), history([1, 2, 7]), history([1, 2, 7, 8, 9])] {
             assert!(copy.lacks(&seen), "{copy:?}");
+        }
+    }
+
+    #[test]
+    fn a_cleared_history_lacks_every_earlier_start_but_none_of_another_directory() {
+        let restarted = Starts::after(Some(history([1, 2, 3]).cleared()), 7);
+        for copy in [restarted.clone(), Starts::after(Some(restarted), 8)] {
+            for seen in [history([1]), history([1, 2]), history([1, 2, 3]), history(1..=1_000)] {
+                assert!(copy.lacks(&seen), "{copy:?} and {seen:?}");
+            }
+            assert!(!copy.lacks(&history([9])), "{copy:?}");
         }
     }
 

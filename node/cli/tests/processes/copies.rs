@@ -2,11 +2,10 @@
 
 use std::{fs, net::UdpSocket, process::Stdio, time::Duration};
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::support::{
-    exchange,
+    Signal, exchange,
     fleet::{Fleet, TIMEOUT},
     unwrapped, wait_until,
 };
@@ -79,11 +78,39 @@ fn a_copy_of_a_node_is_refused_and_ends_with_the_reason() {
 
     // This copy starts for the first time during a planned restart of the original.
     fleet.copy("d3", "late");
-    let mut stopping = fleet.nodes.remove(&3).unwrap();
-    kill_process(Pid::from_child(&stopping), Signal::TERM).unwrap();
-    assert!(stopping.wait().unwrap().success());
+    fleet.signal(3, Signal::TERM);
+    assert!(fleet.nodes.remove(&3).unwrap().wait().unwrap().success());
     let said = start(&fleet, &format!("--data-dir late {cloned}"));
     assert!(said.contains("outdated copy"), "{said}");
+    fleet.start(3, &format!("{join} --data-dir d3"));
+    fleet.wait_until_ready(3);
+}
+
+#[test]
+fn a_copy_that_was_refused_once_is_refused_by_a_member_that_has_not_met_it() {
+    let mut fleet = Fleet::of(3);
+    let (join, other, original) = (format!("--join {}", fleet.address(1)), fleet.address(9), fleet.address(3));
+    let start = |fleet: &Fleet, flags: &str| {
+        fleet.fails(&format!("node --node 3 --certs certs --listen-quic {other} {join} {flags}"))
+    };
+    let cloned = format!("--advertise-quic {original}");
+    fleet.copy("d3", "refused");
+    fleet.copy("d3", "moved");
+    // Node 1 refuses the first copy. The second finds the original by itself, and meets no member.
+    fleet.signal(2, Signal::STOP);
+    for flags in [&format!("--data-dir refused {cloned}"), "--data-dir moved"] {
+        let said = start(&fleet, flags);
+        assert!(said.contains("node 3 runs already"), "{flags}: {said}");
+    }
+    fleet.signal(2, Signal::CONT);
+
+    fleet.kill(3);
+    fleet.signal(1, Signal::STOP);
+    for copy in ["refused", "moved"] {
+        let said = start(&fleet, &format!("--data-dir {copy} {cloned}"));
+        assert!(said.contains("node 2 refuses") && said.contains("outdated copy"), "{copy}: {said}");
+    }
+    fleet.signal(1, Signal::CONT);
     fleet.start(3, &format!("{join} --data-dir d3"));
     fleet.wait_until_ready(3);
 }

@@ -1,14 +1,14 @@
 //! Refuses a second process with a node's number, such as one that runs on a copy of the node's disk.
 //!
 //! Two such processes would vote twice, and each would lack entries that the other has acknowledged. A node refuses a
-//! peer's process in three cases:
+//! peer's process in two cases:
 //! - Its data directory lacks a start that this node has seen ([`Starts`]). That needs no contact with the original. A
 //!   clean shutdown counts as a start, so it outdates the copies that were made while the node ran.
 //! - Another process with its number still answers, on its connection or to a [probe](super::probe).
-//! - Its data directory was refused earlier, while the original answered. Otherwise a copy that a supervisor keeps
-//!   restarting would get in when the original crashes.
 //!
-//! The refused process learns the reason and is to stop. The starts that a node has seen are only in its memory.
+//! The refused process learns the reason, and is to clear its starts and stop. From then on the first case applies to
+//! it, even at a node that has not met it. Otherwise a copy that a supervisor keeps restarting would get in when the
+//! original crashes. The starts that a node has seen are only in its memory.
 
 use std::{
     collections::BTreeMap,
@@ -31,37 +31,13 @@ pub(super) struct Duplicates {
     own: Mutex<Option<Starts>>,
     /// The reason why a peer has refused this process.
     pub(super) refusal: watch::Sender<Option<String>>,
-    seen: Mutex<BTreeMap<NodeId, Seen>>,
-}
-
-/// The data directories of a node.
-struct Seen {
-    /// The starts that it has named last.
-    accepted: Starts,
-    /// Those of the last copy that was refused.
-    copy: Option<Starts>,
-}
-
-impl Seen {
-    fn is_outdated(&self, starts: &Starts) -> bool {
-        starts.lacks(&self.accepted) || self.copy.as_ref().is_some_and(|copy| starts.continues(copy))
-    }
-
-    /// A directory that began empty is no copy: it may replace the node's once that process has stopped.
-    fn note_refusal(&mut self, starts: Starts) {
-        if self.accepted.lacks(&starts) {
-            self.copy = Some(starts);
-        }
-    }
+    /// The starts that each node has named last.
+    seen: Mutex<BTreeMap<NodeId, Starts>>,
 }
 
 impl Duplicates {
     pub(super) fn own(&self) -> MutexGuard<'_, Option<Starts>> {
         self.own.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn seen(&self) -> MutexGuard<'_, BTreeMap<NodeId, Seen>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes it if `node` has closed a connection because this process is a duplicate.
@@ -86,9 +62,6 @@ pub(super) async fn admit(
         // A restarted process resets this connection at once, and that to a dead one times out.
         match other.call(Lane::Urgent, &Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 }).await {
             Ok(_) | Err(CallError::Refused(_)) => {
-                if let Some((seen, starts)) = shared.duplicates.seen().get_mut(&node).zip(starts) {
-                    seen.note_refusal(starts);
-                }
                 return Err(Unacceptable(CloseCode::Duplicate, runs_already(node, other.remote_address())));
             }
             Err(_) if other.is_open() => {
@@ -99,16 +72,15 @@ pub(super) async fn admit(
         }
     }
     let Some(starts) = starts else { return Ok(()) };
-    let mut seen = shared.duplicates.seen();
-    let seen = seen.entry(node).or_insert_with(|| Seen { accepted: starts.clone(), copy: None });
-    if seen.is_outdated(&starts) {
+    let mut seen = shared.duplicates.seen.lock().unwrap_or_else(PoisonError::into_inner);
+    if seen.get(&node).is_some_and(|seen| starts.lacks(seen)) {
         let why = format!(
             "its data directory is an outdated copy: node {node} has run on another copy since. Use that one, or if it \
              is gone for good, start node {node} with an empty data directory"
         );
         return Err(Unacceptable(CloseCode::Duplicate, why));
     }
-    seen.accepted = starts;
+    seen.insert(node, starts);
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::{Answer, Place, exchange, free_port, place, wait_until, wardlock};
+use super::{Answer, Place, Signal, exchange, free_port, place, send, wait_until, wardlock};
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -89,6 +89,10 @@ impl Fleet {
         assert!(self.nodes.insert(node, child).is_none());
     }
 
+    pub fn signal(&self, node: u16, signal: Signal) {
+        send(self.nodes[&node].id(), signal);
+    }
+
     pub fn kill(&mut self, node: u16) {
         let mut child = self.nodes.remove(&node).unwrap();
         child.kill().unwrap();
@@ -133,7 +137,12 @@ impl Fleet {
 
 impl Drop for Fleet {
     fn drop(&mut self) {
-        for child in self.nodes.values_mut() {
+        for (node, mut child) in std::mem::take(&mut self.nodes) {
+            if std::thread::panicking() {
+                let log = fs::read_to_string(self.log(node)).unwrap_or_default();
+                let last: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(20)).collect();
+                println!("the log of node {node} ends with:\n{}", last.join("\n"));
+            }
             let _ = child.kill();
             let _ = child.wait();
         }
