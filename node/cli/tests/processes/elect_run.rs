@@ -164,3 +164,22 @@ fn when_the_cluster_falls_silent_the_command_ends_before_the_office_is_lost() {
     println!("the command had ended {:?} after the silence began; the TTL is {TTL:?}", began.elapsed());
     assert_eq!(leader.ends(Duration::from_secs(30)), Some(76));
 }
+
+#[test]
+fn a_candidate_that_loses_its_place_campaigns_again() {
+    let _place = place();
+    let (dev, dir) = (Dev::anywhere(&[]), tempfile::tempdir().unwrap());
+    let timeout = Duration::from_secs(60);
+    let leader = Candidate::stands(&dev, dir.path(), "leader", &[], ON_AND_ON);
+    leader.leads();
+    let standby = Candidate::stands(&dev, dir.path(), "standby", &["--ttl", "300"], "exit 4");
+    let await_queue = |count: u64| dev.until("/leader/chief", timeout, |shown| shown.number("candidateCount") == count);
+    await_queue(1);
+    for (signal, count) in [(Signal::STOP, 0), (Signal::CONT, 1)] {
+        send(standby.child.id(), signal);
+        await_queue(count);
+    }
+    send(leader.child.id(), Signal::TERM);
+    assert_eq!(leader.ends(timeout), Some(128 + 15));
+    assert_eq!(standby.ends(timeout), Some(4));
+}
