@@ -60,7 +60,7 @@ struct Guarded {
 async fn named(cluster: &Cluster, identity: &str) -> Client {
     static CONNECTION: AtomicU64 = AtomicU64::new(2_000);
     let transport = cluster.network.attach_named_client(CONNECTION.fetch_add(1, Ordering::Relaxed), identity);
-    let seeds = (1..=3).map(|n: u32| n.to_string());
+    let seeds = cluster.seeds();
     let client = Client::with_clock(Arc::new(DirectDialer(transport)), seeds, Arc::clone(&cluster.clock) as _);
     client.ready(TIMEOUT).await.expect("a map");
     client

@@ -177,7 +177,7 @@ async fn mortal(cluster: &Cluster, connection: u64, messages: u32) -> Client {
         connection,
         left: AtomicU32::new(messages),
     };
-    let seeds = (1..=3).map(|node: u32| node.to_string());
+    let seeds = cluster.seeds();
     let dying = Client::with_clock(Arc::new(DirectDialer(Arc::new(mortal))), seeds, Arc::clone(&cluster.clock) as _);
     dying.ready(TIMEOUT).await.unwrap();
     dying

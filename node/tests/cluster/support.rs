@@ -193,7 +193,7 @@ impl Cluster {
         let door = Arc::new(HostService::default());
         let inner = self.network.attach(node, Arc::new(SlowInstalls(Arc::clone(&door), Arc::clone(&self.calls))));
         let transport: Arc<dyn Transport> = Arc::new(CountingTransport { node, inner, calls: Arc::clone(&self.calls) });
-        let seeds = (1..=3).map(|n: u32| n.to_string());
+        let seeds = self.seeds();
         let client =
             Client::with_clock(Arc::new(DirectDialer(Arc::clone(&transport))), seeds, Arc::clone(&self.clock) as _);
         let nodes: BTreeSet<NodeId> = (1..=self.nodes).map(NodeId).collect();
@@ -239,10 +239,17 @@ impl Cluster {
         self.client_on(1_000 + self.hosts.len() as u64).await
     }
 
+    /// The founders and the running nodes. A [`DirectDialer`] cannot tell that a seed is absent, so a client with many
+    /// such seeds may pick them until its timeout.
+    pub fn seeds(&self) -> Vec<String> {
+        let nodes: BTreeSet<NodeId> = (1..=self.nodes).map(NodeId).chain(self.hosts.keys().copied()).collect();
+        nodes.iter().map(NodeId::to_string).collect()
+    }
+
     /// A client with this number in the network.
     pub async fn client_on(&self, connection: u64) -> Client {
         let transport = self.network.attach_client(connection);
-        let seeds = (1..=3).map(|n: u32| n.to_string());
+        let seeds = self.seeds();
         let client = Client::with_clock(Arc::new(DirectDialer(transport)), seeds, Arc::clone(&self.clock) as _);
         client.ready(TIMEOUT).await.expect("a map");
         client

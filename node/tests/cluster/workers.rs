@@ -41,6 +41,9 @@ async fn a_blocked_worker_stops_only_its_own_shards() {
     let cluster = start(1, &workers).await;
     let client = cluster.client().await;
     assert_eq!(SHARDS, 4);
+    // A blocked worker keeps its batch of wake-ups, which may have that of the shared log. So the shards write their
+    // first entries before any worker is blocked.
+    join_all((1..=4).map(|shard| read(&client, shard))).await;
     // The shards open in the order of their numbers, each on the worker that has the fewest.
     for (worker, (own, others)) in workers.handles().iter().zip([([1, 3], [2, 4]), ([2, 4], [1, 3])]) {
         let blocked = block(worker).await;
