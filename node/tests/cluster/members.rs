@@ -279,6 +279,8 @@ fn a_learner_leads_nothing_and_needs_one_snapshot_however_much_is_written_meanwh
         // The snapshot takes four seconds, in which the log grows by more than its size. Larger values would wait for
         // the write budget.
         cluster.network.set_conditions(LinkConditions { delay: Duration::from_millis(60), ..Default::default() });
+        // The leader takes a newer snapshot before the learner has installed the first.
+        *cluster.calls.install_delay.lock().unwrap() = Duration::from_secs(2);
         let writer = client.clone();
         let writing = tokio::spawn(async move {
             for n in 0..3_000 {
