@@ -1,10 +1,9 @@
 //! The read barrier, which all groups of a node share.
 //!
 //! A linearizable read, or the answer to a keep-alive, needs a proof that its leader still led *after* it arrived. The
-//! consensus library proves that for one group at a time, by a round of heartbeats that followers answer only when
-//! their pending writes are on disk. Here one message to each node asks for **all** groups at once whether a replica's
-//! vote still stands for this leader. The other node answers from memory, at once, and with three replicas one such
-//! answer is enough.
+//! consensus library proves that for one group at a time, by a round of heartbeats. Here one message to each node asks
+//! for **all** groups at once whether a replica's vote still stands for this leader. The other node answers from memory,
+//! at once, and with three replicas one such answer is enough.
 //!
 //! # The promise
 //! When [`Barrier::ask`] resolves to `Ok`, this replica's applied state has every write to the group that was

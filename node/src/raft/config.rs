@@ -31,10 +31,8 @@ pub fn config(timing: &Timing) -> Result<Config, String> {
         snapshot_policy: openraft::SnapshotPolicy::Never,
         // The host purges, too. This setting would count entries, not bytes.
         max_in_snapshot_log_to_keep: u64::MAX,
-        // Only the feature `runtime-stats` reads these times.
-        log_stage_capacity: Some(1),
         install_snapshot_timeout: 120_000,
-        backoff: "20ms 40ms 80ms ...500ms".to_owned(),
+        backoff: Some("20ms 40ms 80ms ...500ms".to_owned()),
         ..openraft::Config::default()
     }
     .validate()

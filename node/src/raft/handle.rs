@@ -160,7 +160,7 @@ impl Raft {
     /// # Errors
     /// The reason, if it did not end in order.
     pub async fn stop(&self) -> Result<(), String> {
-        let stopped = self.library.shutdown().await.map_err(|error| error.to_string());
+        let stopped = self.library.try_shutdown().await.map_err(|error| error.to_string());
         self.shared.writers.close();
         self.shared.writers.wait().await;
         stopped
@@ -251,7 +251,7 @@ impl Raft {
         let metrics = self.metrics();
         let lost = self.shared.followers.lost_entries(metrics.current_term);
         let members = metrics.membership_config.membership();
-        let others = members.voter_ids().chain(members.learner_ids().filter(|_| with_learners));
+        let others = members.voter_ids().chain(members.non_write_voter_ids().filter(|_| with_learners));
         let others = others.filter(|id| *id != metrics.id);
         let voter = |id: u64| {
             let awake = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.map(|at| at.into_inner().0));
@@ -282,11 +282,6 @@ impl Raft {
     pub async fn heartbeat(&self) {
         // A group that has stopped is reported by its runner.
         let _ = self.library.trigger().heartbeat().await;
-    }
-
-    /// From now on this replica does not stand for election.
-    pub fn stop_campaigning(&self) {
-        self.library.runtime_config().elect(false);
     }
 
     /// Begins to hand the leadership to another replica. False: the group has stopped.

@@ -25,7 +25,9 @@ pub(super) struct Liveness {
     leading: Option<Leading>,
     pub(super) heard: Option<Heard>,
     pub(super) acknowledged: Option<Acknowledged>,
-    timer_is_off: bool,
+    /// Since when entries wait for the disk, without any having reached it.
+    pub(super) writing_since: Option<Instant>,
+    stopped_campaigning: bool,
     catch_up: CatchUp,
 }
 
@@ -76,7 +78,7 @@ impl Raft {
         let needed = members.get_joint_config().iter().map(|voters| voters.len() / 2).max().unwrap_or(0);
         let progress = Progress { last: metrics.last_log_index.unwrap_or(0), acked: acked(&metrics), needed };
         let mut liveness = self.liveness();
-        self.switch_timer(&mut liveness, false);
+        self.switch_timer(&liveness, false);
         liveness.leading.take_if(|leading| leading.term != term);
         let leading = liveness.leading.get_or_insert_with(|| Leading::new(term, progress, now));
         let action = leading.beat(
@@ -106,15 +108,25 @@ impl Raft {
 
     /// Runs the library's election timer only if the leader is silent. If it stays off, returns when that changes.
     pub fn set_election_timer(&self, now: Instant) -> Option<Instant> {
-        let mut liveness = self.liveness();
+        let liveness = self.liveness();
         let starts = liveness.heard.map(|heard| heard.timer_starts(&self.shared.timing)).filter(|at| *at > now);
-        self.switch_timer(&mut liveness, starts.is_none());
+        self.switch_timer(&liveness, starts.is_none());
         starts
     }
 
-    fn switch_timer(&self, liveness: &mut Liveness, on: bool) {
-        if std::mem::replace(&mut liveness.timer_is_off, !on) == on {
-            self.library.runtime_config().tick(on);
+    /// From now on this replica does not stand for election.
+    pub fn stop_campaigning(&self) {
+        let mut liveness = self.liveness();
+        liveness.stopped_campaigning = true;
+        self.switch_timer(&liveness, false);
+    }
+
+    fn switch_timer(&self, liveness: &Liveness, on: bool) {
+        let on = on && !liveness.stopped_campaigning;
+        let switches = self.library.runtime_config();
+        // Each call wakes the library's task.
+        if switches.is_elect_enabled() != on {
+            switches.elect(on);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use openraft::{
-    raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
+    raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest},
     storage::Snapshot,
 };
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ use wardlock_wire::{
 
 use super::{
     Raft,
-    liveness::{Acknowledged, Heard},
+    liveness::{Acknowledged, BUSY_DISK, Heard},
     snapshot::SnapshotData,
     types::*,
 };
@@ -27,7 +27,12 @@ impl Raft {
     /// its place in the library's queue. Another order would still be safe, only slower, because the library refuses an
     /// append that does not follow its log.
     pub async fn answer(self, from: ReplicaId, request: RaftRequest) -> Result<Response, Refusal> {
-        if matches!(request, RaftRequest::Vote { transfer: false, .. } | RaftRequest::PreVote { .. })
+        let transfer_from = match request {
+            RaftRequest::Vote { vote, transfer: true, .. } => self.leader_before(vote.term),
+            _ => None,
+        };
+        if matches!(request, RaftRequest::Vote { .. } | RaftRequest::PreVote { .. })
+            && transfer_from.is_none()
             && let Some(refusal) = self.refuse_vote(Instant::now())
         {
             return Ok(Response::Raft(refusal));
@@ -53,9 +58,9 @@ impl Raft {
                 }
                 self.append(vote, rpc).await?
             }
-            RaftRequest::Vote { vote, last, transfer } => {
+            RaftRequest::Vote { vote, last, .. } => {
                 let mut rpc = VoteRequest::new(vote_from_wire(vote), last.map(pos_from_wire));
-                rpc.leadership_transfer = transfer;
+                rpc.leadership_transfer_from = transfer_from;
                 voted(library.vote(rpc).await.map_err(stopped)?)
             }
             RaftRequest::PreVote { vote, last } => {
@@ -82,35 +87,51 @@ impl Raft {
         Ok(Response::Raft(reply))
     }
 
-    /// The library answers a heartbeat only when all earlier entries are on the disk, so busy disks would cost the leader
-    /// its lease. If the answer would only repeat an acknowledgement, it does not wait that long.
+    /// The vote of the leader that this replica follows or is, if its term is the one before `term`.
+    ///
+    /// A transfer overrides only the lease of the leader that began it. The wire does not name that leader, but its
+    /// successor campaigns in the next term, and a term has one leader.
+    fn leader_before(&self, term: u64) -> Option<Vote> {
+        Some(self.metrics().vote).filter(|own| own.committed && term.checked_sub(1) == Some(own.leader_id.term))
+    }
+
+    /// A follower with a busy disk answers heartbeats, so that the leader keeps its lease. One with a stuck disk does not,
+    /// so that the leader notices when it can commit nothing.
     async fn append(&self, vote: wire::Vote, rpc: AppendEntriesRequest<Types>) -> Result<RaftReply, Refusal> {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id).map(|log_id| log_id.index);
         let is_heartbeat = rpc.entries.is_empty();
+        if !is_heartbeat {
+            self.liveness().writing_since.get_or_insert_with(Instant::now);
+        } else if self.liveness().writing_since.is_some_and(|since| since.elapsed() >= BUSY_DISK) {
+            return Err(Refusal::Overloaded);
+        }
+        // The library answers nothing while it waits for room in the log's queue.
         let repeats = async {
             if !is_heartbeat {
                 return false;
             }
             tokio::time::sleep(self.shared.timing.heartbeat / 4).await;
             let earlier = self.liveness().acknowledged;
-            self.term() == vote.term && earlier.is_some_and(|earlier| earlier.covers(vote, last, Instant::now()))
+            self.term() == vote.term && earlier.is_some_and(|earlier| earlier.covers(vote, last))
         };
-        let response = tokio::select! {
+        let result = tokio::select! {
             biased;
-            response = self.library.append_entries(rpc) => response.map_err(stopped)?,
+            result = self.library.append_entries(rpc) => result.map_err(stopped)?,
             true = repeats => return Ok(RaftReply::Appended),
         };
-        Ok(match response {
-            AppendEntriesResponse::Success => {
-                let acknowledged = &mut self.liveness().acknowledged;
-                let last =
-                    last.max(acknowledged.filter(|earlier| earlier.vote == vote).and_then(|earlier| earlier.last));
-                *acknowledged = Some(Acknowledged { vote, last, at: Instant::now() });
+        let mut liveness = self.liveness();
+        if !is_heartbeat {
+            liveness.writing_since = None;
+        }
+        Ok(match result {
+            Ok(_) => {
+                let earlier = liveness.acknowledged.filter(|earlier| earlier.vote == vote);
+                let last = last.max(earlier.and_then(|earlier| earlier.last));
+                liveness.acknowledged = Some(Acknowledged { vote, last });
                 RaftReply::Appended
             }
-            AppendEntriesResponse::PartialSuccess(pos) => RaftReply::AppendedTo(pos.map(pos_to_wire)),
-            AppendEntriesResponse::Conflict => RaftReply::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => RaftReply::HigherVote(vote_to_wire(&vote)),
+            Err(AppendError::Conflict { .. }) => RaftReply::Conflict,
+            Err(AppendError::HigherVote(vote)) => RaftReply::HigherVote(vote_to_wire(&vote)),
         })
     }
 

@@ -29,7 +29,7 @@ const IDLE_LEASES: u32 = 2;
 /// The leases for which a leader without a quorum is silent: one for the followers' lease, one for an election.
 const SILENT_LEASES: u32 = 2;
 /// A follower whose disk has finished nothing for this long is stuck rather than busy, and does not count as alive.
-const BUSY_DISK: Duration = Duration::from_secs(5);
+pub(super) const BUSY_DISK: Duration = Duration::from_secs(5);
 
 /// The library's view of a replica that leads.
 #[derive(Clone, Copy, Debug)]
@@ -120,18 +120,17 @@ impl Leading {
     }
 }
 
-/// The entries that a follower has confirmed to a leader as durable, and the time of the last confirmation.
+/// The entries that a follower has confirmed to a leader as durable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Acknowledged {
     pub(super) vote: Vote,
     pub(super) last: Option<u64>,
-    pub(super) at: Instant,
 }
 
 impl Acknowledged {
     /// Whether a heartbeat can be answered without the disk. That promises no more than a late copy of an earlier answer.
-    pub(super) fn covers(&self, vote: Vote, last: Option<u64>, now: Instant) -> bool {
-        self.vote == vote && last <= self.last && now - self.at < BUSY_DISK
+    pub(super) fn covers(&self, vote: Vote, last: Option<u64>) -> bool {
+        self.vote == vote && last <= self.last
     }
 }
 

@@ -40,7 +40,7 @@ impl Raft {
         let members = members_from_wire(Members { configs: next.voters, nodes: next.nodes })?;
         self.shared.followers.retain(|id| members.get_node(&id.0).is_some());
         for (id, _) in members.nodes() {
-            let is_learner = members.learner_ids().any(|learner| learner == *id);
+            let is_learner = members.non_write_voter_ids().any(|learner| learner == *id);
             self.shared.followers.of(ReplicaId(*id)).throttle.set_learner(self.term(), is_learner);
         }
         self.wake().await;

@@ -19,7 +19,7 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -117,7 +117,8 @@ impl ReplicaClient {
     async fn call(&self, lane: Lane, timeout: Duration, request: RaftRequest) -> Result<RaftReply, RPCError<Types>> {
         let kind = match &request {
             RaftRequest::Append { .. } => RPCTypes::AppendEntries,
-            RaftRequest::Vote { .. } | RaftRequest::PreVote { .. } => RPCTypes::Vote,
+            RaftRequest::Vote { .. } => RPCTypes::Vote,
+            RaftRequest::PreVote { .. } => RPCTypes::PreVote,
             RaftRequest::Transfer { .. } => RPCTypes::TransferLeader,
             RaftRequest::Snapshot { .. } | RaftRequest::SnapshotPart { .. } | RaftRequest::SnapshotEnd { .. } => {
                 RPCTypes::InstallSnapshot
@@ -147,7 +148,7 @@ impl ReplicaClient {
         Err(error)
     }
 
-    async fn append(&self, rpc: AppendEntriesRequest<Types>) -> Result<RaftReply, RPCError<Types>> {
+    async fn append(&self, rpc: AppendEntriesRequest<Types>, option: RPCOption) -> Result<RaftReply, RPCError<Types>> {
         let request = RaftRequest::Append {
             vote: vote_to_wire(&rpc.vote),
             prev: rpc.prev_log_id.map(pos_to_wire),
@@ -159,7 +160,9 @@ impl ReplicaClient {
             if self.follower.take_excuse(term) && prev <= self.follower.acknowledged(term) {
                 return Ok(RaftReply::Appended);
             }
-            return self.call(Lane::Urgent, APPEND_TIMEOUT, request).await;
+            // The library sends the next heartbeat only when this one has ended. A late one is not a failed call.
+            let reply = tokio::time::timeout(option.hard_ttl(), self.call(Lane::Urgent, APPEND_TIMEOUT, request)).await;
+            return reply.map_err(|elapsed| RPCError::Unreachable(Unreachable::new(&elapsed)))?;
         }
         let too_slow = || RPCError::Unreachable(Unreachable::from_string("the log cannot be kept for it any longer"));
         let (began, timeout) = (Instant::now(), self.follower.begin_append().ok_or_else(too_slow)?);
@@ -175,14 +178,16 @@ impl RaftNetworkV2<Types> for ReplicaClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        match self.append(rpc).await? {
-            RaftReply::Appended => Ok(AppendEntriesResponse::Success),
-            RaftReply::AppendedTo(pos) => Ok(AppendEntriesResponse::PartialSuccess(pos.map(pos_from_wire))),
-            RaftReply::Conflict => Ok(AppendEntriesResponse::Conflict),
-            RaftReply::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(vote_from_wire(vote))),
-            other => Err(unexpected(&other)),
+        option: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let prev = rpc.prev_log_id;
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(prev);
+        match (self.append(rpc, option).await?, prev) {
+            (RaftReply::Appended, _) => Ok(Ok(last)),
+            (RaftReply::AppendedTo(pos), _) => Ok(Ok(pos.map(pos_from_wire))),
+            (RaftReply::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+            (RaftReply::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote_from_wire(vote)))),
+            (other, _) => Err(unexpected(&other)),
         }
     }
 
@@ -190,7 +195,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -205,14 +210,12 @@ impl RaftNetworkV2<Types> for ReplicaClient {
                 .map(move |(rpc, permit)| {
                     let mut client = client.clone();
                     let option = option.clone();
-                    let prev = rpc.prev_log_id;
-                    let last = rpc.entries.last().map(|entry| entry.log_id).or(prev);
                     let term = rpc.vote.leader_id.term;
                     let before = client.follower.acknowledged(term);
                     async move {
                         let response = RaftNetworkV2::append_entries(&mut client, rpc, option).await;
                         drop(permit);
-                        (term, before, response.map(|response| response.into_stream_result(prev, last)))
+                        (term, before, response)
                     }
                 })
                 .buffered(APPENDS_IN_FLIGHT)
@@ -229,7 +232,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
         let request = RaftRequest::Vote {
             vote: vote_to_wire(&rpc.vote),
             last: rpc.last_log_id.map(pos_to_wire),
-            transfer: rpc.leadership_transfer,
+            transfer: rpc.leadership_transfer_from.is_some(),
         };
         voted(self.call(Lane::Urgent, option.soft_ttl(), request).await?)
     }
@@ -319,10 +322,10 @@ fn check_answer(
     follower: &Follower,
     term: u64,
     before: Option<u64>,
-    answer: Result<StreamAppendResult<Types>, RPCError<Types>>,
-) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+    answer: Result<AppendResult<Types>, RPCError<Types>>,
+) -> Result<AppendResult<Types>, RPCError<Types>> {
     let answer = answer?;
-    match follower.judge(term, before, &answer) {
+    match follower.judge(term, before, &answer.clone().map_err(Into::into)) {
         Meaning::Plain => Ok(answer),
         // The library repeats it at once. This keeps the stream right even if a lane loses its order.
         Meaning::Overtook(at) => {
@@ -401,7 +404,7 @@ mod tests {
         let stream = network.new_client(2, &ReplicaNode(NodeId(2))).await;
         let heartbeats = network.new_heartbeat_client(2, &ReplicaNode(NodeId(2))).await;
         for (client, entries) in [(&stream, vec![entry]), (&stream, vec![]), (&heartbeats, vec![])] {
-            assert!(client.append(append(entries)).await.is_err());
+            assert!(client.append(append(entries), RPCOption::new(APPEND_TIMEOUT)).await.is_err());
         }
         assert_eq!(*lanes.0.lock().unwrap(), [Lane::Append, Lane::Append, Lane::Urgent]);
     }

@@ -79,6 +79,14 @@ impl openraft::Instant for Instant {
     fn now() -> Instant {
         Instant(tokio::time::Instant::now())
     }
+
+    fn checked_add(&self, time: Duration) -> Option<Instant> {
+        self.0.checked_add(time).map(Instant)
+    }
+
+    fn checked_sub(&self, time: Duration) -> Option<Instant> {
+        self.0.checked_sub(time).map(Instant)
+    }
 }
 
 impl Add<Duration> for Instant {

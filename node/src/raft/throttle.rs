@@ -81,8 +81,9 @@ pub(super) fn throttled<S>(appends: S, follower: Arc<Follower>, load: Arc<Load>)
 where
     S: Stream<Item = Append> + Send + Unpin,
 {
-    stream::unfold((appends, follower, load, None, None), |(mut appends, follower, load, rest, due)| async move {
-        let mut append = match rest {
+    let start = (appends, follower, load, None, None, false);
+    stream::unfold(start, |(mut appends, follower, load, rest, due, had_matched)| async move {
+        let mut append: Append = match rest {
             Some(rest) => rest,
             None => appends.next().await?,
         };
@@ -90,11 +91,13 @@ where
             sleep_until(due).await;
         }
         // The library's probes for the end of the log must not use up the time, because a snapshot may follow them.
-        let has_matched = follower.acknowledged(append.vote.leader_id.term).is_some();
+        // An append from the start of the log matches any follower, so the library sends the rest without an answer.
+        let has_matched =
+            had_matched || append.prev_log_id.is_none() || follower.acknowledged(append.vote.leader_id.term).is_some();
         let now = Instant::now();
         let period = || follower.append_time() + load.rest_after(follower.append_time());
         let (pause, rest) = has_matched.then(|| follower.throttle.split(&mut append, period, now)).flatten().unzip();
-        Some((append, (appends, follower, load, rest.flatten(), pause.map(|pause| now + pause))))
+        Some((append, (appends, follower, load, rest.flatten(), pause.map(|pause| now + pause), has_matched)))
     })
 }
 

@@ -78,7 +78,7 @@ openraft::declare_raft_types!(
         LeaderId = LeaderId,
         Vote = openraft::impls::Vote<Self::LeaderId>,
         Entry = openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>,
-        Payload = openraft::EntryPayload<Self::D, Self::NodeId, Self::Node>,
+        Payload = openraft::EntryPayload<Self::D, Self::Membership>,
         AsyncRuntime = super::runtime::Runtime,
 );
 

@@ -22,6 +22,7 @@ mod pacing;
 mod quorum;
 mod read_barrier;
 mod redis;
+mod replica;
 mod retries;
 mod sessions;
 mod sets;

@@ -305,30 +305,31 @@ fn a_learner_leads_nothing_and_needs_one_snapshot_however_much_is_written_meanwh
 
 #[test]
 fn a_learner_gets_its_backlog_at_a_limited_rate() {
-    let time_to_move = |entries: usize| {
-        paused(async {
-            let cluster = Cluster::of(4).await;
-            let client = cluster.client().await;
-            settle(&cluster, &client).await;
-            for n in 0..entries {
-                client.config(format!("{{big}}/{n}")).put("text/plain", &[b'x'; 3 << 10]).await.expect("it is stored");
-            }
-            let shard = shard_of(&client, "{big}");
-            let (order, learner) = follower_move(&cluster, &client, shard);
-            client.admin().change_membership(order, TIMEOUT).await.expect("it is accepted");
+    paused(async {
+        let cluster = Cluster::of(4).await;
+        let client = cluster.client().await;
+        settle(&cluster, &client).await;
+        let entries = 500;
+        for n in 0..entries {
+            client.config(format!("{{big}}/{n}")).put("text/plain", &[b'x'; 3 << 10]).await.expect("it is stored");
+        }
+        let shard = shard_of(&client, "{big}");
+        let (order, learner) = follower_move(&cluster, &client, shard);
+        client.admin().change_membership(order, TIMEOUT).await.expect("it is accepted");
+        let applies = async |index| {
             let began = Instant::now();
-            while client.admin().membership(TIMEOUT).await.expect("an answer").moves.contains_key(&shard) {
-                assert!(began.elapsed() < Duration::from_secs(30), "the move does not end");
-                sleep(Duration::from_millis(50)).await;
+            while cluster.hosts[&learner].0.replica(shard).is_none_or(|replica| replica.applied_index() < index) {
+                assert!(began.elapsed() < TIMEOUT, "the learner does not reach entry {index}");
+                sleep(Duration::from_millis(5)).await;
             }
-            assert!(cluster.hosts[&learner].0.stored_groups().contains(&shard));
-            assert_eq!(cluster.calls.snapshots.load(Relaxed), 0);
             began.elapsed()
-        })
-    };
-    // Some 90 pieces, each with a round trip of 2 ms and three times as long a rest.
-    let extra = time_to_move(500).saturating_sub(time_to_move(0));
-    assert!((600..1_500).contains(&extra.as_millis()), "the backlog takes {extra:?}");
+        };
+        applies(1).await;
+        // Some 90 pieces, each with a round trip of 2 ms and three times as long a rest.
+        let took = applies(entries).await;
+        assert!((600..1_500).contains(&took.as_millis()), "the backlog takes {took:?}");
+        assert_eq!(cluster.calls.snapshots.load(Relaxed), 0);
+    });
 }
 
 /// With one voter dead, a learner that voted before it has the log would stop the group.

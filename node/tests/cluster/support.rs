@@ -40,6 +40,11 @@ use crate::log_support::{self, MemDisk};
 
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 pub const SHARDS: u32 = 4;
+pub const TIMING: Timing = Timing {
+    heartbeat: Duration::from_millis(200),
+    election_min: Duration::from_millis(400),
+    election_max: Duration::from_millis(600),
+};
 
 /// Tokio's clock, which the tests pause.
 #[derive(Debug)]
@@ -203,11 +208,7 @@ impl Cluster {
             goal: Goal::new(SHARDS, self.replicas, nodes).expect("a goal").growing_to(self.aim),
             start: if node.0 > self.nodes { Start::Join } else { Start::Found },
             addresses: wardlock_placement::Node { quic: format!("node-{node}:1"), http: None, domain: None },
-            timing: Timing {
-                heartbeat: Duration::from_millis(200),
-                election_min: Duration::from_millis(400),
-                election_max: Duration::from_millis(600),
-            },
+            timing: TIMING,
             clock: Arc::clone(&self.clock) as _,
             transport,
             client,
