@@ -81,6 +81,7 @@ use crate::{
         log::SharedLog,
         snapshots::{SnapshotError, Snapshots},
     },
+    environment::Environment,
     hooks,
     memory::Memory,
     pacer::load::Load,
@@ -164,15 +165,15 @@ pub enum HostError {
 impl Host {
     /// Starts the placement group's replica, if this node has one, and each replica that the shard map gives this node.
     pub async fn start(parts: Parts) -> Result<Arc<Host>, HostError> {
-        Host::start_boxed(parts).await
+        Host::start_in(parts, Environment::default()).await
     }
 
-    fn start_boxed(parts: Parts) -> BoxFuture<'static, Result<Arc<Host>, HostError>> {
-        Box::pin(Host::assemble(parts))
+    pub(crate) fn start_in(parts: Parts, environment: Environment) -> BoxFuture<'static, Result<Arc<Host>, HostError>> {
+        Box::pin(Host::assemble(parts, environment))
     }
 
-    async fn assemble(parts: Parts) -> Result<Arc<Host>, HostError> {
-        let cx = Arc::new(Context::new(parts));
+    async fn assemble(parts: Parts, environment: Environment) -> Result<Arc<Host>, HostError> {
+        let cx = Arc::new(Context::new(parts, environment));
         if let Some(policy) = disk::policy::load(&cx.parts.snapshots)? {
             cx.gate.install(policy);
         }

@@ -15,6 +15,7 @@ pub mod config;
 pub mod connections;
 pub mod disk;
 pub mod dns;
+mod environment;
 pub mod error_chain;
 pub mod gateway;
 pub mod group;
@@ -32,12 +33,22 @@ pub mod threads;
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    use std::time::Duration;
+    use std::{sync::Arc, time::Duration};
 
     use futures_util::future::BoxFuture;
 
+    pub use crate::environment::{Environment, Executor, Job};
     pub use crate::host::delays::Delays;
-    use crate::{disk::log::LogWriter, host::Host, memory};
+    use crate::{
+        disk::log::LogWriter,
+        host::{Host, HostError, Parts},
+        memory,
+    };
+
+    /// Like [`Host::start`], in another environment than that of a real process.
+    pub fn start_host(parts: Parts, environment: Environment) -> BoxFuture<'static, Result<Arc<Host>, HostError>> {
+        Host::start_in(parts, environment)
+    }
 
     /// Runs a log whose syncs take this long by tokio's clock.
     pub fn run_log(writer: LogWriter, fsync: Duration) -> BoxFuture<'static, ()> {

@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt, rngs::StdRng};
 use tokio::time::sleep;
-use wardlock_client::{Client, raw::DirectDialer};
+use wardlock_client::Client;
 use wardlock_machine::{Millis, Name};
 use wardlock_wire::policy::{AccessMode, Edit, RulesFile};
 
-use crate::{clock::Drifting, cluster::Cluster, run_log::RunLog};
+use crate::{clock::Drifting, cluster::Cluster, environment, run_log::RunLog};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const ALL_RIGHTS: &str = r#"
@@ -47,8 +47,8 @@ pub async fn operate(client: Client, run_log: Arc<RunLog>, mut random: StdRng) {
 
 /// A guest, which takes turns at one lock with other guests until it is dropped.
 pub fn visit(cluster: &Cluster, number: u64, run_log: Arc<RunLog>) -> impl Future<Output = ()> + use<> {
-    let dialer = Arc::new(DirectDialer(cluster.network.attach_named_client((1 << 20) + 2 + number, "guest")));
-    let client = Client::with_clock(dialer, cluster.seeds(), Arc::new(Drifting::new(0)));
+    let transport = cluster.network.attach_named_client((1 << 20) + 2 + number, "guest");
+    let client = environment::client(transport, cluster.seeds(), Arc::new(Drifting::new(0)));
     async move {
         loop {
             sleep(Duration::from_millis(200)).await;

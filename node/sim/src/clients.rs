@@ -20,12 +20,13 @@ use futures_util::future;
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{sync::watch, time::sleep};
-use wardlock_client::{BootTime, Client, Session, SessionState, raw::DirectDialer};
+use wardlock_client::{BootTime, Client, Session, SessionState};
 use wardlock_link::memory::MemoryNetwork;
 use wardlock_machine::{Key, LockId, Name, Object, Query};
 
 use crate::{
     clock::{DRIFT_PPM, Drifting},
+    environment,
     event::Event,
     run_log::RunLog,
 };
@@ -101,8 +102,7 @@ pub async fn live(mut ctx: ClientContext) {
     while *ctx.phase.borrow() != Phase::Silent {
         ctx.connection += 1;
         let transport = ctx.network.attach_client(ctx.connection);
-        let connected = Arc::new(DirectDialer(transport));
-        let client = Client::with_clock(connected, ctx.seeds.iter().cloned(), Arc::clone(&clock) as _);
+        let client = environment::client(transport, ctx.seeds.iter().cloned(), Arc::clone(&clock));
         let mut silent = ctx.phase.clone();
         tokio::select! {
             biased;

@@ -12,7 +12,6 @@ use std::{
 
 use rand::{RngExt, rngs::StdRng};
 use tokio::sync::{mpsc, watch};
-use wardlock_client::{Client, raw::DirectDialer};
 use wardlock_link::{Transport, memory::MemoryNetwork};
 use wardlock_machine::{Answer, Query, SessionView};
 use wardlock_node::{
@@ -31,7 +30,7 @@ use crate::{
     checks::{FinalState, ReplicaState},
     clock::{DRIFT_PPM, Drifting},
     disk::{Disk, Survivors},
-    hardware,
+    environment, hardware,
     run_log::RunLog,
 };
 
@@ -205,8 +204,7 @@ impl Cluster {
         tokio::spawn(internal::run_log(writer, hardware::fsync()));
         let service = Arc::new(HostService::default());
         let transport = self.network.attach(node, Arc::clone(&service) as _);
-        let connected = Arc::new(DirectDialer(Arc::clone(&transport)));
-        let client = Client::with_clock(connected, self.seeds(), Arc::clone(&machine.clock) as _);
+        let client = environment::client(Arc::clone(&transport), self.seeds(), Arc::clone(&machine.clock));
         let founders: BTreeSet<NodeId> = (1..=self.shape.nodes).map(NodeId).collect();
         // A single founder has no peer to ask, so after a wipe it joins: it would found a second cluster.
         let founds = founders.contains(&node) && (founders.len() > 1 || machine.generation == 0);
@@ -214,7 +212,7 @@ impl Cluster {
             Goal::new(self.shape.shards, 3.min(self.shape.nodes as u8), founders).expect("the shape makes a goal");
         let mut goal = goal.growing_to(3).replacing_after(self.shape.replace_after);
         goal.rest = REST;
-        let started = Host::start(Parts {
+        let parts = Parts {
             cluster: "sim".to_owned(),
             node,
             goal,
@@ -232,8 +230,8 @@ impl Cluster {
             webhooks: wardlock_node::hooks::Settings::default(),
             vitals: Arc::new(wardlock_wire::Vitals::default),
             workers: Vec::new(),
-        });
-        match started.await {
+        };
+        match internal::start_host(parts, environment::host(hardware::snapshot_time())).await {
             Ok(host) => {
                 internal::watch_thread(&host, hardware::busy_time());
                 service.open(Arc::clone(&host));

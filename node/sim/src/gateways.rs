@@ -19,7 +19,6 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use wardlock_client::{Client, raw::DirectDialer};
 use wardlock_link::{memory::MemoryNetwork, random};
 use wardlock_router::{api::GatewayInfo, internal::Fronts};
 
@@ -27,6 +26,7 @@ pub(crate) use self::connection::Remote;
 use crate::{
     clock::{DRIFT_PPM, Drifting},
     cluster::Cluster,
+    environment,
     event::Event,
     run_log::RunLog,
 };
@@ -126,7 +126,7 @@ impl Gateways {
 
     fn launch(&self, address: usize) -> Arc<Process> {
         let connection = self.last_connection.fetch_add(1, Relaxed) + 1;
-        let dialer = Arc::new(DirectDialer(self.network.attach_client(connection)));
+        let transport = self.network.attach_client(connection);
         let clock = Arc::new(Drifting::new(random::within(-DRIFT_PPM..=DRIFT_PPM)));
         let info = GatewayInfo {
             cluster: "sim".to_owned(),
@@ -134,7 +134,7 @@ impl Gateways {
             ready: Arc::new(|| Ok(())),
             metrics: Arc::new(String::new),
         };
-        let fronts = Fronts::new(Client::with_clock(dialer, self.seeds.iter().cloned(), clock), info);
+        let fronts = Fronts::new(environment::client(transport, self.seeds.iter().cloned(), clock), info);
         Arc::new(Process {
             address,
             connection,

@@ -3,8 +3,8 @@
 //!
 //! The nodes are real: the same host, groups, state machine, sessions, placement and log as in production. Their
 //! surroundings are simulated: the network ([`wardlock_link::memory`]), the disks ([`disk`]), the clocks
-//! ([`clock`]), time, and randomness. A seed always gives the same run ([`run`]), with the same trace. The promises
-//! are [`checks`]. Each gets all events that the clients ([`clients`]) and the operator see.
+//! ([`clock`]), threads ([`environment`]), time, and randomness. A seed always gives the same run ([`run`]), with the same
+//! trace. The promises are [`checks`]. Each gets all events that the clients ([`clients`]) and the operator see.
 //!
 //! A second kind of run puts real gateways ([`gateways`]) in front of the nodes. Its clients ([`gateway_clients`]) speak
 //! the socket's protocol and those of Redis and etcd.
@@ -22,6 +22,7 @@ pub mod clock;
 pub mod cluster;
 pub mod crash;
 pub mod disk;
+pub mod environment;
 pub mod event;
 pub mod faults;
 mod gateway_clients;

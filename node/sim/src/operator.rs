@@ -7,12 +7,13 @@ use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use tokio::time::{Instant, sleep};
-use wardlock_client::{Client, raw::DirectDialer};
+use wardlock_client::Client;
 use wardlock_placement::{Birth, GroupId, NodeId, NodeState, Order};
 
 use crate::{
     clock::Drifting,
     cluster::{Cluster, REST, Stop},
+    environment,
     run_log::RunLog,
 };
 
@@ -40,8 +41,8 @@ pub struct Operator {
 impl Operator {
     /// The operator of a cluster.
     pub fn new(cluster: &Cluster, run_log: Arc<RunLog>, shrinks: bool) -> Operator {
-        let dialer = Arc::new(DirectDialer(cluster.network.attach_client((1 << 20) + 1)));
-        let client = Client::with_clock(dialer, cluster.seeds(), Arc::new(Drifting::new(0)));
+        let transport = cluster.network.attach_client((1 << 20) + 1);
+        let client = environment::client(transport, cluster.seeds(), Arc::new(Drifting::new(0)));
         Operator { client, run_log, shrinks, destroyed: None }
     }
 

@@ -4,7 +4,6 @@
 use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt, rngs::StdRng};
-use wardlock_client::{Client, raw::DirectDialer};
 use wardlock_machine::WallMs;
 use wardlock_node::{
     backup::{Backup, Restore, RestoreOptions},
@@ -19,6 +18,7 @@ use crate::{
     clients::{self, tellers},
     clock::Drifting,
     cluster::{Cluster, Shape, Stop},
+    environment,
     run_log::RunLog,
 };
 
@@ -62,8 +62,8 @@ async fn restore(file: &[u8], cluster: &mut Cluster, run_log: &RunLog) -> Result
 }
 
 async fn check(cluster: &Cluster, highest: u64, run_log: &RunLog) -> Result<(), Failure> {
-    let dialer = Arc::new(DirectDialer(cluster.network.attach_client(1)));
-    let client = Client::with_clock(dialer, cluster.seeds(), Arc::new(Drifting::new(0)));
+    let transport = cluster.network.attach_client(1);
+    let client = environment::client(transport, cluster.seeds(), Arc::new(Drifting::new(0)));
     client.ready(TIMEOUT).await?;
     if !tellers::audit(&client, run_log, TIMEOUT).await {
         return Err("the accounts cannot be read".into());

@@ -64,7 +64,7 @@ pub struct Settings {
 /// Runs a seed on this thread. Returns the record and the simulated time.
 pub fn run(seed: u64, settings: &Settings) -> (Record, Duration) {
     let mut random = StdRng::seed_from_u64(seed);
-    wardlock_link::random::seed(random.random());
+    crate::environment::enter(random.random());
     let chance = RngSeed::from_bytes(&random.random::<[u8; 16]>());
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).rng_seed(chance).build();

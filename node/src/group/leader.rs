@@ -152,6 +152,17 @@ impl Leader {
     /// Takes over from the machine's state, after the first entry of the term is applied. Sessions and waiters beyond
     /// a page are left for [`Leader::serve_deferred`].
     pub fn new(machine: &Machine, term: Term, now: Duration, metrics: ShardMetrics) -> Leader {
+        Leader::with_page(machine, term, now, metrics, wardlock_machine::limits::PAGE)
+    }
+
+    /// The same with pages of this size.
+    pub(super) fn with_page(
+        machine: &Machine,
+        term: Term,
+        now: Duration,
+        metrics: ShardMetrics,
+        page: usize,
+    ) -> Leader {
         let mut leader = Leader {
             term,
             level: Level::FIRST,
@@ -177,7 +188,7 @@ impl Leader {
             heat: HeatTracker::new(now),
             unattached: UnattachedRequests::default(),
             reviewed: ownership::Reviewed::default(),
-            takeover: takeover::Takeover::new(),
+            takeover: takeover::Takeover::new(page),
             tick_under_way: false,
             logged: now,
             metrics,

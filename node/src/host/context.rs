@@ -13,7 +13,7 @@ use wardlock_router::findings::Findings;
 use wardlock_wire::Refusal;
 
 use super::{Parts, Start, budget::Budgets, restrictions::Restrictions};
-use crate::{access::Gate, group::Group, memory::Memory, pacer::Pacer};
+use crate::{access::Gate, environment::Environment, group::Group, memory::Memory, pacer::Pacer};
 
 /// A leader counts as gone after a silence of this many times the longest election timeout. So a failover that succeeds
 /// at once raises no alarm.
@@ -23,6 +23,7 @@ const OPERATOR_CALLS: usize = 64;
 
 pub(super) struct Context {
     pub(super) parts: Parts,
+    pub(super) environment: Environment,
     /// The open replicas. Only [`Replicas`](super::replicas::Replicas) adds and removes them.
     pub(super) groups: DashMap<GroupId, Group, random::Hashing>,
     pub(super) gate: Arc<Gate>,
@@ -39,7 +40,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub(super) fn new(parts: Parts) -> Context {
+    pub(super) fn new(parts: Parts, environment: Environment) -> Context {
         Context {
             groups: DashMap::default(),
             gate: Arc::new(Gate::new(parts.node, Arc::clone(&parts.clock))),
@@ -53,6 +54,7 @@ impl Context {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             parts,
+            environment,
         }
     }
 

@@ -65,7 +65,11 @@ impl Replicas {
                 Arc::clone(&parts.clock),
                 Arc::clone(&cx.gate),
             ),
-            traffic: Arc::new(Traffic::within(Arc::clone(&cx.memory), Arc::clone(&cx.pacer.load))),
+            traffic: Arc::new(Traffic::within(
+                Arc::clone(&cx.memory),
+                Arc::clone(&cx.pacer.load),
+                cx.environment.clone(),
+            )),
             contacts: Contacts::default(),
             disk: OnceLock::new(),
             awaited: watch::Sender::default(),
@@ -123,6 +127,7 @@ impl Replicas {
         let opened = Store::open_within(
             Arc::clone(&self.cx.memory),
             Arc::clone(&self.cx.pacer.load),
+            self.cx.environment.clone(),
             log.clone(),
             snapshots,
             self.cx.parts.maps.clone(),

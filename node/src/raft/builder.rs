@@ -12,13 +12,12 @@ use std::{
 
 use openraft::{RaftSnapshotBuilder, storage::Snapshot};
 use tokio_util::task::task_tracker::TaskTrackerToken;
-use wardlock_link::random;
 
 use super::{
     duty_cycle::DutyCycle,
     replica::{FrozenState, Replica},
     snapshot::SnapshotData,
-    store::{fatal, run_blocking},
+    store::fatal,
     types::*,
 };
 use crate::{
@@ -31,8 +30,6 @@ use crate::{
 /// of changed entries stay in memory until it is done.
 const HURRY_AFTER: Duration = Duration::from_secs(6);
 const HURRY_BYTES: u64 = 8 << 20;
-/// Maximum duration of a simulated snapshot, without its rests.
-const SIMULATED_MS: u64 = 50;
 
 /// A snapshot. The state is frozen when this is made, and written to the disk by `build_snapshot`.
 pub struct Builder {
@@ -52,11 +49,6 @@ impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<openraft::alias::SnapshotOf<Types, SnapshotData>> {
         let state = self.state.take().ok_or_else(|| io::Error::other("a snapshot is built once"))?;
         let (group, began) = (self.replica.group, Instant::now());
-        // Blocking work takes no simulated time, but entries and faults must be able to overtake a snapshot there too.
-        if random::is_seeded() {
-            let work = Duration::from_millis(random::within(0..SIMULATED_MS));
-            tokio::time::sleep(work + self.load.rest_after(work)).await;
-        }
         let (snapshots, log, meta) = (Arc::clone(&self.snapshots), self.log.clone(), snapshot_to_wire(&self.meta));
         let load = Arc::clone(&self.load);
         let save = move || {
@@ -65,7 +57,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
             let must_hurry = move || log.node_bytes() > log_bytes + HURRY_BYTES || disk.has_waiting_writer();
             snapshots.save_pieces(group, &meta, move || cycle.rest_if_due(&must_hurry), |sink| state.encode(sink))
         };
-        if let Some(bytes) = run_blocking(save).await?.map_err(|error| fatal(&self.on_fatal, group, error))? {
+        let saved = self.replica.environment().run_paced(save).await?;
+        if let Some(bytes) = saved.map_err(|error| fatal(&self.on_fatal, group, error))? {
             self.replica.snapshot_bytes.store(bytes, Ordering::Relaxed);
             metrics::snapshot_saved(began.elapsed());
         }

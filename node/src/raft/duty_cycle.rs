@@ -1,18 +1,15 @@
 //! Paces a thread that encodes or decodes a snapshot, as [background work](crate::pacer::load).
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
-use wardlock_link::random;
+use tokio::time::Instant;
 
 use crate::pacer::load::Load;
 
 /// The shortest step between two rests.
 const WORK: Duration = Duration::from_millis(1);
 
-/// The rests of one thread. They get shorter, and end after a time limit.
+/// The rests of one thread. They get shorter, and end after a time limit. Under a paused clock none is due.
 pub(super) struct DutyCycle {
     load: Arc<Load>,
     began: Instant,
@@ -29,7 +26,7 @@ impl DutyCycle {
     /// Blocks the thread if it has worked long enough, unless it must hurry.
     pub(super) fn rest_if_due(&mut self, must_hurry: impl FnOnce() -> bool) {
         if let Some(rest) = self.due(Instant::now()) {
-            if !must_hurry() && !random::is_seeded() {
+            if !must_hurry() {
                 std::thread::sleep(rest);
             }
             self.rested = Instant::now();

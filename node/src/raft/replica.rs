@@ -14,6 +14,7 @@ use wardlock_placement::{GroupId, Level, Placement, ShardMap, StoredPolicy};
 
 use crate::{
     disk::snapshots::Reader,
+    environment::Environment,
     memory::{Charge, Memory},
 };
 
@@ -110,17 +111,16 @@ impl FrozenState {
 }
 
 /// The state behind its lock. A replica that closes does not make the other groups of its thread wait while it is freed.
-pub(super) struct State(pub(super) RwLock<StateMachine>);
+pub(super) struct State {
+    pub(super) machine: RwLock<StateMachine>,
+    environment: Environment,
+}
 
 impl State {
     /// Frees the old state on another thread, because that takes long for a large one.
     pub(super) fn replace(&self, new: StateMachine) {
-        let old = std::mem::replace(&mut *exclusive(&self.0), new);
-        if let Ok(runtime) = tokio::runtime::Handle::try_current()
-            && !wardlock_link::random::is_seeded()
-        {
-            runtime.spawn_blocking(move || drop(old));
-        }
+        let old = std::mem::replace(&mut *exclusive(&self.machine), new);
+        self.environment.executor.spawn(Box::new(move || drop(old)));
     }
 }
 
@@ -152,15 +152,20 @@ pub struct Replica {
 impl Replica {
     /// A replica of `group` with this state.
     pub fn new(group: GroupId, state: StateMachine) -> Arc<Replica> {
-        Replica::within(Arc::default(), group, state)
+        Replica::within(Arc::default(), Environment::default(), group, state)
     }
 
-    pub(super) fn within(memory: Arc<Memory>, group: GroupId, state: StateMachine) -> Arc<Replica> {
+    pub(super) fn within(
+        memory: Arc<Memory>,
+        environment: Environment,
+        group: GroupId,
+        state: StateMachine,
+    ) -> Arc<Replica> {
         Arc::new(Replica {
             size: memory.state.charge(),
             memory,
             group,
-            state: State(RwLock::new(state)),
+            state: State { machine: RwLock::new(state), environment },
             effects: Mutex::default(),
             leading: AtomicBool::new(false),
             applied_term: AtomicU64::new(0),
@@ -171,9 +176,13 @@ impl Replica {
         })
     }
 
+    pub(crate) fn environment(&self) -> &Environment {
+        &self.state.environment
+    }
+
     /// Reads a shard's machine. `None` for the placement group.
     pub fn machine<T>(&self, read: impl FnOnce(&Machine) -> T) -> Option<T> {
-        match &*shared(&self.state.0) {
+        match &*shared(&self.state.machine) {
             StateMachine::Shard(machine) => Some(read(machine)),
             StateMachine::Placement(_) => None,
         }
@@ -181,7 +190,7 @@ impl Replica {
 
     /// The shard map. `None` for a shard.
     pub fn map(&self) -> Option<Arc<ShardMap>> {
-        match &*shared(&self.state.0) {
+        match &*shared(&self.state.machine) {
             StateMachine::Placement(placement) => Some(Arc::new(placement.map().clone())),
             StateMachine::Shard(_) => None,
         }
@@ -189,7 +198,7 @@ impl Replica {
 
     /// The policy of access control, if it is newer than this version. `None` for a shard.
     pub fn policy_after(&self, version: u64) -> Option<StoredPolicy> {
-        match &*shared(&self.state.0) {
+        match &*shared(&self.state.machine) {
             StateMachine::Placement(placement) => Some(placement.policy()).filter(|own| own.version > version).cloned(),
             StateMachine::Shard(_) => None,
         }

@@ -18,8 +18,8 @@ use wardlock_wire::{
     raft::{LogPos, SnapshotMeta},
 };
 
-use super::{replica::lock, store::run_blocking};
-use crate::{disk::snapshots::Snapshots, memory::Memory, pacer::load::Load};
+use super::replica::lock;
+use crate::{disk::snapshots::Snapshots, environment::Environment, memory::Memory, pacer::load::Load};
 
 /// Smaller parts are joined.
 const PART_BYTES: usize = 64 << 10;
@@ -41,11 +41,12 @@ pub enum SnapshotData {
 
 impl SnapshotData {
     /// Reads the data. `None`: a newer snapshot has replaced the one that ends at `last`.
-    pub(super) async fn load(self, last: Option<LogPos>) -> io::Result<Option<Bytes>> {
+    pub(super) async fn load(self, environment: &Environment, last: Option<LogPos>) -> io::Result<Option<Bytes>> {
         match self {
             SnapshotData::Received(data) => Ok(Some(data)),
             SnapshotData::Stored(snapshots, group) => {
-                let loaded = run_blocking(move || snapshots.load(group)).await?.map_err(io::Error::other)?;
+                let loaded =
+                    environment.run_blocking(move || snapshots.load(group)).await?.map_err(io::Error::other)?;
                 Ok(loaded.filter(|(meta, _)| meta.last == last).map(|(_, data)| data))
             }
         }
@@ -59,6 +60,7 @@ pub struct Traffic {
     arriving: Mutex<Option<Arriving>>,
     memory: Arc<Memory>,
     pub(super) load: Arc<Load>,
+    pub(super) environment: Environment,
 }
 
 /// The receiving replica, the sending one, and the end of the snapshot.
@@ -76,13 +78,13 @@ struct Arriving {
 
 impl Default for Traffic {
     fn default() -> Traffic {
-        Traffic::within(Arc::default(), Arc::default())
+        Traffic::within(Arc::default(), Arc::default(), Environment::default())
     }
 }
 
 impl Traffic {
-    pub(crate) fn within(memory: Arc<Memory>, load: Arc<Load>) -> Traffic {
-        Traffic { sending: Semaphore::new(1), arriving: Mutex::default(), memory, load }
+    pub(crate) fn within(memory: Arc<Memory>, load: Arc<Load>, environment: Environment) -> Traffic {
+        Traffic { sending: Semaphore::new(1), arriving: Mutex::default(), memory, load, environment }
     }
 
     /// Takes a part. Parts must come in order, and an empty one at offset 0 starts again.
@@ -124,7 +126,7 @@ impl Traffic {
     ) -> Result<Bytes, Refusal> {
         let whole = lock(&self.arriving).take_if(|known| known.shipment == (to, from, meta.last));
         let whole = whole.filter(|whole| whole.checksum == checksum).ok_or_else(out_of_order)?;
-        run_blocking(move || whole.parts.concat().into()).await.map_err(|_| Refusal::Stopping)
+        self.environment.run_blocking(move || whole.parts.concat().into()).await.map_err(|_| Refusal::Stopping)
     }
 
     /// Frees the parts of a snapshot whose sender has gone.

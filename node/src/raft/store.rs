@@ -41,6 +41,7 @@ use crate::{
         log::GroupLog,
         snapshots::{SnapshotError, Snapshots},
     },
+    environment::Environment,
     memory::Memory,
     pacer::load::Load,
 };
@@ -77,20 +78,21 @@ impl Store {
         maps: watch::Sender<Arc<ShardMap>>,
         on_fatal: OnFatal,
     ) -> io::Result<(Store, Arc<Replica>)> {
-        Store::open_within(Arc::default(), Arc::default(), log, snapshots, maps, on_fatal).await
+        Store::open_within(Arc::default(), Arc::default(), Environment::default(), log, snapshots, maps, on_fatal).await
     }
 
     /// The same for a replica that counts towards a node's memory, and adapts to its load.
     pub(crate) async fn open_within(
         memory: Arc<Memory>,
         load: Arc<Load>,
+        environment: Environment,
         log: GroupLog,
         snapshots: Arc<Snapshots>,
         maps: watch::Sender<Arc<ShardMap>>,
         on_fatal: OnFatal,
     ) -> io::Result<(Store, Arc<Replica>)> {
         let group = log.id();
-        let replica = Replica::within(memory, group, StateMachine::empty(group));
+        let replica = Replica::within(memory, environment, group, StateMachine::empty(group));
         let mut store = Store {
             replica: Arc::clone(&replica),
             log,
@@ -114,12 +116,22 @@ impl Store {
 
     async fn load(&mut self) -> io::Result<()> {
         let (snapshots, group) = (Arc::clone(&self.snapshots), self.replica.group);
-        if let Some(mut reader) = run_blocking(move || snapshots.reader(group)).await?.map_err(io::Error::other)? {
+        let reader = self.replica.environment().run_blocking(move || snapshots.reader(group)).await?;
+        if let Some(mut reader) = reader.map_err(io::Error::other)? {
             let (meta, bytes) = (snapshot_from_wire(reader.meta().clone()).map_err(io::Error::other)?, reader.len());
-            let state = run_blocking(move || StateMachine::read(group, &mut reader)).await??;
+            let state =
+                self.replica.environment().run_blocking(move || StateMachine::read(group, &mut reader)).await??;
             self.replace_state(&meta, state, bytes);
         }
         Ok(())
+    }
+
+    async fn save(&self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
+        let snapshots = Arc::clone(&self.snapshots);
+        let group = self.replica.group;
+        let meta = snapshot_to_wire(meta);
+        let saved = self.replica.environment().run_blocking(move || snapshots.save(group, &meta, &data)).await?;
+        saved.map_err(|error| fatal(&self.on_fatal, group, error))
     }
 
     fn replace_state(&mut self, meta: &SnapshotMeta, state: StateMachine, snapshot_bytes: u64) {
@@ -163,7 +175,7 @@ impl Store {
 
     /// `is_awaited` says whether a proposer waits for the outcomes.
     fn apply_one(&mut self, log_id: LogId, proposal: &Proposal, is_awaited: bool) -> io::Result<Applied> {
-        let mut state = exclusive(&self.replica.state.0);
+        let mut state = exclusive(&self.replica.state.machine);
         match &mut *state {
             StateMachine::Shard(machine) => {
                 let batch = begin_entry(machine, &proposal.0).map_err(|error| unreadable("a batch", log_id, &error))?;
@@ -238,7 +250,7 @@ impl RaftStateMachine<Types> for Store {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let (began, level) = (Instant::now(), self.maps.borrow().roster.level);
-        let state = exclusive(&self.replica.state.0).freeze(level);
+        let state = exclusive(&self.replica.state.machine).freeze(level);
         crate::metrics::snapshot_paused(began.elapsed());
         Builder {
             replica: Arc::clone(&self.replica),
@@ -253,17 +265,18 @@ impl RaftStateMachine<Types> for Store {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
-        let data = data.load(meta.last_log_id.map(pos_to_wire)).await?;
+        let data = data.load(self.replica.environment(), meta.last_log_id.map(pos_to_wire)).await?;
         let data = data.ok_or_else(|| io::Error::other("the snapshot to install is gone"))?;
         let slow_for = if self.applied.is_none() { SLOW_RESTORE } else { Duration::ZERO };
         let (group, bytes, mut cycle) =
             (self.replica.group, data.clone(), DutyCycle::new(Arc::clone(&self.load), slow_for));
         let restore = move || StateMachine::restore_in_steps(group, &bytes, &mut || cycle.rest_if_due(|| false));
-        self.replace_state(meta, run_blocking(restore).await??, data.len() as u64);
+        let state = self.replica.environment().run_paced(restore).await??;
+        self.replace_state(meta, state, data.len() as u64);
         // The library has just truncated the entries that conflict with the snapshot. If a crash brought them back
         // beside it, the replica would not start.
         self.log.flush().await?;
-        save(&self.snapshots, &self.on_fatal, self.replica.group, meta, data).await?;
+        self.save(meta, data).await?;
         self.replica.applied.notify_one();
         self.replica.progressed.notify_waiters();
         Ok(())
@@ -272,37 +285,16 @@ impl RaftStateMachine<Types> for Store {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<openraft::alias::SnapshotOf<Types, SnapshotData>>> {
         // The library calls this in the task that applies, so the data stays on the disk.
         let (snapshots, group) = (Arc::clone(&self.snapshots), self.replica.group);
-        let meta = run_blocking(move || snapshots.load_meta(group)).await?.map_err(io::Error::other)?;
-        let meta = meta.map(snapshot_from_wire).transpose().map_err(io::Error::other)?;
+        let meta = self.replica.environment().run_blocking(move || snapshots.load_meta(group)).await?;
+        let meta = meta.map_err(io::Error::other)?.map(snapshot_from_wire).transpose().map_err(io::Error::other)?;
         Ok(meta.map(|meta| Snapshot { meta, snapshot: SnapshotData::Stored(Arc::clone(&self.snapshots), group) }))
     }
-}
-
-async fn save(
-    snapshots: &Arc<Snapshots>,
-    on_fatal: &OnFatal,
-    group: GroupId,
-    meta: &SnapshotMeta,
-    data: Bytes,
-) -> io::Result<()> {
-    let (snapshots, meta) = (Arc::clone(snapshots), snapshot_to_wire(meta));
-    let saved = run_blocking(move || snapshots.save(group, &meta, &data)).await?;
-    saved.map_err(|error| fatal(on_fatal, group, error))
 }
 
 /// A disk error is fatal: it is neither retried nor ignored.
 pub(super) fn fatal(on_fatal: &OnFatal, group: GroupId, error: SnapshotError) -> io::Error {
     on_fatal(&format!("the snapshot of group {group} cannot be saved: {error}"));
     io::Error::other(error)
-}
-
-/// Runs long work beside the runtime, which must go on with the heartbeats. A simulation has only one thread, and there
-/// the work takes no time.
-pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    if wardlock_link::random::is_seeded() {
-        return Ok(work());
-    }
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
 #[cfg(test)]
@@ -390,7 +382,8 @@ mod tests {
         assert_eq!((epoch(&replica), replica.applied_index()), (8, 50));
         let current = store.get_current_snapshot().await.unwrap().unwrap();
         assert_eq!(current.meta, meta);
-        assert_eq!(current.snapshot.load(meta.last_log_id.map(pos_to_wire)).await.unwrap(), Some(data));
+        let loaded = current.snapshot.load(replica.environment(), meta.last_log_id.map(pos_to_wire)).await;
+        assert_eq!(loaded.unwrap(), Some(data));
     }
 
     #[tokio::test]

@@ -21,13 +21,14 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 use tokio::time::sleep;
-use wardlock_client::{Client, Error, raw::DirectDialer};
+use wardlock_client::{Client, Error};
 use wardlock_machine::{Command, Grant, Name, Outcome, SessionId, WallMs};
 use wardlock_node::{access::token, clock::Clock};
 use wardlock_router::{
     http::{Gateway, GatewayInfo},
     webhook::Targets,
 };
+use wardlock_sim::environment;
 use wardlock_wire::policy::{AccessMode, Edit, RulesFile, TokenRecord};
 
 use crate::support::{Cluster, TIMEOUT, acquire, open_session};
@@ -61,7 +62,7 @@ async fn named(cluster: &Cluster, identity: &str) -> Client {
     static CONNECTION: AtomicU64 = AtomicU64::new(2_000);
     let transport = cluster.network.attach_named_client(CONNECTION.fetch_add(1, Ordering::Relaxed), identity);
     let seeds = cluster.seeds();
-    let client = Client::with_clock(Arc::new(DirectDialer(transport)), seeds, Arc::clone(&cluster.clock) as _);
+    let client = environment::client(transport, seeds, Arc::clone(&cluster.clock));
     client.ready(TIMEOUT).await.expect("a map");
     client
 }

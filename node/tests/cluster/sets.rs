@@ -14,13 +14,14 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use wardlock_client::{
     Client, LockError, SetError,
-    raw::{AcquireSetError, AcquiredSet, DirectDialer, LockSetRequest},
+    raw::{AcquireSetError, AcquiredSet, LockSetRequest},
 };
 use wardlock_link::{PendingReply, Transport, memory::MemoryNetwork};
 use wardlock_machine::{
     Answer, Command, FailedMember, Kind, LockId, Member, MemberFailure, Metadata, Millis, Mode, Outcome, Query,
 };
 use wardlock_placement::{GroupId, NodeId, hash_name};
+use wardlock_sim::environment;
 use wardlock_wire::{Body, Lane};
 
 /// Names that all clients of a test want.
@@ -178,7 +179,7 @@ async fn mortal(cluster: &Cluster, connection: u64, messages: u32) -> Client {
         left: AtomicU32::new(messages),
     };
     let seeds = cluster.seeds();
-    let dying = Client::with_clock(Arc::new(DirectDialer(Arc::new(mortal))), seeds, Arc::clone(&cluster.clock) as _);
+    let dying = environment::client(Arc::new(mortal), seeds, Arc::clone(&cluster.clock));
     dying.ready(TIMEOUT).await.unwrap();
     dying
 }

@@ -16,7 +16,7 @@ use tokio::{
     sync::watch,
     time::Instant,
 };
-use wardlock_client::{BootTime, Client, raw::DirectDialer};
+use wardlock_client::{BootTime, Client};
 use wardlock_link::{
     CallHandler, Peer, PendingReply, Replier, Transport,
     memory::{LinkConditions, MemoryNetwork},
@@ -34,6 +34,7 @@ use wardlock_node::{
     host::{Host, HostService, Parts, Start},
 };
 use wardlock_placement::{Goal, GroupId, NodeId, ShardMap};
+use wardlock_sim::environment;
 use wardlock_wire::{Body, Lane, raft::RaftRequest};
 
 use crate::log_support::{self, MemDisk};
@@ -199,10 +200,9 @@ impl Cluster {
         let inner = self.network.attach(node, Arc::new(SlowInstalls(Arc::clone(&door), Arc::clone(&self.calls))));
         let transport: Arc<dyn Transport> = Arc::new(CountingTransport { node, inner, calls: Arc::clone(&self.calls) });
         let seeds = self.seeds();
-        let client =
-            Client::with_clock(Arc::new(DirectDialer(Arc::clone(&transport))), seeds, Arc::clone(&self.clock) as _);
+        let client = environment::client(Arc::clone(&transport), seeds, Arc::clone(&self.clock));
         let nodes: BTreeSet<NodeId> = (1..=self.nodes).map(NodeId).collect();
-        let host = Host::start(Parts {
+        let parts = Parts {
             cluster: "test".to_owned(),
             node,
             goal: Goal::new(SHARDS, self.replicas, nodes).expect("a goal").growing_to(self.aim),
@@ -220,9 +220,10 @@ impl Cluster {
             webhooks: wardlock_node::hooks::Settings::default(),
             vitals: Arc::new(wardlock_wire::Vitals::default),
             workers: self.workers.clone(),
-        })
-        .await
-        .expect("the host starts");
+        };
+        let environment =
+            if self.workers.is_empty() { environment::host(Duration::from_millis(200)) } else { Default::default() };
+        let host = wardlock_node::internal::start_host(parts, environment).await.expect("the host starts");
         door.open(Arc::clone(&host));
         self.hosts.insert(node, (host, log));
     }
@@ -240,7 +241,7 @@ impl Cluster {
         self.client_on(1_000 + self.hosts.len() as u64).await
     }
 
-    /// The founders and the running nodes. A [`DirectDialer`] cannot tell that a seed is absent, so a client with many
+    /// The founders and the running nodes. A `DirectDialer` cannot tell that a seed is absent, so a client with many
     /// such seeds may pick them until its timeout.
     pub fn seeds(&self) -> Vec<String> {
         let nodes: BTreeSet<NodeId> = (1..=self.nodes).map(NodeId).chain(self.hosts.keys().copied()).collect();
@@ -251,7 +252,7 @@ impl Cluster {
     pub async fn client_on(&self, connection: u64) -> Client {
         let transport = self.network.attach_client(connection);
         let seeds = self.seeds();
-        let client = Client::with_clock(Arc::new(DirectDialer(transport)), seeds, Arc::clone(&self.clock) as _);
+        let client = environment::client(transport, seeds, Arc::clone(&self.clock));
         client.ready(TIMEOUT).await.expect("a map");
         client
     }
@@ -277,7 +278,7 @@ impl Cluster {
 
 pub fn runtime() -> Runtime {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("SEED is a whole number"));
-    wardlock_link::random::seed(seed);
+    environment::enter(seed);
     let chance = RngSeed::from_bytes(&seed.to_le_bytes());
     let runtime = Builder::new_current_thread().enable_all().start_paused(true).rng_seed(chance).build();
     runtime.expect("a runtime")

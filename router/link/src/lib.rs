@@ -39,5 +39,6 @@ pub use transport::*;
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::log_queue::internal::write_log_on_this_thread;
     pub use crate::sockets::{bind_tcp, bind_udp};
 }

@@ -18,8 +18,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::random;
-
 /// The maximum size of the waiting lines.
 const MAX_BYTES: usize = 1 << 20;
 /// The size that is assumed for a line that is not formatted yet.
@@ -32,7 +30,7 @@ static QUEUE: Mutex<Queue> =
 static CHANGED: Condvar = Condvar::new();
 
 thread_local! {
-    static IS_WRITER: Cell<bool> = const { Cell::new(false) };
+    static WRITES_ITSELF: Cell<bool> = const { Cell::new(false) };
 }
 
 struct Queue {
@@ -66,8 +64,7 @@ pub fn emit(event: impl FnOnce() + Send + 'static) {
 
 /// Queues a function that writes a line of this size.
 pub fn push(bytes: usize, write: Box<dyn FnOnce() + Send>) {
-    // The line of an event keeps that event's place, and the trace of a simulation must not depend on another thread.
-    if IS_WRITER.get() || random::is_seeded() {
+    if WRITES_ITSELF.get() {
         return write();
     }
     let line = Line { bytes: bytes + size_of::<Line>(), write };
@@ -90,8 +87,16 @@ pub fn flush() {
     drop(CHANGED.wait_timeout_while(queue, timeout, |queue| queue.writing_since.is_some() || !queue.lines.is_empty()));
 }
 
+pub(crate) mod internal {
+    /// Makes this thread write its lines at once instead of queueing them, so that they keep their place in its output.
+    pub fn write_log_on_this_thread() {
+        super::WRITES_ITSELF.set(true);
+    }
+}
+
 fn write_lines() {
-    IS_WRITER.set(true);
+    // The line of an event keeps that event's place.
+    internal::write_log_on_this_thread();
     let mut queue = lock();
     loop {
         let Some(line) = queue.pop() else {

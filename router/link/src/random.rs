@@ -26,7 +26,7 @@ pub fn seed(seed: u64) {
     SEEDED.set(Some(StdRng::seed_from_u64(seed)));
 }
 
-/// Returns whether this thread has a seed. It then runs a simulated cluster, whose time is not real.
+/// Returns whether this thread has a seed.
 pub fn is_seeded() -> bool {
     SEEDED.with_borrow(Option::is_some)
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use rand::RngExt;
 use tokio::{sync::watch, time::sleep};
-use wardlock_client::{Client, raw::DirectDialer};
+use wardlock_client::Client;
 use wardlock_link::{PendingReply, Transport, pending::Pending, random};
 use wardlock_machine::{Saved, SavedValue};
 use wardlock_node::backup;
@@ -16,14 +16,13 @@ use super::{
     ClientContext, Phase, millis,
     tellers::{ACCOUNTS, account, amount},
 };
-use crate::{clock::Drifting, event::Event, run_log::RunLog};
+use crate::{clock::Drifting, environment, event::Event, run_log::RunLog};
 
 /// Saves until the end of the run. `kept` gets some of the files, so that the one to restore may be an old one.
 pub async fn save_on(mut ctx: ClientContext, kept: watch::Sender<Option<Vec<u8>>>) {
     let inner = ctx.network.attach_client(u64::from(ctx.number));
     let slow = Slow { inner, pending: Pending::new(), longest: millis(&mut ctx.random, 400) };
-    let client =
-        Client::with_clock(Arc::new(DirectDialer(Arc::new(slow))), ctx.seeds.clone(), Arc::new(Drifting::new(0)));
+    let client = environment::client(Arc::new(slow), ctx.seeds.clone(), Arc::new(Drifting::new(0)));
     while *ctx.phase.borrow() != Phase::Silent {
         ctx.still().await;
         let file = save(&client, &ctx.run_log).await;

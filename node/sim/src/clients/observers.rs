@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt, seq::IndexedRandom};
 use tokio::time::sleep;
-use wardlock_client::{Client, LockError, Session, raw::DirectDialer};
+use wardlock_client::{Client, LockError, Session};
 use wardlock_link::Transport;
 use wardlock_machine::{Answer, Key, Name, Query, RangeEpoch};
 use wardlock_placement::{NodeId, hash_name};
@@ -13,6 +13,7 @@ use wardlock_wire::{Body, Lane, Op, Response};
 use super::{ClientContext, Phase, holders, millis, name, read};
 use crate::{
     clock::{DRIFT_PPM, Drifting},
+    environment,
     event::Event,
 };
 
@@ -133,8 +134,7 @@ pub(super) fn connect(ctx: &mut ClientContext) -> (Client, Arc<dyn Transport>) {
     let clock = Arc::new(Drifting::new(ctx.random.random_range(-DRIFT_PPM..=DRIFT_PPM)));
     ctx.connection = ctx.connection.max(u64::from(ctx.number));
     let transport = ctx.network.attach_client(ctx.connection);
-    let connected = Arc::new(DirectDialer(Arc::clone(&transport)));
-    (Client::with_clock(connected, ctx.seeds.iter().cloned(), clock), transport)
+    (environment::client(Arc::clone(&transport), ctx.seeds.iter().cloned(), clock), transport)
 }
 
 impl ClientContext {

@@ -6,19 +6,16 @@
 use std::time::Duration;
 
 use wardlock_machine::{
-    Acquire, AnsweredWaiter, Command, Convert, EndReason, Incarnation, Machine, Reserve, SessionId, ShardId, limits,
+    Acquire, AnsweredWaiter, Command, Convert, EndReason, Incarnation, Machine, Reserve, SessionId, ShardId,
 };
 use wardlock_placement::GroupId;
 
 use super::Leader;
 
-/// A simulated shard has few sessions, and must take several turns too.
-fn page_size() -> usize {
-    if wardlock_link::random::is_seeded() { 2 } else { limits::PAGE }
-}
-
 /// The position of each scan that is not finished.
 pub(super) struct Takeover {
+    /// The number of sessions or waiters in one turn.
+    page: usize,
     /// The last visited session at home, if there is one.
     sessions: Option<Option<SessionId>>,
     /// The next slot of the attached sessions, for their waiters.
@@ -28,8 +25,8 @@ pub(super) struct Takeover {
 }
 
 impl Takeover {
-    pub(super) fn new() -> Takeover {
-        Takeover { sessions: Some(None), waiters: Some(0), earlier: None }
+    pub(super) fn new(page: usize) -> Takeover {
+        Takeover { page, sessions: Some(None), waiters: Some(0), earlier: None }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -48,6 +45,7 @@ impl Leader {
     /// Advances each scan by about a page.
     pub(super) fn take_over(&mut self, machine: &Machine, now: Duration) {
         self.takeover = Takeover {
+            page: self.takeover.page,
             sessions: self.takeover.sessions.and_then(|after| self.scan_sessions(machine, after, now)).map(Some),
             waiters: self.takeover.waiters.and_then(|from| self.scan_waiters(machine, from, now)),
             earlier: self.takeover.earlier.and_then(|from| self.scan_earlier(machine, from)),
@@ -90,7 +88,7 @@ impl Leader {
                 Some((reason, shards)) => self.shard_calls.drop_session(session, reason, shards),
                 None => self.inherit_session(machine, session, now),
             }
-            if count == page_size() {
+            if count == self.takeover.page {
                 return Some(session);
             }
         }
@@ -100,7 +98,7 @@ impl Leader {
     fn scan_waiters(&mut self, machine: &Machine, from: usize, now: Duration) -> Option<usize> {
         let mut waiters = 0;
         for (visited, slot) in machine.attached_slots(from).enumerate() {
-            if visited + waiters >= page_size() {
+            if visited + waiters >= self.takeover.page {
                 return Some(from + visited);
             }
             for (session, request, key) in slot.into_iter().flat_map(|session| machine.waiting_of(session)) {
@@ -113,10 +111,10 @@ impl Leader {
 
     fn scan_earlier(&mut self, machine: &Machine, (from, own): (usize, ShardId)) -> Option<(usize, ShardId)> {
         let mut slots = machine.attached_slots(from);
-        let page = slots.by_ref().take(page_size()).flatten();
+        let page = slots.by_ref().take(self.takeover.page).flatten();
         for session in page.filter(|session| session.incarnation() < machine.incarnation()) {
             self.shard_calls.drop_session(session, EndReason::SessionExpired, vec![own]);
         }
-        slots.next().map(|_| (from + page_size(), own))
+        slots.next().map(|_| (from + self.takeover.page, own))
     }
 }

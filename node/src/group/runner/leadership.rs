@@ -85,7 +85,8 @@ impl Runner {
             return;
         }
         let leader = self.group.replica.machine(|machine| {
-            let mut leader = Leader::new(machine, term, now, self.metrics.clone());
+            let page = self.group.replica.environment().takeover_page;
+            let mut leader = Leader::with_page(machine, term, now, self.metrics.clone(), page);
             leader.level = self.maps.borrow().roster.level;
             leader.drop_earlier_sessions(machine, self.group.id);
             match (machine.range(), self.set_range()) {

@@ -18,7 +18,7 @@ use super::{
     Policies,
     count::{self, Counted},
 };
-use crate::{disk::policy, host::context::leads, raft::store::run_blocking};
+use crate::{disk::policy, host::context::leads};
 
 /// How often the node asks.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -110,7 +110,7 @@ impl Policies {
 
     async fn save_policy(&self, policy: &Policy) {
         let (data, file) = (policy.encode().data, Arc::clone(&self.cx.parts.snapshots));
-        let saved = run_blocking(move || policy::save(&file, data)).await;
+        let saved = self.cx.environment.run_blocking(move || policy::save(&file, data)).await;
         if let Err(error) = saved.map_err(|error| error.to_string()).and_then(|saved| saved.map_err(|e| e.to_string()))
         {
             (self.cx.parts.on_fatal)(&format!("the access policy cannot be saved: {error}"));

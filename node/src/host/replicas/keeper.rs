@@ -22,7 +22,6 @@ use super::Replicas;
 use crate::{
     disk::inventory::Inventory,
     host::{HostError, Start, founding},
-    raft::store::run_blocking,
 };
 
 /// The task that follows the map.
@@ -158,7 +157,7 @@ impl Keeper {
         let failed = |error: std::io::Error| HostError::Group { group: id, why: error.to_string() };
         self.replicas.cx.parts.log.group(id).erase().await.map_err(failed)?;
         let snapshots = Arc::clone(&self.replicas.cx.parts.snapshots);
-        run_blocking(move || snapshots.erase(id)).await.map_err(failed)??;
+        self.replicas.cx.environment.run_blocking(move || snapshots.erase(id)).await.map_err(failed)??;
         self.stored.remove(&id);
         tracing::info!("the data of shard {id} is erased: its replica is no longer a member");
         Ok(())
@@ -166,7 +165,7 @@ impl Keeper {
 
     async fn save(&self) -> Result<(), HostError> {
         let (inventory, snapshots) = (self.inventory.clone(), Arc::clone(&self.replicas.cx.parts.snapshots));
-        let saved = run_blocking(move || inventory.save(&snapshots)).await;
+        let saved = self.replicas.cx.environment.run_blocking(move || inventory.save(&snapshots)).await;
         Ok(saved.map_err(|error| HostError::Group { group: PLACEMENT, why: error.to_string() })??)
     }
 }

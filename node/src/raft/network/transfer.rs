@@ -15,7 +15,8 @@ use wardlock_wire::{
 use super::ReplicaClient;
 use crate::{
     disk::snapshots::Reader,
-    raft::{snapshot::SnapshotData, store::run_blocking, types::Types},
+    environment::Environment,
+    raft::{snapshot::SnapshotData, types::Types},
 };
 
 /// The number of parts in one step of [background work](crate::pacer::load). They are in flight together.
@@ -45,21 +46,24 @@ impl ReplicaClient {
             part(1, Bytes::new()).await?;
         }
         let _turn = self.traffic.sending.acquire().await;
+        let environment = &self.traffic.environment;
         let replaced = || failed("there is a newer snapshot");
         self.follower.sending(index, 0, 0);
         let (snapshots, group) = match data {
             SnapshotData::Stored(snapshots, group) if level > Level::FIRST => (snapshots, group),
             whole => {
-                let data = whole.load(last).await.map_err(failed)?.ok_or_else(replaced)?;
+                let data = whole.load(environment, last).await.map_err(failed)?.ok_or_else(replaced)?;
                 return self.install(index, data.len() as u64, RaftRequest::Snapshot { vote, meta, data }).await;
             }
         };
-        let reader = run_blocking(move || snapshots.reader(group)).await.map_err(failed)?.map_err(failed)?;
+        let reader =
+            environment.run_blocking(move || snapshots.reader(group)).await.map_err(failed)?.map_err(failed)?;
         let reader = reader.filter(|reader| reader.meta().last == last).ok_or_else(replaced)?;
         let began = Instant::now();
         part(0, Bytes::new()).await?;
         let (round_trip, total, checksum) = (began.elapsed(), reader.len(), reader.checksum());
-        let mut steps = stream::try_unfold((reader, 0), next_part).try_chunks(PARTS_PER_STEP).boxed();
+        let parts = stream::try_unfold((reader, 0), |place| next_part(environment, place));
+        let mut steps = parts.try_chunks(PARTS_PER_STEP).boxed();
         while let Some(parts) = steps.try_next().await.map_err(|failed| failed.1)? {
             let began = Instant::now();
             try_join_all(parts.into_iter().map(|(offset, data)| {
@@ -89,6 +93,7 @@ impl ReplicaClient {
 
 /// The part at `offset`, and the place of the next one.
 async fn next_part(
+    environment: &Environment,
     (mut reader, offset): (Reader, u64),
 ) -> Result<Option<((u64, Bytes), (Reader, u64))>, RPCError<Types>> {
     let read = move || {
@@ -97,7 +102,7 @@ async fn next_part(
         let end = offset + data.len() as u64;
         Ok(has_more.then(|| ((offset, data.into()), (reader, end))))
     };
-    run_blocking(read).await.map_err(failed)?
+    environment.run_blocking(read).await.map_err(failed)?
 }
 
 fn failed(why: impl Display) -> RPCError<Types> {

@@ -15,6 +15,7 @@ use wardlock_wire::access::Credential;
 
 use crate::{
     BootClock, Clock, Error, background,
+    clock::{WallClock, system_time},
     closing::LoseOnDrop,
     lock_set::SingleFlight,
     pool::Pool,
@@ -64,6 +65,16 @@ pub(crate) struct Inner {
     root: Option<Client>,
 }
 
+/// Like [`Client::with_clock`], with another wall clock too.
+pub fn with_clocks(
+    dialer: Arc<dyn Dialer>,
+    seeds: Vec<String>,
+    clock: Arc<dyn Clock>,
+    wall_clock: WallClock,
+) -> Client {
+    Client::start(Arc::new(ShardRouter::new(dialer, clock, wall_clock, seeds)))
+}
+
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Client(map {})", self.raw().shard_map().version)
@@ -84,7 +95,10 @@ impl Client {
         seeds: impl IntoIterator<Item = impl Into<String>>,
         clock: Arc<dyn Clock>,
     ) -> Client {
-        let router = Arc::new(ShardRouter::new(dialer, clock, seeds.into_iter().map(Into::into).collect()));
+        with_clocks(dialer, seeds.into_iter().map(Into::into).collect(), clock, Box::new(system_time))
+    }
+
+    fn start(router: Arc<ShardRouter>) -> Client {
         let stop = CancellationToken::new();
         let (stop_token, mapped) = (stop.clone(), LoseOnDrop(router.clone()));
         tokio::spawn(async move { stop_token.run_until_cancelled(mapped.0.keep_map()).await });

@@ -6,7 +6,14 @@
 //! reads this clock at least every [`POLL_INTERVAL`], so that it soon notices the end of a suspension. A direct question,
 //! such as `is_held`, always reads the clock.
 
-use std::{fmt, ops::Add, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    ops::Add,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use wardlock_protocol::WallMs;
 
 /// The longest sleep before a waiting task reads the clock again.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -69,6 +76,13 @@ impl Clock for BootClock {
 // A clock that stops in a suspension would break mutual exclusion without any error.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_os = "macos", windows)))]
 compile_error!("wardlock-client knows no clock that counts suspended time on this system");
+
+/// The clock that gives a transaction its age, which is compared between machines.
+pub type WallClock = Box<dyn Fn() -> WallMs + Send + Sync>;
+
+pub(crate) fn system_time() -> WallMs {
+    WallMs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
+}
 
 /// Returns how long a span of a server's clock lasts at least by this machine's clock: 1 % less, because clocks run at
 /// different speeds.

@@ -112,7 +112,8 @@ pub mod internal {
     pub use crate::{
         admin::delays::node_delays,
         background::in_background,
-        clock::less_drift,
+        client::with_clocks,
+        clock::{WallClock, less_drift},
         connect::{address::split_host_port, gateway::fetch},
         election::{
             LeaderChange, LeaderTracker,

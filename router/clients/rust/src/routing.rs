@@ -46,7 +46,11 @@ use self::{
     retry_budget::RetryBudget,
     route_table::RouteTable,
 };
-use crate::{Error, WatchToken, clock::Clock, closing::Closing};
+use crate::{
+    Error, WatchToken,
+    clock::{Clock, WallClock},
+    closing::Closing,
+};
 
 /// How long a node may hold the request for a newer map.
 const MAP_POLL: Duration = Duration::from_secs(30);
@@ -120,6 +124,7 @@ impl Deref for ShardRouter {
 pub(crate) struct Routing {
     pub(crate) dialer: Arc<dyn Dialer>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) wall_clock: WallClock,
     pub(crate) closing: Closing,
     retry_budget: RetryBudget,
     routes: RwLock<Arc<RouteTable>>,
@@ -144,10 +149,16 @@ pub(crate) struct Routing {
 }
 
 impl ShardRouter {
-    pub(crate) fn new(dialer: Arc<dyn Dialer>, clock: Arc<dyn Clock>, seeds: Vec<String>) -> ShardRouter {
+    pub(crate) fn new(
+        dialer: Arc<dyn Dialer>,
+        clock: Arc<dyn Clock>,
+        wall_clock: WallClock,
+        seeds: Vec<String>,
+    ) -> ShardRouter {
         let routing = Routing {
             dialer,
             clock,
+            wall_clock,
             closing: Closing::default(),
             retry_budget: RetryBudget::default(),
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),

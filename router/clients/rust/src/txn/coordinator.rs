@@ -9,7 +9,7 @@
 //! 2. A transaction that gives way to an older one starts again with its original age, once the older one has ended.
 //! 3. A transaction that has begun goes on if its caller disconnects.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
@@ -35,7 +35,7 @@ impl Client {
         is_new: bool,
         until: Instant,
     ) -> Result<Committed, TxnError> {
-        let mut id = TxnId::new(self.began(), random::any());
+        let mut id = TxnId::new((self.router().wall_clock)(), random::any());
         loop {
             let plan = Plan::of(&self.router().routes(), &txn).ok_or_else(|| Error::unavailable("no shard map yet"))?;
             let attempt = Attempt { client: self, id, request, is_new, plan: &plan, until };
@@ -56,15 +56,6 @@ impl Client {
             }
             id = id.again();
         }
-    }
-
-    /// Returns the time that gives the transaction its age. In a simulated cluster only the simulated clock counts.
-    fn began(&self) -> WallMs {
-        let since = match random::is_seeded() {
-            true => self.router().clock.now().0,
-            false => SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(),
-        };
-        WallMs(since.as_millis() as u64)
     }
 }
 
