@@ -1,8 +1,7 @@
 //! A node's configuration: where the settings come from, and the checks before the node starts.
 //!
-//! A flag wins over an environment variable, that over the file, and that over the default. One struct, [`Fields`],
-//! defines the file, the flags and the variables, so that the three cannot differ. [`Fields::check`] turns it into
-//! [`Settings`], where every value has a valid type and all relations between values hold.
+//! One struct, [`keys::Keys`], defines the file, the flags and the variables, so that the three cannot differ. Its
+//! `check` turns it into a [`settings::Config`], where every value has a valid type and all relations between values hold.
 //!
 //! # Promises
 //! 1. An unknown field, in the file or in the environment, is refused with its name.
@@ -11,32 +10,33 @@
 //!    HTTP gateway has it unless its address is a loopback one. There are two exceptions, both off by default: DNS,
 //!    which cannot have it, and the separate listener for probes and metrics.
 
-mod backup;
 mod check;
 pub mod duration;
-mod extended;
-mod fields;
+mod keys;
 mod log_format;
 mod peers;
 mod ports;
 mod settings;
+pub(crate) mod sources;
 
-pub use backup::BackupFields;
-pub use extended::{NodeFields, NodeSettings};
-pub use fields::Fields;
 pub use log_format::LogFormat;
 pub use peers::Peers;
 #[doc(hidden)]
 pub use ports::check_ports;
-pub use settings::{BackupSchedule, Disk, Settings, Timing};
+pub use settings::{BackupSchedule, Disk, Timing};
 
-use std::{path::Path, time::Duration};
+pub use crate::compat::settings::{BackupFields, Fields, NodeFields, NodeSettings, Settings, layer, layer_text};
 
-use figment::{
-    Figment,
-    error::Kind,
-    providers::{Format, Serialized, Toml},
-};
+/// For Wardlock's own crates. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::{keys::Keys, settings::Config};
+    pub use crate::compat::settings::keys_of;
+}
+
+use std::time::Duration;
+
+use figment::error::Kind;
 
 /// The reasons why a node's configuration cannot be used. Nothing was opened or created.
 #[derive(Debug, thiserror::Error)]
@@ -84,46 +84,6 @@ fn describe_syntax(report: &str) -> String {
         false => report.lines().skip(4).collect::<Vec<_>>().join(", "),
     };
     format!("{position}, in `{quoted}`: {why}")
-}
-
-/// Combines the flags (which already have the environment's values), the file and the defaults.
-///
-/// # Errors
-/// [`Error::File`] or [`Error::Shape`].
-#[inline]
-pub fn layer(file: Option<&Path>, flags: &Fields) -> Result<Fields, Error> {
-    layer_text(read(file)?.as_deref(), flags)
-}
-
-/// The file is read here, because `figment` takes a missing one for an empty one.
-fn read(file: Option<&Path>) -> Result<Option<String>, Error> {
-    let read = |path: &Path| {
-        std::fs::read_to_string(path).map_err(|why| Error::File { path: path.display().to_string(), why })
-    };
-    file.map(read).transpose()
-}
-
-/// Combines the flags, the text of a file and the defaults.
-///
-/// # Errors
-/// [`Error::Shape`].
-#[inline]
-pub fn layer_text(text: Option<&str>, flags: &Fields) -> Result<Fields, Error> {
-    layer_over(Figment::from(Toml::string(text.unwrap_or_default())), flags)
-}
-
-/// The functions that parse or print the fields are `#[inline]`, so that their large generic code is compiled in the CLI,
-/// which is not optimized.
-#[inline]
-fn layer_over(file: Figment, flags: &Fields) -> Result<Fields, Error> {
-    let layers = Figment::from(Serialized::defaults(Fields::defaults())).merge(file);
-    // The flag's list of peers replaces the file's. `figment` would merge the two.
-    let mut flags = flags.clone();
-    let peers = flags.peers.take();
-    let layered = layers.merge(Serialized::defaults(flags)).extract();
-    let mut fields: Fields = layered.map_err(|e| Error::Shape(Box::new(e)))?;
-    fields.peers = peers.or(fields.peers);
-    Ok(fields)
 }
 
 /// Refuses a `WARDLOCK_…` variable that is no setting, because a misspelt one would have no effect. Variables that

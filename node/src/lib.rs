@@ -11,6 +11,7 @@ pub mod backup;
 pub mod barrier;
 pub mod certs;
 pub mod clock;
+mod compat;
 pub mod config;
 pub mod connections;
 pub mod disk;

@@ -44,7 +44,7 @@ pub use crate::config::Settings;
 use crate::{
     backup::BackupThread,
     clock::SystemClock,
-    config::NodeSettings,
+    config::internal::Config,
     disk::{
         self,
         crashes::Crashes,
@@ -138,20 +138,19 @@ pub enum StartError {
     Host(#[from] HostError),
 }
 
-impl Node {
-    /// Opens the data directory, starts to listen, and recovers every group.
-    pub async fn start(settings: Settings) -> Result<Node, StartError> {
-        Node::start_with(settings.into()).await
-    }
+/// For Wardlock's own crates. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    use super::{BoxFuture, Config, Node, StartError};
 
-    /// Like [`Node::start`], with all settings.
-    pub fn start_with(settings: NodeSettings) -> BoxFuture<'static, Result<Node, StartError>> {
+    /// Opens the data directory, starts to listen, and recovers every group.
+    pub fn start(settings: Config) -> BoxFuture<'static, Result<Node, StartError>> {
         Box::pin(Node::assemble(settings))
     }
+}
 
-    async fn assemble(
-        NodeSettings { base: settings, etcd_listen, backup, max_session_ttl, memory_budget, background_percent }: NodeSettings,
-    ) -> Result<Node, StartError> {
+impl Node {
+    async fn assemble(settings: Config) -> Result<Node, StartError> {
         let exporter = metrics::install();
         metrics::start_at_zero();
         wakeups::batch_this_thread();
@@ -232,10 +231,10 @@ impl Node {
             workers: workers.handles().to_vec(),
         })
         .await?;
-        host.restrictions().cap_session_ttl(max_session_ttl);
-        host.set_memory(Some(memory::limit()), memory_budget);
-        spawn(Box::pin(Arc::clone(host.memory()).follow_limit(memory_budget)));
-        host.load().set_background_percent(background_percent);
+        host.restrictions().cap_session_ttl(settings.max_session_ttl);
+        host.set_memory(Some(memory::limit()), settings.memory_budget);
+        spawn(Box::pin(Arc::clone(host.memory()).follow_limit(settings.memory_budget)));
+        host.load().set_background_percent(settings.keys.background_percent.unwrap_or(load::BACKGROUND_PERCENT));
         host.load().watch(load::this_thread());
         for worker in workers.handles() {
             let load = Arc::clone(host.load());
@@ -261,7 +260,7 @@ impl Node {
         let draining = CancellationToken::new();
         let info = GatewayInfo {
             cluster: settings.cluster.clone(),
-            certs_hint: settings.certs_hint.clone(),
+            certs_hint: settings.keys.certs_hint.clone(),
             ready: {
                 let (host, draining) = (Arc::clone(&host), draining.clone());
                 Arc::new(move || match draining.is_cancelled() {
@@ -284,11 +283,11 @@ impl Node {
         })];
         let identity = settings.identity.clone();
         findings.push(host.findings().add_source(move || identity.findings()));
-        let (fronts, addresses) = listeners::start(&settings, etcd_listen, gateway, host.findings())?;
+        let (fronts, addresses) = listeners::start(&settings, gateway, host.findings())?;
         let backups = settings.backup.clone().map(|schedule| {
             BackupThread::start_with(
                 schedule,
-                backup,
+                settings.backup_options.clone(),
                 settings.cluster.clone(),
                 settings.node,
                 client.clone(),
@@ -395,7 +394,7 @@ impl Node {
     }
 }
 
-fn goal(settings: &Settings) -> Result<Goal, GoalError> {
+fn goal(settings: &Config) -> Result<Goal, GoalError> {
     let founders =
         if settings.founders.is_empty() { BTreeSet::from([settings.node]) } else { settings.founders.clone() };
     let replicas = settings.replicas.min(founders.len().try_into().unwrap_or(u8::MAX));
@@ -439,7 +438,7 @@ fn sample_disk_and_clients(sample: &mut metrics::Sample, space: &SpaceWatch, end
 
 type Disk = (DataDir, SharedLog, JoinHandle<()>, Arc<Snapshots>, SpaceWatch);
 
-fn open_disk(settings: &Settings) -> Result<Disk, StartError> {
+fn open_disk(settings: &Config) -> Result<Disk, StartError> {
     let path = &settings.data_dir;
     let name = || path.display().to_string();
     let mut dir = DataDir::claim(path, &settings.cluster, settings.node)?;

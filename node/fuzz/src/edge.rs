@@ -6,7 +6,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use wardlock_client::internal::split_host_port;
 use wardlock_link::tls::{ALPN, Identity, client_identity, node_name, peer_node};
 use wardlock_machine::{Key, KeyTag, LockId, Name, SessionId, limits};
-use wardlock_node::config::{self, Error, Fields, Peers};
+use wardlock_node::config::{Error, Peers, internal::Keys};
 use wardlock_placement::{HashKey, NodeId, hash_name, hash_tag};
 
 use crate::within;
@@ -60,18 +60,16 @@ fn prints_as_written<T: FromStr + ToString>(text: &str) {
 /// it is written and read again.
 pub fn config(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
-    let flags = Fields::default();
-    let layered =
-        within(400 * data.len() + (2 << 20), "reading a configuration", || config::layer_text(Some(text), &flags));
+    let layered = within(400 * data.len() + (2 << 20), "reading a configuration", || Keys::default().layer_text(text));
     let Ok(mut fields) = layered else { return };
     let written = fields.to_toml();
-    let again = config::layer_text(Some(&written), &flags);
+    let again = Keys::default().layer_text(&written);
     assert_eq!(again.as_ref().ok(), Some(&fields), "written out as {written:?}");
 
     // Certificates are checked last, so an error about them means that everything else is accepted.
     fields.certs = Some(PathBuf::from("/there/are/no/certificates/here"));
     let effective = fields.clone().effective();
-    match fields.check() {
+    match fields.check(false) {
         Err(Error::Field { field: "certs", .. }) => {}
         Err(Error::Field { field, why }) => {
             assert!(!field.is_empty() && !why.is_empty());

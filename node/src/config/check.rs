@@ -9,14 +9,24 @@ use std::{
 
 use wardlock_client::internal::split_host_port;
 use wardlock_link::tls::{Identity, TlsError, node_name};
+use wardlock_machine::{Millis, limits};
 use wardlock_placement::NodeId;
 use wardlock_router::{
     http::server::{CONNECTIONS, CONNECTIONS_MIN},
     webhook::{Origin, Roots, Targets},
 };
 
-use super::{BackupSchedule, Disk, Error, Fields, Settings, Timing};
-use crate::{disk::identity::DataDir, dns, error_chain::chain, hooks, threads};
+use super::{BackupSchedule, Disk, Error, Timing, check_ports, keys::Keys, settings::Config};
+use crate::{
+    backup::{
+        ScheduleOptions,
+        internal::{Packing, Recipient},
+    },
+    disk::identity::DataDir,
+    dns,
+    error_chain::chain,
+    hooks, threads,
+};
 
 /// Maximum number of shards of a cluster. Each is a Raft group on several nodes.
 const SHARDS_MAX: u32 = 1024;
@@ -38,26 +48,37 @@ const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 const BACKUP_EVERY_MAX_S: u64 = 366 * 86_400;
 const MIB: u64 = 1 << 20;
 
-impl Fields {
-    /// Checks every field and every relation, then loads the certificates.
+impl Keys {
+    /// Like [`Keys::check`], but accepts missing or unusable certificates.
     ///
     /// # Errors
-    /// [`Error::Field`], for the first field that is wrong.
-    pub fn check(self) -> Result<Settings, Error> {
-        self.check_start(false)
+    /// [`Error::Field`], for the first key that is wrong.
+    pub fn check_without_files(self, bootstrap: bool) -> Result<(), Error> {
+        let names_certs = self.certs.is_some();
+        match self.check(bootstrap) {
+            Err(Error::Field { field: "certs" | "key_file" | "webhook_ca", .. }) if names_certs => Ok(()),
+            checked => checked.map(drop),
+        }
     }
 
-    /// Like [`Fields::check`]. With `bootstrap`, a node with an empty data directory bootstraps a single-node cluster.
+    /// Checks every key and every relation, then loads the certificates. With `bootstrap`, a node with an empty data
+    /// directory bootstraps a single-node cluster.
     ///
     /// # Errors
-    /// [`Error::Field`], for the first field that is wrong.
-    pub fn check_start(self, bootstrap: bool) -> Result<Settings, Error> {
-        self.check_with_key(bootstrap, None)
-    }
+    /// [`Error::Field`], for the first key that is wrong.
+    pub fn check(self, bootstrap: bool) -> Result<Config, Error> {
+        let keys = self.effective();
+        let max_session_ttl = check_session_ttl(keys.max_session_ttl_s)?;
+        if keys.memory_budget_mib == Some(0) {
+            return wrong("memory_budget_mib", "must be at least 1; leave it out for the default");
+        }
+        if keys.background_percent.is_some_and(|percent| !(1..=100).contains(&percent)) {
+            return wrong("background_percent", "must be between 1 and 100");
+        }
+        check_listeners(&keys)?;
+        let backup_options = check_backup_options(&keys)?;
 
-    /// Like [`Fields::check_start`], with the node's key in another file than the one in `certs`.
-    pub(super) fn check_with_key(self, bootstrap: bool, key_file: Option<&Path>) -> Result<Settings, Error> {
-        let fields = self.effective();
+        let fields = keys.clone();
         let cluster = name("cluster", required("cluster", fields.cluster)?)?;
         let Some(node) = fields.node.map(NodeId) else {
             return wrong("node", "is required, unless `certs` has the key of exactly one node");
@@ -111,12 +132,6 @@ impl Fields {
             );
         }
         let advertise_http = check_http(fields.listen_http, fields.advertise_http)?;
-        if let Some(at) = fields.listen_probes.filter(|at| at.port() != 0 && Some(*at) == fields.listen_http) {
-            return wrong(
-                "listen_probes",
-                format!("{at} is the gateway's address, and the gateway answers probes, too"),
-            );
-        }
 
         let http_origins = origins("http_origins", &fields.http_origins.unwrap_or_default())?;
         let http_connections = fields.http_connections.unwrap_or(CONNECTIONS);
@@ -169,30 +184,29 @@ impl Fields {
         let dns = check_dns(fields.dns_listen, &zone, ttl, fields.dns_beyond_loopback.unwrap_or(false))?;
 
         let certs = required("certs", fields.certs)?;
-        // Files come last: `NodeFields::check_settings` relies on it.
+        // Files come last: `check_without_files` relies on it.
         let webhooks = check_webhooks(
             fields.webhook_targets.unwrap_or_default(),
             fields.webhook_private_targets.unwrap_or_default(),
             fields.webhook_ca.as_deref(),
             fields.webhook_retry_s,
         )?;
-        let identity = load(&certs, key_file, node)?;
+        let identity = load(&certs, fields.key_file.as_deref(), node)?;
         let http_identity = fields.listen_http.filter(|at| !at.ip().is_loopback()).map(|_| identity.clone());
         let others = peers.iter().filter(|(peer, _)| **peer != node).map(|(_, address)| address.clone());
         let seeds = join.into_iter().chain(others).filter(|seed| *seed != advertise_quic).collect();
-        Ok(Settings {
+        Ok(Config {
+            keys,
             cluster,
             node,
             data_dir,
             listen_quic,
             advertise_quic,
-            listen_http: fields.listen_http,
             advertise_http,
             http_connections,
             http_threads,
             console: fields.console.unwrap_or_default(),
             doctor: None,
-            listen_probes: fields.listen_probes,
             http_origins,
             seeds,
             peers,
@@ -208,10 +222,11 @@ impl Fields {
             timing,
             disk,
             backup,
-            certs_hint: fields.certs_hint,
+            backup_options,
             webhooks,
-            redis_listen: fields.redis_listen,
             dns,
+            max_session_ttl,
+            memory_budget: fields.memory_budget_mib.map(|mib| u64::from(mib) * MIB),
         })
     }
 }
@@ -257,6 +272,26 @@ fn name(field: &'static str, text: String) -> Result<String, Error> {
         return wrong(field, format!("{text:?} must be 1 to {NAME_MAX} letters, digits, '-', '_' or '.'"));
     }
     Ok(text)
+}
+
+fn check_session_ttl(seconds: Option<u64>) -> Result<Millis, Error> {
+    let ttl = seconds.map_or(limits::SESSION_TTL_MAX, |seconds| Millis(seconds.saturating_mul(1_000)));
+    if !(limits::SESSION_TTL_MIN..=limits::SESSION_TTL_MAX).contains(&ttl) {
+        return wrong("max_session_ttl_s", "must be between 1 second and 24 hours");
+    }
+    Ok(ttl)
+}
+
+/// Checks the ports of UDP, then those of TCP.
+fn check_listeners(keys: &Keys) -> Result<(), Error> {
+    check_ports(&[("listen_quic", keys.listen_quic), ("dns_listen", keys.dns_listen)])?;
+    check_ports(&[
+        ("listen_http", keys.listen_http),
+        ("listen_probes", keys.listen_probes),
+        ("redis_listen", keys.redis_listen),
+        ("etcd_listen", keys.etcd_listen),
+        ("dns_listen", keys.dns_listen),
+    ])
 }
 
 fn check_peers(peers: BTreeMap<NodeId, String>) -> Result<BTreeMap<NodeId, String>, Error> {
@@ -372,6 +407,18 @@ fn check_backup(dir: Option<PathBuf>, every_s: u64, keep: usize) -> Result<Optio
         return wrong("backup_keep", "must be at least 1");
     }
     Ok(dir.map(|dir| BackupSchedule { dir, every: Duration::from_secs(every_s), keep }))
+}
+
+fn check_backup_options(keys: &Keys) -> Result<ScheduleOptions, Error> {
+    let packing = Recipient::parse_all(keys.backup_recipients.as_deref().unwrap_or_default())
+        .and_then(|recipients| Packing::new(keys.backup_compress.unwrap_or_default(), recipients))
+        .or_else(|why| wrong("backup_recipients", why))?;
+    let upload =
+        keys.backup_upload.as_deref().map(str::parse).transpose().or_else(|why| wrong("backup_upload", why))?;
+    if upload.is_some() && keys.backup_dir.is_none() {
+        return wrong("backup_upload", "needs backup_dir, where the node saves each backup before it uploads it");
+    }
+    Ok(ScheduleOptions { packing, upload })
 }
 
 fn origins(field: &'static str, texts: &[String]) -> Result<Vec<Origin>, Error> {

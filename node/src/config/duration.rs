@@ -43,11 +43,11 @@ pub(super) fn milliseconds(text: &str) -> Result<u64, String> {
     count(text, MILLISECOND)
 }
 
-pub(super) fn deserialize_seconds<'de, D: Deserializer<'de>, T: TryFrom<i64>>(from: D) -> Result<Option<T>, D::Error> {
+pub(crate) fn deserialize_seconds<'de, D: Deserializer<'de>, T: TryFrom<i64>>(from: D) -> Result<Option<T>, D::Error> {
     deserialize(from, SECOND)
 }
 
-pub(super) fn deserialize_milliseconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+pub(crate) fn deserialize_milliseconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     deserialize(from, MILLISECOND)
 }
 

@@ -8,15 +8,21 @@ use std::{
 };
 
 use wardlock_link::tls::Identity;
+use wardlock_machine::Millis;
 use wardlock_placement::NodeId;
 use wardlock_router::{
     http::console::{ConsoleMode, Doctor},
     webhook::Origin,
 };
 
-/// The settings of a node. Only [`Fields::check`](super::Fields::check) makes them.
+use super::keys::Keys;
+use crate::backup::ScheduleOptions;
+
+/// The settings of a node, as [`Keys::check`] makes them.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct Config {
+    /// The keys, for the settings that need no conversion. The fields below override the keys that they are made from.
+    pub keys: Keys,
     /// The cluster that the node belongs to. A data directory of another cluster is refused.
     pub cluster: String,
     /// The node's own number.
@@ -27,8 +33,6 @@ pub struct Settings {
     pub listen_quic: SocketAddr,
     /// The `host:port` by which others reach that listener.
     pub advertise_quic: String,
-    /// The address of its HTTP gateway, if it has one.
-    pub listen_http: Option<SocketAddr>,
     /// The `host:port` by which others reach the gateway.
     pub advertise_http: Option<String>,
     /// The maximum number of connections to the gateway.
@@ -39,8 +43,6 @@ pub struct Settings {
     pub console: ConsoleMode,
     /// The source of the console's findings. The command line sets it, because the checks are part of `wardlock doctor`.
     pub doctor: Option<Doctor>,
-    /// The address of its listener for probes and metrics without certificates, if it has one.
-    pub listen_probes: Option<SocketAddr>,
     /// Other origins whose pages may call the gateway from a browser.
     pub http_origins: Vec<Origin>,
     /// The `host:port` for QUIC of the listed nodes.
@@ -71,14 +73,16 @@ pub struct Settings {
     pub disk: Disk,
     /// The schedule of backups, if this node saves any.
     pub backup: Option<BackupSchedule>,
-    /// A directory of client certificates, whose path `/cluster` returns to callers on loopback.
-    pub certs_hint: Option<PathBuf>,
+    /// The compression, encryption and upload of those backups.
+    pub(crate) backup_options: ScheduleOptions,
     /// The settings for webhooks.
     pub webhooks: crate::hooks::Settings,
-    /// The address for Redis clients, if it serves them.
-    pub redis_listen: Option<SocketAddr>,
     /// The settings of its DNS listener, if it has one.
     pub dns: Option<crate::dns::Settings>,
+    /// The longest TTL of a new session, in whole seconds.
+    pub max_session_ttl: Millis,
+    /// The memory budget in bytes. Without one, it follows the process's limit.
+    pub memory_budget: Option<u64>,
 }
 
 /// The schedule of a node's backups.

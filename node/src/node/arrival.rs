@@ -15,7 +15,7 @@ use wardlock_link::{
 use wardlock_placement::{MapVersion, PLACEMENT, ShardMap};
 use wardlock_wire::{Body, Lane};
 
-use crate::{config::Settings, disk::starts, host::HostService};
+use crate::{config::internal::Config, disk::starts, host::HostService};
 
 /// How long a seed may take to accept a connection, and then to send its map.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ enum Answer {
 ///
 /// The other members refuse a copy when it connects, so their addresses need no check here. Neither does the node's
 /// present address, unless the node is a whole cluster by itself.
-pub(super) async fn rule_out_original(settings: &Settings, map: &ShardMap) -> Result<(), String> {
+pub(super) async fn rule_out_original(settings: &Config, map: &ShardMap) -> Result<(), String> {
     let is_alone = map.replicas(PLACEMENT).all(|replica| replica.node == settings.node);
     let is_here = |at: &String| *at == settings.listen_quic.to_string() || *at == settings.advertise_quic && !is_alone;
     let is_of_other = |at: &String| {
@@ -61,7 +61,7 @@ pub(super) async fn rule_out_original(settings: &Settings, map: &ShardMap) -> Re
 
 /// Returns whether a seed has a cluster. A node that joins goes on without the silent seeds, which may start later. A
 /// node that would found a cluster waits for each address of `join`, because the cluster may be there.
-pub(super) async fn ask_seeds(settings: &Settings) -> Result<bool, String> {
+pub(super) async fn ask_seeds(settings: &Config) -> Result<bool, String> {
     if settings.seeds.is_empty() {
         return Ok(false);
     }
@@ -90,7 +90,7 @@ pub(super) async fn ask_seeds(settings: &Settings) -> Result<bool, String> {
 }
 
 /// Returns the silent seeds, or `None` if a seed has a cluster that takes this node.
-async fn ask_all<'a>(endpoint: &Endpoint, settings: &'a Settings) -> Result<Option<Vec<&'a str>>, String> {
+async fn ask_all<'a>(endpoint: &Endpoint, settings: &'a Config) -> Result<Option<Vec<&'a str>>, String> {
     let ask = |seed: &'a String| async move { (seed, ask(endpoint, settings, seed).await) };
     let mut answers: FuturesUnordered<_> = settings.seeds.iter().map(ask).collect();
     let (mut silent, mut refusal) = (Vec::new(), None);
@@ -106,14 +106,14 @@ async fn ask_all<'a>(endpoint: &Endpoint, settings: &'a Settings) -> Result<Opti
     refusal.map_or(Ok(Some(silent)), Err)
 }
 
-fn endpoint(settings: &Settings) -> Result<Endpoint, String> {
+fn endpoint(settings: &Config) -> Result<Endpoint, String> {
     let (address, service) = (SocketAddr::new(settings.listen_quic.ip(), 0), Arc::new(HostService::default()));
     let config = LinkConfig { handshake_timeout: TIMEOUT, ..LinkConfig::default() };
     let endpoint = Endpoint::bind(address, &settings.identity, &settings.cluster, settings.node, service, config);
     endpoint.map_err(|error| error.to_string())
 }
 
-async fn ask(endpoint: &Endpoint, settings: &Settings, seed: &str) -> Result<Answer, String> {
+async fn ask(endpoint: &Endpoint, settings: &Config, seed: &str) -> Result<Answer, String> {
     let mut verdict = Ok(Answer::Silence);
     for _ in 0..ATTEMPTS {
         let node = match endpoint.connect_seed(seed).await {
@@ -147,7 +147,7 @@ async fn ask(endpoint: &Endpoint, settings: &Settings, seed: &str) -> Result<Ans
     verdict
 }
 
-async fn check(endpoint: &Endpoint, settings: &Settings, map: &ShardMap) -> Result<(), String> {
+async fn check(endpoint: &Endpoint, settings: &Config, map: &ShardMap) -> Result<(), String> {
     let node = settings.node;
     if map.roster.removed.contains(&node) {
         return Err(wardlock_placement::Rejected::Removed(node).to_string());
@@ -160,7 +160,7 @@ async fn check(endpoint: &Endpoint, settings: &Settings, map: &ShardMap) -> Resu
     }
 }
 
-fn taken(settings: &Settings, address: &str) -> String {
+fn taken(settings: &Config, address: &str) -> String {
     format!(
         "node {} runs already, at {address}; another node needs its own number and an empty data directory",
         settings.node

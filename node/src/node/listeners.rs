@@ -11,8 +11,9 @@ use wardlock_router::{
     open_files::Beside,
 };
 
-use super::{Settings, StartError};
+use super::StartError;
 use crate::{
+    config::internal::Config,
     connections::ConnectionLimit,
     gateway::{Fronts, Listener, Options},
 };
@@ -25,8 +26,7 @@ pub(super) struct Addresses {
 }
 
 pub(super) fn start(
-    settings: &Settings,
-    etcd_listen: Option<SocketAddr>,
+    settings: &Config,
     gateway: Gateway<Client>,
     findings: &Findings,
 ) -> Result<(Fronts, Addresses), StartError> {
@@ -39,17 +39,17 @@ pub(super) fn start(
         listeners.push(listener);
         Ok::<_, StartError>(address)
     };
-    if let Some(address) = settings.listen_http {
+    if let Some(address) = settings.keys.listen_http {
         let tls = settings.http_identity.as_ref().map(MutualTls::new).transpose()?;
         http::check(address, tls.as_ref())?;
         addresses.http = Some(listen(Front::Http(Console::new(settings.console, settings.doctor)), address, tls)?);
     }
-    for (front, address) in [(Front::Redis, settings.redis_listen), (Front::Etcd, etcd_listen)] {
+    for (front, address) in [(Front::Redis, settings.keys.redis_listen), (Front::Etcd, settings.keys.etcd_listen)] {
         let Some(address) = address else { continue };
         let tls = (!address.ip().is_loopback()).then(|| MutualTls::new(&settings.identity)).transpose()?;
         listen(front, address, tls)?;
     }
-    addresses.probes = settings.listen_probes.map(|address| listen(Front::Probes, address, None)).transpose()?;
+    addresses.probes = settings.keys.listen_probes.map(|address| listen(Front::Probes, address, None)).transpose()?;
 
     // A node without clients has no reason to warn about its limit of open files.
     let has_clients = listeners.len() > usize::from(addresses.probes.is_some());

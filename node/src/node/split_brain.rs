@@ -26,7 +26,7 @@ use wardlock_placement::{MapVersion, NodeId, ShardMap};
 use wardlock_router::findings::{Finding, Source};
 use wardlock_wire::{Body, Lane};
 
-use crate::{config::Settings, host::Host};
+use crate::{config::internal::Config, host::Host};
 
 /// The time between two checks. While all peers are connected members, a check sends nothing.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -48,7 +48,7 @@ pub(super) struct Guard {
 
 impl Guard {
     /// Makes the first decision, which must come before the host takes calls.
-    pub(super) fn new(settings: &Settings, host: Arc<Host>, endpoint: Arc<Endpoint>) -> Guard {
+    pub(super) fn new(settings: &Config, host: Arc<Host>, endpoint: Arc<Endpoint>) -> Guard {
         let peers = settings.peers.keys().copied().collect();
         let rules = Rules { peers, has_seeds: !settings.seeds.is_empty(), is_waiting: None };
         let findings = Arc::<Mutex<Vec<Finding>>>::default();

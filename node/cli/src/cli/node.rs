@@ -13,9 +13,12 @@ use std::{
 use clap::{Args, Command};
 use rustix::process::Signal;
 use wardlock_node::{
-    config::{self, NodeFields, NodeSettings},
+    config::{
+        self,
+        internal::{Config, Keys},
+    },
     disk::identity::DataDir,
-    node::{Node, StartError},
+    node::{self, Node, StartError},
     notify,
 };
 use wardlock_placement::Rejected;
@@ -74,7 +77,7 @@ pub(super) struct NodeArgs {
     pub sync_members: bool,
 
     #[command(flatten, next_help_heading = "Settings")]
-    pub fields: NodeFields,
+    pub keys: Keys,
 }
 
 impl NodeArgs {
@@ -83,10 +86,10 @@ impl NodeArgs {
         self.config.as_deref().filter(|_| self.sync_members)
     }
 
-    fn layered(&self) -> Result<NodeFields, config::Error> {
+    fn layered(&self) -> Result<Keys, config::Error> {
         let names: Vec<String> = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();
         config::check_environment(names.iter().map(String::as_str), &variables())?;
-        self.fields.layer(self.config.as_deref())
+        self.keys.clone().layer(self.config.as_deref())
     }
 }
 
@@ -99,33 +102,32 @@ fn variables() -> BTreeSet<String> {
 /// Runs the command.
 pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     let usage = |e: config::Error| Failure::new(Code::Usage, chain(&e));
-    let mut fields = args.layered().map_err(usage)?;
-    pod::set_domain(&mut fields);
-    log::set_format(fields.log_format.unwrap_or_default());
+    let mut keys = args.layered().map_err(usage)?;
+    pod::set_domain(&mut keys);
+    log::set_format(keys.log_format.unwrap_or_default());
     if let Some(file) = args.members_file() {
         sync_members::listed(file).map_err(|why| Failure::usage(format!("--sync-members: {why}")))?;
     }
     if args.print_config {
-        output::print(&fields.effective_toml())?;
-        fields.check_start(args.bootstrap).map_err(usage)?;
+        output::print(&keys.clone().effective().to_toml())?;
+        keys.check(args.bootstrap).map_err(usage)?;
         return Ok(ExitCode::SUCCESS);
     }
     if args.check.scope == Some(Scope::Settings) {
-        fields.check_settings(args.bootstrap).map_err(usage)?;
+        keys.check_without_files(args.bootstrap).map_err(usage)?;
         return Scope::Settings.report_success();
     }
-    let last_start = LastStart::of(&fields);
-    let mut settings = fields.check_start(args.bootstrap).map_err(usage)?;
+    let last_start = LastStart::of(&keys);
+    let mut settings = keys.check(args.bootstrap).map_err(usage)?;
     if args.check.scope == Some(Scope::All) {
-        let node = &settings.base;
-        DataDir::verify(&node.data_dir, &node.cluster, node.node).map_err(|e| Failure::error(chain(&e)))?;
+        DataDir::verify(&settings.data_dir, &settings.cluster, settings.node).map_err(|e| Failure::error(chain(&e)))?;
         return Scope::All.report_success();
     }
-    pod::check_volume(&settings.base.data_dir)?;
-    settings.base.doctor = Some(super::doctor::report);
+    pod::check_volume(&settings.data_dir)?;
+    settings.doctor = Some(super::doctor::report);
     if args.exit_with_stdin {
         // No member of such a cluster outlives the process that has started its founders.
-        settings.base.bootstrap_delay = Duration::ZERO;
+        settings.bootstrap_delay = Duration::ZERO;
     }
     log::recent::collect();
     log::start_for_server();
@@ -133,15 +135,16 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     runtime::block_on(serve(settings, last_start, &args))
 }
 
-async fn serve(settings: NodeSettings, last_start: LastStart, args: &NodeArgs) -> Result<ExitCode, Failure> {
+async fn serve(settings: Config, last_start: LastStart, args: &NodeArgs) -> Result<ExitCode, Failure> {
     let mut signals = Signals::to_stop()?;
     let parent_ended = shutdown::stdin_ended(args.exit_with_stdin);
-    let (id, data_dir) = (settings.base.node, settings.base.data_dir.clone());
+    let id = settings.node;
+    let data_dir = settings.data_dir.clone();
     // The status of wrong usage keeps a supervisor from starting the node again and again.
     let code = |error: &StartError| if matches!(error, StartError::Join(_)) { Code::Usage } else { Code::Error };
     tokio::pin!(parent_ended);
     let node = tokio::select! {
-        started = Node::start_with(settings) => started.map_err(|e| Failure::new(code(&e), chain(&e)))?,
+        started = node::internal::start(settings) => started.map_err(|e| Failure::new(code(&e), chain(&e)))?,
         // The start may wait for other nodes.
         _ = signals.next() => return Ok(ExitCode::SUCCESS),
         () = &mut parent_ended => return Ok(ExitCode::SUCCESS),

@@ -6,7 +6,10 @@ use std::{
 };
 
 use wardlock_node::{
-    config::{self, Fields, Peers},
+    config::{
+        Fields, Peers,
+        internal::{Keys, keys_of},
+    },
     disk::identity::DataDir,
     threads,
 };
@@ -48,7 +51,7 @@ impl Size {
 /// # Errors
 /// If its configuration cannot be read.
 pub fn founded(dir: &Path) -> Result<Option<(u32, u32)>, Failure> {
-    Ok(stored(dir, NodeId(1))?.map(|fields| (nodes(&fields), fields.shards.unwrap_or_default())))
+    Ok(stored(dir, NodeId(1))?.map(|keys| (nodes(&keys), keys.shards.unwrap_or_default())))
 }
 
 /// The layout of the cluster.
@@ -134,7 +137,7 @@ impl Plan {
         if let Some(node) = self.nodes.first()
             && let Some(before) = stored(&self.dir, node.id)?
         {
-            check_size(&before, &node.fields)
+            check_size(&before, &keys_of(&node.fields))
                 .map_err(|what| Failure::usage(format!("{}: {what}; choose another --data-dir", self.dir.display())))?;
         }
         let claim = |node: &PlannedNode| DataDir::claim(&data(&self.dir, node.id), CLUSTER, node.id);
@@ -143,7 +146,7 @@ impl Plan {
             self.nodes.iter().map(claim).collect::<Result<_, _>>().map_err(|e| Failure::error(chain(&e)))?;
         for node in &self.nodes {
             let file = self.file(node.id);
-            std::fs::write(&file, node.fields.to_toml())
+            std::fs::write(&file, keys_of(&node.fields).to_toml())
                 .map_err(|e| Failure::error(format!("cannot write {}: {e}", file.display())))?;
         }
         Ok(())
@@ -155,14 +158,14 @@ fn file(dir: &Path, node: NodeId) -> PathBuf {
 }
 
 /// The configuration that a node got at an earlier start.
-fn stored(dir: &Path, node: NodeId) -> Result<Option<Fields>, Failure> {
+fn stored(dir: &Path, node: NodeId) -> Result<Option<Keys>, Failure> {
     let file = file(dir, node);
-    let read = file.exists().then(|| config::layer(Some(&file), &Fields::default()));
+    let read = file.exists().then(|| Keys::default().layer(Some(&file)));
     read.transpose().map_err(|e| Failure::error(chain(&e)))
 }
 
-fn nodes(fields: &Fields) -> u32 {
-    fields.peers.as_ref().map_or(0, |peers| peers.0.len() as u32)
+fn nodes(keys: &Keys) -> u32 {
+    keys.peers.as_ref().map_or(0, |peers| peers.0.len() as u32)
 }
 
 /// The data directory of a node.
@@ -170,8 +173,8 @@ fn data(dir: &Path, node: NodeId) -> PathBuf {
     dir.join(format!("node-{node}"))
 }
 
-fn check_size(before: &Fields, now: &Fields) -> Result<(), String> {
-    let shards = |fields: &Fields| fields.shards.unwrap_or_default();
+fn check_size(before: &Keys, now: &Keys) -> Result<(), String> {
+    let shards = |keys: &Keys| keys.shards.unwrap_or_default();
     if nodes(before) != nodes(now) {
         return Err(format!("its cluster has {} nodes, not {}", nodes(before), nodes(now)));
     }
@@ -243,7 +246,7 @@ mod tests {
         let at = [loopback(7401), loopback(7402), loopback(7403)];
         let plan = Plan::new(dir.path(), &at, 4);
         plan.write().unwrap();
-        let read = config::layer(Some(&plan.file(NodeId(3))), &Fields::default()).unwrap();
+        let read = Keys::default().layer(Some(&plan.file(NodeId(3)))).unwrap();
         assert_eq!(read.node, Some(3));
         assert_eq!(read.peers, plan.nodes[2].fields.peers);
         plan.write().unwrap();

@@ -5,7 +5,10 @@ use std::{thread, time::Duration};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use wardlock_node::{
-    config::NodeSettings, config::Settings, internal::default_memory_budget, node::Node, threads::block_on,
+    config::internal::{Config, keys_of},
+    internal::default_memory_budget,
+    node,
+    threads::block_on,
 };
 use wardlock_placement::NodeId;
 
@@ -31,11 +34,11 @@ impl Threads {
         let (sender, ends) = mpsc::channel(plan.nodes.len().max(1));
         let mut threads = Vec::with_capacity(plan.nodes.len());
         for node in &plan.nodes {
-            let fields = wardlock_node::config::layer(None, &node.fields).map_err(|e| Failure::error(chain(&e)))?;
-            let settings = fields.check().map_err(|e| Failure::error(chain(&e)))?;
+            let checked = keys_of(&node.fields).layer(None).and_then(|keys| keys.check(false));
+            let mut settings = checked.map_err(|e| Failure::error(chain(&e)))?;
             // These founders are all the members that there are.
-            let settings = Settings { bootstrap_delay: Duration::ZERO, threads: plan.threads, ..settings };
-            let mut settings = NodeSettings::from(settings);
+            settings.bootstrap_delay = Duration::ZERO;
+            settings.threads = plan.threads;
             settings.memory_budget = Some(default_memory_budget() / plan.nodes.len() as u64);
             let (stop, sender, id) = (stop.clone(), sender.clone(), node.id);
             let body = move || {
@@ -67,10 +70,10 @@ impl Threads {
     }
 }
 
-fn run(settings: NodeSettings, stop: &CancellationToken) -> Result<(), String> {
+fn run(settings: Config, stop: &CancellationToken) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
     let ended = block_on(&runtime, async {
-        let node = Node::start_with(settings).await.map_err(|e| chain(&e))?;
+        let node = node::internal::start(settings).await.map_err(|e| chain(&e))?;
         stop.cancelled().await;
         node.shutdown().await;
         Ok(())

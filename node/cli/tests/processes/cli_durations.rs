@@ -3,7 +3,7 @@
 use std::{any::TypeId, time::Duration};
 
 use clap::{Arg, Args, Command};
-use wardlock_node::config::{self, Fields, duration};
+use wardlock_node::config::{duration, internal::Keys};
 
 use crate::{cli_help::commands, support::wardlock};
 
@@ -54,12 +54,12 @@ fn every_flag_takes_a_number_with_or_without_a_unit() {
 
 #[test]
 fn every_setting_takes_the_same_forms_in_the_file_and_in_the_environment() {
-    let settings = Fields::augment_args(Command::new("node"));
+    let settings = Keys::augment_args(Command::new("node"));
     let durations: Vec<&Arg> = settings.get_arguments().filter(|arg| is_duration(arg)).collect();
     assert!(durations.len() >= 6);
     for arg in durations {
         let key = arg.get_id();
-        let file = |value: &str| config::layer_text(Some(&format!("{key} = {value}")), &Fields::default());
+        let file = |value: &str| Keys::default().layer_text(&format!("{key} = {value}"));
         let two_minutes = if unit(arg) == "ms" { 120_000 } else { 120 };
         for (value, stored) in [("5", 5), ("\"5\"", 5), ("1.5", 2), ("\"2m\"", two_minutes), ("\"1us\"", 1), ("0", 0)] {
             let printed = file(value).unwrap().to_toml();

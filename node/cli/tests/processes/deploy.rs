@@ -15,7 +15,7 @@ use std::{
 use crate::support::{Signal, exchange, send, wardlock};
 use wardlock::{
     certs::{self, Holder},
-    config::{self, Fields},
+    config::internal::Keys,
 };
 use wardlock_placement::NodeId;
 
@@ -35,8 +35,8 @@ fn the_example_configuration_starts_each_of_its_three_nodes() {
         certs::write_dir(dir.path(), &holder.file_name(), &issued, false).unwrap();
 
         // Each host adds its node number. This test also sets the directory of the certificates.
-        let flags = Fields { node: Some(id), certs: Some(dir.path().to_owned()), ..Fields::default() };
-        let settings = config::layer(Some(&deploy("wardlock.example.toml")), &flags).unwrap().check().unwrap();
+        let flags = Keys { node: Some(id), certs: Some(dir.path().to_owned()), ..Keys::default() };
+        let settings = flags.layer(Some(&deploy("wardlock.example.toml"))).unwrap().check(false).unwrap();
         assert_eq!(settings.node, NodeId(id));
         assert_eq!(settings.advertise_quic, format!("wl{id}.example.net:7401"));
         assert_eq!(settings.peers.len(), 3);
@@ -47,8 +47,8 @@ fn the_example_configuration_starts_each_of_its_three_nodes() {
 
 #[test]
 fn the_example_shows_every_field_that_a_cluster_sets_at_its_defaults_or_says_why_not() {
-    let shown = config::layer(Some(&deploy("wardlock.example.toml")), &Fields::default()).unwrap();
-    let defaults = Fields::defaults();
+    let shown = Keys::default().layer(Some(&deploy("wardlock.example.toml"))).unwrap();
+    let defaults = Keys::defaults();
     assert_eq!(shown.shards, Some(3), "one shard for each node");
     assert_eq!(
         (shown.heartbeat_ms, shown.election_min_ms, shown.election_max_ms),

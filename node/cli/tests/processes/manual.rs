@@ -7,10 +7,7 @@ use std::{
 };
 
 use clap::{Args, Command};
-use wardlock::{
-    config::{Fields, NodeFields},
-    hooks,
-};
+use wardlock::{config::internal::Keys, hooks};
 use wardlock_sim::faults;
 
 /// The sources that produce findings and messages for operators.
@@ -53,12 +50,15 @@ fn quoted(source: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn the_configuration_is_listed_with_its_defaults() {
-    let mut defaults = serde_json::to_value(Fields::defaults()).unwrap();
+    let mut defaults = serde_json::to_value(Keys::defaults()).unwrap();
     defaults["webhook_retry_s"] = hooks::Settings::default().retry_for.as_secs().into();
-    let fields = NodeFields::augment_args(Command::new("node"));
+    let fields = Keys::augment_args(Command::new("node"));
     let fields = fields.get_arguments().map(|field| {
         let name = field.get_id().to_string();
-        let default = defaults.get(&name).map(|value| format!("`{}`", value.to_string().trim_matches('"')));
+        let default = defaults
+            .get(&name)
+            .filter(|value| !value.is_null())
+            .map(|value| format!("`{}`", value.to_string().trim_matches('"')));
         (name, default)
     });
     let listed = rows(&read("deploy/CONFIG.md"), "## Settings");

@@ -2,21 +2,21 @@
 
 use super::*;
 
-fn good() -> Fields {
-    Fields {
+fn good() -> Keys {
+    Keys {
         node: Some(1),
         data_dir: Some(PathBuf::from("data")),
         peers: "1=a:7401,2=b:7401,3=c:7401".parse().ok(),
         certs: Some(PathBuf::from("no-such-directory")),
-        ..Fields::defaults()
+        ..Keys::defaults()
     }
 }
 
 #[track_caller]
-fn refused(change: impl FnOnce(&mut Fields)) -> (&'static str, String) {
+fn refused(change: impl FnOnce(&mut Keys)) -> (&'static str, String) {
     let mut fields = good();
     change(&mut fields);
-    match fields.check() {
+    match fields.check(false) {
         Err(Error::Field { field, why }) => (field, why),
         other => panic!("not refused by a field: {other:?}"),
     }
@@ -25,8 +25,8 @@ fn refused(change: impl FnOnce(&mut Fields)) -> (&'static str, String) {
 /// Each wrong value is refused with the name of its own field.
 #[test]
 fn wrong_values_name_their_field() {
-    type Change = fn(&mut Fields);
-    let cases: [(&str, Change); 36] = [
+    type Change = fn(&mut Keys);
+    let cases: [(&str, Change); 41] = [
         ("certs", |_| ()),
         ("certs", |f| f.certs = None),
         ("cluster", |f| f.cluster = Some("two words".to_owned())),
@@ -69,6 +69,11 @@ fn wrong_values_name_their_field() {
         ("dns_listen", |f| f.dns_listen = Some(SocketAddr::from(([0, 0, 0, 0], 53)))),
         ("dns_zone", |f| f.dns_zone = Some("two words".to_owned())),
         ("dns_ttl", |f| f.dns_ttl = Some(2)),
+        ("max_session_ttl_s", |f| f.max_session_ttl_s = Some(0)),
+        ("memory_budget_mib", |f| f.memory_budget_mib = Some(0)),
+        ("background_percent", |f| f.background_percent = Some(101)),
+        ("backup_recipients", |f| f.backup_recipients = Some(vec!["no key".to_owned()])),
+        ("backup_upload", |f| f.backup_upload = Some("true".to_owned())),
     ];
     for (number, (field, change)) in cases.into_iter().enumerate() {
         assert_eq!(refused(change).0, field, "case {number}");
@@ -107,7 +112,7 @@ fn the_heartbeat_leaves_room_for_an_election() {
 #[test]
 fn the_number_is_that_of_the_only_key() {
     let certs = tempfile::tempdir().unwrap();
-    let node = || Fields { node: None, certs: Some(certs.path().to_owned()), ..good() }.effective().node;
+    let node = || Keys { node: None, certs: Some(certs.path().to_owned()), ..good() }.effective().node;
     for (file, expected) in [("ca.key", None), ("node-4.key", Some(4)), ("node-5.pem", Some(4)), ("node-5.key", None)] {
         std::fs::write(certs.path().join(file), "").unwrap();
         assert_eq!(node(), expected, "with {file}");

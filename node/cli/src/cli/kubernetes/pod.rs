@@ -9,7 +9,7 @@ use std::{env, fs, path::Path};
 
 use wardlock_node::{
     backup::Draft,
-    config::NodeFields,
+    config::internal::Keys,
     disk::{
         identity::DataDir,
         inventory::Inventory,
@@ -37,10 +37,10 @@ pub(in crate::cli) fn check_namespace() -> Result<(), Failure> {
 }
 
 /// Makes the pod's zone the node's failure domain, unless a setting names one.
-pub(in crate::cli) fn set_domain(fields: &mut NodeFields) {
-    if env::var_os(SERVICE_NAMESPACE).is_some() && fields.base.domain.is_none() {
+pub(in crate::cli) fn set_domain(keys: &mut Keys) {
+    if env::var_os(SERVICE_NAMESPACE).is_some() && keys.domain.is_none() {
         let saved = env::var_os("POD_ZONE_FILE").and_then(|file| fs::read_to_string(file).ok());
-        fields.base.domain = saved.or_else(|| env::var("POD_ZONE").ok()).filter(|zone| !zone.is_empty());
+        keys.domain = saved.or_else(|| env::var("POD_ZONE").ok()).filter(|zone| !zone.is_empty());
     }
 }
 

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, convert::Infallible, path::Path, time::Duration
 use tokio::{task::spawn_blocking, time::sleep};
 use wardlock_client::{Client, Error};
 use wardlock_link::LogThrottle;
-use wardlock_node::config::NodeFields;
+use wardlock_node::config::internal::Keys;
 use wardlock_placement::{NodeId, NodeState, Order};
 
 use super::safe_stop::is_told_to_stop;
@@ -25,8 +25,8 @@ const MIN_REPLICAS: u8 = 3;
 
 /// Reads the numbers in `peers`.
 pub(super) fn listed(file: &Path) -> Result<BTreeSet<NodeId>, String> {
-    let fields = NodeFields::default().layer(Some(file)).map_err(|error| chain(&error))?;
-    let peers = fields.base.peers.filter(|peers| !peers.0.is_empty());
+    let keys = Keys::default().layer(Some(file)).map_err(|error| chain(&error))?;
+    let peers = keys.peers.filter(|peers| !peers.0.is_empty());
     Ok(peers.ok_or_else(|| format!("{} has no `peers`", file.display()))?.0.into_keys().collect())
 }
 

@@ -11,7 +11,7 @@ use std::{
 
 use clap::{Args, Command};
 use serde_json::{Map, Value, json};
-use wardlock_node::config::NodeFields;
+use wardlock_node::config::internal::Keys;
 use wardlock_router::webhook::Origin;
 
 use super::{
@@ -25,7 +25,7 @@ const DEFAULT_CONFIG: &str = "/etc/wardlock/wardlock.toml";
 const LAST_START: &str = "last-start.json";
 const FILE_BYTES: usize = 1 << 20;
 /// The value names of the settings that are shown.
-const HARMLESS: [&str; 13] = [
+const HARMLESS: [&str; 14] = [
     "1=HOST:PORT,2=…",
     "BOOL",
     "COUNT",
@@ -39,6 +39,7 @@ const HARMLESS: [&str; 13] = [
     "MODE",
     "NAME",
     "NUMBER",
+    "PERCENT",
 ];
 
 type Settings = Map<String, Value>;
@@ -48,8 +49,8 @@ type Settings = Map<String, Value>;
 pub(in crate::cli) struct LastStart(Value);
 
 impl LastStart {
-    pub(in crate::cli) fn of(fields: &NodeFields) -> LastStart {
-        let settings = redacted(toml::from_str(&fields.effective_toml()).unwrap_or_default());
+    pub(in crate::cli) fn of(keys: &Keys) -> LastStart {
+        let settings = redacted(toml::from_str(&keys.clone().effective().to_toml()).unwrap_or_default());
         LastStart(json!({ "version": env!("CARGO_PKG_VERSION"), "settings": settings }))
     }
 
@@ -114,7 +115,7 @@ fn read_last_start(data_dir: &Path) -> Result<Value, String> {
 }
 
 fn node_flags() -> Command {
-    NodeFields::augment_args(Command::new("node"))
+    Keys::augment_args(Command::new("node"))
 }
 
 /// A command in a container has the variables of its server.

@@ -1,0 +1,3 @@
+//! Released types and functions that only other programs use. They convert to the internal ones.
+
+pub(crate) mod settings;
