@@ -5,14 +5,11 @@ mod surface;
 use std::{
     path::{Path, PathBuf},
     process::Command,
-    time::Duration,
 };
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, fleet::Fleet, place};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::{Dev, TIMEOUT, fleet::Fleet, place};
 
 fn sample(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(file)
@@ -50,7 +47,9 @@ fn opens_whole(version: &str) {
     assert_eq!(get(&format!("/sessions/{session}")).status, 200);
     for (name, lock_id) in each(&holds, "locks") {
         let lock = get(&format!("/locks/{}", encoded(name))).json();
-        assert_eq!((&lock["lockId"], &lock["sessionId"]), (lock_id, &holds["session"]), "{name}: {lock}");
+        // A lock id begins with its session, and an etcd lease is a session of its own.
+        let holder = lock_id.as_str().unwrap().split('-').next();
+        assert_eq!((&lock["lockId"], lock["sessionId"].as_str()), (lock_id, holder), "{name}: {lock}");
     }
     for (name, token) in each(&holds, "tokens") {
         let known = get(&format!("/locks/{}?history", encoded(name))).json();
@@ -120,6 +119,16 @@ fn data_of_0_3_0_keeps_its_access_rules() {
 #[test]
 fn data_of_0_4_0_is_whole() {
     opens_whole("0.4.0");
+}
+
+#[test]
+fn data_of_0_4_0_keeps_its_access_rules() {
+    opens_whole("0.4.0-access");
+}
+
+#[test]
+fn data_of_0_4_0_keeps_its_etcd_lock() {
+    opens_whole("0.4.0-etcd");
 }
 
 #[test]
