@@ -404,11 +404,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_delivery_without_a_response_times_out() {
-        let (port, _) = target("").await;
+        let (port, connections) = target("").await;
         let client = client(&format!("http://127.0.0.1:{port}"), false);
         let silent = tokio::spawn(async move { post(&client).await });
-        // By now the request was sent, by the real clock. Only the wait is left.
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        // The connection needs the real clock. Then only the wait is left.
+        while connections.load(Ordering::Relaxed) == 0 && !silent.is_finished() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         tokio::time::pause();
         assert_eq!(silent.await.expect("it ends"), Err(PostError::Timeout));
     }

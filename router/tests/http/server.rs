@@ -23,8 +23,8 @@ use crate::{
     support::*,
 };
 
-/// Longer than any step takes on a busy machine, and shorter than the default timeouts, which some tests reduce.
-const AMPLE: Duration = Duration::from_secs(9);
+/// Longer than any step takes on a busy machine, and shorter than the timeouts of [`patient`].
+const AMPLE: Duration = Duration::from_secs(50);
 
 struct Served {
     addr: SocketAddr,
@@ -47,9 +47,9 @@ async fn start_gateway(gateway: Gateway<Fake>, config: ServerConfig) -> Served {
     Served { addr, stop, done }
 }
 
-fn quick() -> ServerConfig {
-    let (header_timeout, drain) = (Duration::from_millis(300), Duration::from_millis(500));
-    ServerConfig { header_timeout, drain, ..ServerConfig::default() }
+/// No timeout elapses, except the one that a test reduces.
+fn patient() -> ServerConfig {
+    ServerConfig { header_timeout: 2 * AMPLE, idle_timeout: 2 * AMPLE, drain: 2 * AMPLE, ..ServerConfig::default() }
 }
 
 async fn rest(stream: &mut TcpStream) -> String {
@@ -72,7 +72,7 @@ async fn until(stream: &mut TcpStream, what: &str) -> String {
 
 #[tokio::test]
 async fn a_slow_head_is_cut_off_while_others_are_served() {
-    let served = start(&Fake::new(), quick()).await;
+    let served = start(&Fake::new(), ServerConfig { header_timeout: Duration::from_secs(2), ..patient() }).await;
     let mut slow = TcpStream::connect(served.addr).await.unwrap();
     slow.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\nx-").await.unwrap();
     let mut good = TcpStream::connect(served.addr).await.unwrap();
@@ -83,20 +83,21 @@ async fn a_slow_head_is_cut_off_while_others_are_served() {
 
 #[tokio::test]
 async fn a_served_connection_is_kept_for_the_next_request() {
-    let config = ServerConfig { idle_timeout: Duration::from_secs(3), ..quick() };
+    let config =
+        ServerConfig { header_timeout: Duration::from_secs(1), idle_timeout: Duration::from_secs(5), ..patient() };
     let served = start(&Fake::new(), config).await;
     let mut kept = TcpStream::connect(served.addr).await.unwrap();
     for _ in 0..2 {
         kept.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
         until(&mut kept, "alive").await;
-        tokio::time::sleep(Duration::from_millis(600)).await;
+        tokio::time::sleep(Duration::from_millis(1_200)).await;
     }
     assert_eq!(rest(&mut kept).await, "", "an idle connection is closed in the end");
 }
 
 #[tokio::test]
 async fn heads_are_bounded_and_head_requests_have_no_body() {
-    let served = start(&Fake::new(), quick()).await;
+    let served = start(&Fake::new(), patient()).await;
     let mut fat = TcpStream::connect(served.addr).await.unwrap();
     let head = format!("GET /livez HTTP/1.1\r\nhost: x\r\nx-fat: {}\r\n\r\n", "y".repeat(20_000));
     let _ = fat.write_all(head.as_bytes()).await;
@@ -114,7 +115,7 @@ async fn heads_are_bounded_and_head_requests_have_no_body() {
 
 #[tokio::test]
 async fn a_body_that_is_announced_too_large_is_refused_unread() {
-    let served = start(&Fake::new(), quick()).await;
+    let served = start(&Fake::new(), patient()).await;
     let mut flood = TcpStream::connect(served.addr).await.unwrap();
     let head = "POST /api/v1/locks/a/acquire HTTP/1.1\r\nhost: x\r\ncontent-length: 1000000000\r\n\
                 expect: 100-continue\r\n\r\n";
@@ -124,7 +125,7 @@ async fn a_body_that_is_announced_too_large_is_refused_unread() {
 
 #[tokio::test]
 async fn a_request_names_its_host_once() {
-    let served = start(&Fake::new(), quick()).await;
+    let served = start(&Fake::new(), patient()).await;
     for (head, status) in [
         ("GET /livez HTTP/1.1\r\n", "400"),
         ("GET /livez HTTP/1.1\r\nhost: x\r\nhost: x\r\n", "400"),
@@ -146,7 +147,7 @@ async fn a_request_names_its_host_once() {
 #[tokio::test]
 async fn pages_of_allowed_origins_call_and_see_the_answers() {
     let origins = vec!["https://wiki.example".parse().unwrap()];
-    let served = start(&Fake::new(), ServerConfig { origins, ..quick() }).await;
+    let served = start(&Fake::new(), ServerConfig { origins, ..patient() }).await;
     let ask = async |head: &str| {
         let mut stream = TcpStream::connect(served.addr).await.unwrap();
         let head = format!("{head}\r\nhost: {}\r\nconnection: close\r\n\r\n", served.addr);
@@ -185,7 +186,7 @@ async fn pages_of_allowed_origins_call_and_see_the_answers() {
 
 #[tokio::test]
 async fn connections_beyond_the_cap_wait() {
-    let served = start(&Fake::new(), ServerConfig { connections: 1, ..quick() }).await;
+    let served = start(&Fake::new(), ServerConfig { connections: 1, ..patient() }).await;
     let mut first = TcpStream::connect(served.addr).await.unwrap();
     first.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     until(&mut first, "alive").await;
@@ -293,7 +294,7 @@ async fn stopping_lets_requests_finish_and_streams_end() {
     let watch = FakeWatch::new(events, "AQEBAQU0k7EF".parse().unwrap());
     fake.watches.lock().unwrap().push_back(Ok(watch));
     fake.answers(Answer::List(Vec::new()));
-    let served = start(&fake, ServerConfig { drain: Duration::from_secs(5), ..quick() }).await;
+    let served = start(&fake, patient()).await;
     let mut stream = TcpStream::connect(served.addr).await.unwrap();
     stream.write_all(b"GET /api/v1/leader/e/observe HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     until(&mut stream, "event: leader").await;
@@ -318,7 +319,7 @@ async fn stopping_lets_requests_finish_and_streams_end() {
 #[tokio::test]
 async fn stopping_waits_no_longer_than_the_drain_time() {
     let fake = Fake::new();
-    let served = start(&fake, quick()).await;
+    let served = start(&fake, ServerConfig { drain: Duration::from_millis(500), ..patient() }).await;
     let mut waiter = TcpStream::connect(served.addr).await.unwrap();
     let body = format!(r#"{{"sessionId": "{SESSION}", "wait": 60}}"#);
     let head = format!("POST /api/v1/locks/a/acquire HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n", body.len());
@@ -334,7 +335,7 @@ async fn stopping_waits_no_longer_than_the_drain_time() {
 #[tokio::test]
 async fn disconnecting_cancels_the_wait() {
     let fake = Fake::new();
-    let served = start(&fake, quick()).await;
+    let served = start(&fake, patient()).await;
     let mut waiter = TcpStream::connect(served.addr).await.unwrap();
     let body = format!(r#"{{"sessionId": "{SESSION}", "wait": 60}}"#);
     let head = format!("POST /api/v1/locks/a/acquire HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n", body.len());
@@ -364,7 +365,7 @@ async fn beyond_loopback_a_client_needs_a_certificate() {
         assert_eq!(check(addr.parse().unwrap(), None).is_ok(), allowed, "{addr}");
     }
     let open = TcpListener::bind("0.0.0.0:0").await.unwrap();
-    let refused = serve(open, Fake::new().gateway(), std::future::pending(), quick()).await;
+    let refused = serve(open, Fake::new().gateway(), std::future::pending(), patient()).await;
     assert!(matches!(refused, Err(ServeError::NeedsTls(_))));
 
     let authority = Authority::new();
@@ -421,7 +422,7 @@ async fn a_connection_ends_with_its_certificate_and_with_its_ca() {
         stream
     };
     // This client sends no whole request, because the response would close its connection.
-    let mut short = open(authority.issue_with("a", valid(0, 3)), "").await;
+    let mut short = open(authority.issue_with("a", valid(0, 6)), "").await;
     let mut of_other = open(other.issue_with("b", |_| ()), "\r\n").await;
     assert!(of_other.read(&mut [0; 1024]).await.unwrap() > 0);
     certs.write("ca.pem", &authority.pem());

@@ -19,7 +19,7 @@ use wardlock_router::webhook::{Headers, Origin, PostError, Roots, Targets, Webho
 
 use crate::authority::Authority;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An HTTPS target. It reports the request of each connection, or the error.
 struct Target {

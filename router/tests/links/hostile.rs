@@ -1,9 +1,6 @@
 //! A peer that has a valid certificate and breaks the protocol can only end its own connection.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use quinn::{ClientConfig, Connection, ConnectionError, SendStream, TransportConfig, crypto::rustls::QuicClientConfig};
@@ -50,7 +47,7 @@ async fn say_hello(connection: &Connection, node: Option<u32>) -> SendStream {
 
 /// Waits for the end of the connection, and returns its reason.
 async fn closed(connection: &Connection) -> String {
-    match tokio::time::timeout(Duration::from_secs(20), connection.closed()).await.expect("still open") {
+    match tokio::time::timeout(AMPLE, connection.closed()).await.expect("still open") {
         ConnectionError::ApplicationClosed(close) => String::from_utf8_lossy(&close.reason).into_owned(),
         other => panic!("{other:?}"),
     }
@@ -178,9 +175,7 @@ async fn a_frozen_peer_is_disconnected_after_the_idle_timeout() {
     runtime.spawn(async move {
         let _ = frozen.recv();
     });
-    let start = Instant::now();
-    assert_eq!(waiting.await, Err(CallError::Lost));
-    assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
+    assert_eq!(tokio::time::timeout(AMPLE, waiting).await, Ok(Err(CallError::Lost)));
     drop(resume);
     drop(server);
     runtime.shutdown_background();

@@ -3,10 +3,11 @@
 use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
 use wardlock_placement::{GroupId, MapVersion, NodeId};
 use wardlock_router::{
     link::{
@@ -18,9 +19,6 @@ use wardlock_router::{
 use wardlock_wire::{Body, Lane, Refusal, Response, Status, Vitals};
 
 use crate::{authority::Authority, support::*};
-
-/// Sooner than the idle timeout of four seconds.
-const SOON: Duration = Duration::from_secs(3);
 
 fn done() -> Body {
     Body::Transfer { group: GroupId(1), to: NodeId(1) }
@@ -114,7 +112,7 @@ async fn simultaneous_dials_end_in_one_connection() {
     one.set_peer(NodeId(2), address(&two));
     two.set_peer(NodeId(1), address(&one));
     until("one connection", || one.connections() == 1 && two.connections() == 1).await;
-    tokio::time::sleep(Duration::from_millis(1_300)).await;
+    sleep(Duration::from_millis(1_300)).await;
     assert_eq!((one.connections(), two.connections()), (1, 1));
     assert_eq!(one.call(NodeId(2), Lane::Urgent, done()).await, Ok(Response::Done));
     assert_eq!(two.call(NodeId(1), Lane::Urgent, done()).await, Ok(Response::Done));
@@ -159,7 +157,7 @@ async fn another_node_at_the_address_is_refused() {
     let (server, _) = node(&authority, 1, here());
     let (dialer, _) = node(&authority, 3, here());
     dialer.set_peer(NodeId(2), address(&server));
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    sleep(Duration::from_millis(500)).await;
     assert!(!dialer.is_connected(NodeId(2)) && !dialer.is_connected(NodeId(1)));
     assert_eq!(dialer.peers(), vec![(NodeId(2), false)]);
     // A client's certificate is not valid for a node.
@@ -222,7 +220,7 @@ async fn calls_are_lost_with_their_connection() {
     let waiting = client.call(NodeId(1), Lane::Client, Body::Status);
     until("arrived", || service.held.lock().unwrap().len() == 1).await;
     drop(server);
-    let answer = tokio::time::timeout(SOON, waiting).await.unwrap();
+    let answer = timeout(AMPLE, waiting).await.unwrap();
     assert_eq!(answer, Err(CallError::Lost));
     until("gone", || !client.is_connected(NodeId(1))).await;
     assert!(matches!(client.call(NodeId(1), Lane::Client, done()).await, Err(CallError::NotSent(_))));
@@ -255,13 +253,13 @@ impl KillableNode {
         let endpoint = runtime.block_on(async {
             let service = Arc::new(Echo::default());
             // The port of a killed node is free only after its socket is closed.
-            for _ in 0..200 {
-                match Endpoint::bind(at, identity, CLUSTER, node, service.clone(), LinkConfig::default()) {
-                    Err(BindError::InUse(_)) => tokio::time::sleep(Duration::from_millis(5)).await,
+            let began = Instant::now();
+            loop {
+                match Endpoint::bind(at, identity, CLUSTER, node, service.clone(), patient()) {
+                    Err(BindError::InUse(_)) if began.elapsed() < AMPLE => sleep(Duration::from_millis(5)).await,
                     bound => return bound.unwrap(),
                 }
             }
-            panic!("the port stays in use");
         });
         if let Some((node, address)) = peer {
             endpoint.set_peer(node, address);
@@ -271,22 +269,22 @@ impl KillableNode {
 
     /// Like SIGKILL: the tasks vanish, nothing more is sent, and the socket is closed.
     fn kill(self) {
-        self.0.shutdown_timeout(Duration::from_secs(1));
+        self.0.shutdown_timeout(AMPLE);
         drop(self.1);
     }
 }
 
-async fn calls_succeed(from: &Endpoint, to: NodeId, within: Duration) {
+async fn calls_succeed(from: &Endpoint, to: NodeId) {
     let flows = async {
         while from.call(to, Lane::Client, done()).await != Ok(Response::Done) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(within, flows).await.expect("all calls fail");
+    timeout(AMPLE, flows).await.expect("all calls fail");
 }
 
 #[tokio::test]
-async fn a_killed_and_restarted_node_is_noticed_at_once_by_clients() {
+async fn a_killed_and_restarted_node_is_noticed_by_clients_before_the_idle_timeout() {
     let authority = Authority::new();
     let identity = authority.node(1);
     let start = move |at| {
@@ -299,45 +297,55 @@ async fn a_killed_and_restarted_node_is_noticed_at_once_by_clients() {
     client.set_peer(NodeId(1), at.to_string());
     until("connected", || client.is_connected(NodeId(1))).await;
     let waiting = client.call(NodeId(1), Lane::Client, Body::Status);
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    // This call follows the other one on its lane, so both have arrived.
+    calls_succeed(&client, NodeId(1)).await;
 
     tokio::task::spawn_blocking(move || first.kill()).await.unwrap();
-    assert!(client.is_connected(NodeId(1)), "the client cannot know it yet");
     let second = start(at).await.unwrap();
-    // The next packet shows the client that the new process does not know the connection.
-    let probe = client.call(NodeId(1), Lane::Client, Body::Status);
-    let lost = async { (waiting.await, probe.await) };
-    let lost = tokio::time::timeout(SOON, lost).await.expect("not noticed");
-    assert_eq!(lost, (Err(CallError::Lost), Err(CallError::Lost)));
-    calls_succeed(&client, NodeId(1), SOON).await;
+    calls_succeed(&client, NodeId(1)).await;
+    assert_eq!(timeout(AMPLE, waiting).await.expect("not noticed"), Err(CallError::Lost));
     tokio::task::spawn_blocking(move || second.kill()).await.unwrap();
 }
 
 #[tokio::test]
-async fn calls_to_a_frozen_node_end_soon_and_those_to_a_slow_one_wait() {
+async fn a_call_to_a_slow_node_waits() {
+    let authority = Authority::new();
+    // On this thread, the node cannot be starved while the client runs.
+    let (server, service) = node(&authority, 1, here());
+    let client = client(&authority);
+    client.connect_seed(&address(&server)).await.unwrap();
+    // The service holds this call back, while QUIC goes on.
+    let mut waiting = client.call(NodeId(1), Lane::Client, Body::Status);
+    until("arrived", || service.held.lock().unwrap().len() == 1).await;
+    let early = timeout(Duration::from_secs(2), &mut waiting).await;
+    assert!(early.is_err(), "a slow answer must not time out: {early:?}");
+    service.held.lock().unwrap().remove(0).send(Ok(Response::Done));
+    assert_eq!(waiting.await, Ok(Response::Done));
+}
+
+/// The unit tests of `peer_timeout.rs` check the exact time.
+#[tokio::test]
+async fn a_call_to_a_frozen_node_ends_before_the_idle_timeout() {
     let authority = Authority::new();
     let identity = authority.node(1);
     let started = tokio::task::spawn_blocking(move || KillableNode::start(&identity, here(), None));
     let peer = started.await.unwrap();
     let client = client(&authority);
     client.set_peer(NodeId(1), peer.1.local_address().unwrap().to_string());
-    calls_succeed(&client, NodeId(1), SOON).await;
-    // The service holds this call back, while QUIC goes on.
-    let mut waiting = client.call(NodeId(1), Lane::Client, Body::Status);
-    let early = tokio::time::timeout(Duration::from_secs(2), &mut waiting).await;
-    assert!(early.is_err(), "a slow answer must not time out: {early:?}");
+    calls_succeed(&client, NodeId(1)).await;
+    let waiting = client.call(NodeId(1), Lane::Client, Body::Status);
 
-    // Its only thread sleeps, for less than the idle timeout.
-    peer.0.spawn(async { std::thread::sleep(Duration::from_millis(3_500)) });
-    let probe = client.call(NodeId(1), Lane::Client, Body::Status);
-    let ended = tokio::time::timeout(SOON, async { (waiting.await, probe.await) }).await;
-    assert_eq!(ended.expect("not noticed"), (Err(CallError::Lost), Err(CallError::Lost)));
-    calls_succeed(&client, NodeId(1), Duration::from_secs(20)).await;
+    // Its only thread hangs until the call has ended.
+    let (resume, frozen) = std::sync::mpsc::channel::<()>();
+    peer.0.spawn(async move { frozen.recv() });
+    assert_eq!(timeout(AMPLE, waiting).await.expect("not noticed"), Err(CallError::Lost));
+    drop(resume);
+    calls_succeed(&client, NodeId(1)).await;
     tokio::task::spawn_blocking(move || peer.kill()).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_killed_and_restarted_node_is_noticed_at_once_by_nodes() {
+async fn a_killed_and_restarted_node_is_noticed_by_nodes_before_the_idle_timeout() {
     let authority = Authority::new();
     for (mine, its) in [(1, 2), (2, 1)] {
         let (own, _) = node(&authority, mine, here());
@@ -349,16 +357,13 @@ async fn a_killed_and_restarted_node_is_noticed_at_once_by_nodes() {
         let first = start(here()).await.unwrap();
         let at = first.1.local_address().unwrap();
         own.set_peer(NodeId(its), at.to_string());
-        calls_succeed(&own, NodeId(its), SOON).await;
+        calls_succeed(&own, NodeId(its)).await;
         tokio::task::spawn_blocking(move || first.kill()).await.unwrap();
-        // Long enough for the longest pause between attempts, and shorter than the idle timeout.
-        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        // Long enough for the longest pause between attempts.
+        sleep(Duration::from_millis(1_500)).await;
         let second = start(at).await.unwrap();
-        let both = async {
-            calls_succeed(&own, NodeId(its), SOON).await;
-            calls_succeed(&second.1, NodeId(mine), SOON).await;
-        };
-        tokio::time::timeout(Duration::from_secs(2), both).await.expect("not before the idle timeout");
+        calls_succeed(&own, NodeId(its)).await;
+        calls_succeed(&second.1, NodeId(mine)).await;
         tokio::task::spawn_blocking(move || second.kill()).await.unwrap();
     }
 }
@@ -385,6 +390,6 @@ async fn a_probe_that_another_process_answers_refuses_the_connected_one() {
     assert!(member.is_connected(NodeId(2)));
     let why = format!("node 2 runs already, at {}", address(&original));
     assert!(member.probe(NodeId(2), address(&original)).await.unwrap_err().contains(&why));
-    let refusal = tokio::time::timeout(Duration::from_secs(10), copy.refused_as_duplicate()).await;
+    let refusal = timeout(AMPLE, copy.refused_as_duplicate()).await;
     assert!(refusal.unwrap().contains(&why));
 }

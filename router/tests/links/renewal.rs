@@ -12,11 +12,8 @@ use wardlock_wire::Body;
 
 use crate::{
     authority::{Authority, Certs},
-    support::{CLUSTER, until},
+    support::{AMPLE, CLUSTER, until},
 };
-
-/// Longer than any machine needs.
-const AMPLE: Duration = Duration::from_secs(30);
 
 struct Silent;
 

@@ -19,6 +19,13 @@ use wardlock_wire::{Body, Refusal, Response};
 use crate::authority::Authority;
 
 pub(crate) const CLUSTER: &str = "test";
+/// The limit of every wait. Only a failing test reaches it, even on a busy machine.
+pub(crate) const AMPLE: Duration = Duration::from_secs(60);
+
+/// Settings whose idle timeout outlasts [`AMPLE`]. So a connection that ends in a test has not merely been idle.
+pub(crate) fn patient() -> LinkConfig {
+    LinkConfig { idle_timeout: 10 * AMPLE, ..LinkConfig::default() }
+}
 
 /// Refuses `Map` with the version in it, records its callers, and holds `Status` back.
 #[derive(Default)]
@@ -55,24 +62,23 @@ pub(crate) fn here() -> SocketAddr {
 pub(crate) fn node(authority: &Authority, id: u32, address: SocketAddr) -> (Endpoint, Arc<Echo>) {
     let service = Arc::new(Echo::default());
     let endpoint =
-        Endpoint::bind(address, &authority.node(id), CLUSTER, NodeId(id), service.clone(), LinkConfig::default())
-            .unwrap();
+        Endpoint::bind(address, &authority.node(id), CLUSTER, NodeId(id), service.clone(), patient()).unwrap();
     (endpoint, service)
 }
 
 pub(crate) fn client(authority: &Authority) -> Endpoint {
-    Endpoint::client(&authority.client(), CLUSTER, LinkConfig::default()).unwrap()
+    Endpoint::client(&authority.client(), CLUSTER, patient()).unwrap()
 }
 
 pub(crate) fn address(endpoint: &Endpoint) -> String {
     endpoint.local_address().unwrap().to_string()
 }
 
-/// Waits until a condition holds, for long, because a busy machine is slow.
+/// Waits until a condition holds.
 pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < Duration::from_secs(20), "timed out: {what}");
+        assert!(start.elapsed() < AMPLE, "timed out: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
