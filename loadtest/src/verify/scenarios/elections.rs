@@ -8,7 +8,7 @@
 //! # A run fails if
 //! 1. an election has two leaders at the same time, by the candidates' events or by the watch's;
 //! 2. the fencing tokens of successive leaders do not rise;
-//! 3. no candidate takes over within the TTL and [`GRACE`] of a kill, or within [`GRACE`] of a resignation;
+//! 3. no candidate takes over within the TTL and `--grace` of a kill, or within `--grace` of a resignation;
 //! 4. too few leaders changed.
 
 pub(crate) mod candidates;
@@ -42,8 +42,8 @@ use crate::{
     },
 };
 
-/// How much longer than the TTL it may take until a new leader follows a killed one, and how long after a resignation.
-pub(crate) const GRACE: Duration = Duration::from_secs(1);
+/// How long the watch may deliver events after the candidates have reported them.
+const WATCH_DELAY: Duration = Duration::from_secs(2);
 /// How long the processes may take to start, and a new leader to follow.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of leaders that resign at once.
@@ -76,6 +76,9 @@ pub(crate) struct ElectionsArgs {
     /// The sessions' TTL.
     #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = nonzero_duration)]
     ttl: Duration,
+    /// How long a new leader may take to follow a resignation, or the expiry of a killed leader's session.
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = nonzero_duration)]
+    grace: Duration,
     #[command(flatten)]
     scenario: ScenarioArgs,
 }
@@ -86,9 +89,8 @@ pub(crate) async fn command(options: &ElectionsArgs) -> anyhow::Result<ExitCode>
 
 fn result(options: &ElectionsArgs, (leaders, mut failures): (LeaderHistory, Vec<String>)) -> ScenarioResult {
     let [killed, resigned, lost] = [How::Killed, How::Resigned, How::Lost].map(|how| leaders.handoffs(how));
-    let (kills, resignations) = (options.ttl + GRACE, GRACE);
-    failures.extend(late("kill", &killed, kills, options.elections as usize));
-    failures.extend(late("resignation", &resigned, resignations, options.elections as usize));
+    failures.extend(late("kill", &killed, options.ttl + options.grace, options.elections as usize));
+    failures.extend(late("resignation", &resigned, options.grace, options.elections as usize));
     let mut text = format!(
         "{} elections, {} candidates each, in {} processes\n",
         options.elections, options.candidates, options.clients
@@ -161,7 +163,7 @@ async fn run(
             ended = &mut watching => ended?,
         }
         // The last events arrive a moment later.
-        let _ = timeout(GRACE * 2, watching).await;
+        let _ = timeout(WATCH_DELAY, watching).await;
     }
     let mut failures = run.leaders.find_faults();
     for (name, terms) in run.leaders.by_election() {
