@@ -32,6 +32,14 @@ pub use crate::compat::settings::{BackupFields, Fields, NodeFields, NodeSettings
 pub mod internal {
     pub use super::{keys::Keys, settings::Config};
     pub use crate::compat::settings::keys_of;
+
+    /// Parses a setting that is stored in whole milliseconds.
+    ///
+    /// # Errors
+    /// As [`super::duration::parse`].
+    pub fn milliseconds(text: &str) -> Result<u64, String> {
+        super::duration::milliseconds(text)
+    }
 }
 
 use std::time::Duration;

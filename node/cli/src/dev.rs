@@ -34,7 +34,7 @@ use wardlock_client::Client;
 use wardlock_link::tls::Identity;
 use wardlock_node::{
     certs::Holder,
-    config::duration,
+    config::{duration, internal::milliseconds},
     connections::{self, ConnectionLimit},
     dns::{self, DnsThread},
     threads::{cores, default_for_gateway},
@@ -159,6 +159,19 @@ pub struct DevArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds::<u64>)]
     webhook_retry_s: Option<u64>,
 
+    /// The nodes' heartbeat interval. Tests slow Raft down, because unoptimized nodes on a busy machine miss the default
+    /// timeouts.
+    #[arg(long, hide = true, env = "WARDLOCK_HEARTBEAT_MS", value_name = "DURATION", value_parser = milliseconds)]
+    heartbeat_ms: Option<u64>,
+
+    /// The nodes' minimum election timeout.
+    #[arg(long, hide = true, env = "WARDLOCK_ELECTION_MIN_MS", value_name = "DURATION", value_parser = milliseconds)]
+    election_min_ms: Option<u64>,
+
+    /// The nodes' maximum election timeout.
+    #[arg(long, hide = true, env = "WARDLOCK_ELECTION_MAX_MS", value_name = "DURATION", value_parser = milliseconds)]
+    election_max_ms: Option<u64>,
+
     /// Stop when stdin is closed. With a pipe as stdin, the cluster stops with its parent process, even if that is
     /// killed.
     #[arg(long)]
@@ -262,6 +275,9 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
         let targets = args.webhook_target.iter().map(ToString::to_string).collect::<Vec<_>>();
         node.fields.webhook_targets = Some(targets).filter(|targets| !targets.is_empty());
         node.fields.webhook_retry_s = args.webhook_retry_s;
+        node.fields.heartbeat_ms = args.heartbeat_ms;
+        node.fields.election_min_ms = args.election_min_ms;
+        node.fields.election_max_ms = args.election_max_ms;
     }
     if args.processes {
         let probes = plan::tcp_addresses(args.http, (1..).take(plan.nodes.len()))?;
