@@ -12,15 +12,12 @@ use std::{
     path::PathBuf,
     process::Output,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use serde_json::Value;
 use wardlock_client::Client;
 
-use crate::support::{Answer, Dev, Place, Socket, place, wardlock};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::{Answer, Dev, Place, Socket, TIMEOUT, place, wardlock};
 
 /// The gateway of `wardlock dev` and the commands without `--certs` have the identity `client`.
 const ADMIN: &str = r#"
@@ -41,8 +38,12 @@ struct Guarded {
 
 impl Guarded {
     fn on(rules: &str) -> Guarded {
-        let (_place, dir, listener) =
-            (place(), tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        Guarded::in_place(place(), rules)
+    }
+
+    fn in_place(_place: Place, rules: &str) -> Guarded {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (target, delivered) =
             (format!("http://{}", listener.local_addr().unwrap()), Arc::<Mutex<Vec<_>>>::default());
         let kept = Arc::clone(&delivered);
@@ -100,7 +101,7 @@ impl Guarded {
 
 /// Accepts one delivery.
 fn take(mut stream: &std::net::TcpStream, delivered: &Mutex<Vec<String>>) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let (mut reader, mut request, mut length) = (BufReader::new(stream), String::new(), 0);
     while reader.read_line(&mut request)? > 2 {
         let last = request.lines().last().unwrap_or_default().to_ascii_lowercase();

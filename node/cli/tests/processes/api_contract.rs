@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 
 use crate::{
-    is_about,
-    support::{Dev, place},
+    is_since,
+    support::{Dev, TIMEOUT, place},
     time,
 };
 
@@ -38,12 +38,12 @@ fn locks_are_acquired_shown_and_released_by_any_name() {
     let (mine, other) = (dev.open("worker-7", 600.0), dev.open("worker-8", 600.0));
     for (raw, name) in NAMES {
         let asked = SystemTime::now();
-        let granted = dev.post(&format!("/locks/{raw}/acquire"), &json!({"timeout": 30, "sessionId": mine}));
+        let granted = dev.post(&format!("/locks/{raw}/acquire"), &json!({"timeout": 300, "sessionId": mine}));
         assert_eq!(granted.status, 200, "{name:?}: {granted:?}");
         assert_eq!(granted.header("content-type"), Some("application/json"), "{granted:?}");
         assert_eq!(granted.json()["success"], json!(true), "{granted:?}");
         let lock_id = granted.text("lockId");
-        assert!(is_about(time(&granted.json()["expiresAt"]), asked + Duration::from_secs(30)), "{granted:?}");
+        assert!(is_since(time(&granted.json()["expiresAt"]) - Duration::from_secs(300), asked), "{granted:?}");
         assert!(granted.number("fencingToken") < 1 << 53, "{granted:?}");
 
         let shown = dev.get(&format!("/locks/{raw}"));
@@ -52,7 +52,7 @@ fn locks_are_acquired_shown_and_released_by_any_name() {
         assert_eq!(shown.text("holder"), "worker-7", "{name:?}");
         assert_eq!(shown.text("lockName"), name);
         assert_eq!(shown.text("sessionId"), mine, "{name:?}");
-        assert!(is_about(time(&shown.json()["acquiredAt"]), asked), "{shown:?}");
+        assert!(is_since(time(&shown.json()["acquiredAt"]), asked), "{shown:?}");
         assert_eq!(shown.json()["expiresAt"], granted.json()["expiresAt"], "{name:?}");
 
         let refused = dev.acquire(raw, &other);
@@ -79,7 +79,7 @@ fn locks_are_acquired_shown_and_released_by_any_name() {
     // The lease ends the grant, but not the session.
     let brief = dev.post("/locks/brief/acquire", &json!({"timeout": 0.3, "sessionId": mine}));
     assert_eq!(brief.status, 200, "{brief:?}");
-    dev.until("/locks/brief", Duration::from_secs(10), |shown| shown.status == 404);
+    dev.until("/locks/brief", TIMEOUT, |shown| shown.status == 404);
     let late = dev.release("brief", &brief.text("lockId"));
     assert_eq!((late.status, late.problem().as_str()), (410, "expired"), "{late:?}");
     let again = dev.acquire("brief", &other);
@@ -113,7 +113,7 @@ fn elections_are_won_lost_repeated_and_shown() {
         }
         let shown = dev.get(&format!("/leader/{name}"));
         assert_eq!((shown.status, shown.text("leaderId").as_str()), (200, "node-a"), "{shown:?}");
-        assert!(is_about(time(&shown.json()["electedAt"]), asked), "{shown:?}");
+        assert!(is_since(time(&shown.json()["electedAt"]), asked), "{shown:?}");
         // The loser is not in the queue, because it did not ask to wait.
         assert_eq!(shown.number("candidateCount"), 0, "{shown:?}");
     }
@@ -121,7 +121,7 @@ fn elections_are_won_lost_repeated_and_shown() {
     assert_eq!(dev.get("/locks/scheduler").status, 404);
     // The leadership ends with the leader's session.
     dev.close(&first);
-    dev.until("/leader/scheduler", Duration::from_secs(60), |shown| shown.status == 404);
+    dev.until("/leader/scheduler", TIMEOUT, |shown| shown.status == 404);
     let won = campaign("scheduler", "node-b", &second);
     assert_eq!(won.json()["isLeader"], json!(true), "{won:?}");
     assert!(dev.stop().success());

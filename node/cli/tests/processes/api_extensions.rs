@@ -1,13 +1,10 @@
 //! The calls beyond the basic API: fencing, batches, lists, resigning, observing, leader transfers and probes.
 
-use std::{
-    io::{BufRead, BufReader},
-    time::Duration,
-};
+use std::io::{BufRead, BufReader};
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, http::begin, place};
+use crate::support::{Dev, TIMEOUT, http::begin, place};
 
 #[test]
 fn tokens_are_checked_calls_are_batched_and_lists_are_paged() {
@@ -80,9 +77,9 @@ fn tokens_are_checked_calls_are_batched_and_lists_are_paged() {
     let body = json!({"sessionId": other, "wait": 600}).to_string();
     let json_body = [("content-type", "application/json")];
     let waiting = begin(dev.port, "POST", "/api/v1/locks/paged/00/acquire", body.as_bytes(), &json_body).unwrap();
-    dev.until("/locks/paged/00", Duration::from_secs(20), |shown| shown.number("queueLength") == 1);
+    dev.until("/locks/paged/00", TIMEOUT, |shown| shown.number("queueLength") == 1);
     drop(waiting);
-    dev.until("/locks/paged/00", Duration::from_secs(20), |shown| shown.number("queueLength") == 0);
+    dev.until("/locks/paged/00", TIMEOUT, |shown| shown.number("queueLength") == 0);
 
     // Closing a session releases its locks on every shard.
     dev.close(&mine);
@@ -112,7 +109,7 @@ fn an_audience_sees_a_leader_resign_and_a_shard_moves_on_demand() {
     // A candidate waits, the leader resigns, and the observer receives both events.
     let enrolled = std::thread::scope(|scope| {
         let waiting = scope.spawn(|| campaign("b", &second, 60));
-        dev.until("/leader/primary", Duration::from_secs(20), |shown| shown.number("candidateCount") == 1);
+        dev.until("/leader/primary", TIMEOUT, |shown| shown.number("candidateCount") == 1);
         let resigned = dev.post("/leader/primary/resign", &json!({"sessionId": first}));
         assert_eq!((resigned.status, resigned.json()), (200, json!({"success": true})), "{resigned:?}");
         waiting.join().unwrap()
@@ -132,7 +129,7 @@ fn an_audience_sees_a_leader_resign_and_a_shard_moves_on_demand() {
     // A transfer moves a shard's leadership to the given node. The shard's locks stay held.
     let held = dev.acquire("moved", &first).text("lockId");
     let leaders = || -> Vec<(u64, u64)> {
-        let shards = dev.until("/cluster/shards", Duration::from_secs(20), |shown| {
+        let shards = dev.until("/cluster/shards", TIMEOUT, |shown| {
             shown.json()["shards"].as_array().unwrap().iter().all(|shard| shard["leader"].is_u64())
         });
         let shards = shards.json();
@@ -143,7 +140,7 @@ fn an_audience_sees_a_leader_resign_and_a_shard_moves_on_demand() {
     let to = from % 3 + 1;
     let moved = dev.post(&format!("/cluster/shards/{shard}/transfer"), &json!({"to": to}));
     assert_eq!(moved.status, 200, "{moved:?}");
-    dev.until("/cluster/shards", Duration::from_secs(10), |shown| {
+    dev.until("/cluster/shards", TIMEOUT, |shown| {
         let shards = shown.json();
         shards["shards"].as_array().unwrap().iter().any(|s| s["id"] == json!(shard) && s["leader"] == json!(to))
     });

@@ -118,7 +118,7 @@ fn a_cluster_is_restored_twice_into_other_shards_and_its_watchers_learn_of_it() 
         fleet.start(1, &format!("--data-dir {dir}"));
         assert_eq!(fleet.http(1, "GET", "/cluster", &Value::Null).number("shards"), shards);
         // The watch's long poll lasts 30 seconds.
-        wait_until("the watch ends", Duration::from_secs(20), || watch.try_wait().unwrap().is_some());
+        wait_until("the watch ends", TIMEOUT, || watch.try_wait().unwrap().is_some());
         let mut said = String::new();
         watch.stderr.unwrap().read_to_string(&mut said).unwrap();
         assert!(said.contains("restored"), "{said}");

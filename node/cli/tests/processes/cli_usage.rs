@@ -108,7 +108,7 @@ fn dev_names_a_port_that_is_taken() {
 
 #[test]
 fn a_server_that_is_down_is_one_clear_line_and_exit_code_one() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = format!("127.0.0.1:{}", crate::support::free_port());
     let server = format!("http://{free}");
     for arguments in [&["lock", "who", "a"][..], &["lock", "run", "a", "--", "true"], &["session", "ls"]] {
         let out = wardlock(&[arguments, &["--server", &server]].concat());

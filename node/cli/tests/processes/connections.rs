@@ -4,14 +4,14 @@ use std::{
     io::Read,
     net::TcpStream,
     process::{Child, Command, Stdio},
-    time::Duration,
 };
 
 use serde_json::json;
 
-use crate::support::{Dev, exchange, fleet::Fleet, free_port, http::begin, place, unwrapped, wait_until, wardlock};
+use crate::support::{
+    Dev, TIMEOUT, exchange, fleet::Fleet, free_port, http::begin, place, unwrapped, wait_until, wardlock,
+};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: &str = "/api/v1/watch?config=x&wait=120";
 
 /// The program under a soft limit of 100 open files, and a hard limit of 400.
@@ -56,7 +56,7 @@ fn a_holder_keeps_its_lock_beside_more_connections_than_the_process_has_files() 
     let _place = place();
     let dev = Dev::anywhere_by(with_few_files, &[]);
     assert_eq!(soft_limit(dev.child.id()), "400");
-    let session = dev.open("holder", 60.0);
+    let session = dev.open("holder", 600.0);
     let lock_id = dev.acquire("a", &session).text("lockId");
 
     let polls = fill(dev.port, 420);
@@ -80,12 +80,15 @@ fn all_listeners_together_leave_a_node_its_files_and_report_that_they_are_full()
     let mut fleet = Fleet::unstarted();
     let (port, [http, redis, dns, probes]) = (fleet.base + 1, [1, 2, 3, 4].map(|offset| fleet.address(offset)));
     let words = format!(
-        "node --node 1 --bootstrap --shards 1 --data-dir d1 --certs certs --disk-low-mark-mib 16 --disk-reserve-mib 1 \
-         --listen-quic {http} --listen-http {http} --redis-listen {redis} --dns-listen {dns} --listen-probes {probes}"
+        "node --node 1 --bootstrap --exit-with-stdin --shards 1 --data-dir d1 --certs certs --disk-low-mark-mib 16 \
+         --disk-reserve-mib 1 --listen-quic {http} --listen-http {http} --redis-listen {redis} --dns-listen {dns} \
+         --listen-probes {probes}"
     );
     let mut node = with_few_files();
     node.args(words.split(' ')).arg("--certs-hint").arg(fleet.dir.path().join("certs"));
-    fleet.nodes.insert(1, node.current_dir(fleet.dir.path()).stderr(Stdio::null()).spawn().unwrap());
+    fleet
+        .nodes
+        .insert(1, node.current_dir(fleet.dir.path()).stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     wait_until("it is ready", TIMEOUT, || status(port, "/readyz") == Some(200));
     wardlock_router::open_files::raise();
     let connect = |address: &str, count| Vec::from_iter((0..count).map(|_| TcpStream::connect(address).unwrap()));

@@ -138,7 +138,7 @@ fn a_wiped_founder_takes_no_silence_for_an_empty_disk_and_joins_the_members_that
     fleet.start(1, &format!("--bootstrap --join {silent} --data-dir empty"));
     fleet.logs(1, &format!("waiting for {silent}, which may have the data"));
     fleet.kill(1);
-    fleet.start(1, "--bootstrap --data-dir empty");
+    fleet.start_unattended(1, "--bootstrap --data-dir empty");
     fleet.logs(1, "the cluster exists");
     assert_eq!(fleet.http(1, "GET", "/locks/held", &Value::Null).number("fencingToken"), token);
 }

@@ -4,12 +4,9 @@ use std::{
     fs,
     os::unix::fs::symlink,
     process::{Child, Stdio},
-    time::Duration,
 };
 
-use crate::support::{Dev, place, wait_until, wardlock};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::{Dev, TIMEOUT, place, wait_until, wardlock};
 
 const RULES: &str = r#"
 [role.admin]

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{SocketAddr, TcpListener, UdpSocket},
+    net::SocketAddr,
     os::{
         linux::net::SocketAddrExt,
         unix::net::{SocketAddr as UnixAddr, UnixDatagram},
@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{Signal, exchange, send, wardlock};
+use crate::support::{Signal, TIMEOUT, exchange, free_port, send, wardlock};
 use wardlock::{
     certs::{self, Holder},
     config::internal::Keys,
@@ -108,7 +108,7 @@ impl Manager {
     fn new() -> Manager {
         let name = format!("wardlock-test-{}-{}", std::process::id(), crate::support::free_port());
         let socket = UnixDatagram::bind_addr(&UnixAddr::from_abstract_name(&name).unwrap()).unwrap();
-        socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         Manager(socket, format!("@{name}"))
     }
 
@@ -136,17 +136,13 @@ fn a_node_says_when_it_serves_and_strangers_may_probe_it() {
     certs::write_dir(dir.path(), "ca", authority.issued(), false).unwrap();
     let issued = authority.issue(Holder::Node(NodeId(1)), life, &[]).unwrap();
     certs::write_dir(dir.path(), "node-1", &issued, false).unwrap();
-    let any = SocketAddr::from(([127, 0, 0, 1], 0));
-    // Bind the ports together so that they differ, then free them for the node.
-    let (quic, probes) = (UdpSocket::bind(any).unwrap(), TcpListener::bind(any).unwrap());
-    let (quic_at, probes_at) = (quic.local_addr().unwrap(), probes.local_addr().unwrap());
-    drop((quic, probes));
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
 
     let manager = Manager::new();
     let mut node = wardlock()
         .args(["node", "--node", "1", "--shards", "2", "--disk-low-mark-mib", "64", "--disk-reserve-mib", "8"])
-        .args(["--listen-quic", &quic_at.to_string(), "--peers", &format!("1={quic_at}")])
-        .args(["--listen-probes", &probes_at.to_string()])
+        .args(["--listen-quic", &address.to_string(), "--peers", &format!("1={address}")])
+        .args(["--listen-probes", &address.to_string()])
         .arg("--data-dir")
         .arg(dir.path().join("data"))
         .arg("--certs")
@@ -158,7 +154,7 @@ fn a_node_says_when_it_serves_and_strangers_may_probe_it() {
         .spawn()
         .unwrap();
     manager.hears("READY=1").unwrap();
-    let ask = |path: &str| exchange(probes_at.port(), "GET", path, b"", &[]).unwrap();
+    let ask = |path: &str| exchange(address.port(), "GET", path, b"", &[]).unwrap();
     assert_eq!(ask("/readyz").status, 200, "the node sends READY before it is ready");
     assert_eq!(ask("/livez").status, 200);
     let metrics = ask("/metrics").body;

@@ -1,13 +1,13 @@
 //! `wardlock elect run` against a real cluster. The leader hands over to a candidate with a higher priority, and its
-//! command ends before it loses the leadership.
+//! command ends first. `lock_run.rs` tests the loss of the cluster for both commands.
 
 use std::{
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
-use crate::support::{Dev, Signal, place, runs, send, wait_until, wardlock};
+use crate::support::{Dev, Signal, TIMEOUT, place, runs, send, wait_until, wardlock};
 
 /// `wardlock elect …` for this cluster.
 fn elect(dev: &Dev, arguments: &[&str]) -> Command {
@@ -28,7 +28,7 @@ impl Candidate {
         let script = format!("echo $$ > {0}.new; mv {0}.new {0}; {script}", file.display());
         let command = ["chief", "--", "sh", "-c", &script];
         // Use a long TTL by default, because a busy machine can delay keep-alives.
-        let ttl: &[&str] = if options.contains(&"--ttl") { &[] } else { &["--ttl", "60"] };
+        let ttl: &[&str] = if options.contains(&"--ttl") { &[] } else { &["--ttl", "600"] };
         let arguments = [&["run", "--candidate", name][..], ttl, options, &command].concat();
         let mut command = elect(dev, &arguments);
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
@@ -37,14 +37,14 @@ impl Candidate {
 
     /// Waits for the next start of the candidate's command.
     fn leads(&self) -> u32 {
-        wait_until("the command runs", Duration::from_secs(60), || self.file.exists());
+        wait_until("the command runs", TIMEOUT, || self.file.exists());
         let process = std::fs::read_to_string(&self.file).unwrap().trim().parse().unwrap();
         std::fs::remove_file(&self.file).unwrap();
         process
     }
 
-    fn ends(mut self, timeout: Duration) -> Option<i32> {
-        wait_until("elect run ends", timeout, || self.child.try_wait().unwrap().is_some());
+    fn ends(mut self) -> Option<i32> {
+        wait_until("elect run ends", TIMEOUT, || self.child.try_wait().unwrap().is_some());
         self.child.wait().unwrap().code()
     }
 }
@@ -80,7 +80,7 @@ fn the_office_passes_to_a_higher_priority_by_handover_and_back_again() {
     let token = leader().number("fencingToken");
     assert_eq!(run(&["run", "-n", "chief", "--", "true"]).0, Some(75));
     let equal = Candidate::stands(&dev, dir.path(), "equal", &[], ON_AND_ON);
-    dev.until("/leader/chief", Duration::from_secs(20), |shown| shown.number("candidateCount") == 1);
+    dev.until("/leader/chief", TIMEOUT, |shown| shown.number("candidateCount") == 1);
     let began = Instant::now();
     let preferred = Candidate::stands(&dev, dir.path(), "preferred", &["--priority", "5"], ON_AND_ON);
     let own = preferred.leads();
@@ -89,7 +89,7 @@ fn the_office_passes_to_a_higher_priority_by_handover_and_back_again() {
     assert_eq!(leader().text("leaderId"), "preferred");
     assert!(leader().number("fencingToken") > token, "each leadership has a higher token");
     // The old leader campaigns again, behind the candidate with the same priority.
-    let shown = dev.until("/leader/chief", Duration::from_secs(20), |shown| shown.number("candidateCount") == 2);
+    let shown = dev.until("/leader/chief", TIMEOUT, |shown| shown.number("candidateCount") == 2);
     let waiting: Vec<_> =
         shown.json()["candidates"].as_array().unwrap().iter().map(|c| c["candidateId"].clone()).collect();
     assert_eq!(waiting, ["equal", "common"]);
@@ -101,85 +101,69 @@ fn the_office_passes_to_a_higher_priority_by_handover_and_back_again() {
 
     // `elect run` forwards a signal to the command. The waiting candidates then lead in order.
     send(preferred.child.id(), Signal::TERM);
-    assert_eq!(preferred.ends(Duration::from_secs(20)), Some(128 + 15));
+    assert_eq!(preferred.ends(), Some(128 + 15));
     assert!(!runs(own));
     let (code, said) = run(&["proclaim", "chief", "--lock-id", &lock_id, "done"]);
     assert_eq!(code, Some(76), "{said}");
     equal.leads();
     send(equal.child.id(), Signal::TERM);
-    assert_eq!(equal.ends(Duration::from_secs(20)), Some(128 + 15));
+    assert_eq!(equal.ends(), Some(128 + 15));
     common.leads();
 
     // With `--no-handoff` the candidate with the higher priority waits.
     send(common.child.id(), Signal::TERM);
-    assert_eq!(common.ends(Duration::from_secs(20)), Some(128 + 15), "no new campaign after TERM");
-    let stays = Candidate::stands(&dev, dir.path(), "stays", &["--no-handoff"], "sleep 4; exit 3");
+    assert_eq!(common.ends(), Some(128 + 15), "no new campaign after TERM");
+    let done = dir.path().join("done");
+    let script = format!("until [ -e {} ]; do sleep 0.05; done; sleep 1; exit 3", done.display());
+    let stays = Candidate::stands(&dev, dir.path(), "stays", &["--no-handoff"], &script);
     stays.leads();
     let waits = Candidate::stands(&dev, dir.path(), "waits", &["--priority", "5"], "exit 4");
-    assert_eq!(stays.ends(Duration::from_secs(30)), Some(3));
-    assert_eq!(waits.ends(Duration::from_secs(30)), Some(4));
+    dev.until("/leader/chief", TIMEOUT, |shown| shown.number("candidateCount") == 1);
+    std::fs::write(done, "").unwrap();
+    assert_eq!(stays.ends(), Some(3));
+    assert_eq!(waits.ends(), Some(4));
 
     // `elect run` kills a command that does not end within the grace period.
     let deaf = Candidate::stands(&dev, dir.path(), "deaf", &["--grace", "1"], &format!("trap '' TERM; {ON_AND_ON}"));
     let process = deaf.leads();
     let next = Candidate::stands(&dev, dir.path(), "next", &["--priority", "5"], "exit 6");
-    assert_eq!(deaf.ends(Duration::from_secs(30)), Some(128 + 9));
+    assert_eq!(deaf.ends(), Some(128 + 9));
     assert!(!runs(process));
-    assert_eq!(next.ends(Duration::from_secs(30)), Some(6));
+    assert_eq!(next.ends(), Some(6));
 
     // An operator ends the leadership. A candidate with `--again` campaigns again.
     let again = Candidate::stands(&dev, dir.path(), "again", &["--again"], ON_AND_ON);
     let process = again.leads();
     let once = Candidate::stands(&dev, dir.path(), "once", &[], ON_AND_ON);
-    dev.until("/leader/chief", Duration::from_secs(20), |shown| shown.number("candidateCount") == 1);
+    dev.until("/leader/chief", TIMEOUT, |shown| shown.number("candidateCount") == 1);
     let gone = leader().text("lockId");
     assert_eq!(run(&["resign", "chief", &gone]).0, Some(0));
     once.leads();
-    wait_until("the command ends", Duration::from_secs(20), || !runs(process));
-    dev.until("/leader/chief", Duration::from_secs(20), |shown| shown.number("candidateCount") == 1);
+    wait_until("the command ends", TIMEOUT, || !runs(process));
+    dev.until("/leader/chief", TIMEOUT, |shown| shown.number("candidateCount") == 1);
     assert_eq!(run(&["resign", "chief", &leader().text("lockId")]).0, Some(0));
-    assert_eq!(once.ends(Duration::from_secs(30)), Some(76));
+    assert_eq!(once.ends(), Some(76));
     again.leads();
     // Do not use INT: a shell ignores it for tests that it starts in the background.
     send(again.child.id(), Signal::TERM);
-    assert_eq!(again.ends(Duration::from_secs(20)), Some(128 + 15));
+    assert_eq!(again.ends(), Some(128 + 15));
     assert!(dev.stop().success());
-}
-
-#[test]
-fn when_the_cluster_falls_silent_the_command_ends_before_the_office_is_lost() {
-    const TTL: Duration = Duration::from_secs(20);
-    let _place = place();
-    let dir = tempfile::tempdir().unwrap();
-    let mut dev = Dev::start(&dir.path().join("data"), &["--shards", "2", "--processes"]);
-    let stubborn = format!("trap '' TERM; {ON_AND_ON}");
-    let leader = Candidate::stands(&dev, dir.path(), "leader", &["--ttl", "20"], &stubborn);
-    let process = leader.leads();
-    // Wait past the first keep-alives.
-    std::thread::sleep(TTL / 2);
-    assert!(runs(process));
-    dev.freeze();
-    let began = Instant::now();
-    wait_until("the command ends", TTL, || !runs(process));
-    println!("the command had ended {:?} after the silence began; the TTL is {TTL:?}", began.elapsed());
-    assert_eq!(leader.ends(Duration::from_secs(30)), Some(76));
 }
 
 #[test]
 fn a_candidate_that_loses_its_place_campaigns_again() {
     let _place = place();
     let (dev, dir) = (Dev::anywhere(&[]), tempfile::tempdir().unwrap());
-    let timeout = Duration::from_secs(60);
     let leader = Candidate::stands(&dev, dir.path(), "leader", &[], ON_AND_ON);
     leader.leads();
     let standby = Candidate::stands(&dev, dir.path(), "standby", &["--ttl", "300"], "exit 4");
-    let await_queue = |count: u64| dev.until("/leader/chief", timeout, |shown| shown.number("candidateCount") == count);
+    let await_queue = |count: u64| dev.until("/leader/chief", TIMEOUT, |shown| shown.number("candidateCount") == count);
     await_queue(1);
     for (signal, count) in [(Signal::STOP, 0), (Signal::CONT, 1)] {
         send(standby.child.id(), signal);
         await_queue(count);
     }
     send(leader.child.id(), Signal::TERM);
-    assert_eq!(leader.ends(timeout), Some(128 + 15));
-    assert_eq!(standby.ends(timeout), Some(4));
+    assert_eq!(leader.ends(), Some(128 + 15));
+    assert_eq!(standby.ends(), Some(4));
 }

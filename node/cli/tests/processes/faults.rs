@@ -7,10 +7,10 @@ use std::{
     net::{TcpStream, UdpSocket},
     path::{Path, PathBuf},
     process::Command,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use crate::support::{Answer, Dev, place};
+use crate::support::{Answer, Dev, TIMEOUT, place, wait_until};
 use rustix::fs::statvfs;
 use serde_json::json;
 use wardlock::certs::{Holder, make_ca};
@@ -29,14 +29,21 @@ fn leaders(answer: &Answer) -> Option<BTreeMap<u64, u64>> {
 }
 
 fn all_led(dev: &Dev) {
-    dev.until("/cluster/shards", Duration::from_secs(60), |shown| leaders(shown).is_some());
+    dev.until("/cluster/shards", TIMEOUT, |shown| leaders(shown).is_some());
 }
 
 /// Waits until the leaders are balanced, with or without the placement group's.
 fn evenly_led(dev: &Dev) {
-    dev.until("/cluster/shards", Duration::from_secs(60), |shown| {
+    dev.until("/cluster/shards", TIMEOUT, |shown| {
         leaders(shown).is_some_and(|led| led.values().max().unwrap() - led.values().min().unwrap() <= 1)
     });
+}
+
+fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| work(item))).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    })
 }
 
 /// Makes one call of each kind, on separate names. Every call must succeed.
@@ -65,8 +72,7 @@ fn one_node_down_is_nothing_two_down_is_a_refusal_and_all_returns() {
     evenly_led(&dev);
     // This client gets its map and connections before the faults.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let old = runtime.block_on(Client::builder().cluster("dev").certs(dir.path().join("certs")).connect(dev.seeds()));
-    let old = old.unwrap();
+    let old = runtime.block_on(dev.client(&dir.path().join("certs")));
     let session = dev.open("holder", 3600.0);
     let held: Vec<String> =
         (0..2 * SHARDS).map(|n| dev.acquire(&format!("held/{n}"), &session).text("lockId")).collect();
@@ -76,34 +82,35 @@ fn one_node_down_is_nothing_two_down_is_a_refusal_and_all_returns() {
     everything_works(&dev, "one-down");
 
     dev.kill(2);
-    let outage = Instant::now();
+    // Each of these calls lasts until its timeout, so they run at the same time.
     let soon = [("x-wardlock-timeout", "1"), ("content-type", "application/json")];
+    let call = |method: &str, path: &str, body: &str| dev.call(method, path, body, &soon);
+    let is_unavailable = |answer: &Answer| {
+        let has_retry_after = answer.header("retry-after").is_some_and(|after| after.parse::<u64>().is_ok());
+        (answer.status, answer.problem().as_str()) == (503, "unavailable") && has_retry_after
+    };
     let body = json!({"sessionId": session}).to_string();
-    let (mut untouched, mut unknown) = (Vec::new(), 0);
-    for n in 0..SHARDS {
-        let read = dev.call("GET", &format!("/locks/held/{n}"), "", &soon);
-        assert_eq!((read.status, read.problem().as_str()), (503, "unavailable"), "without a quorum: {read:?}");
-        assert!(read.header("retry-after").is_some_and(|after| after.parse::<u64>().is_ok()), "{read:?}");
-        let name = format!("outage/{n}");
-        let write = dev.call("POST", &format!("/locks/{name}/acquire"), &body, &soon);
-        match (write.status, write.problem().as_str()) {
-            (503, "unavailable") => {
-                assert!(write.header("retry-after").is_some(), "{write:?}");
-                untouched.push(name);
+    let mut untouched = Vec::new();
+    let mut names = (0..).map(|n| format!("outage/{n}"));
+    wait_until("a leader notices that it has lost its quorum", TIMEOUT, || {
+        let names: Vec<String> = names.by_ref().take(SHARDS as usize).collect();
+        let writes = in_parallel(&names, |name| call("POST", &format!("/locks/{name}/acquire"), &body));
+        for (name, write) in names.into_iter().zip(writes) {
+            match is_unavailable(&write) {
+                true => untouched.push(name),
+                false => assert_eq!((write.status, write.problem().as_str()), (504, "outcome-unknown"), "{write:?}"),
             }
-            (504, "outcome-unknown") => unknown += 1,
-            _ => panic!("without a quorum: {write:?}"),
         }
+        !untouched.is_empty()
+    });
+    let mut calls: Vec<_> = (0..SHARDS).map(|n| ("GET", format!("/locks/held/{n}"))).collect();
+    calls.extend([("GET", "/locks?prefix=held/".to_owned()), ("POST", format!("/sessions/{session}/keepalive"))]);
+    for answer in in_parallel(&calls, |(method, path)| call(method, path, "")) {
+        assert!(is_unavailable(&answer), "without a quorum: {answer:?}");
     }
-    let late = dev.call("GET", "/locks?prefix=held/", "", &soon);
-    assert_eq!((late.status, late.problem().as_str()), (503, "unavailable"), "{late:?}");
-    let opened = dev.call("POST", "/sessions", r#"{"clientId":"late"}"#, &soon);
+    let opened = call("POST", "/sessions", r#"{"clientId":"late"}"#);
     assert!(matches!(opened.status, 503 | 504), "{opened:?}");
-    let kept = dev.call("POST", &format!("/sessions/{session}/keepalive"), "", &soon);
-    assert_eq!(kept.status, 503, "{kept:?}");
     assert_eq!(dev.get("/livez").status, 200);
-    println!("{:?} of outage: {} refused, {unknown} of unknown outcome", outage.elapsed(), untouched.len());
-    assert!(!untouched.is_empty(), "a leader notices that it has lost its quorum");
 
     dev.restart(2);
     all_led(&dev);
@@ -124,7 +131,7 @@ fn one_node_down_is_nothing_two_down_is_a_refusal_and_all_returns() {
     evenly_led(&dev);
     everything_works(&dev, "all-up");
     runtime.block_on(async {
-        let session = old.session("old").open().await.unwrap();
+        let session = old.session("old").ttl(TIMEOUT).open().await.unwrap();
         for n in 0..2 * SHARDS {
             session.lock(&format!("old/{n}")).acquire().await.unwrap().release().await.unwrap();
         }
@@ -184,11 +191,10 @@ fn garbage_and_strangers_do_no_harm() {
         ("dev", foreign(&ours), "its certificate is from another authority"),
         ("another", own, "it wants another cluster"),
     ];
-    for (cluster, identity, why) in strangers {
+    runtime.block_on(futures_util::future::join_all(strangers.map(async |(cluster, identity, why)| {
         let builder = Client::builder().cluster(cluster).identity(identity).timeout(Duration::from_secs(3));
-        let connected = runtime.block_on(builder.connect(dev.seeds()));
-        assert!(connected.is_err(), "a client connected although {why}");
-    }
+        assert!(builder.connect(dev.seeds()).await.is_err(), "a client connected although {why}");
+    })));
 
     assert!(pids.iter().all(|pid| crate::support::runs(*pid)), "a node died");
     assert_eq!(dev.get("/locks/held").text("lockId"), held);
@@ -249,20 +255,18 @@ fn a_full_disk_refuses_grants_takes_releases_and_loses_nothing() {
         (0..20).map(|n| format!("kept/{n}")).map(|name| (name.clone(), take(&dev, &name).text("lockId"))).collect();
 
     disk.fill(40 << 20);
-    let (mut granted, until) = (0, Instant::now() + Duration::from_secs(30));
-    loop {
-        let name = format!("filling/{granted}");
-        let answer = take(&dev, &name);
-        match answer.status {
-            200 => drop(held.insert(name, answer.text("lockId"))),
-            _ => break assert_eq!(answer.problem(), "disk-full", "{answer:?}"),
-        }
-        granted += 1;
-        assert!(Instant::now() < until, "the cluster still grants locks on a full disk");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    // Each node checks its own free space within seconds.
-    std::thread::sleep(Duration::from_secs(6));
+    // Each node checks its own free space, so this takes names of all shards.
+    let mut names = (0..).map(|n| format!("filling/{n}"));
+    wait_until("all leaders refuse locks", TIMEOUT, || {
+        names.by_ref().take(64).all(|name| {
+            let answer = take(&dev, &name);
+            match answer.status {
+                200 => drop(held.insert(name, answer.text("lockId"))),
+                _ => assert_eq!(answer.problem(), "disk-full", "{answer:?}"),
+            }
+            answer.status != 200
+        })
+    });
     for n in 0..12 {
         let refused = take(&dev, &format!("refused/{n}"));
         assert_eq!((refused.status, refused.problem().as_str()), (503, "disk-full"), "{refused:?}");
@@ -303,7 +307,7 @@ fn a_full_disk_refuses_grants_takes_releases_and_loses_nothing() {
     assert_eq!(dev.release("kept/19", &lock_id).status, 200);
 
     disk.make_room();
-    crate::support::wait_until("the cluster grants locks again", Duration::from_secs(30), || {
+    wait_until("the cluster grants locks again", TIMEOUT, || {
         (0..12).all(|n| {
             let answer = take(&dev, &format!("back/{n}"));
             matches!(answer.status, 200) || answer.problem() == "already-held"

@@ -5,15 +5,12 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::Duration,
 };
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Dev, free_port, place, send, unwrapped, wait_until, wardlock};
-
-const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::support::{Dev, SLOW_RAFT, TIMEOUT, free_port, place, send, unwrapped, wait_until, wardlock};
 
 fn deploy(file: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy").join(file)).unwrap()
@@ -78,7 +75,7 @@ impl Hosts {
     fn start(&mut self, n: u16) {
         let variables = fs::read_to_string(self.root(n).join("etc/wardlock.env")).unwrap();
         let mut node = wardlock();
-        node.args(["node", "--config"]).arg(self.root(n).join("etc/wardlock.toml")).args(self.flags);
+        node.args(["node", "--config"]).arg(self.root(n).join("etc/wardlock.toml")).args(self.flags).envs(SLOW_RAFT);
         node.envs(variables.lines().filter_map(|line| line.split_once('='))).stdin(Stdio::null()).stderr(Stdio::null());
         self.running.insert(n, node.spawn().unwrap());
     }

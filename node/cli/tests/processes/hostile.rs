@@ -1,13 +1,12 @@
 //! Bad input at the ports of a live cluster: floods, unfinished handshakes, slow requests, oversized requests and
 //! invalid frames, from clients with and without a certificate. No process crashes, memory stays under a limit, and the
-//! cluster serves other clients as before.
+//! cluster serves two well-behaved clients all the time: one over QUIC, one over HTTP with a connection for each request.
 //!
-//! # Method
-//! Two well-behaved clients work all the time, one over QUIC, one over HTTP with a connection for each request.
-//! Quiet phases alternate with each kind of attack, up to [`ROUNDS`] times. The cluster passes an attack if in one of
-//! its phases no request fails and the clients' 99th percentile is at most three times the quiet one. A percentile
-//! below [`ENOUGH`] counts as [`ENOUGH`]. The reason is that attackers, nodes and clients share a machine that may be
-//! busy, and one scheduler slice is longer than a quiet request.
+//! # The benchmark
+//! A benchmark, which `.ci/night` runs, also compares the clients' latencies. Quiet phases alternate with each kind of
+//! attack, up to [`ROUNDS`] times. The cluster passes an attack if in one of its phases the clients' 99th percentile is at
+//! most three times the quiet one. A percentile below [`ENOUGH`] counts as [`ENOUGH`], because attackers, nodes and clients
+//! share a machine, and one scheduler slice is longer than a quiet request.
 
 mod attacks;
 mod bystanders;
@@ -15,15 +14,12 @@ mod frames;
 
 use std::{
     path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
-use crate::support::{Dev, all_places, runs};
-use bystanders::Bystanders;
+use crate::support::{Dev, TIMEOUT, all_places, half_of_the_places, runs};
+use bystanders::{Bystanders, Seen};
 use serde_json::json;
 use wardlock_client::Client;
 
@@ -65,14 +61,33 @@ fn check(dev: &mut Dev, dir: &Path, what: &str) {
 
 #[test]
 fn bad_input_stops_no_node_and_no_other_client() {
+    let _places = half_of_the_places();
+    attack_cluster(|_, attack| drop(attack()));
+}
+
+#[test]
+#[ignore = "a benchmark, which needs an idle machine"]
+fn bad_input_does_not_slow_other_clients_down() {
     let _places = all_places();
+    attack_cluster(|bystanders, attack| {
+        let passes = |round: usize| {
+            let quiet = bystanders.phase("quiet", PHASE);
+            let during = attack();
+            println!("round {round}: {during}, quiet {quiet}");
+            during.worse_than(&quiet, ENOUGH).inspect(|worse| println!("{worse}")).is_none()
+        };
+        assert!((0..ROUNDS).any(passes), "the clients were slower in each round");
+    });
+}
+
+/// Calls `run` for each kind of attack, with a function that runs one phase of it and checks the cluster.
+fn attack_cluster(run: impl Fn(&Bystanders, &mut dyn FnMut() -> Seen)) {
     let dir = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(dir.path(), &["--processes", "--shards", "4"]);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let certs = dir.path().join("certs");
-    let client = runtime.block_on(Client::builder().cluster("dev").certs(&certs).connect(dev.seeds())).unwrap();
+    let client = runtime.block_on(dev.client(&certs));
     let bystanders = Bystanders::start(&runtime, client.clone(), dev.port);
-    bystanders.phase("warming up", PHASE);
 
     let flood = attacks::Flood::prepare(&runtime, &dev.seeds());
     type Attack<'a> = (&'static str, Box<dyn Fn(&AtomicBool) -> u64 + Sync + 'a>);
@@ -84,52 +99,35 @@ fn bad_input_stops_no_node_and_no_other_client() {
         ("slow, idle and oversized HTTP", Box::new(|stop| attacks::http(port, stop))),
         ("bad frames", Box::new(|stop| frames::attack(&runtime, &certs, (&places, &contents), stop))),
     ];
-    let mut passed = [false; 3];
-    for round in 0..ROUNDS {
-        if passed == [true; 3] {
-            break;
-        }
-        let quiet = bystanders.phase("quiet", PHASE);
-        if !quiet.failures.is_empty() {
-            println!("round {round} says nothing, without any attack: {:?}", quiet.failures);
-            assert!(round + 1 < ROUNDS, "{passed:?}");
-            continue;
-        }
-        for (at, (what, attack)) in all.iter().enumerate() {
-            if passed[at] {
-                continue;
-            }
-            let stop = Arc::new(AtomicBool::new(false));
+    for (what, attack) in &all {
+        run(&bystanders, &mut || {
+            let stop = AtomicBool::new(false);
             let (during, made) = std::thread::scope(|scope| {
                 let attacking = scope.spawn(|| attack(&stop));
                 let during = bystanders.phase(what, PHASE);
                 stop.store(true, Ordering::Relaxed);
                 (during, attacking.join().unwrap())
             });
-            let worse = during.worse_than(&quiet, ENOUGH);
-            println!("round {round}, {what}: {made} attacks; {during}, quiet {quiet}");
-            passed[at] |= during.failures.is_empty() && worse.is_none();
-            assert!(round + 1 < ROUNDS || passed[at], "{what}: {worse:?}, failures: {:?}", during.failures);
+            println!("{what}: {made} attacks");
+            assert!(during.failures.is_empty(), "{:?}", during.failures);
             check(&mut dev, dir.path(), what);
-        }
+            during
+        });
     }
     // The cluster serves new clients while handshakes hang.
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let attacking = scope.spawn(|| flood.run(&stop));
-        let anew = async {
-            let connecting = Client::builder().cluster("dev").certs(&certs).connect(&seeds);
-            tokio::time::timeout(Duration::from_secs(10), connecting).await.map(|connected| connected.map(drop))
-        };
-        let anew = runtime.block_on(anew);
+        let connecting = Client::builder().cluster("dev").certs(&certs).timeout(TIMEOUT).connect(&seeds);
+        let anew = runtime.block_on(connecting).map(drop);
         stop.store(true, Ordering::Relaxed);
         attacking.join().unwrap();
-        anew.expect("in time").expect("a new client connects");
+        anew.expect("a new client connects");
     });
     bystanders.stop();
 
     // Every shard still works.
-    let session = dev.open("after", 60.0);
+    let session = dev.open("after", 600.0);
     for n in 0..16 {
         let granted = dev.post(&format!("/locks/after/{n}/acquire"), &json!({"sessionId": session}));
         assert_eq!(granted.status, 200, "{granted:?}");

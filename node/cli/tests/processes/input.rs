@@ -1,10 +1,8 @@
 //! Invalid requests get a stable code in a problem document, and change nothing.
 
-use std::time::Duration;
-
 use serde_json::json;
 
-use crate::support::{Dev, place};
+use crate::support::{Dev, TIMEOUT, place};
 
 /// Two locks, in any shards. Their ids differ even if their tokens are equal.
 const KEPT: &str = "tests/kept";
@@ -27,7 +25,7 @@ fn bad_input_is_named_and_changes_nothing() {
     let led = dev.post("/leader/election/kept", &json!({"candidateId": "c", "sessionId": mine}));
     assert_eq!(led.status, 200, "{led:?}");
     let short = dev.post("/locks/short/acquire", &json!({"timeout": 0.2, "sessionId": mine})).text("lockId");
-    dev.until("/locks/short", Duration::from_secs(10), |shown| shown.status == 404);
+    dev.until("/locks/short", TIMEOUT, |shown| shown.status == 404);
     dev.close(&closed);
     let mut unknown = mine.clone().into_bytes();
     unknown[31] = if unknown[31] == b'0' { b'1' } else { b'0' };

@@ -9,7 +9,6 @@
 
 use std::{
     collections::BTreeMap,
-    path::Path,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -21,6 +20,8 @@ use wardlock_client::Client;
 use wardlock_machine::{
     Acquire, Answer, ClientInfo, Command, Key, LockId, Metadata, Millis, Name, Outcome, Query, SessionId, Token,
 };
+
+use crate::support::{Dev, TIMEOUT, half_of_the_places, wait_until};
 
 const WORKERS: usize = 12;
 const NAMES: usize = 8;
@@ -46,15 +47,15 @@ type Record = Arc<Mutex<BTreeMap<Key, Told>>>;
 
 #[test]
 fn acknowledged_grants_and_releases_survive_kills() {
-    let _places = crate::support::half_of_the_places();
+    let _places = half_of_the_places();
     let dir = tempfile::tempdir().unwrap();
-    let mut dev = crate::support::Dev::start(dir.path(), &["--processes", "--shards", "8"]);
+    let mut dev = Dev::start(dir.path(), &["--processes", "--shards", "8"]);
     assert_eq!(dev.nodes.len(), 3, "three processes were announced: {:?}", dev.said);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let record = Record::default();
     let (pause, stop) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let (answered, idle) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-    let client = runtime.block_on(connect(&dev, dir.path()));
+    let client = runtime.block_on(dev.client(&dir.path().join("certs")));
     let workers: Vec<_> = (0..WORKERS)
         .map(|worker| {
             let (client, record) = (client.clone(), Arc::clone(&record));
@@ -89,7 +90,7 @@ fn acknowledged_grants_and_releases_survive_kills() {
         }
         let (restarted, between) = (Instant::now(), answered.load(Ordering::Relaxed) - before - healthy);
         // The clients must make progress before the next kill.
-        let until = Instant::now() + Duration::from_secs(90);
+        let until = Instant::now() + TIMEOUT;
         let turns = |name: &Turnstile| name.turns.load(Ordering::Relaxed);
         while answered.load(Ordering::Relaxed) < before + PROGRESS
             || shared.iter().any(|name| turns(name) < (round + 1) * TURNS)
@@ -104,14 +105,10 @@ fn acknowledged_grants_and_releases_survive_kills() {
         );
         if round % 4 == 3 {
             pause.store(true, Ordering::SeqCst);
-            crate::support::wait_until("the workers pause", Duration::from_secs(60), || {
-                idle.load(Ordering::SeqCst) == WORKERS as u64
-            });
+            wait_until("the workers pause", TIMEOUT, || idle.load(Ordering::SeqCst) == WORKERS as u64);
             runtime.block_on(compare(&client, &record));
             pause.store(false, Ordering::SeqCst);
-            crate::support::wait_until("the workers resume", Duration::from_secs(60), || {
-                idle.load(Ordering::SeqCst) == 0
-            });
+            wait_until("the workers resume", TIMEOUT, || idle.load(Ordering::SeqCst) == 0);
         }
     }
     stop.store(true, Ordering::SeqCst);
@@ -126,10 +123,6 @@ fn acknowledged_grants_and_releases_survive_kills() {
     println!("{total} answers over {ROUNDS} rounds of kills, all accounted for; turns on shared names: {turns:?}");
     drop(client);
     assert!(dev.stop().success());
-}
-
-async fn connect(dev: &crate::support::Dev, dir: &Path) -> Client {
-    Client::builder().cluster("dev").certs(dir.join("certs")).connect(dev.seeds()).await.unwrap()
 }
 
 /// A contended name, as its holders see it.

@@ -2,6 +2,9 @@
 //!
 //! Each test starts its own cluster, and first takes a place for it ([`support::place`]). Tests start in the order of
 //! their names, so a long one near the end of the alphabet makes the whole run longer.
+//!
+//! They must pass on a busy machine. So they wait for conditions, with [`support::TIMEOUT`] as the limit, and leave upper
+//! bounds on times to `node/tests/cluster`, whose clock is simulated.
 
 mod access;
 mod api_contract;
@@ -57,7 +60,7 @@ fn time(text: &serde_json::Value) -> SystemTime {
     humantime::parse_rfc3339(text).unwrap_or_else(|e| panic!("{text}: {e}"))
 }
 
-/// Whether a time is within a few seconds of what it should be.
-fn is_about(time: SystemTime, wanted: SystemTime) -> bool {
-    time.max(wanted).duration_since(time.min(wanted)).unwrap() < Duration::from_secs(20)
+/// Whether a time lies between `asked` and now.
+fn is_since(time: SystemTime, asked: SystemTime) -> bool {
+    (asked - Duration::from_secs(1)..SystemTime::now() + Duration::from_secs(1)).contains(&time)
 }

@@ -1,8 +1,6 @@
 //! Nodes that an operator starts one by one: the mistakes at a join, a replacement over HTTP, and the recovery from a
 //! lost majority. The walk-through in the manual has the growth to five nodes and back.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use crate::support::{
@@ -79,8 +77,8 @@ fn a_lost_majority_is_recovered_with_higher_tokens_and_the_gaps_are_named() {
     };
     let has = |fleet: &Fleet, path: &str| fleet.http(1, "GET", &format!("/config/{path}"), &Value::Null).status == 200;
     put(&fleet, 1, "early");
-    // A majority has the write. This lets it reach the third replica, too.
-    std::thread::sleep(Duration::from_secs(1));
+    // A majority has the write. This waits until the third replica has it, too.
+    fleet.settle(1, 3);
     assert!(fleet.fails("cluster recover --data-dir d1").contains("d1"), "the node runs");
     fleet.kill(1);
     put(&fleet, 2, "late");
@@ -125,7 +123,7 @@ fn the_default_number_of_shards_applies_only_to_a_new_cluster() {
     let at = fleet.address(1);
     for (dir, shards) in [("old", 4), ("new", 6)] {
         let listen = format!("--listen-quic {at} --listen-http {at}");
-        fleet.spawn(1, &format!("node --node 1 --certs certs --bootstrap --data-dir {dir} {listen}"));
+        fleet.spawn(1, &format!("node --node 1 --certs certs --bootstrap --exit-with-stdin --data-dir {dir} {listen}"));
         fleet.settle(1, 1);
         assert_eq!(fleet.http(1, "GET", "/cluster", &Value::Null).number("shards"), shards, "{dir}");
         fleet.kill(1);

@@ -1,12 +1,8 @@
 //! The metrics of a real cluster say what its clients did. `.ci/tests/monitoring` tests them under faults.
 
-use std::time::Duration;
-
 use serde_json::json;
 
-use crate::support::{Dev, exchange, place, wait_until};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::{Dev, TIMEOUT, exchange, place, wait_until};
 
 /// The sum of the series that begin with `series`, over the listeners at these ports.
 fn sum(ports: &[u16], series: &str) -> f64 {

@@ -3,12 +3,10 @@
 use std::{
     io::{BufRead, BufReader, Read},
     process::{Child, Stdio},
-    time::Duration,
 };
 
-use crate::support::{Dev, place, wait_until, wardlock};
+use crate::support::{Dev, TIMEOUT, place, wait_until, wardlock};
 
-const SOON: Duration = Duration::from_secs(30);
 /// The exit status that a shell reports for a process that PIPE has ended.
 const UNREAD: Option<i32> = Some(141);
 
@@ -21,7 +19,7 @@ fn start(dev: &Dev, arguments: &[&str], stdout: impl Into<Stdio>) -> Child {
 /// Checks that the command ends by itself and prints no error.
 fn ends(what: &str, mut child: Child) {
     let mut status = None;
-    wait_until(&format!("{what} ends with its reader"), SOON, || {
+    wait_until(&format!("{what} ends with its reader"), TIMEOUT, || {
         status = child.try_wait().unwrap();
         status.is_some()
     });
@@ -46,8 +44,8 @@ fn a_stream_ends_with_its_reader_while_nothing_happens() {
         // Only `watch` needs an event. The other streams print the current state first.
         if stream[0] == "watch" {
             let first = std::thread::spawn(move || first_line(reader));
-            wait_until("the watch prints an event", SOON, || {
-                let (session, name) = (dev.open("me", 60.0), "pipes");
+            wait_until("the watch prints an event", TIMEOUT, || {
+                let (session, name) = (dev.open("me", 600.0), "pipes");
                 dev.acquire(name, &session);
                 dev.close(&session);
                 first.is_finished()

@@ -5,22 +5,22 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use crate::support::{Dev, Signal, place};
+use crate::support::{Dev, Signal, TIMEOUT, place};
 use wardlock::certs::{self, Authority, Holder};
 use wardlock_client::{Client, ConnectError, SessionState};
 use wardlock_placement::NodeId;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// The lifetime of the client's first certificate. It is long enough to connect.
-const SHORT: Duration = Duration::from_secs(15);
+/// The lifetime of the client's first certificate. It doubles if a busy machine needs longer to acquire a lock.
+const SHORT: Duration = Duration::from_secs(4);
 
 fn put(dir: &Path, authority: &Authority, holder: Holder, life: Duration) {
     let issued = authority.issue(holder, life, &[]).unwrap();
     certs::write_dir(dir, &holder.file_name(), &issued, true).unwrap();
 }
 
-async fn connect(certs: &Path, dev: &Dev) -> Result<Client, ConnectError> {
-    Client::builder().cluster("dev").certs(certs).timeout(Duration::from_secs(5)).connect(dev.seeds()).await
+async fn connect(certs: &Path, dev: &Dev, timeout: Duration) -> Result<Client, ConnectError> {
+    Client::builder().cluster("dev").certs(certs).timeout(timeout).connect(dev.seeds()).await
 }
 
 #[test]
@@ -37,18 +37,24 @@ fn a_client_whose_certificate_ended_and_was_renewed_keeps_its_lock() {
 
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {
-        let (client, ends) = loop {
-            put(own, &old, Holder::Client, SHORT);
-            let ends = SystemTime::now() + SHORT;
-            // On a busy machine the certificate can expire before the client connects.
-            if let Ok(client) = connect(own, &dev).await {
-                break (client, ends);
+        let mut life = SHORT;
+        let (_client, session, held, ends) = loop {
+            put(own, &old, Holder::Client, life);
+            let ends = SystemTime::now() + life;
+            let acquiring = async {
+                let client = connect(own, &dev, TIMEOUT).await.ok()?;
+                let session = client.session("holder").ttl(DAY).open().await.ok()?;
+                let held = session.lock(&format!("held/{life:?}")).acquire().await.ok()?;
+                Some((client, session, held, ends))
+            };
+            if let Ok(Some(acquired)) = tokio::time::timeout(life, acquiring).await {
+                break acquired;
             }
+            life *= 2;
+            assert!(life < TIMEOUT, "the client cannot acquire a lock");
         };
-        let session = client.session("holder").ttl(Duration::from_secs(120)).open().await.unwrap();
-        let held = session.lock("held").acquire().await.unwrap();
         tokio::time::sleep(ends.duration_since(SystemTime::now()).unwrap_or_default() + Duration::from_secs(2)).await;
-        assert!(connect(own, &dev).await.is_err(), "the certificate is still valid");
+        assert!(connect(own, &dev, SHORT).await.is_err(), "the certificate is still valid");
 
         // Add a new authority beside the old one, then remove the old one. Replace the client's files last.
         let new = certs::make_ca("another", DAY).unwrap();
@@ -76,8 +82,7 @@ fn a_client_whose_certificate_ended_and_was_renewed_keeps_its_lock() {
             dev.signal(node, Signal::CONT);
         }
         // Each step needs connections that both sides made with new certificates.
-        let another = Client::builder().cluster("dev").certs(own).timeout(Duration::from_secs(60));
-        let another = another.connect(dev.seeds()).await.unwrap();
+        let another = dev.client(own).await;
         assert!(another.session("waiter").open().await.is_ok());
         held.release().await.unwrap();
         assert_eq!(session.state(), SessionState::Healthy);

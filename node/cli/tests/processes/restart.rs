@@ -6,12 +6,11 @@ use std::{
     net::{TcpListener, UdpSocket},
     path::Path,
     process::{Child, ChildStdout, Command, Output, Stdio},
-    time::Duration,
 };
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Signal, free_port, place, runs, send, wait_until, wardlock};
+use crate::support::{Dev, Signal, TIMEOUT, free_port, place, runs, send, wait_until, wardlock};
 
 fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
@@ -113,7 +112,7 @@ fn one_signal_after_the_end_of_stdin_does_not_skip_the_drain() {
     // The drain lasts for as long as this node is paused.
     send(paused, Signal::STOP);
     drop(dev.stdin.take());
-    wait_until("the drain has begun", Duration::from_secs(30), || !runs(other));
+    wait_until("the drain has begun", TIMEOUT, || !runs(other));
     send(dev.id(), Signal::TERM);
     send(paused, Signal::CONT);
     assert_eq!(dev.wait().unwrap().code(), Some(0));
@@ -126,7 +125,7 @@ fn nodes_end_when_dev_is_killed() {
     let dev = Dev::start(dir.path(), &["--shards", "2", "--processes"]);
     let pids: Vec<u32> = dev.nodes.values().map(|(pid, _)| *pid).collect();
     assert!(!dev.stop_by(Signal::KILL).success());
-    wait_until("the nodes end", Duration::from_secs(30), || !pids.iter().any(|pid| runs(*pid)));
+    wait_until("the nodes end", TIMEOUT, || !pids.iter().any(|pid| runs(*pid)));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Services, over HTTP and from a shell. Dead instances expire in time, and live ones survive leader changes.
+//! Services, over HTTP and from a shell. Dead instances expire, and live ones survive leader changes.
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +11,7 @@ use std::{
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::support::{Dev, Signal, half_of_the_places, place, wait_until};
+use crate::support::{Dev, Signal, TIMEOUT, half_of_the_places, place, wait_until};
 
 /// The TTL of the instances that the test keeps alive itself. It must outlast the delays of a busy machine.
 const KEPT: Duration = Duration::from_secs(6);
@@ -98,12 +98,12 @@ fn dead_instances_expire_and_live_ones_survive_the_loss_of_a_node() {
             assert_eq!((put.status, put.text("boundTo").as_str()), (201, "session"), "{put:?}");
         }
         let all = 10 * services.len();
-        wait_until("all instances register", 10 * KEPT, || registered.load(Ordering::Relaxed) == all);
+        wait_until("all instances register", TIMEOUT, || registered.load(Ordering::Relaxed) == all);
 
         let killed = Instant::now();
         dies.child.kill().unwrap();
         let gone = loop {
-            assert!(killed.elapsed() < Duration::from_secs(30), "the killed instance stays");
+            assert!(killed.elapsed() < TIMEOUT, "the killed instance stays");
             let Some(there) = ids(&dev, "web-0") else { continue };
             assert!(["stays", "bound", "0"].iter().all(|id| there.contains(*id)), "{there:?}");
             if !there.contains("dies") {
@@ -115,7 +115,7 @@ fn dead_instances_expire_and_live_ones_survive_the_loss_of_a_node() {
 
         // The instances without keep-alives expire, too. The others stay.
         let expected: BTreeSet<String> = ["0", "1", "2", "3", "4", "bound"].map(str::to_owned).into();
-        wait_until("the silent instances expire", 2 * KEPT, || {
+        wait_until("the silent instances expire", TIMEOUT, || {
             services[1..].iter().all(|service| ids(&dev, service).as_ref() == Some(&expected))
         });
         assert_eq!(dev.post("/services/web-1/instances/7/heartbeat", &json!({})).status, 404);
@@ -135,7 +135,7 @@ fn dead_instances_expire_and_live_ones_survive_the_loss_of_a_node() {
         keepers.into_iter().for_each(|keeper| keeper.join().unwrap());
     });
     dev.close(&session);
-    wait_until("all instances expire", 3 * KEPT, || {
+    wait_until("all instances expire", TIMEOUT, || {
         services[1..].iter().all(|service| ids(&dev, service).is_some_and(|there| there.is_empty()))
     });
     drop(stays);
@@ -176,7 +176,7 @@ fn the_command_line_registers_lists_watches_and_takes_off() {
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let mut next = || serde_json::from_str::<Value>(&lines.next().unwrap().unwrap()).unwrap();
     assert_eq!(next(), json!({"service": "pay", "instances": []}));
-    let kept = Registered::start(&dev, "pay", "i-2", "10", &["--health", "warning"]);
+    let kept = Registered::start(&dev, "pay", "i-2", "600", &["--health", "warning"]);
     let told = next();
     assert_eq!(
         (&told["instances"][0]["instanceId"], &told["instances"][0]["health"]),

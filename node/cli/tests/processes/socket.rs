@@ -1,12 +1,8 @@
 //! The WebSocket of a real gateway.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Socket, place};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::{Dev, Socket, TIMEOUT, place};
 
 #[test]
 fn a_numbered_wait_outlives_its_socket_and_a_plain_one_does_not() {

@@ -4,7 +4,6 @@ use std::{
     io::{BufRead, BufReader, PipeReader, Write},
     process::{Child, Command, Stdio},
     sync::mpsc,
-    time::Duration,
 };
 
 use rustix::{
@@ -13,9 +12,7 @@ use rustix::{
 };
 use serde_json::json;
 
-use crate::support::{Dev, Signal, exchange, fleet::Fleet, free_port, place, send, wait_until, wardlock};
-
-const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::support::{Dev, Signal, TIMEOUT, exchange, fleet::Fleet, free_port, place, send, wait_until, wardlock};
 
 struct Stalled {
     child: Child,
@@ -28,7 +25,7 @@ impl Stalled {
         ioctl_fionbio(&writer, true).unwrap();
         while writer.write(&[b'\n'; 4096]).is_ok() {}
         ioctl_fionbio(&writer, false).unwrap();
-        let child = command.stdin(Stdio::null()).stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
+        let child = command.stdin(Stdio::piped()).stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
         Stalled { child, pipe }
     }
 
@@ -57,7 +54,7 @@ fn wait_until_serving(port: u16) {
 
 fn start_node(fleet: &Fleet) -> Stalled {
     let at = fleet.address(1);
-    let words = "node --node 1 --certs certs --shards 1 --bootstrap --data-dir d1";
+    let words = "node --node 1 --certs certs --shards 1 --bootstrap --exit-with-stdin --data-dir d1";
     let node = Stalled::start(fleet.command(words).args(["--listen-quic", &at, "--listen-http", &at]));
     wait_until_serving(fleet.base + 1);
     node
@@ -119,8 +116,8 @@ fn holders_obey_signals_and_report_a_loss() {
         let environment = [("WARDLOCK_SERVER", dev.server()), ("WARDLOCK_LOG", "debug".to_owned())];
         Stalled::start(wardlock().args(words.split(' ')).envs(environment))
     };
-    let missing = start("lock run b --ttl 60 -- /no/such/command");
-    let instance = start("service register web --address 10.0.0.7 --port 80 --ttl 60");
+    let missing = start("lock run b --ttl 600 -- /no/such/command");
+    let instance = start("service register web --address 10.0.0.7 --port 80 --ttl 600");
     dev.until("/services/web", TIMEOUT, |answer| answer.body.contains("10.0.0.7"));
     // The read can overtake the answer to the registration, and a signal before that answer is an interrupt.
     assert!(matches!(instance.stop(), Some(0 | 143)));

@@ -6,6 +6,7 @@ use std::{
     collections::BTreeMap,
     hash::{BuildHasher, Hasher, RandomState},
     io::{BufRead, BufReader, Read},
+    net::{TcpListener, UdpSocket},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     sync::{
@@ -19,21 +20,30 @@ use std::{
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 use serde_json::{Value, json};
+use wardlock_client::Client;
 
-/// How long a cluster may take to start on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+/// The limit of every wait for a condition. Only a failing test reaches it, so it is generous even for a busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Raft's timeouts in these tests. Unoptimized nodes on a busy machine miss the default ones, and
+/// then their elections take so much CPU time that none succeeds.
+pub const SLOW_RAFT: [(&str, &str); 3] =
+    [("WARDLOCK_HEARTBEAT_MS", "250"), ("WARDLOCK_ELECTION_MIN_MS", "600"), ("WARDLOCK_ELECTION_MAX_MS", "900")];
 
 pub mod fleet;
 pub mod http;
 mod socket;
 
-pub use http::{Answer, exchange};
+pub use http::{Answer, LONGEST_TIMEOUT, exchange};
 pub use socket::Socket;
 
-/// How many clusters run at a time. Most tests mostly wait; more clusters would starve each other.
-const MAX_CLUSTERS: usize = 10;
+/// How many clusters run at a time, whatever the number of test threads. More would starve each other: late heartbeats
+/// cause elections, which take still more CPU time.
+fn max_clusters() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).min(5) * 2
+}
 
-static FREE: (Mutex<usize>, Condvar) = (Mutex::new(MAX_CLUSTERS), Condvar::new());
+static FREE: LazyLock<(Mutex<usize>, Condvar)> = LazyLock::new(|| (Mutex::new(max_clusters()), Condvar::new()));
 
 /// A permit to run a cluster. Dropping it frees the place.
 pub struct Place(usize);
@@ -58,13 +68,13 @@ pub fn place() -> Place {
 
 /// Takes half of the places, for tests that take much CPU time.
 pub fn half_of_the_places() -> Place {
-    take_in_turn(MAX_CLUSTERS / 2)
+    take_in_turn(max_clusters() / 2)
 }
 
-/// Waits until no other cluster runs, for a test that compares latencies. It lets the others go first, so that the
+/// Waits until no other cluster runs, for a benchmark that compares latencies. It lets the others go first, so that the
 /// machine runs empty only once.
 pub fn all_places() -> Place {
-    take(MAX_CLUSTERS)
+    take(max_clusters())
 }
 
 impl Drop for Place {
@@ -91,10 +101,13 @@ pub struct Dev {
     frozen: Vec<u32>,
 }
 
-/// Returns a port below the ephemeral range. No other test gets it or the next nine, and they are probably free.
+/// Returns a port below the ephemeral range. No other test gets it or the next nine, and none of them is in use.
 pub fn free_port() -> u16 {
     static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| RandomState::new().build_hasher().finish().into());
-    11_000 + u16::try_from(NEXT.fetch_add(1, Ordering::Relaxed) % 2_000).unwrap() * 10
+    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok();
+    let mut blocks =
+        (0..2_000).map(|_| 11_000 + u16::try_from(NEXT.fetch_add(1, Ordering::Relaxed) % 2_000).unwrap() * 10);
+    blocks.find(|first| (*first..first + 10).all(is_free)).expect("ten free ports")
 }
 
 impl Dev {
@@ -131,6 +144,7 @@ impl Dev {
         let mut child = program
             .args(["dev", "-o", "json", "--listen-http", &format!("127.0.0.1:{port}")])
             .args(arguments)
+            .envs(SLOW_RAFT)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -186,6 +200,11 @@ impl Dev {
         (1..=3).map(|n| format!("127.0.0.1:{}", self.port + n)).collect()
     }
 
+    /// Connects a Rust client, whose calls outlast the outages that a busy machine can cause.
+    pub async fn client(&self, certs: &Path) -> Client {
+        Client::builder().cluster("dev").certs(certs).timeout(TIMEOUT).connect(self.seeds()).await.unwrap()
+    }
+
     /// The address for `--server`.
     pub fn server(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
@@ -236,16 +255,20 @@ impl Dev {
         self.restarted.push(child);
     }
 
-    /// Sends one request to the gateway, below `/api/v1`. Retries for a while on `unavailable`, which a busy machine
-    /// can cause. Does not retry if a header sets a timeout.
+    /// Sends one request to the gateway, below `/api/v1`. Unless a header sets a timeout, it outlasts the outages that a
+    /// busy machine can cause.
     pub fn call(&self, method: &str, path: &str, body: &str, headers: &[(&str, &str)]) -> Answer {
         let path = format!("/api/v1{path}");
         let once = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("x-wardlock-timeout"));
-        let end = Instant::now() + Duration::from_secs(20);
+        let headers = &[headers, if once { &[] } else { &[LONGEST_TIMEOUT] }].concat();
+        let end = Instant::now() + TIMEOUT;
         loop {
             let answer = exchange(self.port, method, &path, body.as_bytes(), headers);
             let answer = answer.unwrap_or_else(|e| panic!("{method} {path}: {e}"));
-            let undone = answer.status == 503 && answer.body.contains("\"code\":\"unavailable\"");
+            let undone = answer.status == 503
+                && ["unavailable", "overloaded"]
+                    .iter()
+                    .any(|code| answer.body.contains(&format!(r#""code":"{code}""#)));
             if once || !undone || Instant::now() > end {
                 return answer;
             }

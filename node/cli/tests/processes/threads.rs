@@ -32,7 +32,7 @@ fn a_cluster_with_workers_keeps_its_tokens_in_order_through_a_crash() {
         let (session, lock) = (dev.open("contender", 600.0), number % 3);
         let mut socket = Socket::open(dev.port, None).unwrap();
         for _ in 0..5 {
-            let wait = json!({"sessionId": session, "wait": 60});
+            let wait = json!({"sessionId": session, "wait": 600});
             let (status, grant) = socket.call(&format!("POST /locks/{lock}/acquire"), &wait);
             assert_eq!(status, 200, "{grant}");
             let token = grant["fencingToken"].as_u64().unwrap();

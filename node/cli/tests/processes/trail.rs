@@ -1,12 +1,10 @@
 //! The history of locks, the hottest locks and the findings of `doctor`, through failovers.
 
-use std::{process::Output, time::Duration};
+use std::process::Output;
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, place, wardlock};
-
-const SOON: Duration = Duration::from_secs(60);
+use crate::support::{Dev, TIMEOUT, place, wardlock};
 
 fn run(dev: &Dev, arguments: &[&str]) -> (Option<i32>, String) {
     let Output { status, stdout, stderr } =
@@ -17,7 +15,7 @@ fn run(dev: &Dev, arguments: &[&str]) -> (Option<i32>, String) {
 
 /// The only shard's leader.
 fn leader(dev: &Dev) -> u32 {
-    let led = dev.until("/cluster/shards", SOON, |answer| answer.json()["shards"][0]["leader"].is_u64());
+    let led = dev.until("/cluster/shards", TIMEOUT, |answer| answer.json()["shards"][0]["leader"].is_u64());
     led.json()["shards"][0]["leader"].as_u64().unwrap() as u32
 }
 
@@ -33,7 +31,7 @@ fn a_history_outlives_its_leaders_and_every_node() {
     }
     let held = dev.acquire("deploy", &second);
     let shows = |answer: &crate::support::Answer| answer.status == 200 && answer.json()["holderCount"] == json!(1);
-    let history = |dev: &Dev| dev.until("/locks/deploy?history", SOON, shows).json();
+    let history = |dev: &Dev| dev.until("/locks/deploy?history", TIMEOUT, shows).json();
     let before = history(&dev);
     let holders: Vec<&Value> = before["history"].as_array().unwrap().iter().map(|past| &past["holder"]).collect();
     assert_eq!(holders, [&json!("first"), &json!("second"), &json!("first")], "{before}");
@@ -78,13 +76,13 @@ fn the_doctor_tells_a_well_cluster_from_one_that_lacks_a_node() {
     let (held, asking) = (dev.open("held", 600.0), dev.open("asking", 600.0));
     assert_eq!(dev.acquire("hot", &held).status, 200);
     // Retry, because each leader keeps its own counts and leaderships move in the first seconds.
-    dev.until("/locks:top", SOON, |_| {
+    dev.until("/locks:top", TIMEOUT, |_| {
         (0..3).for_each(|_| assert_eq!(dev.acquire("hot", &asking).status, 409));
         let top = dev.get("/locks:top").json();
         top["locks"][0]["lockName"] == json!("hot") && top["locks"][0]["waits"].as_u64() >= Some(3)
     });
 
-    let end = std::time::Instant::now() + SOON;
+    let end = std::time::Instant::now() + TIMEOUT;
     // The cluster balances its leaders in the first seconds.
     let well = loop {
         let (code, said) = run(&dev, &["doctor"]);

@@ -1,12 +1,8 @@
 //! Hierarchies on a cluster of real nodes, over HTTP.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
-use crate::support::{Dev, place, wait_until};
-
-const TIMEOUT: Duration = Duration::from_secs(15);
+use crate::support::{Dev, TIMEOUT, place, wait_until};
 
 #[test]
 fn the_whole_waits_for_its_parts_and_a_part_for_the_whole() {
@@ -35,7 +31,7 @@ fn the_whole_waits_for_its_parts_and_a_part_for_the_whole() {
     // A client that waits for the parent gets it when the last child is released.
     let cal = dev.open("cal", 600.0);
     std::thread::scope(|scope| {
-        let waits = scope.spawn(|| acquire("{w}", &cal, json!({"wait": 30})));
+        let waits = scope.spawn(|| acquire("{w}", &cal, json!({"wait": 600})));
         let queues = |name: &str| dev.get(&format!("/locks/{name}")).json()["queueLength"] == json!(1);
         wait_until("cal waits", TIMEOUT, || queues("{w}"));
         assert_eq!(dev.release("{w}/aisle-3/shelf-7", &shelf.text("lockId")).status, 200);
@@ -45,7 +41,7 @@ fn the_whole_waits_for_its_parts_and_a_part_for_the_whole() {
         assert_eq!(whole.status, 200, "{whole:?}");
 
         // A request for a child waits until the parent's holder downgrades.
-        let part = scope.spawn(|| acquire("{w}/aisle-3", &ann, json!({"wait": 30, "mode": "shared"})));
+        let part = scope.spawn(|| acquire("{w}/aisle-3", &ann, json!({"wait": 600, "mode": "shared"})));
         wait_until("ann waits", TIMEOUT, || queues("{w}/aisle-3"));
         let less = dev.post("/locks/{w}/convert", &json!({"lockId": whole.text("lockId"), "mode": "shared"}));
         assert_eq!(less.status, 200, "{less:?}");

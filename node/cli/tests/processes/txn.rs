@@ -1,17 +1,14 @@
 //! Transactions, over HTTP and from a shell.
 
-use std::{
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{process::Command, time::Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, place};
+use crate::support::{Dev, TIMEOUT, half_of_the_places, place};
 
 #[test]
 fn a_transaction_over_all_shards_may_have_four_mebibytes() {
-    let _place = place();
+    let _places = half_of_the_places();
     let dir = tempfile::tempdir().unwrap();
     let dev = Dev::start(dir.path(), &["--shards", "4"]);
     let session = dev.open("tester", 3600.0);
@@ -23,7 +20,7 @@ fn a_transaction_over_all_shards_may_have_four_mebibytes() {
         let began = Instant::now();
         loop {
             let answer = dev.call("POST", "/txn", &body, &[("x-wardlock-timeout", "60")]);
-            if answer.status != 503 || began.elapsed() > Duration::from_secs(120) {
+            if answer.status != 503 || began.elapsed() > TIMEOUT {
                 return answer;
             }
         }

@@ -6,15 +6,12 @@ use std::{
     net::{TcpListener, TcpStream},
     path::Path,
     sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
 };
 
-use crate::support::{Answer, Dev, place, wait_until, wardlock};
+use crate::support::{Answer, Dev, TIMEOUT, place, wait_until, wardlock};
 use serde_json::{Value, json};
 use wardlock_machine::Secret;
 use wardlock_router::webhook::sign;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One received delivery, and the target's answer.
 #[derive(Clone, Debug)]
@@ -318,7 +315,8 @@ fn a_name_that_the_target_refuses_silences_no_other_however_often_it_changes() {
     let _place = place();
     let dir = tempfile::tempdir().unwrap();
     let target = Target::start();
-    let dev = Dev::start(dir.path(), &["--shards", "1", "--webhook-target", &target.url("")]);
+    // A new leader would repeat deliveries.
+    let dev = Dev::start(dir.path(), &["--nodes", "1", "--shards", "1", "--webhook-target", &target.url("")]);
     let (id, _) = added(&dev, &target.url("/picky"), "app/");
     // Make more events than a webhook's window holds.
     let change = json!({ "method": "PUT", "path": "/config/app/refused", "body": { "value": "v" } });

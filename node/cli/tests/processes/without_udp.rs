@@ -5,14 +5,12 @@ use std::{
     net::{Shutdown, TcpListener, TcpStream, UdpSocket},
     process::{Output, Stdio},
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use tungstenite::Message;
 
-use crate::support::{Dev, place, wait_until, wardlock};
+use crate::support::{Dev, TIMEOUT, place, wait_until, wardlock};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const FELL_BACK: &str = "connected over TCP";
 
 /// A TCP proxy before a gateway. In `/cluster` it replaces the node's address by that of a socket which drops all

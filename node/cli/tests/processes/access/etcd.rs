@@ -81,7 +81,7 @@ fn an_etcd_client_needs_a_token_or_a_certificate_and_controls_only_its_own_locks
                 break;
             }
             assert!(answer == "ok" && n < 300, "lock {n} under a quota of 1: {answer}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
 
         let other = connect(port, &c, true).await;

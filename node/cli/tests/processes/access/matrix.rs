@@ -13,7 +13,7 @@ use wardlock_machine::*;
 use wardlock_placement::Order;
 
 use super::*;
-use crate::support::Answer;
+use crate::support::{Answer, half_of_the_places};
 
 /// A verb and a kind.
 type Right = (&'static str, &'static str);
@@ -106,8 +106,8 @@ impl Tester<'_> {
         let own = match entrance {
             Entrance::Quic if right.0 == "write" => {
                 let (session, holder) = (self.client.raw().new_session_id(), holder());
-                let _ =
-                    self.runtime.block_on(self.client.raw().write(Command::OpenSession { session, holder }, TIMEOUT));
+                let opening = self.client.raw().write(Command::OpenSession { session, holder }, TIMEOUT);
+                self.runtime.block_on(opening).map(|_| true).or_else(by_error)?;
                 session.to_string()
             }
             Entrance::Http | Entrance::Batch | Entrance::Socket if right.0 == "write" => {
@@ -151,8 +151,10 @@ impl Tester<'_> {
         };
         let http =
             |token: &str, call: &str, body: Value| by_status(self.guarded.http(token, call, &body).status.into());
-        let socket = |call: &str, body: Value| {
-            by_status(Socket::open(self.guarded.dev.port, Some(&self.token)).unwrap().call(call, &body).0)
+        let socket = |call: &str, body: Value| match Socket::open(self.guarded.dev.port, Some(&self.token)) {
+            Ok(mut socket) => by_status(socket.call(call, &body).0),
+            Err(status @ (503 | 504)) => Err(format!("status {status}")),
+            Err(status) => panic!("the socket is refused: {status}"),
         };
         let is_watched = right.0 == "read" && ["lock", "election", "config", "service"].contains(&right.1);
         let passes = match entrance {
@@ -304,14 +306,14 @@ impl Tester<'_> {
     fn command_line(&self, right: Right, Attempt { name, foreign, .. }: &Attempt) -> Answered<bool> {
         let words = match right {
             ("read", "lock") => format!("lock who {name}"),
-            ("write", "lock") => format!("lock run {name} -- true"),
+            ("write", "lock") => format!("lock run {name} --ttl 600 -- true"),
             ("break", "lock") => format!("lock break {name} --reason test"),
             ("read", "election") => format!("elect history {name}"),
-            ("write", "election") => format!("elect run {name} -- true"),
+            ("write", "election") => format!("elect run {name} --ttl 600 -- true"),
             ("read", "config") => format!("config ls {name}"),
             ("write", "config") => format!("config set {name} x"),
             ("read", "service") => format!("service ls {name}"),
-            ("write", "service") => format!("service register {name} --address 10.0.0.1 --port 80 -- true"),
+            ("write", "service") => format!("service register {name} --address 10.0.0.1 --port 80 --ttl 600 -- true"),
             ("break", "service") => format!("service deregister {name} one"),
             ("read", "session") => format!("session show {foreign}"),
             ("write", "session") => "session open".to_owned(),
@@ -325,8 +327,15 @@ impl Tester<'_> {
         };
         let output = run_with(self.guarded, &self.certs, &words);
         let said = String::from_utf8_lossy(&output.stderr);
-        let outages =
-            ["unavailable", "no node answers", "does not answer", "outcome unknown", "is lost", "about to be lost"];
+        let outages = [
+            "unavailable",
+            "overloaded",
+            "no node answers",
+            "does not answer",
+            "outcome unknown",
+            "is lost",
+            "about to be lost",
+        ];
         if !output.status.success() && outages.iter().any(|outage| said.contains(outage)) {
             return Err(said.into_owned());
         }
@@ -340,7 +349,9 @@ impl Tester<'_> {
 fn by_error(error: Error) -> Answered<bool> {
     match error {
         Error::Denied(_) => Ok(false),
-        Error::Unavailable { .. } | Error::Unreachable { .. } | Error::OutcomeUnknown => Err(error.to_string()),
+        Error::Unavailable { .. } | Error::Unreachable { .. } | Error::OutcomeUnknown | Error::Overloaded => {
+            Err(error.to_string())
+        }
         _ => panic!("{error}"),
     }
 }
@@ -387,7 +398,7 @@ fn every_verb_on_every_kind_by_every_role_at_every_entrance() {
             "[role.{role}]\nmembers = ['{role}', 'token:{role}', 'token:hooks-{role}']\nrules = ['{verb} {kind} {names}']\n"
         );
     }
-    let (guarded, runtime) = (Guarded::on(&rules), Runtime::new().unwrap());
+    let (guarded, runtime) = (Guarded::in_place(half_of_the_places(), &rules), Runtime::new().unwrap());
     let victims = &[("t.", guarded.token("t.victim")), ("u.", guarded.token("u.victim"))];
     let walk = |role: Right| {
         let name = format!("{}-{}", role.0, role.1);

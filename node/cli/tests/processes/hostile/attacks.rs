@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use wardlock::certs::{Holder, make_ca};
 use wardlock_link::tls::{ALPN, Identity, node_name};
 
-use crate::support::http::begin;
+use crate::support::{TIMEOUT, http::begin};
 
 /// The number of prepared Initial packets: twice the limit on concurrent handshakes.
 const INITIALS: usize = 512;
@@ -43,7 +43,7 @@ impl Flood {
         let tls = QuicClientConfig::try_from(identity.client_config(&[ALPN]).unwrap()).unwrap();
         let config = ClientConfig::new(Arc::new(tls));
         let sink = UdpSocket::bind("127.0.0.1:0").unwrap();
-        sink.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        sink.set_read_timeout(Some(TIMEOUT)).unwrap();
         let address = sink.local_addr().unwrap();
         let mut initials: Vec<Vec<u8>> = Vec::new();
         let _entered = runtime.enter();

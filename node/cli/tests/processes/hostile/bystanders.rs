@@ -14,12 +14,10 @@ use tokio::runtime::Runtime;
 use wardlock_client::Client;
 use wardlock_machine::{Acquire, ClientInfo, Command, Key, Metadata, Millis, Name, Outcome, RequestId};
 
-use crate::support::exchange;
+use crate::support::{LONGEST_TIMEOUT, TIMEOUT, exchange};
 
 /// The minimum number of requests of each kind in a phase. Fewer give no useful percentile.
 const LEAST: usize = 100;
-/// The longest time that a phase waits for enough requests.
-const LONGEST: Duration = Duration::from_secs(60);
 
 /// The results of a phase: the latencies by kind, and the failures.
 #[derive(Debug, Default)]
@@ -40,9 +38,6 @@ impl Seen {
     pub(crate) fn worse_than(&self, quiet: &Seen, enough: Duration) -> Option<String> {
         let kinds = [("over QUIC", &self.native, &quiet.native), ("over HTTP", &self.http, &quiet.http)];
         kinds.into_iter().find_map(|(kind, now, before)| {
-            if now.len() < LEAST {
-                return Some(format!("{kind} there were {} exchanges in all", now.len()));
-            }
             let (now, before) = (percentile(now), percentile(before));
             (now > 3 * before.max(enough))
                 .then(|| format!("{kind} p99 is {now:?}, against {before:?} in the quiet phase"))
@@ -80,10 +75,13 @@ impl Bystanders {
         *self.seen.lock().unwrap() = Seen::default();
         let began = Instant::now();
         let is_enough = |seen: &Seen| seen.native.len().min(seen.http.len()) >= LEAST;
-        while began.elapsed() < long || began.elapsed() < LONGEST && !is_enough(&self.seen.lock().unwrap()) {
+        while began.elapsed() < long || began.elapsed() < TIMEOUT && !is_enough(&self.seen.lock().unwrap()) {
             std::thread::sleep(Duration::from_millis(50));
         }
         let mut seen = std::mem::take(&mut *self.seen.lock().unwrap());
+        if !is_enough(&seen) {
+            seen.failures.push(format!("too few requests were served: {seen}"));
+        }
         seen.failures.iter_mut().for_each(|failure| *failure = format!("{what}: {failure}"));
         seen
     }
@@ -97,10 +95,9 @@ impl Bystanders {
 
 /// Acquires and releases one lock after the other, on all shards.
 async fn native(client: &Client, seen: &Mutex<Seen>, stop: &AtomicBool) {
-    let timeout = Duration::from_secs(5);
     let session = client.raw().new_session_id();
-    let holder = ClientInfo { client_id: "bystander".into(), ttl: Millis(600_000), metadata: Metadata::new() };
-    client.raw().write(Command::OpenSession { session, holder }, timeout).await.unwrap();
+    let holder = ClientInfo { client_id: "bystander".into(), ttl: Millis(3_600_000), metadata: Metadata::new() };
+    client.raw().write(Command::OpenSession { session, holder }, TIMEOUT).await.unwrap();
     for number in 0u64.. {
         if stop.load(Ordering::Relaxed) {
             return;
@@ -109,12 +106,12 @@ async fn native(client: &Client, seen: &Mutex<Seen>, stop: &AtomicBool) {
         let native = |seq| RequestId::Native { seq, low: seq };
         let began = Instant::now();
         let taken =
-            client.raw().write(Command::Acquire(Acquire::new(session, native(2 * number + 1), key.clone())), timeout);
+            client.raw().write(Command::Acquire(Acquire::new(session, native(2 * number + 1), key.clone())), TIMEOUT);
         let told = match taken.await {
             Ok(Outcome::Granted(grant)) => {
                 let took = began.elapsed();
                 let release = Command::Release { request: native(2 * number + 2), key, lock_id: grant.lock_id };
-                match client.raw().write(release, timeout).await {
+                match client.raw().write(release, TIMEOUT).await {
                     Ok(Outcome::Released) => Ok(took),
                     other => Err(format!("a release: {other:?}")),
                 }
@@ -133,10 +130,11 @@ fn http(port: u16, seen: &Mutex<Seen>, stop: &AtomicBool) {
             return;
         }
         let began = Instant::now();
-        let told = match exchange(port, "GET", &format!("/api/v1/locks/nobody/{}", number % 16), b"", &[]) {
-            Ok(answer) if answer.status == 404 => Ok(began.elapsed()),
-            other => Err(format!("a read: {other:?}")),
-        };
+        let told =
+            match exchange(port, "GET", &format!("/api/v1/locks/nobody/{}", number % 16), b"", &[LONGEST_TIMEOUT]) {
+                Ok(answer) if answer.status == 404 => Ok(began.elapsed()),
+                other => Err(format!("a read: {other:?}")),
+            };
         note(seen, told, |seen| &mut seen.http);
         std::thread::sleep(Duration::from_millis(10));
     }

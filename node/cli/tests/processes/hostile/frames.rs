@@ -25,7 +25,7 @@ use wardlock_wire::{
     raft::{Entry, LogPos, Payload, RaftRequest, Vote},
 };
 
-use crate::support::Dev;
+use crate::support::{Dev, TIMEOUT};
 
 /// A name, its shard, the node that leads it, and a session that is attached there.
 #[derive(Clone, Debug)]
@@ -40,11 +40,11 @@ pub(crate) struct Place {
 /// A name of each shard.
 pub(crate) async fn places(dev: &Dev, client: &Client) -> Vec<Place> {
     let map = client.raw().shard_map();
-    let (session, timeout) = (client.raw().new_session_id(), Duration::from_secs(10));
+    let session = client.raw().new_session_id();
     let holder = ClientInfo { client_id: "attacker".into(), ttl: Millis(600_000), metadata: Metadata::new() };
-    client.raw().write(Command::OpenSession { session, holder }, timeout).await.unwrap();
+    client.raw().write(Command::OpenSession { session, holder }, TIMEOUT).await.unwrap();
     let routes = Routes::new(&map);
-    let led = dev.until("/cluster/shards", Duration::from_secs(60), |shown| {
+    let led = dev.until("/cluster/shards", TIMEOUT, |shown| {
         shown.json()["shards"].as_array().unwrap().iter().all(|shard| shard["leader"].is_u64())
     });
     let shown = led.json();
@@ -60,7 +60,7 @@ pub(crate) async fn places(dev: &Dev, client: &Client) -> Vec<Place> {
             // The acquire attaches the session to the shard.
             let request = RequestId::Native { seq: 1, low: 1 };
             let held = Acquire::new(session, request, Key::lock(name.clone()));
-            assert!(matches!(client.raw().write(Command::Acquire(held), timeout).await, Ok(Outcome::Granted(_))));
+            assert!(matches!(client.raw().write(Command::Acquire(held), TIMEOUT).await, Ok(Outcome::Granted(_))));
             places.push(Place { key: Key::election(name), group, leader, address, session });
         }
     }

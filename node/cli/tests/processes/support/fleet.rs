@@ -10,9 +10,10 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::{Answer, Place, Signal, exchange, free_port, place, send, wait_until, wardlock};
-
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub use super::TIMEOUT;
+use super::{
+    Answer, LONGEST_TIMEOUT, Place, SLOW_RAFT, Signal, exchange, free_port, place, send, wait_until, wardlock,
+};
 
 /// Node `n` has QUIC on the port `base + n` of UDP, and HTTP on the same port of TCP.
 pub struct Fleet {
@@ -76,7 +77,13 @@ impl Fleet {
         self.dir.path().join(format!("{node}.log"))
     }
 
+    /// Starts a node that ends with the test. As a founder, it does not first listen for members of an earlier cluster.
     pub fn start(&mut self, node: u16, flags: &str) {
+        self.start_unattended(node, &format!("--exit-with-stdin {flags}"));
+    }
+
+    /// Starts a node as a service manager does.
+    pub fn start_unattended(&mut self, node: u16, flags: &str) {
         let at = self.address(node);
         let words =
             format!("node --node {node} --certs certs --shards 4 --listen-quic {at} --listen-http {at} {flags}");
@@ -85,7 +92,14 @@ impl Fleet {
 
     pub fn spawn(&mut self, node: u16, words: &str) {
         let log = fs::File::create(self.log(node)).unwrap();
-        let child = self.command(words).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
+        let child = self
+            .command(words)
+            .envs(SLOW_RAFT)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(log)
+            .spawn()
+            .unwrap();
         assert!(self.nodes.insert(node, child).is_none());
     }
 
@@ -120,7 +134,7 @@ impl Fleet {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let (path, mut last) = (format!("/api/v1{path}"), None);
         wait_until(&format!("{method} {path} is answered"), TIMEOUT, || {
-            let headers = [("content-type", "application/json")];
+            let headers = [("content-type", "application/json"), LONGEST_TIMEOUT];
             last = exchange(self.base + node, method, &path, body.as_bytes(), &headers).ok();
             last.as_ref().is_some_and(|answer| answer.status != 503)
         });

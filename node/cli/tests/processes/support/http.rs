@@ -3,10 +3,12 @@
 use std::{
     io::{self, Read, Write},
     net::TcpStream,
-    time::Duration,
 };
 
 use serde_json::Value;
+
+/// Lets the gateway retry for as long as it can. Unlike a test, it can safely retry a write whose outcome is unknown.
+pub const LONGEST_TIMEOUT: (&str, &str) = ("x-wardlock-timeout", "60");
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -69,7 +71,7 @@ pub fn exchange(port: u16, method: &str, path: &str, body: &[u8], headers: &[(&s
 /// Sends a request, and returns the stream that carries the response.
 pub fn begin(port: u16, method: &str, path: &str, body: &[u8], headers: &[(&str, &str)]) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    stream.set_read_timeout(Some(2 * super::TIMEOUT))?;
     let mut request = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n");
     for (name, value) in headers {
         request += &format!("{name}: {value}\r\n");
