@@ -159,17 +159,17 @@ pub struct DevArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds::<u64>)]
     webhook_retry_s: Option<u64>,
 
-    /// The nodes' heartbeat interval. Tests slow Raft down, because unoptimized nodes on a busy machine miss the default
-    /// timeouts.
-    #[arg(long, hide = true, env = "WARDLOCK_HEARTBEAT_MS", value_name = "DURATION", value_parser = milliseconds)]
+    /// Raft heartbeat interval; a bare number is milliseconds. [default: as for a node]
+    #[arg(long, env = "WARDLOCK_HEARTBEAT_MS", value_name = "DURATION", value_parser = milliseconds)]
     heartbeat_ms: Option<u64>,
 
-    /// The nodes' minimum election timeout.
-    #[arg(long, hide = true, env = "WARDLOCK_ELECTION_MIN_MS", value_name = "DURATION", value_parser = milliseconds)]
+    /// Minimum election timeout; a bare number is milliseconds. Raise both timeouts if a busy machine deposes healthy
+    /// leaders. [default: as for a node]
+    #[arg(long, env = "WARDLOCK_ELECTION_MIN_MS", value_name = "DURATION", value_parser = milliseconds)]
     election_min_ms: Option<u64>,
 
-    /// The nodes' maximum election timeout.
-    #[arg(long, hide = true, env = "WARDLOCK_ELECTION_MAX_MS", value_name = "DURATION", value_parser = milliseconds)]
+    /// Maximum election timeout; a bare number is milliseconds. [default: as for a node]
+    #[arg(long, env = "WARDLOCK_ELECTION_MAX_MS", value_name = "DURATION", value_parser = milliseconds)]
     election_max_ms: Option<u64>,
 
     /// Stop when stdin is closed. With a pipe as stdin, the cluster stops with its parent process, even if that is
