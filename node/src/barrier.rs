@@ -68,7 +68,11 @@ use tokio::{
 use wardlock_link::Transport;
 use wardlock_machine::Term;
 use wardlock_placement::{GroupId, NodeId, ReplicaId};
-use wardlock_wire::{Body, Lane, LeadershipClaim, Refusal, Response, raft::Vote};
+use wardlock_wire::{
+    Lane, LeadershipClaim,
+    internal::{Body, Refusal, Response},
+    raft::Vote,
+};
 
 pub use self::round::{Round, Standing, stands};
 use crate::{
@@ -122,7 +126,7 @@ impl Barrier {
     /// Resolves once a round that begins after the call has confirmed this leadership. The number of calls is bounded
     /// by the callers: a leader has a few dozen in flight at most, and a leadership that ends leaves them behind
     /// until the timeout.
-    pub fn ask(&self, question: Question) -> impl Future<Output = Result<(), Refusal>> + Send + use<> {
+    pub(crate) fn confirm(&self, question: Question) -> impl Future<Output = Result<(), Refusal>> + Send + use<> {
         let (done, confirmed) = oneshot::channel();
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
         pending.push(Pending { question, done });
@@ -158,7 +162,7 @@ impl Barrier {
         loop {
             let messages = round.messages(&self.quickest.lock().unwrap_or_else(PoisonError::into_inner), asks_all);
             replies.extend(messages.map(|(node, claimed, claims)| {
-                let reply = self.transport.call(node, Lane::Urgent, Body::Confirm(claims));
+                let reply = self.transport.send(node, Lane::Urgent, Body::Confirm(claims));
                 async move { (node, claimed, reply.await) }
             }));
             let gathered = async {

@@ -1,3 +1,5 @@
-//! Released types and functions that only other programs use. They convert to the internal ones.
+//! What is kept for the programs of earlier releases. Each function converts the frozen types, and calls its successor.
 
+pub(crate) mod access;
+pub(crate) mod group;
 pub(crate) mod settings;

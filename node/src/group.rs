@@ -40,9 +40,11 @@ use tokio_util::sync::CancellationToken;
 use wardlock_link::Replier;
 use wardlock_machine::{Usage, UsageScan};
 use wardlock_placement::{GroupId, ReplicaId};
-use wardlock_wire::Op;
+use wardlock_wire::internal::Op;
 
 pub use self::{freshness::Freshness, inbox::Inbox};
+#[doc(hidden)]
+pub use crate::compat::group::GroupRequest;
 use crate::{
     disk::log::GroupLog,
     raft::{Raft, replica::Replica},
@@ -52,13 +54,13 @@ use crate::{
 const SMALL_LOG_BYTES: u64 = 4 << 20;
 
 /// An operation that a client or another shard has sent.
-pub struct GroupRequest {
+pub(crate) struct ShardRequest {
     /// The operation.
-    pub op: Op,
+    pub(crate) op: Op,
     /// When the caller stops waiting for the answer, by the node's clock.
-    pub until: Duration,
+    pub(crate) until: Duration,
     /// The way back to the caller.
-    pub reply: Replier,
+    pub(crate) reply: Replier,
 }
 
 /// A handle on a running replica.

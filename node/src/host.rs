@@ -31,6 +31,7 @@ mod address_check;
 mod admission;
 mod backup;
 mod budget;
+mod cluster_version;
 mod compaction;
 mod context;
 pub(crate) mod delays;

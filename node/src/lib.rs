@@ -39,7 +39,6 @@ pub mod internal {
     use futures_util::future::BoxFuture;
 
     pub use crate::environment::{Environment, Executor, Job};
-    pub use crate::host::delays::Delays;
     use crate::{
         disk::log::LogWriter,
         host::{Host, HostError, Parts},

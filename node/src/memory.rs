@@ -19,7 +19,7 @@ use std::{
 };
 
 use wardlock_placement::{GroupId, NodeId};
-use wardlock_wire::Refusal;
+use wardlock_wire::internal::Refusal;
 
 pub(crate) use self::limit::limit;
 use crate::disk::locked;

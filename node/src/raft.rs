@@ -8,7 +8,6 @@ mod catch_up;
 mod config;
 pub mod contacts;
 mod duty_cycle;
-mod entry;
 pub mod followers;
 mod handle;
 mod hibernation;
@@ -16,6 +15,7 @@ mod inbound;
 mod liveness;
 mod members;
 pub mod network;
+mod outcomes;
 mod proposals;
 pub mod replica;
 pub mod runtime;
@@ -24,7 +24,6 @@ pub mod store;
 mod throttle;
 pub mod types;
 
-pub(crate) use self::entry::begin_entry;
 pub use self::{
     config::{Config, config},
     handle::{LeaderNews, Leadership, LeadershipWatch, LogEnds, Raft, Voter},

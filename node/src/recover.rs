@@ -18,8 +18,12 @@ use std::{
 };
 
 use wardlock_link::random;
-use wardlock_machine::{Batch, Command, Incarnation, Machine, RangeEpoch, Term, WallMs};
+use wardlock_machine::{
+    Incarnation, Machine, RangeEpoch, Term, WallMs,
+    internal::{Batch, Command},
+};
 use wardlock_placement::{Change, GroupId, NodeId, PLACEMENT, ReplicaId, ShardMap};
+use wardlock_wire::internal::legacy;
 use wardlock_wire::{
     policy::{AccessMode, Policy},
     raft::{LogPos, Members, Payload},
@@ -108,7 +112,8 @@ impl Survivor {
             match entry.payload {
                 Payload::Members(members) => end.members = members,
                 Payload::Data(data) if id != PLACEMENT => {
-                    let batch = postcard::from_bytes::<Batch>(&data).ok().filter(|batch| !batch.commands.is_empty());
+                    let is_change = |command: &Command| !matches!(command, Command::TrimHistory { .. });
+                    let batch = legacy::read_entry(&data).ok().filter(|batch| batch.commands.iter().any(is_change));
                     end.changed = batch.map(|batch| batch.wall).or(end.changed);
                 }
                 Payload::Data(_) | Payload::Blank => {}
@@ -129,8 +134,8 @@ impl Survivor {
             match &mut state {
                 _ if covered.is_some_and(|covered| entry.pos.index <= covered.index) => {}
                 StateMachine::Shard(machine) => {
-                    let batch = crate::raft::begin_entry(machine, &data).map_err(unusable(path))?;
-                    machine.follow(Term(entry.pos.term), batch);
+                    let batch = legacy::read_entry(&data).map_err(unusable(path))?;
+                    machine.follow_entry(Term(entry.pos.term), batch);
                 }
                 // A refused change is refused on every replica.
                 StateMachine::Placement(placement) => {
@@ -254,7 +259,7 @@ impl Recovery {
 }
 
 fn apply(machine: &mut Machine, term: Term, wall: WallMs, command: Command) {
-    machine.follow(term, Batch { at: machine.now(), wall, epoch: machine.epoch(), commands: vec![command] });
+    machine.follow_entry(term, Batch { at: machine.now(), wall, epoch: machine.epoch(), commands: vec![command] });
 }
 
 fn source(survivors: &[Survivor], id: GroupId) -> Result<Option<Source>, Error> {

@@ -19,7 +19,10 @@ use std::{collections::BTreeMap, sync::atomic::Ordering};
 use futures_util::future::join_all;
 use support::{Cluster, TIMEOUT, key, open_session};
 use wardlock_client::Client;
-use wardlock_machine::{Acquire, Command, Outcome, Query, RequestId, SessionId};
+use wardlock_machine::{
+    RequestId, SessionId,
+    internal::{Acquire, Command, Outcome, Query},
+};
 
 const CLIENTS: u64 = 200;
 const SESSIONS: usize = 20;
@@ -60,7 +63,7 @@ async fn work(client: &Client, session: SessionId, number: u64, operations: u64)
     for _ in 0..operations {
         let (name, is_write) = picker.pick();
         if !is_write {
-            client.raw().read(Query::Object { key: key(&name) }, TIMEOUT).await.expect("a read");
+            client.shards().read(Query::Object { key: key(&name) }, TIMEOUT).await.expect("a read");
             continue;
         }
         writes += 1;
@@ -70,7 +73,7 @@ async fn work(client: &Client, session: SessionId, number: u64, operations: u64)
             None => Command::Acquire(Acquire::new(session, request, key(&name))),
         };
         let name = command.key().cloned();
-        if let Outcome::Granted(grant) = client.raw().write(command, TIMEOUT).await.expect("a write") {
+        if let Outcome::Granted(grant) = client.shards().write(command, TIMEOUT).await.expect("a write") {
             held = name.map(|key| (key, grant.lock_id));
         }
     }

@@ -76,14 +76,16 @@ impl Level {
     /// this level, never a map or a data directory.
     pub const HEALTH: Level = Level(4);
     /// Memory budgets: the nodes' reports to each other, and log entries that trim a shard's history. It also has
-    /// the commands of the etcd front. A cluster gets this level when it first needs either.
+    /// the commands of the etcd front. An upgraded cluster gets this level when it first needs either.
     pub const BUDGET: Level = Level(5);
-    /// The highest level of a map or a data directory.
-    pub const STORED: Level = Level::BUDGET;
-    /// The level that a cluster gets by itself, once all its nodes read it.
+    /// Commands, calls and refusals under their own names, and the call that finalizes an upgrade.
+    pub const EXTENSIBLE: Level = Level(6);
+    /// The highest level of a map or a data directory. A new cluster starts with it, if all its nodes read it.
+    pub const STORED: Level = Level::EXTENSIBLE;
+    /// The level that a running cluster gets by itself, once all its nodes read it.
     pub const UPGRADED: Level = Level::ELASTIC;
     /// The level of this program.
-    pub const LATEST: Level = Level::BUDGET;
+    pub const LATEST: Level = Level::EXTENSIBLE;
 }
 
 impl Default for Level {

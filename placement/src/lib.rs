@@ -69,3 +69,9 @@ pub use progress::*;
 pub use reshape::*;
 pub use roster::*;
 pub use routes::*;
+
+/// For Wardlock's own crates. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::plan::version::{HeldBack, finalize};
+}

@@ -21,6 +21,7 @@ pub(crate) mod members;
 pub(crate) mod moves;
 mod orders;
 mod place;
+pub(crate) mod version;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+mod compat;
 mod connections;
 pub mod dns;
 pub mod etcd;
@@ -18,8 +19,6 @@ pub mod link;
 mod logins;
 pub mod open_files;
 pub mod redis;
-#[doc(hidden)]
-pub mod ttl_cap;
 pub mod webhook;
 
 #[doc(no_inline)]
@@ -38,11 +37,17 @@ use wardlock_client::internal::{blocked_text, limit_text};
 use wardlock_link::address_shares;
 pub use wardlock_link::{LogThrottle, random, tls};
 
+#[doc(hidden)]
+pub use self::compat::ttl_cap;
+
 /// The whole of [`wardlock_client`], with its low-level types.
 pub mod client {
     #[doc(no_inline)]
     pub use wardlock_client::{
-        internal::*,
+        internal::{
+            ElectionSource, EventSource, LeaderChange, LeaderTracker, PatternIndex, blocked_text, failing_fast, fetch,
+            finishing, in_background, less_drift, limit_text, node_delays, record_run, split_bearer, split_host_port,
+        },
         raw::{AcquireSetError, AcquiredLock, AcquiredSet, Dialer, DirectDialer, LockSetRequest, SetId},
         *,
     };

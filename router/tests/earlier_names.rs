@@ -1,6 +1,7 @@
 //! A program written for `wardlock-router` 0.1.0 still compiles: it names every public item of that release, and calls
 //! every method of its client. This file compiles against that release too, so only add to it.
 
+#![allow(clippy::disallowed_methods)]
 #![allow(deprecated, reason = "the deprecated names are under test")]
 #![allow(dead_code, unused_imports, reason = "compiling it is the test")]
 

@@ -13,6 +13,8 @@ from promises import promises
 
 HERE = Path(__file__).resolve().parent
 UNRELEASED = HERE / "unreleased.txt"
+# openraft 0.10.2 gave this trait more associated types, so the line of a release that has an alpha of it cannot hold.
+CHANGED_BY_DEPENDENCY = "wardlock_node::raft::types::Types implements openraft::RaftTypeConfig with "
 
 
 def document(metadata: Json, published: list[Json], libraries: list[str]) -> Path:
@@ -63,6 +65,7 @@ def main() -> None:
     for file in releases:
         version = file.name.removesuffix(".txt.gz")
         released = set(gzip.decompress(file.read_bytes()).decode().splitlines())
+        released = {line for line in released if not line.startswith(CHANGED_BY_DEPENDENCY) or "Membership = " in line}
         current = promises(exports, released) | features
         if broken := released - current:
             subjects = {line.split()[0] for line in broken}

@@ -50,8 +50,10 @@ class Exports:
                 self.items.setdefault((name, int(key)), defined.setdefault((kind, *path), foreign))
 
         self.paths: dict[Item, list[str]] = defaultdict(list)
+        self.internal: set[Item] = set()
         for name, crate in crates.items():
             self.visit(self.items[name, crate["root"]], name, ())
+        self.internal -= self.paths.keys()
 
     def children(self, parent: Item, ids: list[int]) -> Iterator[Item]:
         return (self.items[parent.crate, key] for key in ids if (parent.crate, key) in self.items)
@@ -87,6 +89,8 @@ class Exports:
         self.paths[item].append(path)
         if item.kind == "module" and item.inner and item not in parents:
             for (name, _), child in self.names(item).items():
-                # Such a module can change in any release.
-                if (child.kind, name) != ("module", "internal"):
+                # Such a module can change in any release, as can the macros that it exports: they must be in the root.
+                if (child.kind, name) == ("module", "internal"):
+                    self.internal.update(self.names(child).values())
+                elif child.kind != "macro" or not name.startswith("__"):
                     self.visit(child, f"{path}::{name}", (*parents, item))

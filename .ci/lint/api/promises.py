@@ -12,6 +12,8 @@ from collections.abc import Iterator, Set
 from exports import Exports, Item, Json, tagged
 from signatures import Printer, listed
 
+# Stands for a type that only an `internal` module exports. An item with one in its signature promises nothing.
+INTERNAL = "<internal>"
 TYPE_KINDS = ("struct", "enum", "trait", "type_alias")
 # No program can name the unstable ones, and unwind safety changes with almost any private field.
 IGNORED_TRAITS = {"Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone", "UnwindSafe", "RefUnwindSafe"}
@@ -19,7 +21,8 @@ IGNORED_TRAITS = {"Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone"
 
 def promises(exports: Exports, released: Set[str] = frozenset()) -> set[str]:
     """A type goes by the path that it has in `released`, if that still leads to it. So it can move or get a new name."""
-    return set(Lister(exports, {line.split()[-1] for line in released if " names " in line}).all())
+    lines = Lister(exports, {line.split()[-1] for line in released if " names " in line}).all()
+    return {line for line in lines if INTERNAL not in line}
 
 
 class Lister:
@@ -46,6 +49,8 @@ class Lister:
 
         if item.inner is None:
             return f"{item.crate}::{item.name}"
+        if item in self.exports.internal:
+            return INTERNAL
         if item not in self.names:
             unexported = f"{item.crate}::_::{item.name}"
             self.names[item] = min(self.exports.paths.get(item, [unexported]), key=rank)

@@ -17,6 +17,7 @@ BREAKS = {
     "narrowed_glob": "pub struct S; pub mod m { pub struct T; } --- pub use first::«*|S»;",
     "shadowed_glob": "pub struct S; --- pub use first::*; «|pub struct S;»",
     "reexported_internal": "pub mod internal { pub fn f(«|_: u8») {} } --- pub use first::internal::*;",
+    "internal_argument": "pub struct S; pub mod internal { pub struct S; } pub fn f(_: «S|internal::S») {}",
     "new_field": "pub struct S { pub a: u8, «|pub b: u8» }",
     "new_private_field": "pub struct S(pub u8, «|u8»);",
     "new_variant": "pub enum E { A, «|#[doc(hidden)] B» }",
@@ -50,6 +51,7 @@ COMPATIBLE = {
     "respelled": "pub struct S; impl S { pub fn f<A«: Send|»>(«a|b»: A) -> «S|Self where A: Send» { S } }",
     "boxed_future": "pub «async|» fn f(_: &u8) -> «u8|std::pin::Pin<Box<dyn Future<Output = u8> + Send + '_>>» { todo!() }",
     "changed_internal": "pub mod internal { pub enum E { A, «|B» } }",
+    "takes_internal": "pub mod internal { pub enum E { A, «|B» } } pub fn «f|g»(_: internal::E) {}",
 }
 
 

@@ -11,7 +11,10 @@ use std::{
 
 use wardlock_client::{Client, Error};
 use wardlock_placement::{Routes, ShardMap, hash_name};
-use wardlock_protocol::{Acquire, Answer, ClientInfo, Command, LockId, Metadata, Millis, Mode, Outcome, Query};
+use wardlock_protocol::{
+    ClientInfo, LockId, Metadata, Millis, Mode,
+    internal::{Acquire, Answer, Command, Outcome, Query},
+};
 use wardlock_wire::KeptAlive;
 
 use super::{
@@ -55,7 +58,7 @@ impl Quic {
         let client = self.of_session(session);
         let id = client.raw().new_session_id();
         let holder = ClientInfo { client_id: format!("load-{session}"), ttl: millis(ttl), metadata: Metadata::new() };
-        match client.raw().write(Command::OpenSession { session: id, holder }, TIMEOUT).await.map_err(failure)? {
+        match client.shards().write(Command::OpenSession { session: id, holder }, TIMEOUT).await.map_err(failure)? {
             Outcome::Opened { .. } => self.sessions.set(session, id),
             other => Err(unexpected(&other)),
         }
@@ -63,7 +66,7 @@ impl Quic {
 
     pub(crate) async fn close(&self, session: u32) -> Result<(), Failure> {
         let id = self.sessions.id(session)?;
-        let closed = self.of_session(session).raw().write(Command::CloseSession { session: id }, TIMEOUT).await;
+        let closed = self.of_session(session).shards().write(Command::CloseSession { session: id }, TIMEOUT).await;
         match closed.map_err(failure)? {
             Outcome::Closing | Outcome::Done | Outcome::Ended => Ok(()),
             other => Err(unexpected(&other)),
@@ -85,7 +88,7 @@ impl Quic {
             wait: millis(options.wait),
             ..Acquire::new(request.session, request.id(), key(name))
         };
-        match client.raw().write(Command::Acquire(acquire()), TIMEOUT.saturating_add(options.wait)).await {
+        match client.shards().write(Command::Acquire(acquire()), TIMEOUT.saturating_add(options.wait)).await {
             Ok(Outcome::Granted(grant)) => {
                 let LockId { session, token, .. } = grant.lock_id;
                 // The waiting time is in whole milliseconds.
@@ -100,7 +103,7 @@ impl Quic {
             Ok(other) => Err(unexpected(&other)),
             Err(error) => {
                 if error == Error::OutcomeUnknown {
-                    client.raw().cancel_acquire(acquire());
+                    client.shards().cancel_acquire(acquire());
                 }
                 Err(failure(error))
             }
@@ -111,7 +114,7 @@ impl Quic {
         let request = self.sessions.begin(session)?;
         let (key, lock_id) = held(name, grant);
         let command = Command::Renew { request: request.id(), key, lock_id, lease: Some(millis(lease)) };
-        match self.of_session(session).raw().write(command, TIMEOUT).await.map_err(failure)? {
+        match self.of_session(session).shards().write(command, TIMEOUT).await.map_err(failure)? {
             Outcome::Renewed(_) => Ok(true),
             other => check_ended(&other),
         }
@@ -121,14 +124,20 @@ impl Quic {
         let request = self.sessions.begin(session)?;
         let (key, lock_id) = held(name, grant);
         let command = Command::Release { request: request.id(), key, lock_id };
-        match self.of_session(session).raw().write(command, TIMEOUT).await.map_err(failure)? {
+        match self.of_session(session).shards().write(command, TIMEOUT).await.map_err(failure)? {
             Outcome::Released => Ok(true),
             other => check_ended(&other),
         }
     }
 
     pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
-        match self.of_session(session).raw().read(Query::Object { key: key(name) }, TIMEOUT).await.map_err(failure)? {
+        match self
+            .of_session(session)
+            .shards()
+            .read(Query::Object { key: key(name) }, TIMEOUT)
+            .await
+            .map_err(failure)?
+        {
             Answer::Object(object) => Ok(object.and_then(|o| Some(o.holders.first()?.lock_id.token.0))),
             _ => Err(Failure::new("unexpected answer")),
         }

@@ -6,18 +6,18 @@ mod shard;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_node::disk::log::inspect::{self, RowRecord};
 use wardlock_placement::{
     Change, GroupId, HashKey, MapVersion, Node, NodeId, Placement, ReplicaId, limits as placement_limits,
 };
 use wardlock_wire::{
-    ANY_CLUSTER, Body, ClientCertificate, Finding, GroupStatus, Heat, Hello, IdleGroup, KeptAlive, Lane, LeaderAnswer,
-    LeaderQuery, LeadershipClaim, Message, NodeHealth, Op, Outstanding, Refusal, Report, Response, Standing, Status,
-    VERSION, Vitals,
+    ANY_CLUSTER, ClientCertificate, Finding, GroupStatus, Heat, Hello, IdleGroup, KeptAlive, Lane, LeaderAnswer,
+    LeaderQuery, LeadershipClaim, NodeHealth, Outstanding, Report, Standing, Status, VERSION, Vitals,
     access::{AccessCall, Credential, PolicySync, Proof},
     backup::{BackupAnswer, BackupCall, BackupId},
-    frame::encode,
+    frame::write,
+    internal::{Body, Message, Op, Refusal, Response},
     policy::{Edit, RulesFile},
     raft::{Entry, LogPos, Members, Payload, RaftReply, RaftRequest, SnapshotMeta, Vote},
 };
@@ -109,11 +109,11 @@ fn all_messages() -> Vec<Message> {
 
     let furnished = machine::furnished();
     let mut answers: Vec<Response> =
-        all_queries().iter().map(|query| Response::Answer(furnished.query(query))).collect();
+        all_queries().iter().map(|query| Response::Answer(furnished.answer(query))).collect();
     answers.extend(replies().into_iter().map(Response::Raft));
     let (mut outcomes, mut machine) = (Vec::new(), furnished);
     let batch = Batch { at: Stamp(40), wall: WallMs(40), epoch: RangeEpoch(1), commands: all_commands() };
-    machine.apply(Term(1), batch, &mut outcomes, &mut Effects::default());
+    machine.apply_entry(Term(1), batch, &mut outcomes, &mut Effects::default());
     answers.extend(outcomes.into_iter().map(Response::Outcome));
     let status = GroupStatus {
         group,
@@ -166,7 +166,7 @@ pub fn frames() -> Vec<Vec<u8>> {
     let stream = |messages: &[Message]| {
         let mut stream = BytesMut::new();
         for message in messages {
-            encode(message, Lane::Bulk.frame_bytes(), &mut stream).expect("a small message");
+            write(message, Lane::Bulk.frame_bytes(), &mut stream).expect("a small message");
         }
         stream
     };

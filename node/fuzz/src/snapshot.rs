@@ -1,6 +1,6 @@
 //! Fuzzing of shard snapshots.
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::{
     machine::{Pair, held, objects},

@@ -3,8 +3,9 @@
 use bytes::BytesMut;
 use wardlock_node::raft::types;
 use wardlock_wire::{
-    Lane, Message,
-    frame::{Decoder, FrameError, encode, encode_call},
+    Lane,
+    frame::{Decoder, FrameError, write, write_call},
+    internal::{Message, legacy},
     raft::{Payload, RaftReply, RaftRequest},
 };
 
@@ -37,7 +38,7 @@ pub fn frames(data: &[u8]) {
     let (mut arrived, mut messages, mut rest) = (BytesMut::new(), Vec::new(), stream);
     let end = within(ample(stream.len()), "decoding frames", || {
         loop {
-            match decoder.next(&mut arrived) {
+            match decoder.decode(&mut arrived) {
                 Ok(Some(message)) => messages.push(message),
                 Ok(None) if rest.is_empty() => break End::Waits(arrived.len()),
                 Ok(None) => {
@@ -79,36 +80,50 @@ fn reference(limit: usize, mut stream: &[u8]) -> (Vec<Message>, End) {
 ///
 /// A decoded message takes no more bytes when it is encoded, and decodes to the same. With a bound of one byte less it
 /// is refused, and the buffer stays unchanged. A call is encoded in the same way from a borrowed body.
+///
+/// The frozen types read the same bytes as the same message, and reading earlier forms never panics.
 pub fn messages(data: &[u8]) {
     let decoded = within(ample(data.len()), "decoding a message", || postcard::take_from_bytes::<Message>(data));
+    if let Ok(released) = postcard::from_bytes::<wardlock_wire::Message>(data) {
+        match (released, &decoded.as_ref().expect("the successors read all that was released").0) {
+            (wardlock_wire::Message::Call { body, .. }, Message::Call { body: read, .. }) => {
+                assert_eq!(*read, body.into())
+            }
+            (wardlock_wire::Message::Reply { result, .. }, Message::Reply { result: read, .. }) => {
+                assert_eq!(*read, result.map(Into::into).map_err(Into::into));
+            }
+            (hello, read) => assert_eq!(format!("{read:?}"), format!("{hello:?}")),
+        }
+    }
     let Ok((message, rest)) = decoded else { return };
     let mut frame = BytesMut::new();
     let limit = Lane::Bulk.frame_bytes();
-    encode(&message, limit, &mut frame).expect("a received message fits a frame");
+    write(&message, limit, &mut frame).expect("a received message fits a frame");
     let length = frame.len() - 4;
     assert!(length <= data.len() - rest.len(), "an encoded message is longer than its input");
     let mut again = frame.clone();
     assert_eq!(
-        Decoder::new(limit).next(&mut again),
+        Decoder::new(limit).decode(&mut again),
         Ok(Some(message.clone())),
         "the encoded message decodes to another"
     );
     assert!(again.is_empty());
 
     let mut tight = BytesMut::from(&b"before"[..]);
-    encode(&message, length, &mut tight).expect("it fits a bound of its own length");
+    write(&message, length, &mut tight).expect("it fits a bound of its own length");
     assert_eq!(&tight[6..], &frame[..]);
     tight.truncate(6);
     if let Some(less) = length.checked_sub(1) {
-        let refused = encode(&message, less, &mut tight);
+        let refused = write(&message, less, &mut tight);
         assert!(matches!(refused, Err(FrameError::TooLong { .. })), "{refused:?}");
     }
     assert_eq!(&tight[..], b"before", "a refused message changed the buffer");
 
     if let Message::Call { id, body } = &message {
         let mut call = BytesMut::new();
-        encode_call(*id, body, limit, &mut call).expect("the same as encoding the message");
+        write_call(*id, body, limit, &mut call).expect("the same as encoding the message");
         assert_eq!(call, frame);
+        legacy::write_call(&legacy::read_credential(legacy::read_call(body.clone())));
     }
 }
 

@@ -10,7 +10,7 @@
 
 use std::hint::black_box;
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 /// Commands in one log entry.
 const BATCH: usize = 8;
@@ -55,7 +55,7 @@ impl Shards {
             let machine = &mut self.machines[shard];
             let (at, wall, epoch) = (Stamp(self.now / 64), WallMs(1_700_000_000_000 + self.now), machine.epoch());
             let mut effects = Effects::default();
-            machine.apply(Term(1), Batch { at, wall, epoch, commands }, &mut all, &mut effects);
+            machine.apply_entry(Term(1), Batch { at, wall, epoch, commands }, &mut all, &mut effects);
             black_box(effects);
         }
         all
@@ -68,7 +68,7 @@ impl Shards {
             self.now += 1;
             let machine = &mut self.machines[shard];
             let (at, wall, epoch) = (Stamp(self.now / 64), WallMs(1_700_000_000_000 + self.now), machine.epoch());
-            machine.follow(Term(1), Batch { at, wall, epoch, commands });
+            machine.follow_entry(Term(1), Batch { at, wall, epoch, commands });
         }
     }
 
@@ -128,13 +128,13 @@ impl Shards {
 
     #[inline(never)]
     fn query_held(&self, queries: &[(usize, Query)]) -> usize {
-        queries.iter().map(|(shard, query)| size_of_val(&black_box(self.machines[*shard].query(query)))).sum()
+        queries.iter().map(|(shard, query)| size_of_val(&black_box(self.machines[*shard].answer(query)))).sum()
     }
 
     #[inline(never)]
     fn query_free(&self, queries: &[(usize, Query)]) -> usize {
         black_box("query_free");
-        queries.iter().map(|(shard, query)| size_of_val(&black_box(self.machines[*shard].query(query)))).sum()
+        queries.iter().map(|(shard, query)| size_of_val(&black_box(self.machines[*shard].answer(query)))).sum()
     }
 
     #[inline(never)]

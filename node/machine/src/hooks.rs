@@ -15,7 +15,7 @@ mod backup;
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{collections::shared_map::SharedMap, config::values::ApplyTime, sessions::dedup::DedupTable};
 
@@ -293,6 +293,13 @@ impl Hooks {
             hooks.dead_bytes -= hook.dead_bytes;
             CachedOutcome::Changed { epoch: hooks.next_epoch(), letters: hook.dead.len() as u32 }
         })
+    }
+
+    /// Remembers an idempotency key. It shares the table and the stored outcome of a deletion that found no webhook, so
+    /// that it finds the keys which the shard recorded before cluster version 6.
+    pub(crate) fn record_key(&mut self, request: u128, at: &ApplyTime) -> Outcome {
+        self.once(request, at, |_| CachedOutcome::NoHook);
+        Outcome::KeyRecorded
     }
 
     /// Queues a webhook's dead letters for another delivery, or deletes them.

@@ -85,6 +85,7 @@
 //! - shared parts: `collections` `counters` `effects` `budget` `heap` `viewer` `backup`
 //! - state: `sessions` `events` `config` `hooks` `locks` `services`
 //! - the whole, with the code behind each command and query: `machine`
+//! - the types and methods of earlier releases: `compat`
 //!
 //! The commands, queries and events themselves come from [`wardlock_protocol`], and are re-exported here.
 
@@ -93,6 +94,7 @@
 mod backup;
 mod budget;
 mod collections;
+mod compat;
 mod config;
 mod counters;
 mod effects;
@@ -106,7 +108,8 @@ mod sessions;
 mod viewer;
 
 pub use backup::{Footprint, HolderTimes, Saved, SavedHook, SavedValue};
-pub use effects::{AnsweredWaiter, Contended, Effects};
+pub use compat::{AnsweredWaiter, Effects};
+pub use effects::Contended;
 pub use hooks::HookWork;
 pub use machine::{
     Attachment, CountCursor, Cut, CutPage, Frozen, Holdings, LimitUse, Machine, RestoreError, SnapshotSink, Usage,
@@ -115,12 +118,19 @@ pub use machine::{
 pub use viewer::{SeesAll, Viewer};
 pub use wardlock_protocol::*;
 
-/// For Wardlock's own crates. It can change in any release.
+/// For Wardlock's own crates: all that the crate's root exports, with the successors in place of the frozen types. It can
+/// change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::machine::{
-        memory::{MemoryUsers, added_memory, client_id, history_bytes, memory_bytes, name_prefix, trim_history},
-        restore_from,
+    pub use wardlock_protocol::internal::{Acquire, Answer, Batch, CREATE_REVISION, Command, Outcome, Query};
+
+    pub use crate::{
+        effects::{AnsweredWaiter, Effects},
+        machine::{
+            memory::{MemoryUsers, added_memory, client_id, history_bytes, memory_bytes, name_prefix},
+            restore_from,
+        },
+        *,
     };
 }
 

@@ -1,6 +1,6 @@
 //! The machine: its clock, its range, and the method behind each command.
 
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{
     collections::table::{LockHandle, RingAt},
@@ -25,7 +25,7 @@ mod acquire;
 mod attach;
 mod cost;
 mod cut;
-mod extended;
+mod etcd;
 mod floor;
 mod grants;
 mod holdings;
@@ -84,13 +84,15 @@ impl Machine {
     /// Applies one log entry. Appends one outcome for each command, in order, and the effects.
     ///
     /// `term` is the entry's own log term. The result depends on nothing but the state, the term and the batch.
-    pub fn apply(&mut self, term: Term, batch: Batch, outcomes: &mut Vec<Outcome>, effects: &mut Effects) {
+    #[doc(hidden)]
+    pub fn apply_entry(&mut self, term: Term, batch: Batch, outcomes: &mut Vec<Outcome>, effects: &mut Effects) {
         outcomes.reserve(batch.commands.len());
         self.run(term, batch, Some((outcomes, effects)));
     }
 
     /// Applies one log entry on a follower: the state changes as with [`Machine::apply`], but no outcome is built.
-    pub fn follow(&mut self, term: Term, batch: Batch) {
+    #[doc(hidden)]
+    pub fn follow_entry(&mut self, term: Term, batch: Batch) {
         self.run(term, batch, None);
     }
 
@@ -104,7 +106,7 @@ impl Machine {
         for command in batch.commands {
             let lazy = match self.stale(epoch, &command) {
                 Some(current) => Outcome::StaleEpoch { current }.into(),
-                None => match self.blocked_by_txn(&command) {
+                None => match self.write_blocked_by(&command) {
                     Some(waits) => waits.into(),
                     None => self.execute(command, &mut cx),
                 },
@@ -133,6 +135,7 @@ impl Machine {
                 self.set_range((first, last), epoch, incarnation, cx)
             }
             Command::Tick => self.tick(cx),
+            Command::TrimHistory { keep } => self.trim_history(keep as usize),
 
             Command::OpenSession { session, holder } => self.home.open(session, holder, None, incarnation, cx),
             Command::OpenOwnedSession { session, holder, owner } => {
@@ -171,6 +174,8 @@ impl Machine {
             Command::DropSession { session, reason } => self.drop_session(session, reason, cx),
 
             Command::Acquire(acquire) => return self.acquire(acquire, cx),
+            Command::ReplaceHolder { token, by } => return self.replace_holder(token, by, cx),
+            Command::NumberWaiter { session, key } => self.number_waiter(session, &key),
             Command::Release { request, key, lock_id } => return self.release(request, key, lock_id, cx),
             Command::Renew { request, key, lock_id, lease } => {
                 return self.renew(request, key, lock_id, lease, cx);
@@ -206,6 +211,10 @@ impl Machine {
             Command::DropHook { request, key } => {
                 let now = self.at(cx);
                 told(self.hooks.drop_hook(request, &key, &now), cx)
+            }
+            Command::RecordKey { request, .. } => {
+                let now = self.at(cx);
+                self.hooks.record_key(request, &now)
             }
             Command::SettleDead(ask) => {
                 let now = self.at(cx);

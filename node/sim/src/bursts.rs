@@ -6,7 +6,10 @@ use futures_util::future::join_all;
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use tokio::{task::JoinSet, time::sleep};
 use wardlock_client::{Client, Error};
-use wardlock_machine::{Acquire, ClientInfo, Command, Key, Metadata, Millis, Name, Outcome, SessionId};
+use wardlock_machine::{
+    ClientInfo, Key, Metadata, Millis, Name, SessionId,
+    internal::{Acquire, Command, Outcome},
+};
 use wardlock_node::internal::{memory_used, set_memory};
 use wardlock_placement::NodeId;
 
@@ -69,7 +72,7 @@ pub(crate) async fn leak_and_recover(client: &Client, cluster: &Cluster, random:
         return Err(format!("a leak ends with {:?} and {used} of {budget} bytes on node {node}", errors.first()));
     }
     for session in sessions {
-        let closed = client.raw().write(Command::CloseSession { session }, TIMEOUT).await;
+        let closed = client.shards().write(Command::CloseSession { session }, TIMEOUT).await;
         closed.map_err(|error| format!("a full cluster does not close a session: {error}"))?;
     }
     // The run's last writes show that service has returned.
@@ -81,14 +84,14 @@ pub(crate) async fn leak_and_recover(client: &Client, cluster: &Cluster, random:
 /// Returns the errors of the calls.
 async fn burst(client: &Client, session: SessionId, ttl: Millis) -> Vec<Error> {
     let holder = ClientInfo { client_id: "burst".into(), ttl, metadata: Metadata::new() };
-    if let Err(error) = client.raw().write(Command::OpenSession { session, holder }, TIMEOUT).await {
+    if let Err(error) = client.shards().write(Command::OpenSession { session, holder }, TIMEOUT).await {
         return vec![error];
     }
     let acquires = (0..ACQUIRES).map(|number| {
         let key = Key::lock(Name::new(&format!("burst/{{{session}}}/{number}")).expect("names are valid"));
         let metadata = Metadata::from([(String::from("padding"), "x".repeat(METADATA_BYTES))]);
         let acquire = Acquire { metadata, ..Acquire::new(session, client.raw().new_request_id(), key) };
-        client.raw().write(Command::Acquire(acquire), TIMEOUT)
+        client.shards().write(Command::Acquire(acquire), TIMEOUT)
     });
     join_all(acquires).await.into_iter().filter_map(Result::<Outcome, _>::err).collect()
 }

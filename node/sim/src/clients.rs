@@ -22,7 +22,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{sync::watch, time::sleep};
 use wardlock_client::{BootTime, Client, Session, SessionState};
 use wardlock_link::memory::MemoryNetwork;
-use wardlock_machine::{Key, LockId, Name, Object, Query};
+use wardlock_machine::{Key, LockId, Name, Object, internal::Query};
 
 use crate::{
     clock::{DRIFT_PPM, Drifting},
@@ -78,8 +78,8 @@ pub async fn read(client: &Client, run_log: &RunLog, name: &str, timeout: Durati
     let op = run_log.op();
     run_log.record(Event::ReadBegan { op, name: name.to_owned() });
     let key = Key::lock(Name::new(name).expect("names are valid"));
-    match client.raw().read(Query::Object { key }, timeout).await {
-        Ok(wardlock_machine::Answer::Object(object)) => {
+    match client.shards().read(Query::Object { key }, timeout).await {
+        Ok(wardlock_machine::internal::Answer::Object(object)) => {
             let holders = holders(object);
             run_log.record(Event::Read { op, name: name.to_owned(), holders: holders.clone() });
             Some(holders)

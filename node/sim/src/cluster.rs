@@ -13,7 +13,10 @@ use std::{
 use rand::{RngExt, rngs::StdRng};
 use tokio::sync::{mpsc, watch};
 use wardlock_link::{Transport, memory::MemoryNetwork};
-use wardlock_machine::{Answer, Query, SessionView};
+use wardlock_machine::{
+    SessionView,
+    internal::{Answer, Query},
+};
 use wardlock_node::{
     config::Timing,
     disk::{
@@ -24,7 +27,7 @@ use wardlock_node::{
     internal,
 };
 use wardlock_placement::{Goal, GroupId, NodeId, PLACEMENT, ReplicaId, ShardMap};
-use wardlock_wire::{Body, Lane};
+use wardlock_wire::{Lane, internal::Body};
 
 use crate::{
     checks::{FinalState, ReplicaState},
@@ -300,7 +303,7 @@ impl Cluster {
     pub fn transfer(&self, group: GroupId, to: NodeId) {
         if let Some(from) = self.leader(group) {
             // The result does not matter: a transfer is one more disturbance.
-            tokio::spawn(self.operator.call(from, Lane::Urgent, Body::Transfer { group, to }));
+            tokio::spawn(self.operator.send(from, Lane::Urgent, Body::Transfer { group, to }));
         }
     }
 
@@ -409,7 +412,7 @@ fn sessions(machine: &wardlock_machine::Machine) -> Vec<SessionView> {
     let mut all: Vec<SessionView> = Vec::new();
     loop {
         let after = all.last().map(|view| view.session);
-        match machine.query(&Query::Sessions { after, limit: u32::MAX }) {
+        match machine.answer(&Query::Sessions { after, limit: u32::MAX }) {
             Answer::Sessions(page) if !page.is_empty() => all.extend(page),
             _ => return all,
         }

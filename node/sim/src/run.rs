@@ -13,8 +13,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 use wardlock_client::Client;
+use wardlock_link::internal::set_level;
 use wardlock_machine::Name;
 use wardlock_node::config::Timing;
+use wardlock_placement::Level;
 use wardlock_placement::NodeId;
 
 use crate::{
@@ -228,11 +230,20 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
 /// Starts the nodes, and waits until they serve the operator.
 async fn start(cluster: &mut Cluster, operator: &Client, run_log: &RunLog, random: &mut StdRng) -> Verdict {
     cluster.network.set_seed(random.random());
+    // Such a cluster logs the earlier forms, and its first node speaks them.
+    let is_upgraded = random.random_ratio(1, 3);
+    if is_upgraded {
+        set_level(&cluster.network, NodeId(1), Level::HEALTH);
+    }
     for node in 1..=cluster.shape.nodes {
         cluster.start(NodeId(node)).await;
     }
     if !becomes_healthy(cluster, true).await || operator.ready(HEALTHY_WITHIN).await.is_err() {
         return Err(format!("the cluster does not start: {}", describe(cluster)));
+    }
+    if is_upgraded {
+        run_log.note("version 0.3.0 has bootstrapped the cluster, and node 1 runs 0.4.0");
+        set_level(&cluster.network, NodeId(1), Level::BUDGET);
     }
     run_log.record(Event::Healthy);
     cluster.watch();

@@ -9,8 +9,14 @@ use std::{
 };
 
 use wardlock_link::{Audience, Replier};
-use wardlock_machine::{Blocked, Command, Key, KeyTag, Kind, Machine, Name, Outcome, SeesAll, Viewer, WallMs};
-use wardlock_wire::{Refusal, Response, policy::AccessMode};
+use wardlock_machine::{
+    Blocked, Key, KeyTag, Kind, Machine, Name, SeesAll, Viewer, WallMs,
+    internal::{Command, Outcome},
+};
+use wardlock_wire::{
+    internal::{Refusal, Response},
+    policy::AccessMode,
+};
 
 use super::{
     audit::Record,
@@ -20,7 +26,7 @@ use super::{
     quota::{Limited, Meter},
     rights::Rights,
     rule::{Extent, Need, RuleKind, Verb, kind_of},
-    rules::{Identified, Origin, Rules},
+    rules::{Identified, Origin, Purpose, Rules},
 };
 
 /// The identity that stands in the records for a credential that cannot be checked.
@@ -48,6 +54,7 @@ pub struct Caller {
 impl Caller {
     pub(super) fn new(
         origin: Origin,
+        purpose: Purpose,
         identified: Result<Identified, String>,
         rules: &Arc<Rules>,
         meters: &[Arc<Meter>],
@@ -59,7 +66,7 @@ impl Caller {
         Caller {
             version: rules.policy.version,
             is_enforced: rules.policy.mode == AccessMode::On || origin.is_stranger(),
-            is_finishing: origin.is_finishing(),
+            is_finishing: purpose == Purpose::Finish,
             meters: meters.cloned().collect(),
             sampled: (0..rights.entries()).map(|_| AtomicU32::new(u32::MAX)).collect(),
             rules: Arc::clone(rules),
@@ -95,9 +102,9 @@ impl Caller {
 
     /// Refuses a command that does more than [finish earlier work](finishing), if the caller may do only that.
     #[inline]
-    pub fn check_finishing(&self, command: &Command, machine: &Machine) -> Result<(), Refusal> {
+    pub(crate) fn authorize_finishing(&self, command: &Command, machine: &Machine) -> Result<(), Refusal> {
         match (self.is_finishing, &self.identified) {
-            (true, Ok(own)) if !finishing::allows(own, command, machine, self.records.clock.wall()) => {
+            (true, Ok(own)) if !finishing::may_send(own, command, machine, self.records.clock.wall()) => {
                 Err(Refusal::CredentialExpired)
             }
             _ => Ok(()),
@@ -126,20 +133,20 @@ impl Caller {
 
     /// Decides about a need, and records the decision.
     #[inline]
-    pub fn check(&self, need: &Need<'_>) -> Result<(), Refusal> {
-        self.require(need)?;
+    pub(crate) fn authorize(&self, need: &Need<'_>) -> Result<(), Refusal> {
+        self.authorize_quietly(need)?;
         if need.verb >= Verb::Break { self.use_privilege(need, None) } else { Ok(()) }
     }
 
     /// Like [`Caller::check`] for a privilege whose line in the audit says what it was used for.
-    pub fn check_for(&self, need: &Need<'_>, purpose: String) -> Result<(), Refusal> {
-        self.require(need)?;
+    pub(crate) fn authorize_for(&self, need: &Need<'_>, purpose: String) -> Result<(), Refusal> {
+        self.authorize_quietly(need)?;
         self.use_privilege(need, Some(purpose))
     }
 
     /// Like [`Caller::check`], but an allowed call gets no line in the audit, whatever its verb is.
     #[inline]
-    pub fn require(&self, need: &Need<'_>) -> Result<(), Refusal> {
+    pub(crate) fn authorize_quietly(&self, need: &Need<'_>) -> Result<(), Refusal> {
         if self.allows(need) { Ok(()) } else { self.refuse(need) }
     }
 
@@ -206,7 +213,7 @@ impl Caller {
 
     /// Decides about a call that would exceed a quota.
     #[cold]
-    pub fn exceeds(&self, meter: &Meter, limited: Limited) -> Result<(), Refusal> {
+    pub(crate) fn report_excess(&self, meter: &Meter, limited: Limited) -> Result<(), Refusal> {
         let (reason, result) = (meter.reason(limited), if self.is_enforced { "over-quota" } else { "observed" });
         let record = Record { result, detail: Some(reason.clone()), ..self.record() };
         self.records.audit.refused(record, self.records.clock.wall());
@@ -262,11 +269,13 @@ impl Viewer for Caller {
 }
 
 impl Audience for Caller {
+    wardlock_link::internal::released_methods!(Audience);
+
     fn caller(&self) -> &dyn Any {
         self
     }
 
-    fn redact(&self, response: &mut Response) {
+    fn filter(&self, response: &mut Response) {
         match response {
             Response::Outcome(Outcome::Deadlock(circle)) if self.is_enforced => {
                 // Each step waits for the next, so a gap would tell of waits that do not exist.
@@ -286,12 +295,14 @@ struct Below {
 }
 
 impl Audience for Below {
+    wardlock_link::internal::released_methods!(Audience);
+
     fn caller(&self) -> &dyn Any {
         &*self.caller
     }
 
-    fn redact(&self, response: &mut Response) {
-        self.caller.redact(response);
+    fn filter(&self, response: &mut Response) {
+        self.caller.filter(response);
         if let Response::Outcome(Outcome::Held(by) | Outcome::WaitTimeout(by)) = response {
             let Blocked { holders, holder_count, .. } = by;
             let before = holders.len();

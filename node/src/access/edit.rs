@@ -6,7 +6,7 @@ use wardlock_wire::policy::{AccessMode, Edit, Policy};
 use super::{
     needs::ADMINISTER,
     rulebook::Rulebook,
-    rules::{CONSOLE, Origin, Rules},
+    rules::{CONSOLE, Origin, Purpose, Rules},
 };
 
 /// The most tokens, and the most revoked identities.
@@ -72,7 +72,7 @@ pub fn check_way_back(next: &Rules, editor: &Origin, now: WallMs) -> Result<(), 
     if next.policy.mode != AccessMode::On {
         return Ok(());
     }
-    match next.identify(editor, now) {
+    match next.identify_for(editor, Purpose::Any, now) {
         Ok(editor) if next.rights(&editor).find(&ADMINISTER).is_some() => Ok(()),
         Ok(editor) => Err(format!(
             "this would lock you out: no rule would give {} {ADMINISTER}; add \"administer cluster\" to one of its roles",

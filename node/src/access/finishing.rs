@@ -1,22 +1,27 @@
 //! Lets an expired bearer token finish work of its identity, but start nothing.
 //!
 //! A gateway or a client owes its caller the cancel of a wait, the release of a late grant and the end of a set or a
-//! transaction, whenever the caller's token expires. It marks the token for these commands. The caller of a gateway
+//! transaction, whenever the caller's token expires. It sends these commands as `Body::Finish`. The caller of a gateway
 //! cannot, so a new HTTP request with an expired token is refused whatever it asks for.
 //!
 //! Lists show the ids of sessions and grants, so a leaked token could end them. Commands that name only these are
 //! therefore accepted for [`GRACE`]. The id of a transaction or of a gateway's request is known only to its sender, so
 //! commands that name one are accepted for as long as a wait may last.
 
-use wardlock_machine::{Acquire, Command, Convert, Machine, Millis, RequestId, Reserve, WallMs};
+use wardlock_machine::{
+    Convert, Machine, Millis, RequestId, Reserve, WallMs,
+    internal::{Acquire, Command},
+};
 
 use super::rules::Identified;
+#[doc(hidden)]
+pub use crate::compat::access::allows;
 
 /// How long after its expiry a token can release, deregister and close.
 pub const GRACE: Millis = Millis(600_000);
 
 /// Whether a caller whose token may have expired can send this command.
-pub fn allows(caller: &Identified, command: &Command, machine: &Machine, now: WallMs) -> bool {
+pub(crate) fn may_send(caller: &Identified, command: &Command, machine: &Machine, now: WallMs) -> bool {
     let owner = command.session().and_then(|session| machine.session_owner(session));
     if owner.is_some_and(|owner| *owner != caller.identity) {
         return false;
@@ -32,8 +37,9 @@ pub fn allows(caller: &Identified, command: &Command, machine: &Machine, now: Wa
         }
         Command::DecideTxn(_) => true,
         Command::Acquire(Acquire { request, .. })
+        | Command::ReplaceHolder { by: Acquire { request, .. }, .. }
         | Command::Convert(Convert { request, .. })
-        | Command::Reserve(Reserve { request, .. }) => may_name(request) && machine.is_known_retry(command),
+        | Command::Reserve(Reserve { request, .. }) => may_name(request) && machine.is_lock_retry(command),
         _ => false,
     }
 }
@@ -55,7 +61,7 @@ mod tests {
             cancel(RequestId::Native { seq: 1, low: 1 }),
             cancel(RequestId::Keyed { key: 7 }),
         ];
-        let at = |now| commands.each_ref().map(|command| allows(&caller, command, &Machine::new(), WallMs(now)));
+        let at = |now| commands.each_ref().map(|command| may_send(&caller, command, &Machine::new(), WallMs(now)));
         assert_eq!(at(GRACE.0 - 1), [true; 3]);
         assert_eq!(at(GRACE.0), [false, false, true]);
     }

@@ -13,8 +13,8 @@ use wardlock_link::{Peer, random};
 use wardlock_machine::{Key, Name};
 use wardlock_placement::NodeId;
 use wardlock_wire::{
-    Refusal,
     access::{Credential, Proof},
+    internal::Refusal,
     policy::{AccessMode, Policy},
 };
 
@@ -24,7 +24,7 @@ use super::{
     lock,
     quota::Meter,
     rule::{Need, Verb},
-    rules::{Origin, Rules},
+    rules::{Origin, Purpose, Rules},
     seen::Summary,
 };
 use crate::clock::Clock;
@@ -57,7 +57,7 @@ pub struct Generation {
     pub rules: Arc<Rules>,
     /// A meter for each of their quotas.
     pub meters: Vec<Arc<Meter>>,
-    callers: Mutex<random::Map<Origin, Arc<Caller>>>,
+    callers: Mutex<random::Map<(Origin, Purpose), Arc<Caller>>>,
 }
 
 /// The state that all callers share, over all versions.
@@ -156,7 +156,12 @@ impl Gate {
 
     /// The caller of a call. `None` if it may do everything: it is a node, or the mode is off.
     #[inline]
-    pub fn caller(&self, peer: &Peer, credential: Option<&Arc<Credential>>) -> Result<Option<Arc<Caller>>, Refusal> {
+    pub(crate) fn caller_of(
+        &self,
+        peer: &Peer,
+        credential: Option<&Arc<Credential>>,
+        purpose: Purpose,
+    ) -> Result<Option<Arc<Caller>>, Refusal> {
         let state = self.state();
         match (credential, &peer.client) {
             (None, _) if state == OPEN || peer.node.is_some() => Ok(None),
@@ -167,16 +172,16 @@ impl Gate {
                 if let Some(caller) = known.filter(|caller| caller.version == state) {
                     return Ok(Some(caller));
                 }
-                let caller = self.resolve(&Origin::of(peer, None))?;
+                let caller = self.caller_with(Origin::of(peer, None), Purpose::Any)?;
                 *kept = caller.clone().map(|caller| caller as _);
                 Ok(caller)
             }
-            _ => self.resolve(&Origin::of(peer, credential.cloned())),
+            _ => self.caller_with(Origin::of(peer, credential.cloned()), purpose),
         }
     }
 
     /// The caller with this evidence, under the present policy.
-    pub fn resolve(&self, origin: &Origin) -> Result<Option<Arc<Caller>>, Refusal> {
+    pub(crate) fn caller_with(&self, origin: Origin, purpose: Purpose) -> Result<Option<Arc<Caller>>, Refusal> {
         let Some(present) = self.present().filter(|present| present.rules.policy.mode != AccessMode::Off) else {
             return match self.is_pending() {
                 true => Err(Refusal::PolicyUnconfirmed),
@@ -185,11 +190,16 @@ impl Gate {
             };
         };
         let clock = &self.records.clock;
-        let known = lock(&present.callers).get(origin).cloned();
+        // Only a bearer token can expire.
+        let has_bearer = origin.credential.as_ref().is_some_and(|credential| credential.bearer.is_some());
+        let purpose = if has_bearer { purpose } else { Purpose::Any };
+        let key = (origin, purpose);
+        let origin = &key.0;
+        let known = lock(&present.callers).get(&key).cloned();
         if let Some(caller) = known.filter(|caller| caller.expires().is_none_or(|end| clock.wall() < end)) {
             return Ok(Some(caller));
         }
-        let identified = match present.rules.identify(origin, clock.wall()) {
+        let identified = match present.rules.identify_for(origin, purpose, clock.wall()) {
             Err(refusal) if present.rules.policy.mode == AccessMode::On || origin.is_stranger() => {
                 let detail = Some(refusal.to_string());
                 let record = Record { result: "unauthenticated", detail, ..Record::of(origin, None) };
@@ -198,7 +208,8 @@ impl Gate {
             }
             identified => identified.map_err(|refusal| refusal.to_string()),
         };
-        let caller = Arc::new(Caller::new(origin.clone(), identified, &present.rules, &present.meters, &self.records));
+        let caller =
+            Arc::new(Caller::new(origin.clone(), purpose, identified, &present.rules, &present.meters, &self.records));
         // Invalid credentials would push the valid ones out.
         if caller.identity().is_some() {
             let mut callers = lock(&present.callers);
@@ -210,15 +221,15 @@ impl Gate {
                     callers.clear();
                 }
             }
-            callers.insert(origin.clone(), Arc::clone(&caller));
+            callers.insert(key, Arc::clone(&caller));
         }
         Ok(Some(caller))
     }
 
     /// Decides whether an event of this object may go to a webhook of this owner.
-    pub fn check_delivery(&self, owner: &Name, key: &Key) -> Result<(), Refusal> {
+    pub(crate) fn authorize_delivery(&self, owner: &Name, key: &Key) -> Result<(), Refusal> {
         let credential = Some(Arc::new(Credential::of(Proof::Owner(owner.clone()))));
-        let caller = self.resolve(&Origin { sender: None, address: None, credential })?;
-        caller.map_or(Ok(()), |caller| caller.check(&Need::on(Verb::Read, key)))
+        let caller = self.caller_with(Origin { sender: None, address: None, credential }, Purpose::Any)?;
+        caller.map_or(Ok(()), |caller| caller.authorize(&Need::on(Verb::Read, key)))
     }
 }

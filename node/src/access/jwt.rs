@@ -4,11 +4,13 @@
 //! of cryptography. Only public keys count, and the key decides about the algorithm, so a token cannot choose `none` or
 //! a shared secret. Keys and URLs in a token's header are never read.
 
+#[doc(hidden)]
+pub use crate::compat::access::check;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde::{Deserialize, de::DeserializeOwned};
 use wardlock_machine::{Name, WallMs, limits};
-use wardlock_wire::Refusal;
+use wardlock_wire::internal::Refusal;
 
 /// The most keys of an issuer. A token without a key id is tried with each.
 pub const KEYS: usize = 32;
@@ -217,7 +219,7 @@ fn part<T: DeserializeOwned>(text: &str) -> Option<T> {
 
 /// The identity that a JWT proves, and the time of its expiry, which the caller checks. A reason repeats no part of the
 /// token but its key id and its algorithm.
-pub fn check(issuers: &[Issuer], token: &str, now: WallMs) -> Result<(Name, WallMs), Refusal> {
+pub(crate) fn verify_token(issuers: &[Issuer], token: &str, now: WallMs) -> Result<(Name, WallMs), Refusal> {
     let refused = |why: &str| Refusal::Unauthenticated(why.to_owned());
     let shape = || refused("send `Authorization: Bearer` with a token of this cluster or a JWT");
     let (message, signed) = token.rsplit_once('.').ok_or_else(shape)?;

@@ -3,8 +3,11 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use wardlock_machine::{Act, Command, KEY_RECORD, Key, Mode, Name, Pattern, Query, SessionId, Txn};
-use wardlock_wire::{LeaderQuery, Op};
+use wardlock_machine::{
+    Act, Key, Mode, Name, Pattern, SessionId, Txn,
+    internal::{Command, Query},
+};
+use wardlock_wire::{LeaderQuery, internal::Op};
 
 use super::rule::{
     Extent, Need,
@@ -12,6 +15,8 @@ use super::rule::{
     Verb::{self, Administer, Break, Read, Write},
     kind_of,
 };
+#[doc(hidden)]
+pub use crate::compat::access::{of, own};
 
 /// The right to change the policy, the shards and the members, and to save backups.
 pub const ADMINISTER: Need<'static> = Need::any(Administer, Cluster, "");
@@ -45,7 +50,7 @@ pub enum Own<'a> {
 }
 
 /// The rights that an operation needs.
-pub fn of(op: &Op) -> Demand<'_> {
+pub(crate) fn demand(op: &Op) -> Demand<'_> {
     match op {
         Op::Write(command) => of_command(command),
         Op::Read(query) | Op::Marked(query) | Op::Watch { query, .. } | Op::Stale { query, .. } => of_query(query),
@@ -62,7 +67,7 @@ pub fn of(op: &Op) -> Demand<'_> {
 /// The thing that an operation only keeps or gives up. Its owner may do that without a rule: to take a lock from a
 /// working process is the harm that locks prevent.
 #[allow(clippy::wildcard_enum_match_arm, reason = "an operation that is not named here needs its rule")]
-pub fn own(op: &Op) -> Option<Own<'_>> {
+pub(crate) fn own_thing(op: &Op) -> Option<Own<'_>> {
     match op {
         Op::KeepAlive { session } | Op::Read(Query::Session { session }) => Some(Own::Session(*session)),
         Op::Write(
@@ -96,7 +101,8 @@ fn of_command(command: &Command) -> Demand<'_> {
     match command {
         Command::OpenSession { .. } => Demand::One(SESSIONS),
         Command::CloseSession { .. } => Demand::Either(SESSIONS, breaks_sessions),
-        Command::Acquire(ask) => Demand::One(to_hold(&ask.key, ask.mode)),
+        // The machine replaces only a holder that has the same owner, or none.
+        Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => Demand::One(to_hold(&ask.key, ask.mode)),
         Command::Convert(ask) => Demand::One(to_hold(&ask.key, ask.mode)),
         Command::Reserve(ask) if ask.members.is_empty() => Demand::One(SESSIONS),
         Command::Reserve(ask) => Demand::Each(ask.members.iter().map(|one| to_hold(&one.key, one.mode)).collect()),
@@ -104,6 +110,7 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::Renew { key, .. }
         | Command::Cancel { key, .. }
         | Command::Proclaim { key, .. }
+        | Command::NumberWaiter { key, .. }
         | Command::Claim { key, .. }
         | Command::Withdraw { key, .. } => Demand::One(Need::on(Write, key)),
         Command::Break { key, .. } | Command::BreakGrant { key, .. } => Demand::One(Need::on(Break, key)),
@@ -115,10 +122,8 @@ fn of_command(command: &Command) -> Demand<'_> {
             let told = ask.patterns.iter().map(|pattern| to_read(pattern, Extent::AllWithPrefix));
             Demand::Each([WEBHOOKS].into_iter().chain(told).collect())
         }
-        // Sets and transactions record their idempotency keys in this way.
-        Command::DropHook { key, .. } if key.name.as_str().starts_with(KEY_RECORD) => {
-            Demand::Either(SESSIONS, Need::any(Read, Config, ""))
-        }
+        // Whoever may ask for a set or a transaction.
+        Command::RecordKey { .. } => Demand::Either(SESSIONS, Need::any(Read, Config, "")),
         Command::DropHook { .. } | Command::SettleDead(_) => Demand::Either(WEBHOOKS, Need::any(Break, Webhook, "")),
         Command::Transact(ask) => of_txn(&ask.txn, None),
         Command::BeginTxn(ask) => of_txn(&ask.prepare.txn, Some(&ask.prepare.key)),
@@ -127,6 +132,7 @@ fn of_command(command: &Command) -> Demand<'_> {
         Command::DecideTxn(ask) => Demand::One(Need::on(Read, &ask.record)),
         Command::SetRange { .. }
         | Command::Tick
+        | Command::TrimHistory { .. }
         | Command::ExpireSessions { .. }
         | Command::Checkpoint { .. }
         | Command::Attach { .. }

@@ -15,8 +15,11 @@ use std::{
     time::Duration,
 };
 
-use wardlock_machine::{Command, Key, Machine, Millis, Pattern, Query, Revision};
-use wardlock_wire::{Op, access::QuotaUse};
+use wardlock_machine::{
+    Key, Machine, Millis, Pattern, Revision,
+    internal::{Command, Query},
+};
+use wardlock_wire::{access::QuotaUse, internal::Op};
 
 use super::{lock, rule::Names};
 
@@ -119,7 +122,7 @@ impl Meter {
     }
 
     /// The limit that a command would exceed. Only a command that makes a use grow can do so.
-    pub fn exceeded_by(&self, command: &Command, machine: &Machine) -> Option<Limited> {
+    pub(crate) fn limit_exceeded_by(&self, command: &Command, machine: &Machine) -> Option<Limited> {
         let full = |limited| Some(limited).filter(|limited| self.is_full(*limited));
         let takes = |session, key: &Key, mode, priority, wait| {
             let (locks, waiters) = (full(Limited::Locks), full(Limited::Waiters));
@@ -132,11 +135,15 @@ impl Meter {
         };
         match command {
             Command::OpenSession { .. } => full(Limited::Sessions),
-            Command::Acquire(ask) => takes(ask.session, &ask.key, ask.mode, ask.priority, ask.wait),
+            Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => {
+                takes(ask.session, &ask.key, ask.mode, ask.priority, ask.wait)
+            }
             Command::Reserve(ask) => {
                 ask.members.iter().find_map(|one| takes(ask.session, &one.key, one.mode, ask.priority, ask.wait))
             }
-            _ => self.full_prefix().filter(|prefix| machine.added_bytes(command, prefix) > 0).map(|_| Limited::Bytes),
+            _ => {
+                self.full_prefix().filter(|prefix| machine.bytes_added_by(command, prefix) > 0).map(|_| Limited::Bytes)
+            }
         }
     }
 
@@ -149,7 +156,7 @@ impl Meter {
     }
 
     /// Counts a message, and returns whether the rate allows it. `owns` says whether its shard owns a text.
-    pub fn takes(&self, op: &Op, owns: impl Fn(&str) -> bool, now: impl FnOnce() -> Duration) -> bool {
+    pub(crate) fn count_request(&self, op: &Op, owns: impl Fn(&str) -> bool, now: impl FnOnce() -> Duration) -> bool {
         if !self.limits(Limited::Requests) || !calls::counts(op, |name| self.covers(name), owns) {
             return true;
         }
@@ -164,7 +171,7 @@ impl Meter {
 
     /// Counts the patterns of a poll, and returns whether a new watch is allowed. A pattern may go to all shards, and
     /// counts at the one that `owns` its text.
-    pub fn watches(
+    pub(crate) fn count_watch(
         &self,
         op: &Op,
         connection: u64,

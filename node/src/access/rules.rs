@@ -2,12 +2,11 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use wardlock_client::internal::{finishing, split_bearer};
 use wardlock_link::Peer;
-use wardlock_machine::{Name, WallMs, limits};
+use wardlock_machine::{Name, Secret, WallMs, limits};
 use wardlock_wire::{
-    Refusal,
     access::{BEARER_BYTES, Credential, Proof},
+    internal::Refusal,
     policy::Policy,
 };
 
@@ -56,20 +55,19 @@ impl Origin {
         self.credential.as_ref().is_some_and(|credential| credential.proof == Proof::Nothing)
     }
 
-    /// Whether the caller only finishes earlier work, so that its bearer token may have expired.
-    pub fn is_finishing(&self) -> bool {
-        self.credential.as_deref().and_then(split_bearer).is_some_and(|(_, is_finishing)| is_finishing)
-    }
-
-    /// This origin for work that the caller has already begun.
-    pub fn finishing(&self) -> Origin {
-        Origin { credential: self.credential.as_deref().map(finishing).map(Arc::new), ..self.clone() }
-    }
-
     /// The caller's address, or else the sender's.
     pub fn nearest_address(&self) -> Option<IpAddr> {
         self.credential.as_ref().and_then(|credential| credential.address).or(self.address)
     }
+}
+
+/// What a call may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Purpose {
+    /// Whatever the rules allow.
+    Any,
+    /// Only [finish earlier work](super::finishing), so the bearer token may have expired.
+    Finish,
 }
 
 /// A caller whose credential is checked.
@@ -114,20 +112,20 @@ impl Rules {
     }
 
     /// The identity of a caller. A credential that cannot be checked is refused, never replaced by the sender's.
-    pub fn identify(&self, origin: &Origin, now: WallMs) -> Result<Identified, Refusal> {
+    pub(crate) fn identify_for(&self, origin: &Origin, purpose: Purpose, now: WallMs) -> Result<Identified, Refusal> {
         let local = Credential::default();
         let credential = origin.credential.as_deref().unwrap_or(&local);
-        let (proof, bearer) = (&credential.proof, split_bearer(credential));
+        let (proof, bearer) = (&credential.proof, credential.bearer.as_ref().map(Secret::expose));
         let is_overlong = match proof {
             Proof::Certificate(name) | Proof::Owner(name) => name.as_str().len() > limits::LABEL_BYTES,
             Proof::Unnamed(why) => why.len() > limits::LABEL_BYTES,
             Proof::Local | Proof::Anonymous | Proof::Nothing | Proof::Console => false,
         };
-        if is_overlong || bearer.is_some_and(|(bearer, _)| bearer.len() > BEARER_BYTES) {
+        if is_overlong || bearer.is_some_and(|bearer| bearer.len() > BEARER_BYTES) {
             return Err(refused("the credential is too long"));
         }
         let caller = match bearer {
-            Some((bearer, is_finishing)) => self.bearer(bearer, is_finishing, now)?,
+            Some(bearer) => self.bearer(bearer, purpose, now)?,
             None => self.proven(origin.sender.as_ref(), proof)?,
         };
         let sender = origin.sender.as_ref().and_then(|sender| sender.as_ref().ok());
@@ -138,17 +136,17 @@ impl Rules {
         }
     }
 
-    fn bearer(&self, bearer: &str, is_finishing: bool, now: WallMs) -> Result<Identified, Refusal> {
+    fn bearer(&self, bearer: &str, purpose: Purpose, now: WallMs) -> Result<Identified, Refusal> {
         let (identity, expires) = if bearer.starts_with(token::PREFIX) {
             let record = token::id(bearer).and_then(|id| self.policy.tokens.get(&id));
             let record = record.filter(|record| record.hash == token::hash(bearer));
             let record = record.ok_or_else(|| refused("the token is unknown or revoked"))?;
             (record.identity.clone(), record.expires)
         } else {
-            jwt::check(&self.book.issuers, bearer, now)?
+            jwt::verify_token(&self.book.issuers, bearer, now)?
         };
         let caller = Identified { identity, is_vouched: false, expires: Some(expires) };
-        if now < expires || is_finishing { Ok(caller) } else { Err(Refusal::CredentialExpired) }
+        if now < expires || purpose == Purpose::Finish { Ok(caller) } else { Err(Refusal::CredentialExpired) }
     }
 
     fn proven(&self, sender: Option<&Result<Name, String>>, proof: &Proof) -> Result<Identified, Refusal> {

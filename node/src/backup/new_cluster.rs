@@ -103,7 +103,7 @@ pub(crate) struct NewCluster {
 }
 
 impl NewCluster {
-    /// Gives each group of `map` a fresh replica on `node`. `end` returns the position of a group's snapshot.
+    /// Gives each group of `map` a fresh replica on `node`, and keeps its cluster version. `end` returns the position of a group's snapshot.
     pub(crate) fn new(
         name: String,
         node: NodeId,
@@ -117,7 +117,11 @@ impl NewCluster {
         // A running client takes only a newer map, also when the same data is restored a second time.
         map.version.0 = map.version.0.max(now.0);
         let has_policy = policy.is_some();
-        let level = if has_policy { Level::ACCESS } else { Level::UPGRADED };
+        let level = match map.roster.level {
+            level if level >= Level::BUDGET => level,
+            _ if has_policy => Level::ACCESS,
+            _ => Level::UPGRADED,
+        };
         let positions = ends.iter().map(|(id, end)| (*id, end.index)).collect();
         let births = [(node, disk.birth)].into();
         map.roster = Roster { level, has_policy, aim: map.roster.aim, births, positions, ..Roster::default() };

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, io::Read, path::Path};
 use wardlock_link::random;
 use wardlock_machine::{Footprint, Incarnation, Machine, Name, RangeEpoch, Saved, SavedHook, SavedValue, WallMs};
 use wardlock_placement::{
-    Epoch, Group, GroupId, HashKey, MapVersion, Node, NodeId, PLACEMENT, Range, ReplicaId, Roster, ShardMap,
+    Epoch, Group, GroupId, HashKey, Level, MapVersion, Node, NodeId, PLACEMENT, Range, ReplicaId, Roster, ShardMap,
     equal_ranges, hash_name,
 };
 use wardlock_wire::raft::LogPos;
@@ -168,7 +168,7 @@ impl Restore {
             nodes: [(options.node, Node { quic: NO_ADDRESS.to_owned(), http: None, domain: None })].into(),
             groups: groups.chain([(PLACEMENT, group(None))]).collect(),
             next_replica: ReplicaId(1),
-            roster: Roster { aim: Some(header.replicas), ..Roster::default() },
+            roster: Roster { level: Level::STORED, aim: Some(header.replicas), ..Roster::default() },
         };
         let cluster = NewCluster::new(name, options.node, map, header.policy(), |_| LogPos { term: 1, index: 1 }, now);
         Ok(Restore { cluster, shards: Shards { floor, records } })

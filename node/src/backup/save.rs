@@ -12,8 +12,8 @@ use wardlock_link::random;
 use wardlock_machine::{Blob, CutPage, HolderTimes};
 use wardlock_placement::{GroupId, PLACEMENT, ShardMap};
 use wardlock_wire::{
-    Op, Response,
     backup::{BackupAnswer, BackupCall, BackupId, Description},
+    internal::{Op, Response},
 };
 
 use super::file::{FileError, Header, Summary, Writer};
@@ -194,7 +194,8 @@ impl Attempt<'_> {
     }
 
     async fn discard(&self) {
-        let discard = |shard| self.client.raw().call(shard, Op::Backup(BackupCall::Discard(self.id)), DISCARD_TIMEOUT);
+        let discard =
+            |shard| self.client.shards().call(shard, Op::Backup(BackupCall::Discard(self.id)), DISCARD_TIMEOUT);
         join_all(self.shards().map(discard)).await;
     }
 
@@ -204,7 +205,7 @@ impl Attempt<'_> {
 
     /// Returns `None` for a plain confirmation.
     async fn call(&self, group: GroupId, call: BackupCall) -> Result<Option<BackupAnswer>, SaveError> {
-        match self.client.raw().call(group, Op::Backup(call), TIMEOUT).await {
+        match self.client.shards().call(group, Op::Backup(call), TIMEOUT).await {
             Ok(Response::Done) => Ok(None),
             Ok(Response::Backup(answer)) if *answer == BackupAnswer::Interrupted => Err(SaveError::Interrupted(group)),
             Ok(Response::Backup(answer)) => Ok(Some(*answer)),

@@ -17,14 +17,14 @@ use std::{
 };
 
 use wardlock_machine::{
-    Command, Machine,
-    internal::{client_id, name_prefix},
+    Machine,
+    internal::{Command, client_id, name_prefix},
 };
 use wardlock_router::internal::front_client;
 use wardlock_wire::internal::is_urgent;
-use wardlock_wire::{Op, Refusal};
+use wardlock_wire::internal::{Op, Refusal};
 
-use super::{GroupRequest, fair_queue::FairQueue, weight};
+use super::{ShardRequest, fair_queue::FairQueue, weight};
 use crate::access::Caller;
 
 /// With a slow commit after it, this is still less than the 1.5 s after which clients send a call again.
@@ -39,7 +39,7 @@ const CAPACITY_WHEN_SHORT: usize = 512 << 10;
 const OVERHEAD: usize = 384;
 
 struct Waiting {
-    request: GroupRequest,
+    request: ShardRequest,
     /// `None` until the next [`Backlog::shed`] after [`Backlog::put_back`].
     refuse_at: Option<Duration>,
 }
@@ -67,15 +67,15 @@ impl Backlog {
         self.urgent.weight() + self.ordinary.weight()
     }
 
-    pub(super) fn push(&mut self, request: GroupRequest, now: Duration) {
+    pub(super) fn push(&mut self, request: ShardRequest, now: Duration) {
         let refuse_at = Some(end_of_wait(&request, now));
-        self.arrived_bytes += weight::op(&request.op);
+        self.arrived_bytes += weight::of(&request.op);
         self.arrivals.push_back(Waiting { request, refuse_at });
     }
 
     /// Adds a write that has had its turn, and had to wait for something else.
-    pub(super) fn put_back(&mut self, request: GroupRequest) {
-        self.arrived_bytes += weight::op(&request.op);
+    pub(super) fn put_back(&mut self, request: ShardRequest) {
+        self.arrived_bytes += weight::of(&request.op);
         self.arrivals.push_front(Waiting { refuse_at: None, request });
     }
 
@@ -88,7 +88,7 @@ impl Backlog {
         if self.arrived_bytes > batch_bytes || self.sorted_bytes() > 0 {
             self.arrived_bytes = 0;
             for waiting in std::mem::take(&mut self.arrivals) {
-                let (path, bytes) = (sender(machine, &waiting.request), weight::op(&waiting.request.op));
+                let (path, bytes) = (sender(machine, &waiting.request), weight::of(&waiting.request.op));
                 let class = if is_urgent(&waiting.request.op) { &mut self.urgent } else { &mut self.ordinary };
                 class.push(&path, waiting, OVERHEAD + bytes);
             }
@@ -96,7 +96,7 @@ impl Backlog {
             for class in [&mut self.urgent, &mut self.ordinary].into_iter().filter(|class| class.weight() > capacity) {
                 class.shrink_to(capacity * 3 / 4, &mut |waiting| {
                     count += 1;
-                    waiting.request.reply.send(Err(Refusal::Overloaded));
+                    waiting.request.reply.answer(Err(Refusal::Overloaded));
                 });
             }
         }
@@ -117,11 +117,11 @@ impl Backlog {
     }
 
     /// The write whose turn it is.
-    pub(super) fn pop(&mut self) -> Option<GroupRequest> {
+    pub(super) fn pop(&mut self) -> Option<ShardRequest> {
         self.has_moved = true;
         if self.sorted_bytes() == 0 {
             let Waiting { request, .. } = self.arrivals.pop_front()?;
-            self.arrived_bytes -= weight::op(&request.op);
+            self.arrived_bytes -= weight::of(&request.op);
             return Some(request);
         }
         self.turn = (self.turn + 1) % 4;
@@ -130,7 +130,7 @@ impl Backlog {
         first.pop().or_else(|| second.pop()).map(|(waiting, _)| waiting.request)
     }
 
-    pub(super) fn refuse_where(&mut self, refusal: &Refusal, matches: impl Fn(&GroupRequest) -> bool) {
+    pub(super) fn refuse_where(&mut self, refusal: &Refusal, matches: impl Fn(&ShardRequest) -> bool) {
         self.remove(refusal, |waiting| matches(&waiting.request));
     }
 
@@ -138,12 +138,12 @@ impl Backlog {
         let mut count = 0;
         let mut refuse = |waiting: Waiting| {
             count += 1;
-            waiting.request.reply.send(Err(refusal.clone()));
+            waiting.request.reply.answer(Err(refusal.clone()));
         };
         if self.arrivals.iter().any(&matches) {
             for waiting in std::mem::take(&mut self.arrivals) {
                 if matches(&waiting) {
-                    self.arrived_bytes -= weight::op(&waiting.request.op);
+                    self.arrived_bytes -= weight::of(&waiting.request.op);
                     refuse(waiting);
                 } else {
                     self.arrivals.push_back(waiting);
@@ -157,13 +157,13 @@ impl Backlog {
 }
 
 /// The other half of a short timeout is for the commit and the answer.
-fn end_of_wait(request: &GroupRequest, now: Duration) -> Duration {
+fn end_of_wait(request: &ShardRequest, now: Duration) -> Duration {
     now + MAX_WAIT.min(request.until.saturating_sub(now) / 2)
 }
 
 /// The sender of a write: its connection and identity, then its client, then its session. A gateway has one connection
 /// for all its clients, and its Redis clients share sessions, too. The prefix of the name stands in for an unknown client.
-fn sender(machine: &Machine, request: &GroupRequest) -> [u64; 3] {
+fn sender(machine: &Machine, request: &ShardRequest) -> [u64; 3] {
     fn hash(key: impl Hash) -> u64 {
         BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
     }
@@ -174,7 +174,7 @@ fn sender(machine: &Machine, request: &GroupRequest) -> [u64; 3] {
     let (client, session) = match command {
         Command::OpenSession { holder, .. } => (hash(front_client(&holder.metadata).unwrap_or(&holder.client_id)), 0),
         // A Redis or etcd program may have many connections, but its names look alike. Many prefixes gain it few turns.
-        Command::Acquire(ask) => front_client(&ask.metadata)
+        Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => front_client(&ask.metadata)
             .map_or((client, hash(ask.session)), |it| (hash(name_prefix(&ask.key.name)) % 16, hash(it))),
         _ => (client, hash(command.session())),
     };

@@ -2,7 +2,11 @@
 //!
 //! The log escapes names, reasons and holders, which people choose, so that one break is one line.
 
-use wardlock_machine::{Command, Key, Outcome, limits};
+use wardlock_machine::{
+    Key,
+    internal::{Command, Outcome},
+    limits,
+};
 
 /// A break in an entry that is under way.
 pub(super) struct Break {

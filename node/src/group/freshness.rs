@@ -34,7 +34,9 @@
 
 use std::{collections::VecDeque, mem, time::Duration};
 
-use wardlock_machine::Query;
+#[doc(hidden)]
+pub use crate::compat::group::{Admission, StaleRead};
+use wardlock_machine::internal::Query;
 
 /// While clients read, a proof that is older than this is renewed in the background.
 const RENEW: Duration = Duration::from_millis(500);
@@ -50,28 +52,28 @@ const WAITING_BYTES: usize = 1 << 20;
 
 /// A stale read.
 #[derive(Debug)]
-pub struct StaleRead<W> {
+pub(crate) struct StaleQuery<W> {
     /// The query.
-    pub query: Query,
+    pub(crate) query: Query,
     /// The greatest age that the client accepts, in milliseconds.
-    pub max_age_ms: Option<u64>,
+    pub(crate) max_age_ms: Option<u64>,
     /// When it arrived, by the node's clock.
-    pub arrived: Duration,
+    pub(crate) arrived: Duration,
     /// When the client stops waiting for the answer.
-    pub until: Duration,
+    pub(crate) until: Duration,
     /// The way back to the client.
-    pub reply: W,
+    pub(crate) reply: W,
 }
 
 /// Says whether a read can be answered now.
 #[derive(Debug)]
-pub enum Admission<W> {
+pub(crate) enum Verdict<W> {
     /// The state is young enough, and has this age.
-    Now(StaleRead<W>, Option<u64>),
+    Now(StaleQuery<W>, Option<u64>),
     /// The read waits for a proof.
     Waits,
     /// Too many reads wait already.
-    Full(StaleRead<W>),
+    Full(StaleQuery<W>),
 }
 
 /// The age for an answer, or the reason why there is no answer. `None`: any age is accepted, and none is known.
@@ -94,7 +96,7 @@ pub struct Freshness<W> {
     proven: Option<Duration>,
     /// Proofs whose index is not applied yet, in the order in which they were asked for.
     unapplied: VecDeque<Proof>,
-    waiting: Vec<(StaleRead<W>, usize)>,
+    waiting: Vec<(StaleQuery<W>, usize)>,
     /// The weight of the waiting reads.
     bytes: usize,
     /// The next proof is needed although no read waits for it.
@@ -121,24 +123,24 @@ impl<W> Default for Freshness<W> {
 
 impl<W> Freshness<W> {
     /// Takes a read that weighs `bytes`. The replica has applied the log up to `applied`.
-    pub fn admit(&mut self, read: StaleRead<W>, bytes: usize, applied: u64) -> Admission<W> {
+    pub(crate) fn take_read(&mut self, read: StaleQuery<W>, bytes: usize, applied: u64) -> Verdict<W> {
         self.applied(applied);
         let age = self.proven.map(|asked| age(read.arrived, asked));
         let youngest = self.youngest().map(|asked| read.arrived.saturating_sub(asked));
         self.renew |= !self.asking && youngest.is_none_or(|age| age > renew_after(&read));
         if age.is_some_and(|age| accepts(&read, age)) {
-            return Admission::Now(read, age);
+            return Verdict::Now(read, age);
         }
         if self.waiting.len() >= WAITING || self.bytes + bytes > WAITING_BYTES {
-            return Admission::Full(read);
+            return Verdict::Full(read);
         }
         let until = match read.max_age_ms {
             Some(_) => read.until,
             None => read.until.min(read.arrived + FIRST),
         };
         self.bytes += bytes;
-        self.waiting.push((StaleRead { until, ..read }, bytes));
-        Admission::Waits
+        self.waiting.push((StaleQuery { until, ..read }, bytes));
+        Verdict::Waits
     }
 
     /// Returns true if a read needs a proof and no task fetches one. The caller must then start that task.
@@ -162,7 +164,7 @@ impl<W> Freshness<W> {
     /// for it.
     pub fn needs_proof(&mut self) -> bool {
         let youngest = self.youngest();
-        let served = |read: &StaleRead<W>| youngest.is_some_and(|asked| accepts(read, age(read.arrived, asked)));
+        let served = |read: &StaleQuery<W>| youngest.is_some_and(|asked| accepts(read, age(read.arrived, asked)));
         self.asking = mem::take(&mut self.renew) || self.waiting.iter().any(|(read, _)| !served(read));
         self.asking
     }
@@ -181,7 +183,7 @@ impl<W> Freshness<W> {
         self.unapplied.push_back(Proof { asked, index });
     }
 
-    /// Ends all waits at the next call of [`Self::end_waits`], because no leader has answered. Another replica may do
+    /// Ends all waits at the next call of [`Self::take_ended`], because no leader has answered. Another replica may do
     /// better.
     pub fn failed(&mut self) {
         self.asking = false;
@@ -191,7 +193,7 @@ impl<W> Freshness<W> {
     }
 
     /// Ends the waits that can end at `now`. The replica has applied the log up to `applied`.
-    pub fn end_waits(&mut self, now: Duration, applied: u64) -> Vec<(StaleRead<W>, ProvenAge)> {
+    pub(crate) fn take_ended(&mut self, now: Duration, applied: u64) -> Vec<(StaleQuery<W>, ProvenAge)> {
         self.applied(applied);
         let mut ended = Vec::new();
         let (proven, mut bytes) = (self.proven, self.bytes);
@@ -233,12 +235,12 @@ fn age(arrived: Duration, asked: Duration) -> u64 {
     u64::try_from(age.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-fn accepts<W>(read: &StaleRead<W>, age: u64) -> bool {
+fn accepts<W>(read: &StaleQuery<W>, age: u64) -> bool {
     read.max_age_ms.is_none_or(|most| age <= most)
 }
 
 /// Well before the bound is reached, so that a client which reads again and again never waits.
-fn renew_after<W>(read: &StaleRead<W>) -> Duration {
+fn renew_after<W>(read: &StaleQuery<W>) -> Duration {
     read.max_age_ms.map_or(RENEW, |most| Duration::from_millis(most / 2).min(RENEW))
 }
 
@@ -253,20 +255,20 @@ mod tests {
     }
 
     /// A read that arrived at `arrived` and waits for a second, with its number.
-    fn read(number: u32, arrived: u64, max_age_ms: Option<u64>) -> StaleRead<u32> {
+    fn read(number: u32, arrived: u64, max_age_ms: Option<u64>) -> StaleQuery<u32> {
         let query = Query::Session { session: SessionId(1) };
-        StaleRead { query, max_age_ms, arrived: at(arrived), until: at(arrived + 1_000), reply: number }
+        StaleQuery { query, max_age_ms, arrived: at(arrived), until: at(arrived + 1_000), reply: number }
     }
 
-    fn now<W>(admission: Admission<W>) -> Option<Option<u64>> {
+    fn now<W>(admission: Verdict<W>) -> Option<Option<u64>> {
         match admission {
-            Admission::Now(_, age) => Some(age),
-            Admission::Waits | Admission::Full(_) => None,
+            Verdict::Now(_, age) => Some(age),
+            Verdict::Waits | Verdict::Full(_) => None,
         }
     }
 
     fn ended(freshness: &mut Freshness<u32>, now: u64, applied: u64) -> Vec<(u32, ProvenAge)> {
-        freshness.end_waits(at(now), applied).into_iter().map(|(read, age)| (read.reply, age)).collect()
+        freshness.take_ended(at(now), applied).into_iter().map(|(read, age)| (read.reply, age)).collect()
     }
 
     /// Stores a proof.
@@ -278,11 +280,11 @@ mod tests {
     fn the_age_counts_from_the_question_and_grows_by_a_percent_more_than_time() {
         let mut freshness = Freshness::default();
         prove(&mut freshness, 1_000, 7);
-        assert_eq!(now(freshness.admit(read(1, 1_010, None), 1, 7)), Some(Some(11)), "invariant 1");
-        assert_eq!(now(freshness.admit(read(1, 2_000, None), 1, 7)), Some(Some(1_010)));
-        assert_eq!(now(freshness.admit(read(1, 1_001, None), 1, 7)), Some(Some(2)), "rounded up");
+        assert_eq!(now(freshness.take_read(read(1, 1_010, None), 1, 7)), Some(Some(11)), "invariant 1");
+        assert_eq!(now(freshness.take_read(read(1, 2_000, None), 1, 7)), Some(Some(1_010)));
+        assert_eq!(now(freshness.take_read(read(1, 1_001, None), 1, 7)), Some(Some(2)), "rounded up");
         assert_eq!(
-            now(freshness.admit(read(1, 999, None), 1, 7)),
+            now(freshness.take_read(read(1, 999, None), 1, 7)),
             Some(Some(0)),
             "it arrived before the proof was asked for"
         );
@@ -293,21 +295,21 @@ mod tests {
         let mut freshness = Freshness::default();
         prove(&mut freshness, 1_000, 7);
         prove(&mut freshness, 2_000, 9);
-        assert_eq!(now(freshness.admit(read(1, 2_100, None), 1, 6)), None, "invariant 2");
+        assert_eq!(now(freshness.take_read(read(1, 2_100, None), 1, 6)), None, "invariant 2");
         assert_eq!(ended(&mut freshness, 2_100, 8), [(1, Ok(Some(1_111)))]);
-        assert_eq!(now(freshness.admit(read(2, 2_100, None), 1, 9)), Some(Some(101)));
+        assert_eq!(now(freshness.take_read(read(2, 2_100, None), 1, 9)), Some(Some(101)));
         // A late answer to an earlier question changes nothing.
         prove(&mut freshness, 1_500, 3);
-        assert_eq!(now(freshness.admit(read(3, 2_100, None), 1, 9)), Some(Some(101)), "invariant 3");
+        assert_eq!(now(freshness.take_read(read(3, 2_100, None), 1, 9)), Some(Some(101)), "invariant 3");
     }
 
     #[test]
     fn a_read_with_a_bound_waits_for_a_proof_until_its_timeout() {
         let mut freshness = Freshness::default();
         prove(&mut freshness, 1_000, 7);
-        assert_eq!(now(freshness.admit(read(1, 1_300, Some(400)), 1, 7)), Some(Some(303)));
-        assert_eq!(now(freshness.admit(read(2, 1_300, Some(200)), 1, 7)), None);
-        assert_eq!(now(freshness.admit(read(3, 1_300, Some(0)), 1, 7)), None);
+        assert_eq!(now(freshness.take_read(read(1, 1_300, Some(400)), 1, 7)), Some(Some(303)));
+        assert_eq!(now(freshness.take_read(read(2, 1_300, Some(200)), 1, 7)), None);
+        assert_eq!(now(freshness.take_read(read(3, 1_300, Some(0)), 1, 7)), None);
         assert!(freshness.needs_task() && !freshness.needs_task(), "one task serves all reads");
         assert!(freshness.needs_proof(), "no proof is young enough");
         prove(&mut freshness, 1_301, 9);
@@ -316,13 +318,13 @@ mod tests {
         assert_eq!(ended(&mut freshness, 1_330, 9), [(2, Ok(Some(0))), (3, Ok(Some(0)))]);
         assert!(freshness.release_task());
 
-        assert_eq!(now(freshness.admit(read(4, 1_900, Some(100)), 1, 9)), None);
+        assert_eq!(now(freshness.take_read(read(4, 1_900, Some(100)), 1, 9)), None);
         assert!(freshness.needs_task());
         assert_eq!(freshness.next(), Some(at(2_900)));
         assert_eq!(ended(&mut freshness, 2_899, 9), []);
         assert!(!freshness.release_task());
         assert_eq!(ended(&mut freshness, 2_900, 9), [(4, Err(TooStale))]);
-        assert_eq!(now(freshness.admit(read(5, 3_000, Some(100)), 1, 9)), None);
+        assert_eq!(now(freshness.take_read(read(5, 3_000, Some(100)), 1, 9)), None);
         freshness.failed();
         assert_eq!(ended(&mut freshness, 3_001, 9), [(5, Err(TooStale))], "another replica may do better");
     }
@@ -330,16 +332,16 @@ mod tests {
     #[test]
     fn a_read_that_accepts_any_age_waits_briefly_and_only_if_none_is_known() {
         let mut freshness = Freshness::default();
-        assert_eq!(now(freshness.admit(read(1, 1_000, None), 1, 50)), None, "invariant 4");
+        assert_eq!(now(freshness.take_read(read(1, 1_000, None), 1, 50)), None, "invariant 4");
         assert!(freshness.needs_task() && freshness.needs_proof());
         assert_eq!(ended(&mut freshness, 1_299, 50), []);
         assert_eq!(ended(&mut freshness, 1_300, 50), [(1, Ok(None))]);
-        assert_eq!(now(freshness.admit(read(2, 1_400, None), 1, 50)), None);
+        assert_eq!(now(freshness.take_read(read(2, 1_400, None), 1, 50)), None);
         freshness.failed();
         assert_eq!(ended(&mut freshness, 1_401, 50), [(2, Ok(None))]);
         prove(&mut freshness, 1_500, 50);
         assert!(freshness.release_task());
-        assert_eq!(now(freshness.admit(read(3, 9_000, None), 1, 50)), Some(Some(7_575)));
+        assert_eq!(now(freshness.take_read(read(3, 9_000, None), 1, 50)), Some(Some(7_575)));
         assert!(freshness.needs_task(), "the next read gets a younger state");
     }
 
@@ -347,9 +349,9 @@ mod tests {
     fn a_proof_is_renewed_before_it_is_too_old() {
         let mut freshness = Freshness::default();
         prove(&mut freshness, 1_000, 7);
-        assert_eq!(now(freshness.admit(read(1, 1_240, Some(500)), 1, 7)), Some(Some(243)));
+        assert_eq!(now(freshness.take_read(read(1, 1_240, Some(500)), 1, 7)), Some(Some(243)));
         assert!(!freshness.needs_task(), "it is young");
-        assert_eq!(now(freshness.admit(read(1, 1_300, Some(500)), 1, 7)), Some(Some(303)));
+        assert_eq!(now(freshness.take_read(read(1, 1_300, Some(500)), 1, 7)), Some(Some(303)));
         assert!(freshness.needs_task(), "it will soon be too old for such reads");
     }
 
@@ -357,12 +359,12 @@ mod tests {
     fn the_waiting_reads_are_bounded() {
         let mut freshness = Freshness::default();
         for number in 0..WAITING as u32 {
-            assert!(matches!(freshness.admit(read(number, 1_000, None), 1, 0), Admission::Waits));
+            assert!(matches!(freshness.take_read(read(number, 1_000, None), 1, 0), Verdict::Waits));
         }
-        assert!(matches!(freshness.admit(read(0, 1_000, None), 1, 0), Admission::Full(_)), "invariant 5");
+        assert!(matches!(freshness.take_read(read(0, 1_000, None), 1, 0), Verdict::Full(_)), "invariant 5");
         assert_eq!(ended(&mut freshness, 2_000, 0).len(), WAITING);
-        assert!(matches!(freshness.admit(read(0, 2_000, None), WAITING_BYTES, 0), Admission::Waits));
-        assert!(matches!(freshness.admit(read(0, 2_000, None), 1, 0), Admission::Full(_)), "invariant 5");
+        assert!(matches!(freshness.take_read(read(0, 2_000, None), WAITING_BYTES, 0), Verdict::Waits));
+        assert!(matches!(freshness.take_read(read(0, 2_000, None), 1, 0), Verdict::Full(_)), "invariant 5");
         for _ in 0..100 {
             prove(&mut freshness, 1_000, 7);
         }

@@ -4,9 +4,11 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Notify;
 use wardlock_wire::internal::is_urgent;
-use wardlock_wire::{Op, Refusal};
+use wardlock_wire::internal::{Op, Refusal};
 
-use super::{GroupRequest, weight};
+use super::{ShardRequest, weight};
+#[doc(hidden)]
+pub use crate::compat::group::Arrived;
 
 /// The most requests that wait for one group's runner. The group refuses further ones as overloaded.
 const CAPACITY: usize = 16_384;
@@ -16,23 +18,23 @@ const CAPACITY_BYTES: usize = 8 << 20;
 /// The queue.
 #[derive(Default)]
 pub struct Inbox {
-    queue: Mutex<Arrived>,
+    queue: Mutex<Arrivals>,
     arrived: Notify,
 }
 
 /// The arrivals since the last drain.
 #[derive(Default)]
-pub struct Arrived {
+pub(crate) struct Arrivals {
     /// Requests, oldest first.
-    pub requests: Vec<GroupRequest>,
+    pub(crate) requests: Vec<ShardRequest>,
     /// Connections that have ended. Each comes once at most, so their number needs no bound. Their last requests are
     /// among those of this drain or of an earlier one.
-    pub closed: Vec<u64>,
+    pub(crate) closed: Vec<u64>,
     /// The weight of the requests.
     bytes: usize,
 }
 
-impl Arrived {
+impl Arrivals {
     fn is_empty(&self) -> bool {
         self.requests.is_empty() && self.closed.is_empty()
     }
@@ -40,13 +42,13 @@ impl Arrived {
 
 impl Inbox {
     /// Adds a request, or refuses it if the queue is full. Urgent ones have more room, and keep-alives most.
-    pub fn push(&self, request: GroupRequest) {
-        let bytes = weight::op(&request.op);
+    pub(crate) fn enqueue(&self, request: ShardRequest) {
+        let bytes = weight::of(&request.op);
         let room = 1 + usize::from(is_urgent(&request.op)) + usize::from(matches!(request.op, Op::KeepAlive { .. }));
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         if queue.requests.len() >= room * CAPACITY || queue.bytes + bytes > room * CAPACITY_BYTES {
             drop(queue);
-            return request.reply.send(Err(Refusal::Overloaded));
+            return request.reply.answer(Err(Refusal::Overloaded));
         }
         queue.bytes += bytes;
         let first = queue.is_empty();
@@ -65,7 +67,7 @@ impl Inbox {
 
     /// Swaps the queue's content into `into`, which must be empty. The queue uses the allocations of `into` from then
     /// on.
-    pub fn drain(&self, into: &mut Arrived) {
+    pub(crate) fn take_all(&self, into: &mut Arrivals) {
         assert!(into.is_empty(), "the rest of the last drain would be lost");
         into.bytes = 0;
         std::mem::swap(&mut *self.queue.lock().unwrap_or_else(PoisonError::into_inner), into);

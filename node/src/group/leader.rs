@@ -23,26 +23,33 @@ use std::{collections::VecDeque, time::Duration};
 
 use wardlock_link::Replier;
 use wardlock_machine::{
-    ClientInfo, Command, Effects, Machine, Millis, Outcome, RequestId, SessionId, Stamp, Term, TxnId, WallMs, limits,
+    ClientInfo, Machine, Millis, RequestId, SessionId, Stamp, Term, TxnId, WallMs,
+    internal::{Command, Effects, Outcome},
+    limits,
 };
 use wardlock_placement::{Level, MapVersion};
 use wardlock_wire::internal::is_urgent;
-use wardlock_wire::{Commits, KeptAlive, Refusal, Response};
+use wardlock_wire::{
+    Commits, KeptAlive,
+    internal::{Refusal, Response},
+};
 
 pub(super) use self::large_writes::is_large;
-pub use self::reads::Read;
+pub(crate) use self::reads::PendingRead;
 use super::{
     backlog::Backlog,
     heat::HeatTracker,
     numbered::NumberedRequests,
     sessions::Deadlines,
     shard_calls::{ShardCall, ShardCalls},
-    txn_waiters::{BlockedRequest, TxnWaiters},
+    txn_waiters::{HeldRequest, TxnWaiters},
     unattached::UnattachedRequests,
     waiters::Waiters,
     watches::Watches,
     window::Window,
 };
+#[doc(hidden)]
+pub use crate::compat::group::{Read, respond};
 use crate::metrics::ShardMetrics;
 
 /// An entry ends with the command that reaches this size, which is well under that of a frame.
@@ -76,10 +83,10 @@ pub enum Recipient {
 
 impl Recipient {
     /// Sends the refusal to the client, if this recipient knows the way back. Returns any other recipient.
-    pub fn refuse(self, refusal: &Refusal) -> Option<Recipient> {
+    pub(crate) fn send_refusal(self, refusal: &Refusal) -> Option<Recipient> {
         match self {
             Recipient::Reply(reply) | Recipient::Cleared(_, _, reply) => {
-                reply.send(Err(refusal.clone()));
+                reply.answer(Err(refusal.clone()));
                 None
             }
             other => Some(other),
@@ -125,13 +132,13 @@ pub struct Leader {
     queue_bytes: usize,
     large: large_writes::LargeWrites,
     backups: backups::Backups,
-    reads: Vec<Read>,
+    reads: Vec<PendingRead>,
     /// The weight of the reads.
     reads_bytes: usize,
     /// An empty list, whose memory the next reads use.
-    spare: Vec<Read>,
+    spare: Vec<PendingRead>,
     /// Expensive reads whose round is complete, and that wait for a later turn of the node.
-    deferred: VecDeque<Read>,
+    deferred: VecDeque<PendingRead>,
     shard_calls: ShardCalls,
     sessions: Deadlines,
     waiters: Waiters,
@@ -195,7 +202,7 @@ impl Leader {
         };
         leader.take_over(machine, now);
         for (session, nonce) in machine.pendings() {
-            leader.queue(Command::AbortAttach { session, nonce }, Recipient::Nobody);
+            leader.enqueue(Command::AbortAttach { session, nonce }, Recipient::Nobody);
         }
         for id in machine.decided() {
             leader.shard_calls.finish_txns(machine.untold(id));
@@ -214,21 +221,21 @@ impl Leader {
     }
 
     /// Puts a command at the end of the queue.
-    pub fn queue(&mut self, command: Command, recipient: Recipient) {
+    pub(crate) fn enqueue(&mut self, command: Command, recipient: Recipient) {
         self.queue_bytes += command.size();
         self.queue.push_back((command, recipient));
     }
 
     /// The commands of the next entry, and the recipient of each outcome. An entry ends at most about a page of
     /// grants in bulk, because each replica applies it without a pause.
-    pub fn take_batch(&mut self, machine: &Machine) -> Option<(Vec<Command>, Vec<Recipient>)> {
+    pub(crate) fn take_entry(&mut self, machine: &Machine) -> Option<(Vec<Command>, Vec<Recipient>)> {
         let count = self.queue.len().min(limits::BATCH_COMMANDS);
         let (mut commands, mut recipients, mut bytes) = (Vec::with_capacity(count), Vec::with_capacity(count), 0);
         let mut cost = 0;
         while bytes < ENTRY_BYTES && cost < limits::PAGE && commands.len() < limits::BATCH_COMMANDS {
             let Some((command, recipient)) = self.queue.pop_front() else { break };
             bytes += command.size();
-            cost += machine.command_cost(&command);
+            cost += machine.write_cost(&command);
             commands.push(command);
             recipients.push(recipient);
         }
@@ -253,15 +260,15 @@ impl Leader {
     }
 
     /// Sends the outcomes of an applied entry, one for each recipient, in order.
-    pub fn outcomes(&mut self, recipients: Vec<Recipient>, outcomes: Vec<Outcome>) {
+    pub(crate) fn send_outcomes(&mut self, recipients: Vec<Recipient>, outcomes: Vec<Outcome>) {
         assert_eq!(recipients.len(), outcomes.len(), "every command of a batch has one outcome");
         self.backups.applied(outcomes.len());
         for (recipient, outcome) in recipients.into_iter().zip(outcomes) {
             match recipient {
                 Recipient::Nobody | Recipient::Range => {}
                 Recipient::Tick => self.tick_under_way = false,
-                Recipient::Reply(reply) => reply.send(respond(outcome)),
-                Recipient::Waiter(session, request) => self.waiters.answered(session, request, outcome),
+                Recipient::Reply(reply) => reply.answer(response_to(outcome)),
+                Recipient::Waiter(session, request) => self.waiters.send_outcome(session, request, outcome),
                 Recipient::Attach(session) => self.admitted(session),
                 Recipient::Began(session, holder) => self.attach_began(session, *holder, outcome),
                 // The outcome of the expiry is still to come, unless the client has closed the session before.
@@ -271,18 +278,18 @@ impl Leader {
                 Recipient::Cleared(session, number, reply) => {
                     self.sessions.cleared(session, number);
                     let kept = if self.sessions.is_alive(session) { KeptAlive::Alive } else { KeptAlive::Ended };
-                    reply.send(Ok(Response::KeptAlive(kept)));
+                    reply.answer(Ok(Response::KeptAlive(kept)));
                 }
             }
         }
     }
 
     /// Acts on the effects of an applied entry.
-    pub fn effects(&mut self, machine: &Machine, effects: Effects, now: Duration, wall: WallMs) {
+    pub(crate) fn handle_effects(&mut self, machine: &Machine, effects: Effects, now: Duration, wall: WallMs) {
         for answered in effects.settled {
             self.numbered.settled(machine, &answered);
             self.inherit_answered(&answered, now);
-            self.waiters.settled(answered);
+            self.waiters.handle_answered(answered);
         }
         self.watches.applied(machine);
         self.shard_calls.abort_txns(effects.aborted);
@@ -310,11 +317,11 @@ impl Leader {
         ended.dedup();
         for id in ended {
             self.shard_calls.finish_txns(machine.untold(id));
-            for (since, blocked) in self.txn_waiters.ended(id) {
+            for (since, blocked) in self.txn_waiters.take_blocked_by(id) {
                 match blocked {
-                    BlockedRequest::Write(request) => self.admit_since(machine, request, since, now, wall),
+                    HeldRequest::Write(request) => self.admit_since(machine, request, since, now, wall),
                     // Its round is complete, so an answer from the state of now is linearizable.
-                    BlockedRequest::Read(read) => self.answer(machine, None, read.cost(machine), read, since, now),
+                    HeldRequest::Read(read) => self.answer(machine, None, read.cost(machine), read, since, now),
                 }
             }
         }
@@ -334,20 +341,20 @@ impl Leader {
     pub fn refuse_waiting(&mut self, now: Duration) {
         let refusal = Refusal::NoQuorum;
         self.watches.refuse_all();
-        self.txn_waiters.refuse_all(&refusal);
+        self.txn_waiters.refuse_held(&refusal);
         self.large.refuse_all(&refusal);
         self.backlog.refuse_where(&refusal, |_| true);
         self.backups.refuse_all(&refusal);
-        for read in self.take_reads().into_iter().chain(self.deferred.drain(..)) {
-            read.into_reply().send(Err(refusal.clone()));
+        for read in self.take_round().into_iter().chain(self.deferred.drain(..)) {
+            read.into_reply().answer(Err(refusal.clone()));
         }
-        self.unattached.refuse_all(&refusal);
+        self.unattached.refuse_held(&refusal);
         // The clients' commands leave the queue, the leader's own stay.
         self.queue_bytes = 0;
         for (command, recipient) in std::mem::take(&mut self.queue) {
-            match recipient.refuse(&refusal) {
-                Some(Recipient::Waiter(session, request)) => self.waiters.refuse(session, request, &refusal),
-                Some(own) => self.queue(command, own),
+            match recipient.send_refusal(&refusal) {
+                Some(Recipient::Waiter(session, request)) => self.waiters.send_refusal(session, request, &refusal),
+                Some(own) => self.enqueue(command, own),
                 None => {}
             }
         }
@@ -380,18 +387,18 @@ impl Leader {
         let must_log_clock = machine.keeps_time() && self.clock_due() <= now;
         if (due || must_log_clock) && !self.tick_under_way {
             self.tick_under_way = true;
-            self.queue(Command::Tick, Recipient::Tick);
+            self.enqueue(Command::Tick, Recipient::Tick);
         }
         let due = self.sessions.due(now);
         if !due.checkpoint.is_empty() {
-            self.queue(Command::Checkpoint { sessions: due.checkpoint }, Recipient::Nobody);
+            self.enqueue(Command::Checkpoint { sessions: due.checkpoint }, Recipient::Nobody);
         }
         if !due.expire.is_empty() {
             let term = self.term;
-            self.queue(Command::ExpireSessions { sessions: due.expire, term }, Recipient::Nobody);
+            self.enqueue(Command::ExpireSessions { sessions: due.expire, term }, Recipient::Nobody);
         }
-        for cancel in self.waiters.due(now) {
-            self.queue(cancel, Recipient::Nobody);
+        for cancel in self.waiters.due_cancels(now) {
+            self.enqueue(cancel, Recipient::Nobody);
         }
     }
 
@@ -424,25 +431,25 @@ impl Leader {
 
     /// Ends the leadership. Requests that were not proposed get `refusal`. Proposed ones have an unknown outcome, and
     /// their clients learn that from the dropped replier.
-    pub fn resign(mut self, refusal: &Refusal) {
+    pub(crate) fn step_down(mut self, refusal: &Refusal) {
         for (_, recipient) in std::mem::take(&mut self.queue) {
-            if let Some(Recipient::Waiter(session, request)) = recipient.refuse(refusal) {
-                self.waiters.refuse(session, request, refusal);
+            if let Some(Recipient::Waiter(session, request)) = recipient.send_refusal(refusal) {
+                self.waiters.send_refusal(session, request, refusal);
             }
         }
-        self.unattached.refuse_all(refusal);
+        self.unattached.refuse_held(refusal);
         self.large.refuse_all(refusal);
         self.backlog.refuse_where(refusal, |_| true);
         self.backups.refuse_all(refusal);
         for read in self.reads.into_iter().chain(self.deferred) {
-            read.into_reply().send(Err(refusal.clone()));
+            read.into_reply().answer(Err(refusal.clone()));
         }
-        self.txn_waiters.refuse_all(refusal);
+        self.txn_waiters.refuse_held(refusal);
     }
 }
 
 /// The response to an outcome. If the shard's range has changed under a command, that is a refusal: nothing was done.
-pub fn respond(outcome: Outcome) -> Result<Response, Refusal> {
+pub(crate) fn response_to(outcome: Outcome) -> Result<Response, Refusal> {
     match outcome {
         Outcome::StaleEpoch { current } => Err(Refusal::StaleEpoch { current, map: MapVersion(0) }),
         // The transaction was prepared in the same entry. The client's next attempt waits for its end.

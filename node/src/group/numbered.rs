@@ -13,8 +13,8 @@ use std::{
 };
 
 use wardlock_machine::{
-    Acquire, AnsweredWaiter, Command, Convert, FailedMember, Kind, LockId, Machine, MemberFailure, Millis, Outcome,
-    RequestId, Reserve, SessionId, Token,
+    Convert, FailedMember, Kind, LockId, Machine, MemberFailure, Millis, RequestId, Reserve, SessionId, Token,
+    internal::{Acquire, AnsweredWaiter, Command, Outcome},
 };
 
 /// The number of fingerprints, as a power of two. A request replaces the one that has its slot.
@@ -56,7 +56,7 @@ impl NumberedRequests {
                 self.is_overtaken(machine, *lock_id, seq, *lease).then_some(Outcome::TooOld)
             }
             // The steps of a set have consecutive numbers. A late copy of a finished set must not take the next step.
-            Command::Reserve(_) if machine.follows_evicted(session, seq) && !machine.is_known_retry(command) => {
+            Command::Reserve(_) if machine.follows_evicted(session, seq) && !machine.is_lock_retry(command) => {
                 Some(Outcome::TooOld)
             }
             // A part that was cancelled may have gone on under another id, which its retry finds after `TooOld`.
@@ -98,7 +98,7 @@ impl NumberedRequests {
             match *slot {
                 // A cancel repeats its request to find the grant, and must find it whatever terms it names.
                 Some((known, first)) if known == id => return first.is_some() && first != fingerprint,
-                _ if machine.is_number_reused(command, id.1) => return true,
+                _ if machine.reuses_number(command, id.1) => return true,
                 _ => {}
             }
         }
@@ -128,6 +128,7 @@ impl NumberedRequests {
 
 fn id(command: &Command) -> Option<Id> {
     let (Command::Acquire(Acquire { request, .. })
+    | Command::ReplaceHolder { by: Acquire { request, .. }, .. }
     | Command::Reserve(Reserve { request, .. })
     | Command::Convert(Convert { request, .. })
     | Command::Release { request, .. }
@@ -149,6 +150,7 @@ fn fingerprint(command: &Command) -> Option<u32> {
         Command::Acquire(ask) => {
             (&ask.key, ask.mode, ask.lease, ask.priority, ask.lock_delay, &ask.metadata, &ask.value).hash(hasher);
         }
+        Command::ReplaceHolder { token, by } => (token, &by.key, by.lease, by.lock_delay, &by.metadata).hash(hasher),
         Command::Reserve(ask) => {
             ask.members.iter().for_each(|member| (&member.key, member.mode).hash(hasher));
             (ask.lease, ask.priority, ask.lock_delay, &ask.metadata).hash(hasher);

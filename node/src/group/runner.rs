@@ -18,15 +18,18 @@ use std::{
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{sync::watch, time::Instant};
 use wardlock_client::Client;
-use wardlock_machine::{Batch, Command, Outcome, Term};
+use wardlock_machine::{
+    Term,
+    internal::{Batch, Command, Outcome},
+};
 use wardlock_placement::ShardMap;
-use wardlock_wire::Refusal;
+use wardlock_wire::internal::Refusal;
 
 use super::{
     Group, breaks,
-    inbox::Arrived,
-    leader::{Leader, Read, Recipient},
-    shard_calls::{ShardCall, ShardCallResult, run_shard_call},
+    inbox::Arrivals,
+    leader::{Leader, PendingRead, Recipient},
+    shard_calls::{ShardCall, ShardReply, run_shard_call},
 };
 use crate::{
     access::Gate,
@@ -98,12 +101,12 @@ enum Role {
 enum Event {
     /// The number of a proposal, and since when its first command has waited.
     Proposed(u64, Duration, Vec<Recipient>, Result<Vec<Outcome>, Refusal>),
-    Round(Vec<Read>, Result<(), Refusal>),
+    Round(Vec<PendingRead>, Result<(), Refusal>),
     /// The other tasks of the node have had a turn, so deferred work goes on.
     Turn,
     /// Large writes may go on.
     Allowed(Allowance),
-    ShardCall(Box<(ShardCall, Option<ShardCallResult>)>),
+    ShardCall(Box<(ShardCall, Option<ShardReply>)>),
     /// The pause after a failed call is over.
     RetryShardCall(ShardCall),
 }
@@ -148,7 +151,7 @@ struct State {
     is_broken: bool,
     /// The quorum is lost, and the clients that waited have been refused.
     lost_quorum: bool,
-    drained: Arrived,
+    drained: Arrivals,
     /// The memory that the next entry will add to the state, and that of the requests which wait.
     reserved: Charge,
     requests: Charge,
@@ -180,7 +183,7 @@ impl Runner {
             leader: 0,
             is_broken: false,
             lost_quorum: false,
-            drained: Arrived::default(),
+            drained: Arrivals::default(),
             reserved: self.group.replica.memory.state.charge(),
             requests: self.group.replica.memory.requests.charge(),
         };
@@ -248,15 +251,15 @@ impl Runner {
         self.establish(state);
         let Role::Leading(leader) = &mut state.role else { return };
         let (now, wall) = (self.clock.now(), self.clock.wall());
-        let effects = self.group.replica.take_effects(|length| self.metrics.held(length));
-        self.metrics.effects(&effects, leader.stamp(now));
+        let effects = self.group.replica.drain_effects(|length| self.metrics.held(length));
+        self.metrics.count_effects(&effects, leader.stamp(now));
         if effects.hooks {
             self.hooks.send_modify(|leads| *leads = leads.map(|number| number + 1));
         }
         self.group.replica.machine(|machine| {
             // First, so that no event goes out by rules that are replaced.
             leader.review(machine, &self.gate, now);
-            leader.effects(machine, effects, now, wall);
+            leader.handle_effects(machine, effects, now, wall);
         });
     }
 
@@ -307,7 +310,7 @@ impl Runner {
         while state.proposals.len() < PROPOSALS
             && let Role::Leading(leader) = &mut state.role
             && let Some((commands, recipients)) =
-                self.group.replica.machine(|machine| leader.take_batch(machine)).flatten()
+                self.group.replica.machine(|machine| leader.take_entry(machine)).flatten()
         {
             let epoch = self.group.replica.machine(|machine| machine.epoch()).unwrap_or_default();
             let batch = Batch { at: leader.stamp(now), wall: self.clock.wall(), epoch, commands };
@@ -322,8 +325,8 @@ impl Runner {
             let since = state.queued_since.take().unwrap_or(now);
             let breaks = breaks::find(&batch.commands);
             self.pacer.entry(recipients.len());
-            let spent = leader.take_allowance(&batch.commands).map(Allowance::spend);
-            let proposed = self.group.raft.propose(leader.term, &batch).await;
+            let spent = leader.take_allowance_for(&batch.commands).map(Allowance::spend);
+            let proposed = self.group.raft.propose_batch(leader.term, batch, leader.level).await;
             state.running.push(Box::pin(async move {
                 let outcome = proposed.await;
                 drop(spent);
@@ -342,7 +345,7 @@ impl Runner {
         if !has_room || !leader.has_reads() {
             return;
         }
-        let reads = leader.take_reads();
+        let reads = leader.take_round();
         self.pacer.round(reads.len());
         state.rounds += 1;
         state.reads += reads.len();
@@ -353,7 +356,7 @@ impl Runner {
             members: self.group.raft.membership(),
             log: self.group.log.clone(),
         };
-        let (confirmed, number) = (self.barrier.ask(question), state.leader);
+        let (confirmed, number) = (self.barrier.confirm(question), state.leader);
         state.running.push(Box::pin(confirmed.map(move |confirmed| (number, Event::Round(reads, confirmed)))));
     }
 
@@ -387,13 +390,13 @@ impl Runner {
                 match result {
                     Ok(outcomes) => {
                         let latency = self.clock.now().saturating_sub(since);
-                        self.metrics.committed(&outcomes, latency);
+                        self.metrics.count_outcomes(&outcomes, latency);
                         leader.commits.record(outcomes.len(), latency);
-                        leader.outcomes(recipients, outcomes);
+                        leader.send_outcomes(recipients, outcomes);
                     }
                     Err(refusal) => {
                         self.metrics.failed();
-                        recipients.into_iter().for_each(|recipient| drop(recipient.refuse(&refusal)));
+                        recipients.into_iter().for_each(|recipient| drop(recipient.send_refusal(&refusal)));
                         state.is_broken = true;
                     }
                 }
@@ -405,11 +408,11 @@ impl Runner {
                     Ok(()) => {
                         // The index is read before the state, which then has at least that entry.
                         let (applied, now) = (self.group.replica.applied_index(), self.clock.now());
-                        self.group.replica.machine(|machine| leader.serve(machine, applied, reads, now));
+                        self.group.replica.machine(|machine| leader.serve_round(machine, applied, reads, now));
                     }
                     Err(refusal) => {
                         for read in reads {
-                            read.into_reply().send(Err(refusal.clone()));
+                            read.into_reply().answer(Err(refusal.clone()));
                         }
                     }
                 }
@@ -421,7 +424,7 @@ impl Runner {
             Event::Allowed(allowance) => leader.allow(allowance, self.clock.now()),
             Event::ShardCall(done) => {
                 let (call, result) = *done;
-                let retry = result.map_or(Some(call), |result| leader.shard_call_done(result));
+                let retry = result.map_or(Some(call), |result| leader.handle_shard_reply(result));
                 if let Some(call) = retry {
                     state.shard_calls.push(Box::pin(async move {
                         tokio::time::sleep(SHARD_CALL_PAUSE).await;

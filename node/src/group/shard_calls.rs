@@ -12,9 +12,14 @@ use std::{
     time::Duration,
 };
 
+#[doc(hidden)]
+pub use crate::compat::group::ShardCallResult;
 use wardlock_client::Client;
 use wardlock_link::random;
-use wardlock_machine::{CheckTxnStatus, Command, DecisionNotice, EndReason, FinishTxn, Outcome, SessionId, ShardId};
+use wardlock_machine::{
+    CheckTxnStatus, DecisionNotice, EndReason, FinishTxn, SessionId, ShardId,
+    internal::{Command, Outcome},
+};
 use wardlock_placement::GroupId;
 
 /// The most sessions whose end is sent to one shard at once.
@@ -42,7 +47,7 @@ pub enum ShardCall {
 }
 
 /// The result of a call.
-pub enum ShardCallResult {
+pub(crate) enum ShardReply {
     /// The home's answer to an attempt to attach. `None`: the home did not answer.
     Attach(SessionId, Option<Outcome>),
     /// The shard has nothing left of the session.
@@ -173,30 +178,30 @@ impl ShardCalls {
 }
 
 /// Runs a call of the shard `own`. `None`: the other shard did not answer, or the transaction is undecided.
-pub(super) async fn run_shard_call(client: &Client, own: GroupId, call: &ShardCall) -> Option<ShardCallResult> {
+pub(super) async fn run_shard_call(client: &Client, own: GroupId, call: &ShardCall) -> Option<ShardReply> {
     match *call {
         ShardCall::FinishTxn(ref notice) => {
-            let answer = client.raw().write(Command::FinishTxn(notice.finish.clone()), TIMEOUT).await;
-            Some(ShardCallResult::TxnFinished(notice.clone(), answer.is_ok()))
+            let answer = client.shards().write(Command::FinishTxn(notice.finish.clone()), TIMEOUT).await;
+            Some(ShardReply::TxnFinished(notice.clone(), answer.is_ok()))
         }
         ShardCall::CheckTxn(ref check) => {
-            let success = match client.raw().write(Command::CheckTxnStatus(check.clone()), TIMEOUT).await.ok()? {
+            let success = match client.shards().write(Command::CheckTxnStatus(check.clone()), TIMEOUT).await.ok()? {
                 Outcome::Committed { success } => Some(success),
                 Outcome::TxnOver => None,
                 // Undecided.
                 _ => return None,
             };
-            Some(ShardCallResult::TxnDecided(FinishTxn { id: check.id, key: check.by.clone(), success }))
+            Some(ShardReply::TxnDecided(FinishTxn { id: check.id, key: check.by.clone(), success }))
         }
         ShardCall::Attach(session) => {
             let command = Command::Attach { session, shard: ShardId(own.0) };
-            Some(ShardCallResult::Attach(session, client.raw().write(command, TIMEOUT).await.ok()))
+            Some(ShardReply::Attach(session, client.shards().write(command, TIMEOUT).await.ok()))
         }
         // A shard drops a bounded number of locks with each command.
         ShardCall::DropSession(session, shard, reason) => loop {
-            match client.raw().write_to(GroupId(shard.0), Command::DropSession { session, reason }, TIMEOUT).await {
+            match client.shards().write_to(GroupId(shard.0), Command::DropSession { session, reason }, TIMEOUT).await {
                 Ok(Outcome::Dropped { more: true }) => {}
-                Ok(_) => return Some(ShardCallResult::SessionDropped(session, shard)),
+                Ok(_) => return Some(ShardReply::SessionDropped(session, shard)),
                 Err(_) => return None,
             }
         },

@@ -11,10 +11,12 @@
 use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 
 use wardlock_link::random;
-use wardlock_machine::{BeginTxn, CheckTxnStatus, Command, Convert, Machine, Stamp, TxnId};
-use wardlock_wire::{Op, Refusal};
+use wardlock_machine::{BeginTxn, CheckTxnStatus, Convert, Machine, Stamp, TxnId, internal::Command};
+use wardlock_wire::internal::{Op, Refusal};
 
-use super::{GroupRequest, leader::Read, weight};
+use super::{ShardRequest, leader::PendingRead, weight};
+#[doc(hidden)]
+pub use crate::compat::group::BlockedRequest;
 
 /// The longest that a request is held: shorter than a client waits for a silent node.
 const HOLD: Duration = Duration::from_millis(300);
@@ -30,32 +32,32 @@ const CAPACITY: usize = 16_384;
 const BYTES: usize = 8 << 20;
 
 /// A request that a transaction blocks.
-pub enum BlockedRequest {
+pub(crate) enum HeldRequest {
     /// A write.
-    Write(GroupRequest),
+    Write(ShardRequest),
     /// A read.
-    Read(Read),
+    Read(PendingRead),
 }
 
-impl BlockedRequest {
+impl HeldRequest {
     fn connection(&self) -> u64 {
         match self {
-            BlockedRequest::Write(request) => request.reply.connection(),
-            BlockedRequest::Read(read) => read.reply().connection(),
+            HeldRequest::Write(request) => request.reply.connection(),
+            HeldRequest::Read(read) => read.reply().connection(),
         }
     }
 
     fn refuse(self, refusal: &Refusal) {
         match self {
-            BlockedRequest::Write(request) => request.reply.send(Err(refusal.clone())),
-            BlockedRequest::Read(read) => read.into_reply().send(Err(refusal.clone())),
+            HeldRequest::Write(request) => request.reply.answer(Err(refusal.clone())),
+            HeldRequest::Read(read) => read.into_reply().answer(Err(refusal.clone())),
         }
     }
 
     fn bytes(&self) -> usize {
         match self {
-            BlockedRequest::Write(request) => weight::op(&request.op),
-            BlockedRequest::Read(read) => read.weight(),
+            HeldRequest::Write(request) => weight::of(&request.op),
+            HeldRequest::Read(read) => read.weight(),
         }
     }
 }
@@ -64,7 +66,7 @@ impl BlockedRequest {
 #[derive(Default)]
 pub struct TxnWaiters {
     /// By transaction, each with the time at which it began to wait for any transaction.
-    waiting: random::Map<TxnId, Vec<(Duration, BlockedRequest)>>,
+    waiting: random::Map<TxnId, Vec<(Duration, HeldRequest)>>,
     count: usize,
     pub(super) bytes: usize,
     /// When each hold ends.
@@ -76,7 +78,7 @@ pub struct TxnWaiters {
 impl TxnWaiters {
     /// Holds a request until the transaction `by` has ended. `since` is when it began to wait: if that is too long ago,
     /// it is refused.
-    pub fn hold(&mut self, by: TxnId, request: BlockedRequest, since: Duration, now: Duration) {
+    pub(crate) fn hold_request(&mut self, by: TxnId, request: HeldRequest, since: Duration, now: Duration) {
         if since + HOLD <= now {
             return request.refuse(&Refusal::Locked);
         }
@@ -92,7 +94,7 @@ impl TxnWaiters {
 
     /// The requests that waited for a transaction which has ended, in the order in which they arrived. Each has the
     /// time at which it began to wait.
-    pub fn ended(&mut self, id: TxnId) -> Vec<(Duration, BlockedRequest)> {
+    pub(crate) fn take_blocked_by(&mut self, id: TxnId) -> Vec<(Duration, HeldRequest)> {
         if self.count == 0 {
             return Vec::new();
         }
@@ -101,7 +103,7 @@ impl TxnWaiters {
         woken
     }
 
-    fn discount(&mut self, gone: &[(Duration, BlockedRequest)]) {
+    fn discount(&mut self, gone: &[(Duration, HeldRequest)]) {
         self.count -= gone.len();
         self.bytes -= gone.iter().map(|(_, request)| request.bytes()).sum::<usize>();
         if self.count == 0 {
@@ -112,7 +114,7 @@ impl TxnWaiters {
     /// Checks a new transaction against older requests that wait. If it would take what one of them needs, it must
     /// abort and retry, so that a stream of transactions cannot starve that request. It must not wait here, because
     /// then it would block others meanwhile. Returns the transaction that the older request waits for.
-    pub fn blocked_by_older(&self, command: &Command, now: Duration) -> Option<TxnId> {
+    pub(crate) fn older_in_the_way(&self, command: &Command, now: Duration) -> Option<TxnId> {
         if self.count == 0 {
             return None;
         }
@@ -120,13 +122,13 @@ impl TxnWaiters {
             Command::PrepareTxn(new) | Command::BeginTxn(BeginTxn { prepare: new, .. }) => new,
             _ => return None,
         };
-        let goes_first = |(since, request): &(Duration, BlockedRequest)| {
+        let goes_first = |(since, request): &(Duration, HeldRequest)| {
             // Only transactions have an age. Other requests go first after they have waited for a while.
             let is_old = *since + OVERTAKEN <= now;
             let command = match request {
-                BlockedRequest::Write(GroupRequest { op: Op::Write(command), .. }) => command,
-                BlockedRequest::Read(read) => return is_old && read.query().is_some_and(|query| new.txn.hides(query)),
-                BlockedRequest::Write(_) => return false,
+                HeldRequest::Write(ShardRequest { op: Op::Write(command), .. }) => command,
+                HeldRequest::Read(read) => return is_old && read.query().is_some_and(|query| new.txn.blocks(query)),
+                HeldRequest::Write(_) => return false,
             };
             match command {
                 Command::PrepareTxn(old) | Command::BeginTxn(BeginTxn { prepare: old, .. }) => {
@@ -192,7 +194,7 @@ impl TxnWaiters {
     }
 
     /// Refuses all requests.
-    pub fn refuse_all(&mut self, refusal: &Refusal) {
+    pub(crate) fn refuse_held(&mut self, refusal: &Refusal) {
         for (_, request) in self.waiting.drain().flat_map(|(_, waiting)| waiting) {
             request.refuse(refusal);
         }

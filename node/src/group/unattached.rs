@@ -24,9 +24,11 @@
 
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::compat::group::UnattachedRequest;
 use wardlock_link::{Replier, random};
-use wardlock_machine::{Command, Name, SessionId};
-use wardlock_wire::{Refusal, Response};
+use wardlock_machine::{Name, SessionId, internal::Command};
+use wardlock_wire::internal::{Refusal, Response};
 
 /// The most requests of one session.
 const PER_SESSION: usize = 1_024;
@@ -36,7 +38,7 @@ const BYTES: usize = 8 << 20;
 const CHECK: Duration = Duration::from_millis(500);
 
 /// A command, the way back to the client, and when the client stops waiting.
-pub type UnattachedRequest = (Command, Replier, Duration);
+pub(crate) type HeldCommand = (Command, Replier, Duration);
 
 /// How far a first contact has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,7 +55,7 @@ pub enum Stage {
 #[derive(Default)]
 struct Contact {
     stage: Stage,
-    requests: Vec<UnattachedRequest>,
+    requests: Vec<HeldCommand>,
     /// The session's owner, from the home's yes until the machine has it.
     owner: Option<Name>,
 }
@@ -79,7 +81,7 @@ impl UnattachedRequests {
     }
 
     /// Notes the owner that the home has named, and answers the requests for which `rebuff` has an answer.
-    pub fn set_owner(
+    pub(crate) fn note_owner(
         &mut self,
         session: SessionId,
         owner: &Name,
@@ -91,7 +93,7 @@ impl UnattachedRequests {
             match rebuff(&request.1) {
                 Some(answer) => {
                     self.bytes -= memory(&request);
-                    request.1.send(answer);
+                    request.1.answer(answer);
                 }
                 None => contact.requests.push(request),
             }
@@ -109,10 +111,10 @@ impl UnattachedRequests {
 
     /// Holds a request until the session's home has answered. Returns false if there is no room and the request was
     /// refused.
-    pub fn hold(&mut self, session: SessionId, request: UnattachedRequest) -> bool {
+    pub(crate) fn hold_command(&mut self, session: SessionId, request: HeldCommand) -> bool {
         let waiting = self.contacts.get(&session).map_or(0, |contact| contact.requests.len());
         if waiting >= PER_SESSION || self.bytes >= BYTES {
-            request.1.send(Err(Refusal::Overloaded));
+            request.1.answer(Err(Refusal::Overloaded));
             return false;
         }
         self.bytes += memory(&request);
@@ -130,7 +132,7 @@ impl UnattachedRequests {
     }
 
     /// Takes the home's yes, and returns the requests that waited for it. `None`: the session has ended since.
-    pub fn admit(&mut self, session: SessionId) -> Option<Vec<UnattachedRequest>> {
+    pub(crate) fn take_admitted(&mut self, session: SessionId) -> Option<Vec<HeldCommand>> {
         let contact = self.contacts.get_mut(&session).filter(|contact| contact.stage == Stage::Asked)?;
         contact.stage = Stage::Admitted;
         self.bytes -= contact.requests.iter().map(memory).sum::<usize>();
@@ -138,7 +140,7 @@ impl UnattachedRequests {
     }
 
     /// Ends the first contact, and returns the requests that still wait.
-    pub fn end(&mut self, session: SessionId) -> Vec<UnattachedRequest> {
+    pub(crate) fn take_remaining(&mut self, session: SessionId) -> Vec<HeldCommand> {
         let requests = self.contacts.remove(&session).unwrap_or_default().requests;
         self.bytes -= requests.iter().map(memory).sum::<usize>();
         requests
@@ -150,9 +152,9 @@ impl UnattachedRequests {
     }
 
     /// Refuses all requests. The questions stay open.
-    pub fn refuse_all(&mut self, refusal: &Refusal) {
+    pub(crate) fn refuse_held(&mut self, refusal: &Refusal) {
         for (_, reply, _) in self.contacts.values_mut().flat_map(|contact| contact.requests.drain(..)) {
-            reply.send(Err(refusal.clone()));
+            reply.answer(Err(refusal.clone()));
         }
         self.bytes = 0;
     }
@@ -166,14 +168,14 @@ impl UnattachedRequests {
         }
     }
 
-    fn retain(&mut self, keep: impl Fn(&UnattachedRequest) -> bool) {
+    fn retain(&mut self, keep: impl Fn(&HeldCommand) -> bool) {
         for Contact { requests, .. } in self.contacts.values_mut() {
             self.bytes -= requests.extract_if(.., |request| !keep(request)).map(|it| memory(&it)).sum::<usize>();
         }
     }
 }
 
-fn memory(request: &UnattachedRequest) -> usize {
+fn memory(request: &HeldCommand) -> usize {
     request.0.size().max(512)
 }
 #[cfg(test)]

@@ -16,10 +16,14 @@ use std::{
 };
 
 use wardlock_link::{Replier, random};
-use wardlock_machine::{AnsweredWaiter, Command, Key, Outcome, RequestId, SessionId, limits};
-use wardlock_wire::{Refusal, Response};
+use wardlock_machine::{
+    Key, RequestId, SessionId,
+    internal::{AnsweredWaiter, Command, Outcome},
+    limits,
+};
+use wardlock_wire::internal::{Refusal, Response};
 
-use super::leader::respond;
+use super::leader::response_to;
 
 /// How long an orphan keeps its place.
 pub const GRACE: Duration = Duration::from_secs(5);
@@ -80,23 +84,23 @@ impl Waiters {
     }
 
     /// Sends the outcome of the proposal, unless the request has queued.
-    pub fn answered(&mut self, session: SessionId, request: RequestId, outcome: Outcome) {
+    pub(crate) fn send_outcome(&mut self, session: SessionId, request: RequestId, outcome: Outcome) {
         let id = repeated(session, request);
         let queued = matches!(outcome, Outcome::Queued { .. });
         if let Some(reply) = if queued { self.take_asked(id) } else { self.remove(id) } {
-            reply.send(respond(outcome));
+            reply.answer(response_to(outcome));
         }
     }
 
     /// Answers a request that was queued. An orphan with a grant stays until its grace ends.
-    pub fn settled(&mut self, answered: AnsweredWaiter) {
+    pub(crate) fn handle_answered(&mut self, answered: AnsweredWaiter) {
         let id = repeated(answered.session, answered.request);
         let orphan = self.waiting.get(&id).is_some_and(|waiter| waiter.reply.is_none());
         if orphan && matches!(answered.outcome, Outcome::Granted(_) | Outcome::Claimed(_)) {
             return;
         }
         if let Some(reply) = self.remove(id) {
-            reply.send(Ok(Response::Outcome(answered.outcome)));
+            reply.answer(Ok(Response::Outcome(answered.outcome)));
         }
     }
 
@@ -140,15 +144,15 @@ impl Waiters {
     }
 
     /// Refuses a request that was not proposed.
-    pub fn refuse(&mut self, session: SessionId, request: RequestId, refusal: &Refusal) {
+    pub(crate) fn send_refusal(&mut self, session: SessionId, request: RequestId, refusal: &Refusal) {
         let id = repeated(session, request);
         if let Some(reply) = self.take_asked(id).or_else(|| self.remove(id)) {
-            reply.send(Err(refusal.clone()));
+            reply.answer(Err(refusal.clone()));
         }
     }
 
     /// Refuses the waiters for which `refusal` has one, and returns the commands that cancel their requests.
-    pub fn refuse_where(
+    pub(crate) fn refuse_matching(
         &mut self,
         refusal: impl Fn(SessionId, RequestId, &Key, &Replier) -> Option<Refusal>,
     ) -> Vec<Command> {
@@ -157,7 +161,7 @@ impl Waiters {
         });
         let refused: Vec<_> = refused.collect();
         let cancel = |((session, request), key, refusal)| {
-            self.remove((session, request))?.send(Err(refusal));
+            self.remove((session, request))?.answer(Err(refusal));
             Some(Command::Cancel { session, request, key })
         };
         refused.into_iter().filter_map(cancel).collect()
@@ -169,7 +173,7 @@ impl Waiters {
     }
 
     /// The commands that cancel the requests of orphans whose grace has ended, one page at a time.
-    pub fn due(&mut self, now: Duration) -> Vec<Command> {
+    pub(crate) fn due_cancels(&mut self, now: Duration) -> Vec<Command> {
         let mut cancel = Vec::new();
         while let Some(Reverse((at, id))) = self.orphans.peek().copied() {
             if at > now || cancel.len() >= limits::PAGE {
@@ -236,7 +240,9 @@ mod tests {
     struct Replies(Mutex<Vec<Result<Response, Refusal>>>);
 
     impl ReplySink for Replies {
-        fn reply(&self, _: u64, result: Result<Response, Refusal>) {
+        wardlock_link::internal::released_methods!(ReplySink);
+
+        fn deliver(&self, _: u64, result: Result<Response, Refusal>) {
             self.0.lock().unwrap().push(result);
         }
     }
@@ -251,10 +257,10 @@ mod tests {
             waiters.inherit(session, request, Key::lock(Name::new("a").unwrap()), Duration::ZERO);
             replies.0.lock().unwrap().clear();
             assert!(waiters.answer_orphan(session, request, reply()).is_none());
-            assert_eq!(waiters.due(GRACE).len(), 0, "an answer is under way");
-            waiters.answered(session, request, outcome.clone());
+            assert_eq!(waiters.due_cancels(GRACE).len(), 0, "an answer is under way");
+            waiters.send_outcome(session, request, outcome.clone());
             assert_eq!(*replies.0.lock().unwrap(), [Ok(Response::Outcome(outcome))]);
-            waiters.due(2 * GRACE).len()
+            waiters.due_cancels(2 * GRACE).len()
         };
         assert_eq!(come_back(Outcome::Queued { position: 1 }), 1, "it is still an orphan");
         // The outcome counts as a grant: the request has ended.

@@ -16,8 +16,11 @@ use std::{
 
 use wardlock_client::internal::PatternIndex;
 use wardlock_link::{Replier, random};
-use wardlock_machine::{Answer, EventPage, Kind, Machine, NoEvents, Pattern, Query, Revision};
-use wardlock_wire::{Refusal, Response};
+use wardlock_machine::{
+    EventPage, Kind, Machine, NoEvents, Pattern, Revision,
+    internal::{Answer, Query},
+};
+use wardlock_wire::internal::{Refusal, Response};
 
 use crate::access::Caller;
 
@@ -69,22 +72,22 @@ impl Watches {
     }
 
     /// Answers at once if there are events already. Otherwise holds the request until there are, or for `wait`.
-    pub fn subscribe(&mut self, machine: &Machine, query: Query, wait: Duration, now: Duration, reply: Replier) {
-        let answer = machine.query_for(&query, Caller::viewer(&reply));
+    pub(crate) fn add_poll(&mut self, machine: &Machine, query: Query, wait: Duration, now: Duration, reply: Replier) {
+        let answer = machine.answer_for(&query, Caller::viewer(&reply));
         let (Query::Events { after, patterns, limit }, Answer::Events(page)) = (query, &answer) else {
-            return reply.send(Err(Refusal::Malformed("this query does not ask for events".to_owned())));
+            return reply.answer(Err(Refusal::Malformed("this query does not ask for events".to_owned())));
         };
         let after = match page {
             Ok(page) if page.events.is_empty() => page.upto,
             // The client has this revision from another leader, so this one reaches it soon, or never.
             Err(NoEvents::Ahead { .. }) => after,
-            _ => return reply.send(Ok(Response::Answer(answer))),
+            _ => return reply.answer(Ok(Response::Answer(answer))),
         };
         if wait.is_zero() {
-            return reply.send(Ok(Response::Answer(answer)));
+            return reply.answer(Ok(Response::Answer(answer)));
         }
         if self.subscriptions.len() >= CAPACITY {
-            return reply.send(Err(Refusal::Overloaded));
+            return reply.answer(Err(Refusal::Overloaded));
         }
         let until = now + wait.min(HOLD);
         self.last_id += 1;
@@ -133,14 +136,14 @@ impl Watches {
             };
             // Up to `before` there was nothing for it, even if the shard has dropped some events since.
             let query = Query::Events { after: (*after).max(before), patterns: patterns.clone(), limit: *limit };
-            let answer = machine.query_for(&query, Caller::viewer(reply));
+            let answer = machine.answer_for(&query, Caller::viewer(reply));
             let has_news = match &answer {
                 Answer::Events(Ok(page)) => !page.events.is_empty(),
                 Answer::Events(Err(NoEvents::Ahead { .. })) => false,
                 _ => true,
             };
             if has_news && let Some(subscription) = self.remove(id) {
-                subscription.reply.send(Ok(Response::Answer(answer)));
+                subscription.reply.answer(Ok(Response::Answer(answer)));
             }
         }
         for locks in [false, true] {
@@ -155,8 +158,8 @@ impl Watches {
     fn answer_without_events(&mut self, machine: &Machine, id: u64) {
         let Some(Subscription { after, patterns, limit, reply, .. }) = self.remove(id) else { return };
         let query = Query::Events { after: after.max(self.seen), patterns, limit };
-        let answer = machine.query_for(&query, Caller::viewer(&reply));
-        reply.send(Ok(Response::Answer(answer)));
+        let answer = machine.answer_for(&query, Caller::viewer(&reply));
+        reply.answer(Ok(Response::Answer(answer)));
     }
 
     /// Ends the chosen subscriptions with an empty page, behind which no event is left out.
@@ -165,7 +168,7 @@ impl Watches {
         for id in chosen.map(|(id, _)| *id).collect::<Vec<_>>() {
             let Some(Subscription { after, reply, .. }) = self.remove(id) else { continue };
             let page = EventPage { events: Vec::new(), upto: after.max(self.seen) };
-            reply.send(Ok(Response::Answer(Answer::Events(Ok(page)))));
+            reply.answer(Ok(Response::Answer(Answer::Events(Ok(page)))));
         }
     }
 
@@ -177,7 +180,7 @@ impl Watches {
     /// Refuses all subscriptions, because this leader has lost its quorum. The clients then look for another leader.
     pub fn refuse_all(&mut self) {
         for (_, subscription) in self.subscriptions.drain() {
-            subscription.reply.send(Err(Refusal::NoQuorum));
+            subscription.reply.answer(Err(Refusal::NoQuorum));
         }
         self.by_pattern.clear();
         self.by_revision.iter_mut().for_each(BTreeSet::clear);
@@ -218,7 +221,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use wardlock_link::ReplySink;
-    use wardlock_machine::*;
+    use wardlock_machine::internal::*;
 
     use super::*;
 
@@ -226,7 +229,9 @@ mod tests {
     struct Replies(Mutex<Vec<Result<Response, Refusal>>>);
 
     impl ReplySink for Replies {
-        fn reply(&self, _: u64, result: Result<Response, Refusal>) {
+        wardlock_link::internal::released_methods!(ReplySink);
+
+        fn deliver(&self, _: u64, result: Result<Response, Refusal>) {
             self.0.lock().unwrap().push(result);
         }
     }
@@ -237,7 +242,7 @@ mod tests {
         let mut machine = Machine::new();
         let follow = |machine: &mut Machine, command| {
             let (at, wall, epoch) = (Stamp(0), WallMs(0), RangeEpoch(1));
-            machine.follow(Term(1), Batch { at, wall, epoch, commands: vec![command] });
+            machine.follow_entry(Term(1), Batch { at, wall, epoch, commands: vec![command] });
         };
         let (epoch, incarnation) = (RangeEpoch(1), Incarnation(1));
         follow(&mut machine, Command::SetRange { first: 0, last: u64::MAX, epoch, incarnation });
@@ -246,10 +251,10 @@ mod tests {
         let (mut watches, replies) = (Watches::new(&machine), Arc::new(Replies::default()));
         let (mut known, mut answers) = (machine.revision(), 0);
         let begin = |watches: &mut Watches, machine: &Machine, known| {
-            watches.subscribe(machine, ask(known), HOLD, Duration::ZERO, Replier::new(replies.clone(), 1, 1));
+            watches.add_poll(machine, ask(known), HOLD, Duration::ZERO, Replier::new(replies.clone(), 1, 1));
         };
         // A revision that is too old stays so, which leaves only its last moment to check.
-        let can_resume = |machine: &Machine, known| matches!(machine.query(&ask(known)), Answer::Events(Ok(_)));
+        let can_resume = |machine: &Machine, known| matches!(machine.answer(&ask(known)), Answer::Events(Ok(_)));
         begin(&mut watches, &machine, known);
         for request in 0..3 * limits::EVENTS as u128 {
             let change = Change::Put(Content { content_type: "t/t".into(), value: Blob::new(b"v") });

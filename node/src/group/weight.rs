@@ -1,10 +1,12 @@
 //! The size that is counted for each request, where queues are bounded in bytes.
 
+#[doc(hidden)]
+pub use crate::compat::group::op;
 use wardlock_machine::limits::REQUEST_FIXED_BYTES;
-use wardlock_wire::Op;
+use wardlock_wire::internal::Op;
 
 /// The size of an operation; never less than its encoded size.
-pub fn op(op: &Op) -> usize {
+pub(crate) fn of(op: &Op) -> usize {
     match op {
         Op::Write(command) => command.size(),
         Op::Read(query) | Op::Marked(query) | Op::Watch { query, .. } | Op::Stale { query, .. } => query.size(),
@@ -14,7 +16,10 @@ pub fn op(op: &Op) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use wardlock_machine::{Command, Key, Kind, Name, Pattern, Query, Revision, SessionId, Version};
+    use wardlock_machine::{
+        Key, Kind, Name, Pattern, Revision, SessionId, Version,
+        internal::{Command, Query},
+    };
     use wardlock_wire::LeaderQuery;
 
     use super::*;
@@ -37,7 +42,7 @@ mod tests {
         ];
         for op in ops {
             let encoded = postcard::to_allocvec(&op).expect("plain data encodes").len();
-            assert!(super::op(&op) >= encoded, "{} for {encoded} bytes: {op:?}", super::op(&op));
+            assert!(super::of(&op) >= encoded, "{} for {encoded} bytes: {op:?}", super::of(&op));
         }
     }
 }

@@ -8,8 +8,9 @@ use metrics::{counter, gauge, histogram};
 use wardlock_client::{Client, Watch, WatchError, WatchToken};
 use wardlock_link::random;
 use wardlock_machine::{
-    Advance, Command, Cursor, Event, HookEpoch, HookWork, Incarnation, Key, Machine, Name, Outcome, Revision, ShardId,
-    WallMs, limits,
+    Advance, Cursor, Event, HookEpoch, HookWork, Incarnation, Key, Machine, Name, Revision, ShardId, WallMs,
+    internal::{Command, Outcome},
+    limits,
 };
 use wardlock_placement::GroupId;
 use wardlock_router::{
@@ -17,7 +18,7 @@ use wardlock_router::{
     webhook::{Headers, Target, Undelivered, WebhookClient, sign},
 };
 
-use wardlock_wire::{LeaderAnswer, Outstanding, Response};
+use wardlock_wire::{LeaderAnswer, Outstanding, internal::Response};
 
 use super::{
     Deliverers,
@@ -167,7 +168,7 @@ impl Deliverer<'_> {
                 }
                 Some(reply) = questions.next() => {
                     let outstanding = self.outstanding(&outbox, clock.now());
-                    reply.send(Ok(Response::Recalled(LeaderAnswer::Outstanding(Some(outstanding)))));
+                    reply.answer(Ok(Response::Recalled(LeaderAnswer::Outstanding(Some(outstanding)))));
                 }
                 (key, found) = wait(&mut rereading) => {
                     rereading = None;
@@ -292,7 +293,7 @@ impl Deliverer<'_> {
             let _turn = turns.acquire_owned().await;
             // A retry or a dead letter may be much older than the rules.
             if let (Some(owner), Some(event)) = (&owner, &attempt.letter.event)
-                && let Err(refusal) = gate.check_delivery(owner, &event.key)
+                && let Err(refusal) = gate.authorize_delivery(owner, &event.key)
             {
                 let why = refusal.to_string().chars().take(limits::LABEL_BYTES / 4).collect();
                 return (attempt, Err(Failed { why, retry_after: None }));
@@ -334,7 +335,7 @@ impl Deliverer<'_> {
         let advance = Advance { key, epoch, cursor, dead, settled, delivered, failed, error };
         Box::pin(async move {
             let dead = advance.dead.len();
-            match client.raw().write(Command::Advance(advance), TIMEOUT).await {
+            match client.shards().write(Command::Advance(advance), TIMEOUT).await {
                 Ok(Outcome::HookChanged { epoch, .. }) => {
                     count("dead", dead);
                     Some(epoch)

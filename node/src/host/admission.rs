@@ -3,9 +3,16 @@
 use std::sync::Arc;
 
 use wardlock_link::{Audience, Replier};
-use wardlock_machine::{Acquire, Command, Convert, Machine, Mode, OWNER, Query, Reserve};
+use wardlock_machine::{
+    Convert, Machine, Mode, OWNER, Reserve,
+    internal::{Acquire, Command, Query},
+};
 use wardlock_placement::{GroupId, hash_name};
-use wardlock_wire::{Body, Op, Refusal, access::AccessCall, backup::BackupCall};
+use wardlock_wire::{
+    access::AccessCall,
+    backup::BackupCall,
+    internal::{Body, Op, Refusal},
+};
 
 use super::context::Context;
 use crate::{
@@ -36,13 +43,13 @@ impl Context {
                 reply.set_audience(self.fit_to_caller(caller, op));
                 return Ok(());
             }
-            Body::Transfer { .. } | Body::Members(Some(_)) => caller.check(&ADMINISTER)?,
-            Body::Status | Body::Clients | Body::Members(None) | Body::Health | Body::Findings(_) => {
-                caller.check(&READ_CLUSTER)?;
+            Body::Transfer { .. } | Body::Members(Some(_)) | Body::Finalize => caller.authorize(&ADMINISTER)?,
+            Body::Status | Body::Clients | Body::Members(None) | Body::Health | Body::Findings(_) | Body::Delays => {
+                caller.authorize(&READ_CLUSTER)?;
             }
             // A change of the policy gets its line in the audit where it is made.
             Body::Access(call) if !matches!(**call, AccessCall::Introduce | AccessCall::Rights) => {
-                caller.require(&ADMINISTER)?
+                caller.authorize_quietly(&ADMINISTER)?
             }
             // No client finds a node without the map.
             Body::Access(_) | Body::Map { .. } => {}
@@ -53,6 +60,8 @@ impl Context {
             | Body::Presence(_)
             | Body::DialBack(_)
             | Body::For(..)
+            | Body::Finish(..)
+            | Body::Memory(_)
             | Body::PolicySync(_) => return Err(only_nodes()),
         }
         reply.set_audience(caller);
@@ -60,22 +69,22 @@ impl Context {
     }
 
     fn check_rules(&self, caller: &Caller, group: GroupId, op: &Op) -> Result<(), Refusal> {
-        let need = match needs::of(op) {
+        let need = match needs::demand(op) {
             Demand::Nodes => return Err(only_nodes()),
-            Demand::Each(needs) => return needs.iter().try_for_each(|need| caller.check(need)),
+            Demand::Each(needs) => return needs.iter().try_for_each(|need| caller.authorize(need)),
             Demand::One(need) => need,
             // The leader records a break of another's session or webhook, when it knows the owner.
             Demand::Either(first, second) if !caller.has(&first) && caller.has(&second) => {
-                return caller.require(&second);
+                return caller.authorize_quietly(&second);
             }
             Demand::Either(first, _) => first,
         };
         if need.verb < Verb::Break && caller.allows(&need) {
             return Ok(());
         }
-        match needs::own(op) {
+        match needs::own_thing(op) {
             Some(own) if self.is_owner(caller, group, own)? => Ok(()),
-            _ => caller.check(&need),
+            _ => caller.authorize(&need),
         }
     }
 
@@ -105,7 +114,7 @@ impl Context {
         let Some(group) = self.group(id).filter(answers) else { return Ok(()) };
         let is_free = |machine: &Machine| match op {
             // A retry has counted before, and adds nothing.
-            Op::Write(command) => machine.is_retry(command),
+            Op::Write(command) => machine.is_write_retry(command),
             // Clients check their own grants with each keep-alive.
             Op::Read(Query::Fence { checks }) => {
                 !checks.is_empty() && checks.iter().all(|(_, token)| machine.grant_owner(*token) == caller.identity())
@@ -123,15 +132,16 @@ impl Context {
         let now = || self.parts.clock.now();
         for meter in &caller.meters {
             if let Op::Write(command) = op
-                && let Some(limited) = group.replica.machine(|machine| meter.exceeded_by(command, machine)).flatten()
+                && let Some(limited) =
+                    group.replica.machine(|machine| meter.limit_exceeded_by(command, machine)).flatten()
             {
-                caller.exceeds(meter, limited)?;
+                caller.report_excess(meter, limited)?;
             }
-            if !meter.watches(op, connection, owns, now) {
-                caller.exceeds(meter, Limited::Watches)?;
+            if !meter.count_watch(op, connection, owns, now) {
+                caller.report_excess(meter, Limited::Watches)?;
             }
-            if !meter.takes(op, owns, now) {
-                caller.exceeds(meter, Limited::Requests)?;
+            if !meter.count_request(op, owns, now) {
+                caller.report_excess(meter, Limited::Requests)?;
             }
         }
         Ok(())
@@ -142,7 +152,11 @@ impl Context {
         match op {
             Op::Read(_) => return caller,
             Op::Write(Command::OpenSession { holder, .. }) => drop(holder.metadata.remove(OWNER)),
-            Op::Write(Command::Acquire(Acquire { metadata, .. }) | Command::Reserve(Reserve { metadata, .. })) => {
+            Op::Write(
+                Command::Acquire(Acquire { metadata, .. })
+                | Command::ReplaceHolder { by: Acquire { metadata, .. }, .. }
+                | Command::Reserve(Reserve { metadata, .. }),
+            ) => {
                 metadata.remove(OWNER);
             }
             // The next poll is checked again, so a watch ends with its token.
@@ -165,10 +179,10 @@ impl Context {
 /// Decides about a step of a backup. Only the steps without which no data leaves get a line in the audit.
 fn check_backup(caller: &Caller, group: GroupId, call: BackupCall) -> Result<(), Refusal> {
     match call {
-        BackupCall::Describe => caller.check_for(&ADMINISTER, "backup of the policy".to_owned()),
-        BackupCall::Cut(..) => caller.check_for(&ADMINISTER, format!("backup of shard {group}")),
+        BackupCall::Describe => caller.authorize_for(&ADMINISTER, "backup of the policy".to_owned()),
+        BackupCall::Cut(..) => caller.authorize_for(&ADMINISTER, format!("backup of shard {group}")),
         BackupCall::Hold(_) | BackupCall::Release(_) | BackupCall::Read(..) | BackupCall::Discard(_) => {
-            caller.require(&ADMINISTER)
+            caller.authorize_quietly(&ADMINISTER)
         }
     }
 }

@@ -15,18 +15,17 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
-use tokio::{
-    sync::Notify,
-    time::{Instant, timeout},
-};
+use tokio::{sync::Notify, time::timeout};
 use wardlock_link::LogThrottle;
-use wardlock_machine::{Command, internal::history_bytes};
-use wardlock_placement::{Change, GroupId, Level, NodeId, PLACEMENT, ShardMap};
-use wardlock_wire::{Body, Finding, Lane};
+use wardlock_machine::internal::{Command, history_bytes};
+use wardlock_placement::{GroupId, Level, NodeId, ShardMap};
+use wardlock_wire::{
+    Lane,
+    internal::{Body, MemoryReport},
+};
 
 pub(super) use self::findings::finding;
-use super::context::{Context, leads};
+use super::{cluster_version, context::Context};
 use crate::{disk::locked, group::Group, memory::Ceiling};
 
 /// How often a node reports, and how often once any node is half full.
@@ -38,36 +37,18 @@ const TRIM_FROM: f64 = 0.75;
 const BUDGET_PER_HISTORY: u64 = 8;
 /// With less in a shard, even watchers that keep up would miss events.
 const HISTORY_MIN: u64 = 32 << 10;
-/// The messages between nodes are frozen, so a report travels as a finding with this code.
-const REPORT: &str = "memory-report";
-
-/// The report that a node sends to the others.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Report {
-    budget: u64,
-    /// The shards that it leads, as only those are sure to be current.
-    shards: Vec<(GroupId, u64)>,
-    /// Whether it has work that needs [`Level::BUDGET`].
-    wants_level: bool,
-    /// Whether a request has just begun to wait for that.
-    is_urgent: bool,
-}
-
 /// The last reports of all nodes.
 #[derive(Default)]
 pub(super) struct Budgets {
     known: Mutex<Known>,
     /// Ends the period early.
-    report_now: Notify,
+    pub(super) report_now: Notify,
 }
 
 #[derive(Default)]
 struct Known {
     budgets: BTreeMap<NodeId, u64>,
     shards: BTreeMap<GroupId, u64>,
-    /// Since when a request to this node needs the level.
-    asked: Option<Instant>,
-    wants_level: bool,
 }
 
 /// A node's budget, and the shards that the map gives it.
@@ -84,43 +65,39 @@ impl Use {
     }
 }
 
-impl Budgets {
-    /// Takes another node's message. Returns false if it is not a report.
-    pub(super) fn receive(&self, node: NodeId, findings: &[Finding]) -> bool {
-        let report = findings.iter().find(|finding| finding.code == REPORT);
-        let Some(report) = report.and_then(|it| serde_json::from_str::<Report>(&it.what).ok()) else { return false };
-        if report.is_urgent {
-            self.report_now.notify_one();
-        }
-        self.note(node, report);
-        true
+/// Takes the report of another node.
+pub(super) fn take_report(cx: &Context, node: NodeId, report: MemoryReport) {
+    if report.is_urgent {
+        cx.budgets.report_now.notify_one();
     }
+    note(cx, node, report);
+}
 
-    fn note(&self, node: NodeId, report: Report) {
-        let mut known = locked(&self.known);
-        known.budgets.insert(node, report.budget);
-        known.shards.extend(report.shards);
-        known.wants_level |= report.wants_level;
-    }
+fn note(cx: &Context, node: NodeId, report: MemoryReport) {
+    cx.wanted_levels.note(report.wanted_level);
+    let mut known = locked(&cx.budgets.known);
+    known.budgets.insert(node, report.budget);
+    known.shards.extend(report.shards);
 }
 
 /// Runs until the host stops.
 pub(super) async fn run(cx: Arc<Context>) {
-    let (log, mut was_full, mut was_asked) = (LogThrottle::new(), false, false);
+    let log = LogThrottle::new();
+    let mut was_full = false;
+    let mut last_asked = None;
     loop {
         let (map, uses) = (cx.map(), set_ceilings(&cx));
         let leading: Vec<Group> = cx.leading().into_iter().filter(Group::is_serving).collect();
         let trims =
             Vec::from_iter(leading.iter().filter_map(|group| Some((group, history_to_keep(group, &map, &uses)?))));
         let shards = leading.iter().map(|group| (group.id, group.replica.size.get())).collect();
-        let is_asked = locked(&cx.budgets.known).asked.is_some();
-        let (wants_level, is_urgent) =
-            (is_asked || !trims.is_empty(), is_asked && !std::mem::replace(&mut was_asked, true));
-        send(&cx, &map, Report { budget: cx.memory.budget(), shards, wants_level, is_urgent });
+        let asked = cx.wanted_levels.asked();
+        let is_urgent = std::mem::replace(&mut last_asked, asked) < asked;
+        let wanted_level = asked.max((!trims.is_empty()).then_some(Level::BUDGET)).filter(|it| *it > map.roster.level);
+        send(&cx, &map, MemoryReport { budget: cx.memory.budget(), shards, wanted_level, is_urgent });
         // The next period repeats whatever fails.
-        if map.roster.level < Level::BUDGET {
-            let _ = timeout(PERIOD, raise_level(&cx, &map)).await;
-        } else if !trims.is_empty() {
+        let _ = timeout(PERIOD, cluster_version::raise_if_wanted(&cx)).await;
+        if map.roster.level >= Level::BUDGET && !trims.is_empty() {
             if log.allow("trim").is_some() {
                 tracing::info!("memory is short, so the oldest versions, events and lock histories are dropped");
             }
@@ -163,14 +140,13 @@ pub(super) fn set_ceilings(cx: &Context) -> BTreeMap<NodeId, Use> {
     uses
 }
 
-fn send(cx: &Context, map: &ShardMap, report: Report) {
-    let finding = Finding::new(REPORT, serde_json::to_string(&report).expect("numbers always encode"), "", "");
+fn send(cx: &Context, map: &ShardMap, report: MemoryReport) {
     for node in map.nodes.keys().filter(|node| **node != cx.parts.node) {
         if cx.parts.transport.level(*node) >= Some(Level::BUDGET) {
-            drop(cx.parts.transport.call(*node, Lane::Urgent, Body::Findings(vec![finding.clone()])));
+            drop(cx.parts.transport.send(*node, Lane::Urgent, Body::Memory(report.clone())));
         }
     }
-    cx.budgets.note(cx.parts.node, report);
+    note(cx, cx.parts.node, report);
 }
 
 /// The bytes to which each kind of a shard's history must shrink, if any is larger.
@@ -183,32 +159,6 @@ fn history_to_keep(group: &Group, map: &ShardMap, uses: &BTreeMap<NodeId, Use>) 
 
 async fn trim(cx: &Context, group: &Group, keep: u64) {
     // Stored outcomes expire by the shard's clock, which stands still while all writes are refused.
-    let tick = cx.parts.client.raw().write_to(group.id, Command::Tick, PERIOD);
-    let _ = tokio::join!(biased; group.raft.propose_trim(keep), tick);
-}
-
-/// Asks for [`Level::BUDGET`] on behalf of a request. Returns whether it is about to come.
-pub(super) fn ask_for_level(cx: &Context) -> bool {
-    if !cx.map().nodes.keys().all(|node| cx.parts.transport.level(*node) >= Some(Level::BUDGET)) {
-        return false;
-    }
-    let mut known = locked(&cx.budgets.known);
-    if known.asked.is_none() {
-        cx.budgets.report_now.notify_one();
-    }
-    known.asked.get_or_insert_with(Instant::now).elapsed() < PERIOD * 3 / 2
-}
-
-/// The level rises only when it is needed, because an upgrade cannot be rolled back afterwards.
-async fn raise_level(cx: &Context, map: &ShardMap) {
-    let is_due = {
-        let mut known = locked(&cx.budgets.known);
-        std::mem::take(&mut known.wants_level) && map.nodes.keys().all(|node| known.budgets.contains_key(node))
-    };
-    if let Some(placement) = cx.group(PLACEMENT).filter(|group| is_due && leads(group))
-        && map.roster.level >= Level::UPGRADED
-        && placement.raft.propose_change(&Change::Raise { level: Level::BUDGET }).await == Some(Ok(()))
-    {
-        tracing::info!("the cluster version is {}", Level::BUDGET);
-    }
+    let tick = cx.parts.client.shards().write_to(group.id, Command::Tick, PERIOD);
+    let _ = tokio::join!(biased; group.raft.propose_trim(keep, cx.level()), tick);
 }

@@ -10,9 +10,9 @@ use wardlock_link::{Replier, random};
 use wardlock_machine::Term;
 use wardlock_placement::{GroupId, Level, NodeId, PLACEMENT, ReplicaId, ShardMap, founding_replicas};
 use wardlock_router::findings::Findings;
-use wardlock_wire::Refusal;
+use wardlock_wire::internal::Refusal;
 
-use super::{Parts, Start, budget::Budgets, restrictions::Restrictions};
+use super::{Parts, Start, budget::Budgets, cluster_version::WantedLevels, restrictions::Restrictions};
 use crate::{access::Gate, environment::Environment, group::Group, memory::Memory, pacer::Pacer};
 
 /// A leader counts as gone after a silence of this many times the longest election timeout. So a failover that succeeds
@@ -32,6 +32,7 @@ pub(super) struct Context {
     pub(super) memory: Arc<Memory>,
     pub(super) pacer: Arc<Pacer>,
     pub(super) budgets: Budgets,
+    pub(super) wanted_levels: WantedLevels,
     /// Notified when this node has something to report at once.
     pub(super) report_now: Notify,
     operator_calls: Arc<Semaphore>,
@@ -49,6 +50,7 @@ impl Context {
             memory: Arc::default(),
             pacer: Arc::default(),
             budgets: Budgets::default(),
+            wanted_levels: WantedLevels::default(),
             report_now: Notify::new(),
             operator_calls: Arc::new(Semaphore::new(OPERATOR_CALLS)),
             tasks: TaskTracker::new(),
@@ -143,7 +145,7 @@ impl Context {
         F: Future<Output = ()> + Send + 'static,
     {
         let Ok(permit) = Arc::clone(&self.operator_calls).try_acquire_owned() else {
-            return reply.send(Err(Refusal::Overloaded));
+            return reply.answer(Err(Refusal::Overloaded));
         };
         let answering = answer(reply);
         self.spawn(async move {

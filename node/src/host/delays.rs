@@ -1,36 +1,20 @@
 //! Measures the round trips and fsync times of a node, for `wardlock doctor`.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use wardlock_link::Replier;
-use wardlock_placement::NodeId;
-use wardlock_wire::{Finding, NodeHealth, Response};
+use wardlock_wire::internal::{Delays, Response};
 
 use super::{context::Context, health::probe};
 
 /// The number of round trips to each node.
 const PROBES: usize = 5;
 
-/// The delays that one node sees, as medians.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Delays {
-    /// The time of its log's recent syncs, if there were any.
-    pub fsync: Option<Duration>,
-    /// The round trip to each other node that answers.
-    pub round_trips: BTreeMap<NodeId, Duration>,
-}
-
-/// The messages are frozen, so the answer travels as the text of a finding.
 pub(super) fn answer(cx: &Arc<Context>, reply: Replier) {
     let host = Arc::clone(cx);
-    cx.answer_later(reply, async move |reply| {
-        let json = serde_json::to_string(&measure(&host).await).expect("numbers always encode");
-        let findings = vec![Finding::new("delays", json, "", "")];
-        reply.send(Ok(Response::Health(Box::new(NodeHealth { findings, ..NodeHealth::default() }))));
-    });
+    cx.answer_later(reply, async move |reply| reply.answer(Ok(Response::Delays(Box::new(measure(&host).await)))));
 }
 
 async fn measure(cx: &Context) -> Delays {

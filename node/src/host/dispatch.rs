@@ -7,20 +7,23 @@ use std::{
 
 use futures_util::FutureExt;
 use wardlock_link::{CallHandler, Peer, Replier};
-use wardlock_machine::{Limit, Machine, Outcome};
+use wardlock_machine::{Limit, Machine, internal::Outcome};
 use wardlock_placement::{GroupId, Level, MapVersion, NodeId, PLACEMENT, ReplicaId};
 use wardlock_wire::{
-    Body, LeaderAnswer, LeaderQuery, LeadershipClaim, Op, Refusal, Response, Standing,
+    LeaderAnswer, LeaderQuery, LeadershipClaim, Standing,
     backup::BackupCall,
-    internal::is_extended,
+    internal::{Body, Op, Refusal, Response, legacy, log_level},
     raft::{Payload, RaftReply, RaftRequest},
 };
 
-use super::{Host, admission::only_nodes, budget, delays, heartbeat, large_answers::may_be_large};
+use super::{Host, admission::only_nodes, budget, cluster_version, delays, heartbeat, large_answers::may_be_large};
 use crate::{
-    access::{Caller, rules::Origin},
+    access::{
+        Caller,
+        rules::{Origin, Purpose},
+    },
     barrier::stands,
-    group::GroupRequest,
+    group::ShardRequest,
     raft::{Raft, types::vote_to_wire},
 };
 
@@ -39,10 +42,12 @@ impl HostService {
 }
 
 impl CallHandler for HostService {
-    fn call(&self, peer: &Peer, body: Body, reply: Replier) {
+    wardlock_link::internal::released_methods!(CallHandler);
+
+    fn handle(&self, peer: &Peer, body: Body, reply: Replier) {
         match self.0.get() {
             Some(host) => host.dispatch(peer, body, reply),
-            None => reply.send(Err(Refusal::NoReplica { map: MapVersion(0) })),
+            None => reply.answer(Err(Refusal::NoReplica { map: MapVersion(0) })),
         }
     }
 
@@ -58,49 +63,54 @@ impl CallHandler for HostService {
 
 impl Host {
     fn dispatch(&self, peer: &Peer, body: Body, mut reply: Replier) {
-        let (credential, mut body) = match body {
-            Body::For(credential, call) => (Some(credential), Body::from(*call)),
-            body => (None, body),
+        let (credential, purpose, mut body) = match legacy::read_credential(body) {
+            Body::For(credential, call) => (Some(credential), Purpose::Any, Body::from(*call)),
+            Body::Finish(credential, call) => (Some(credential), Purpose::Finish, Body::from(*call)),
+            body => (None, Purpose::Any, body),
         };
         // Before anything is queued, logged or recorded.
         if let Body::Shard { group, op, .. } = &body
             && let Some(answer) = malformed(peer, *group, op)
         {
-            return reply.send(answer);
+            return reply.answer(answer);
         }
         // The map says where the nodes are, and whether there is a policy.
-        let caller =
-            if matches!(body, Body::Map { .. }) { Ok(None) } else { self.cx.gate.caller(peer, credential.as_ref()) };
+        let caller = if matches!(body, Body::Map { .. }) {
+            Ok(None)
+        } else {
+            self.cx.gate.caller_of(peer, credential.as_ref(), purpose)
+        };
         if let Err(refusal) =
             caller.and_then(|caller| caller.map_or(Ok(()), |caller| self.cx.admit(caller, &mut body, &mut reply)))
         {
-            return reply.send(Err(refusal));
+            return reply.answer(Err(refusal));
         }
         match body {
-            Body::Shard { group: PLACEMENT, op: Op::Backup(BackupCall::Describe), .. } => reply.send(self.describe()),
-            Body::Shard { group: PLACEMENT, op: Op::Recall(LeaderQuery::Load), .. } => delays::answer(&self.cx, reply),
+            Body::Shard { group: PLACEMENT, op: Op::Backup(BackupCall::Describe), .. } => reply.answer(self.describe()),
             Body::Shard { group, timeout_ms, op, .. } => self.shard(group, timeout_ms, op, reply),
             Body::Raft { .. } | Body::Report(_) | Body::Presence(_) | Body::Confirm(_) | Body::Hibernating(_)
                 if peer.node.is_none() =>
             {
-                reply.send(Err(only_nodes()));
+                reply.answer(Err(only_nodes()));
             }
             Body::PolicySync(request) => {
                 let update =
                     peer.node.map(|node| Response::PolicyUpdate(Box::new(self.policies.answer_sync(node, request))));
-                reply.send(update.ok_or_else(only_nodes));
+                reply.answer(update.ok_or_else(only_nodes));
             }
             Body::Access(call) => self.policies.answer_access(Origin::of(peer, credential), *call, reply),
-            Body::For(..) => reply.send(Err(Refusal::Malformed("a call has one caller".to_owned()))),
+            Body::For(..) | Body::Finish(..) => {
+                reply.answer(Err(Refusal::Malformed("a call has one caller".to_owned())))
+            }
             Body::Raft { to, request: RaftRequest::Transfer { to: next, .. }, .. }
                 if next == to && self.succession.is_draining() =>
             {
-                reply.send(Ok(Response::Raft(RaftReply::TransferRefused("the node is stopping".to_owned()))));
+                reply.answer(Ok(Response::Raft(RaftReply::TransferRefused("the node is stopping".to_owned()))));
             }
             Body::Raft { to, request: RaftRequest::Transfer { to: next, .. }, .. }
                 if next == to && self.address.is_unreachable() =>
             {
-                reply.send(Ok(Response::Raft(RaftReply::TransferRefused("clients cannot dial the node".to_owned()))));
+                reply.answer(Ok(Response::Raft(RaftReply::TransferRefused("clients cannot dial the node".to_owned()))));
             }
             // A new leader's first entry passes, or the entries before it could not be committed and purged.
             Body::Raft { group, request: RaftRequest::Append { entries, .. }, .. }
@@ -108,50 +118,55 @@ impl Host {
                     && entries.iter().all(|entry| matches!(entry.payload, Payload::Data(_)))
                     && self.cx.groups.get(&group).is_some_and(|group| group.is_log_full()) =>
             {
-                reply.send(Err(Refusal::Overloaded));
+                reply.answer(Err(Refusal::Overloaded));
             }
             Body::Raft { group, from, to, request } => match self.raft(group, to) {
                 Some(raft) => {
                     // The first poll is here, before the next request is read. In tasks of their own, appends could
                     // overtake each other.
-                    let mut answer = Box::pin(raft.answer(from, request));
+                    let mut answer = Box::pin(raft.handle_request(from, request));
                     match (&mut answer).now_or_never() {
-                        Some(answer) => reply.send(answer),
-                        None => drop(self.cx.tasks.spawn(async move { reply.send(answer.await) })),
+                        Some(answer) => reply.answer(answer),
+                        None => drop(self.cx.tasks.spawn(async move { reply.answer(answer.await) })),
                     }
                 }
-                None => reply.send(Err(self.cx.no_replica())),
+                None => reply.answer(Err(self.cx.no_replica())),
             },
             Body::Report(_) | Body::Presence(_) if reporter(&body) != peer.node => {
-                reply.send(Err(Refusal::NotAllowed("a node reports for itself only".to_owned())));
+                reply.answer(Err(Refusal::NotAllowed("a node reports for itself only".to_owned())));
             }
             Body::Report(report) => {
                 self.placement.take_report(report);
-                reply.send(Ok(Response::Done));
+                reply.answer(Ok(Response::Done));
             }
-            Body::Presence(presence) => reply.send(self.placement.take_presence(*presence)),
+            Body::Presence(presence) => reply.answer(self.placement.take_presence(*presence)),
             Body::DialBack(address) => match peer.node {
                 Some(node) => self.address.dial_back(node, address, reply),
-                None => reply.send(Err(only_nodes())),
+                None => reply.answer(Err(only_nodes())),
             },
             Body::Members(order) => self.placement.take_order(order, reply),
+            Body::Finalize => self.placement.finalize(reply),
             Body::Map { known, wait_ms } => self.answer_map(known, wait_ms, reply),
             Body::Transfer { group, to } => self.transfer(group, to, reply),
             Body::Confirm(claims) => {
                 let standings = claims.iter().map(|claim| self.standing(claim)).collect();
-                reply.send(Ok(Response::Confirmed(standings)));
+                reply.answer(Ok(Response::Confirmed(standings)));
             }
             Body::Hibernating(groups) => {
-                reply.send(Ok(Response::Hibernating(heartbeat::follow_idle(&self.cx, &groups))))
+                reply.answer(Ok(Response::Hibernating(heartbeat::follow_idle(&self.cx, &groups))))
             }
-            Body::Status if self.succession.is_draining() => reply.send(Err(Refusal::Stopping)),
-            Body::Status => reply.send(Ok(Response::Status(self.status()))),
-            Body::Clients => reply.send(Ok(Response::Clients(self.cx.parts.transport.clients()))),
+            Body::Status if self.succession.is_draining() => reply.answer(Err(Refusal::Stopping)),
+            Body::Status => reply.answer(Ok(Response::Status(self.status()))),
+            Body::Clients => reply.answer(Ok(Response::Clients(self.cx.parts.transport.clients()))),
             Body::Health => self.health.answer(reply),
-            Body::Findings(findings) if peer.node.is_some_and(|node| self.cx.budgets.receive(node, &findings)) => {
-                reply.send(Ok(Response::Done));
+            Body::Delays => delays::answer(&self.cx, reply),
+            Body::Memory(report) => {
+                let taken = peer.node.map(|node| budget::take_report(&self.cx, node, report));
+                reply.answer(taken.map(|()| Response::Done).ok_or_else(only_nodes));
             }
-            Body::Findings(findings) => reply.send(self.health.routers.put(peer, findings, self.cx.parts.clock.now())),
+            Body::Findings(findings) => {
+                reply.answer(self.health.routers.put(peer, findings, self.cx.parts.clock.now()))
+            }
         }
     }
 
@@ -169,19 +184,24 @@ impl Host {
 
     fn shard(&self, id: GroupId, timeout_ms: u32, op: Op, mut reply: Replier) {
         if self.cx.stop.is_cancelled() {
-            return reply.send(Err(Refusal::Stopping));
+            return reply.answer(Err(Refusal::Stopping));
         }
         if let Err(refusal) = self.cx.restrictions.check(&op) {
-            return reply.send(Err(refusal));
+            return reply.answer(Err(refusal));
         }
         let Some(group) = self.cx.groups.get(&id) else {
-            return reply.send(Err(self.cx.no_replica()));
+            return reply.answer(Err(self.cx.no_replica()));
         };
-        if is_extended(&op) && self.cx.level() < Level::BUDGET {
-            // The client retries the first answer. The second is that of an earlier release.
-            return reply.send(match budget::ask_for_level(&self.cx) {
+        // Earlier levels do not rise on demand, and the leader refuses their commands.
+        if let Op::Write(command) = &op
+            && let level = log_level(command)
+            && level >= Level::BUDGET
+            && level > self.cx.level()
+        {
+            return reply.answer(match cluster_version::ask_for(&self.cx, level) {
+                // The client retries this.
                 true => Err(Refusal::NoQuorum),
-                false => Ok(Response::Outcome(Outcome::Limit(Limit::Field))),
+                false => Ok(Response::Outcome(Outcome::Unsupported)),
             });
         }
         if may_be_large(&op) {
@@ -196,45 +216,45 @@ impl Host {
                 machine.hook_owner(&hook).is_none_or(|owner| Caller::viewer(&reply).sees_hook(owner))
             };
             return match group.replica.machine(is_seen) {
-                Some(false) => reply.send(Ok(Response::Recalled(LeaderAnswer::Outstanding(None)))),
+                Some(false) => reply.answer(Ok(Response::Recalled(LeaderAnswer::Outstanding(None)))),
                 _ => self.replicas.deliverers.outstanding(id, hook, reply),
             };
         }
         let until = self.cx.parts.clock.now() + timeout;
-        group.inbox.push(GroupRequest { op, until, reply });
+        group.inbox.enqueue(ShardRequest { op, until, reply });
     }
 
     fn answer_map(&self, known: MapVersion, wait_ms: u32, reply: Replier) {
         let map = self.cx.map();
         // Data of the first release has no map until its placement group has a leader. "None" would let others found.
         if !map.is_founded() && self.cx.stored_groups().iter().any(|group| *group != PLACEMENT) {
-            return reply.send(Err(self.cx.no_replica()));
+            return reply.answer(Err(self.cx.no_replica()));
         }
         if map.version > known || wait_ms == 0 {
             let newer = (map.version > known).then(|| (*map).clone());
-            return reply.send(Ok(Response::map(newer)));
+            return reply.answer(Ok(Response::map(newer)));
         }
         let Ok(permit) = Arc::clone(&self.map_waits).try_acquire_owned() else {
-            return reply.send(Ok(Response::Map(None)));
+            return reply.answer(Ok(Response::Map(None)));
         };
         let mut maps = self.cx.parts.maps.subscribe();
         self.cx.spawn(async move {
             let wait = Duration::from_millis(u64::from(wait_ms)).min(MAP_WAIT);
             let newer = tokio::time::timeout(wait, maps.wait_for(|map| map.version > known)).await;
             let newer = newer.ok().and_then(Result::ok).map(|map| (**map).clone());
-            reply.send(Ok(Response::map(newer)));
+            reply.answer(Ok(Response::map(newer)));
             drop(permit);
         });
     }
 
     fn transfer(&self, id: GroupId, to: NodeId, reply: Replier) {
         let Some(group) = self.cx.group(id) else {
-            return reply.send(Err(self.cx.no_replica()));
+            return reply.answer(Err(self.cx.no_replica()));
         };
         let succession = Arc::clone(&self.succession);
         self.cx.spawn(async move {
             let handed = succession.hand_to(&group, to).await;
-            reply.send(handed.map(|()| Response::Done));
+            reply.answer(handed.map(|()| Response::Done));
         });
     }
 }
@@ -242,7 +262,7 @@ impl Host {
 /// The answer to an operation that this peer cannot send, whatever its rights are.
 fn malformed(peer: &Peer, id: GroupId, op: &Op) -> Option<Result<Response, Refusal>> {
     let refusal = match op {
-        Op::Backup(BackupCall::Describe) | Op::Recall(LeaderQuery::Load) => return None,
+        Op::Backup(BackupCall::Describe) => return None,
         _ if id == PLACEMENT => Refusal::Malformed("the placement group has no locks".to_owned()),
         Op::Write(command) if !command.is_public() && peer.node.is_none() => {
             Refusal::NotAllowed("only nodes may propose this".to_owned())

@@ -8,10 +8,13 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use wardlock_link::{CallError, Peer, Replier};
+use wardlock_link::{Peer, Replier, internal::CallError};
 use wardlock_placement::{MapVersion, NodeId};
 use wardlock_router::findings::Findings;
-use wardlock_wire::{Body, Finding, Lane, LimitFill, NodeHealth, Refusal, Response};
+use wardlock_wire::{
+    Finding, Lane, LimitFill, NodeHealth,
+    internal::{Body, Refusal, Response},
+};
 
 use super::{budget, compaction, context::Context, readiness::Readiness};
 use crate::access::{Caller, needs::ADMINISTER};
@@ -91,7 +94,7 @@ impl HealthReport {
         let report = Arc::clone(self);
         self.cx.answer_later(reply, async move |reply| {
             let with_names = Caller::of(&reply).is_none_or(|caller| !caller.is_enforced() || caller.has(&ADMINISTER));
-            reply.send(Ok(Response::Health(Box::new(report.health(with_names).await))));
+            reply.answer(Ok(Response::Health(Box::new(report.health(with_names).await))));
         });
     }
 
@@ -131,7 +134,7 @@ impl HealthReport {
 /// Makes the cheapest call that nodes of every level answer.
 pub(super) async fn probe(cx: &Context, node: NodeId) -> Result<(), String> {
     let call = Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 };
-    match tokio::time::timeout(PROBE_TIMEOUT, cx.parts.transport.call(node, Lane::Urgent, call)).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, cx.parts.transport.send(node, Lane::Urgent, call)).await {
         Ok(Ok(_) | Err(CallError::Refused(_))) => Ok(()),
         Ok(Err(CallError::NotSent(why))) => Err(why),
         Ok(Err(error)) => Err(error.to_string()),

@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::Instant;
 use wardlock_placement::{Level, NodeId};
-use wardlock_wire::{Body, IdleGroup, Lane, LeadershipClaim, Response};
+use wardlock_wire::{
+    IdleGroup, Lane, LeadershipClaim,
+    internal::{Body, Response},
+};
 
 use super::{context::Context, succession::Succession};
 use crate::raft::{Beat, Raft};
@@ -64,7 +67,7 @@ fn beat(cx: &Arc<Context>, succession: &Succession, now: Instant) -> Vec<Raft> {
 }
 
 async fn announce_idle(cx: Arc<Context>, node: NodeId, groups: Vec<IdleGroup>, sent: Instant) {
-    let reply = cx.parts.transport.call(node, Lane::Urgent, Body::Hibernating(groups.clone()));
+    let reply = cx.parts.transport.send(node, Lane::Urgent, Body::Hibernating(groups.clone()));
     // A later answer would renew a lease that has ended.
     let reply = tokio::time::timeout(cx.parts.timing.election_max, reply).await;
     let Ok(Ok(Response::Hibernating(answers))) = reply else { return };

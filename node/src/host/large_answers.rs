@@ -18,8 +18,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 use wardlock_link::{Replier, ReplyPacer};
-use wardlock_machine::{Command, Query};
-use wardlock_wire::{Op, Refusal, Response};
+use wardlock_machine::internal::{Command, Query};
+use wardlock_wire::internal::{Op, Refusal, Response};
 
 /// An answer of up to this size is sent at once.
 const SMALL_BYTES: usize = 16 << 10;
@@ -72,11 +72,11 @@ impl LargeAnswers {
                 continue;
             };
             if is_read(&response) && reply.is_congested() {
-                reply.send(Err(Refusal::Overloaded));
+                reply.answer(Err(Refusal::Overloaded));
                 continue;
             }
             let began = Instant::now();
-            reply.send(Ok(response));
+            reply.answer(Ok(response));
             sent += bytes;
             if sent >= TURN_BYTES {
                 let pause = PAUSE * (sent / TURN_BYTES) as u32;
@@ -95,10 +95,12 @@ impl LargeAnswers {
 }
 
 impl ReplyPacer for LargeAnswers {
-    fn send(&self, reply: Replier, response: Response) {
+    wardlock_link::internal::released_methods!(ReplyPacer);
+
+    fn pace(&self, reply: Replier, response: Response) {
         let bytes = postcard::experimental::serialized_size(&response).unwrap_or_default();
         if bytes <= SMALL_BYTES {
-            return reply.send(Ok(response));
+            return reply.answer(Ok(response));
         }
         let mut queue = self.queue();
         let refusal = match is_read(&response) {
@@ -107,7 +109,7 @@ impl ReplyPacer for LargeAnswers {
         };
         if let Some(refusal) = refusal {
             drop(queue);
-            return reply.send(Err(refusal));
+            return reply.answer(Err(refusal));
         }
         queue.bytes += bytes;
         *queue.by_connection.entry(reply.connection()).or_default() += bytes;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use wardlock_placement::{Disk, Level};
-use wardlock_wire::{Body, Lane, Presence, Report};
+use wardlock_wire::{Lane, Presence, Report, internal::Body};
 
 use super::{address_check::AddressCheck, context::Context, moves, replicas::Replicas, succession::Succession};
 
@@ -38,7 +38,7 @@ pub(super) async fn run(
                 _ => Body::Presence(Box::new(presence.clone())),
             };
             // The next report replaces one that is lost.
-            drop(cx.parts.transport.call(node, Lane::Urgent, body));
+            drop(cx.parts.transport.send(node, Lane::Urgent, body));
         }
     }
 }
@@ -46,7 +46,8 @@ pub(super) async fn run(
 fn presence(cx: &Context, succession: &Succession, disk: Disk) -> Presence {
     let (node, addresses, map) = (cx.parts.node, cx.parts.addresses.clone(), cx.map());
     let report = Report { node, addresses, leads: Vec::new(), waits: Vec::new() };
-    let mut presence = Presence { report, level: Level::LATEST, disk, moves: Vec::new(), forgetful: Vec::new() };
+    let level = cx.parts.transport.level(node).unwrap_or(Level::LATEST);
+    let mut presence = Presence { report, level, disk, moves: Vec::new(), forgetful: Vec::new() };
     for group in cx.groups.iter().filter(|group| group.raft.is_leader()) {
         presence.report.leads.push(group.id);
         let may_deadlock = group.replica.machine(|machine| machine.counts().serial_waiters > 0);

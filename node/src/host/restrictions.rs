@@ -5,9 +5,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use wardlock_machine::{Command, Millis};
-use wardlock_router::ttl_cap;
-use wardlock_wire::{Op, Refusal};
+use wardlock_machine::{Millis, internal::Command};
+use wardlock_wire::internal::{Op, Refusal};
 
 #[derive(Default)]
 pub(crate) struct Restrictions {
@@ -40,7 +39,7 @@ impl Restrictions {
         if let Op::Write(Command::OpenSession { holder, .. }) = op
             && let Some(cap) = self.max_session_ttl.get().filter(|cap| holder.ttl > **cap)
         {
-            return Err(Refusal::Malformed(ttl_cap::message(*cap)));
+            return Err(Refusal::TtlTooLong { max: *cap });
         }
         Ok(())
     }

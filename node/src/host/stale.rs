@@ -14,15 +14,15 @@ use std::{
 use futures_util::future::{BoxFuture, FutureExt};
 use wardlock_client::Error;
 use wardlock_link::Replier;
-use wardlock_machine::{Answer, Query};
-use wardlock_wire::{Refusal, Response};
+use wardlock_machine::internal::{Answer, Query};
+use wardlock_wire::internal::{Refusal, Response};
 
 use super::context::Context;
 use crate::{
     access::Caller,
     group::{
         Freshness, Group,
-        freshness::{Admission, ProvenAge, StaleRead, TooStale},
+        freshness::{ProvenAge, StaleQuery, TooStale, Verdict},
         range_check,
     },
     metrics::StaleMetrics,
@@ -60,43 +60,43 @@ impl StaleReads {
     ) {
         if matches!(query, Query::Events { .. } | Query::Fence { .. }) {
             let why = "events are watched, and fences are checked by the leader: neither may be stale";
-            return reply.send(Err(Refusal::Malformed(why.to_owned())));
+            return reply.answer(Err(Refusal::Malformed(why.to_owned())));
         }
         let arrived = self.cx.parts.clock.now();
         let bytes = query.size();
         let until = arrived + timeout.min(WAIT);
-        let read = StaleRead { query, max_age_ms: max_age_ms.map(u64::from), arrived, until, reply };
+        let read = StaleQuery { query, max_age_ms: max_age_ms.map(u64::from), arrived, until, reply };
         // Before the state is read, which is then at least as new.
         let applied = group.replica.applied_index();
         let mut freshness = freshness(group);
-        let admission = freshness.admit(read, bytes, applied);
+        let admission = freshness.take_read(read, bytes, applied);
         let needs_task = freshness.needs_task();
         drop(freshness);
         if needs_task {
             self.cx.spawn(prove(Arc::clone(self), group.clone()));
         }
         match admission {
-            Admission::Now(read, age) => self.end(group, read, Ok(age)),
-            Admission::Waits => {}
-            Admission::Full(read) => {
+            Verdict::Now(read, age) => self.end(group, read, Ok(age)),
+            Verdict::Waits => {}
+            Verdict::Full(read) => {
                 self.metrics.overloaded();
-                read.reply.send(Err(Refusal::Overloaded));
+                read.reply.answer(Err(Refusal::Overloaded));
             }
         }
     }
 
-    fn end(&self, group: &Group, read: StaleRead<Replier>, age: ProvenAge) {
+    fn end(&self, group: &Group, read: StaleQuery<Replier>, age: ProvenAge) {
         self.metrics.ended(age);
         let answered = age.map_err(|TooStale| Refusal::TooStale).and_then(|age_ms| {
             let map = self.cx.map();
             let answer = group.replica.machine(|machine| {
-                if machine.query_cost(&read.query) > 0 && read.reply.is_congested() {
+                if machine.read_cost(&read.query) > 0 && read.reply.is_congested() {
                     return Err(Refusal::Overloaded);
                 }
                 let elsewhere = range_check::check_query(machine.range(), machine.epoch(), &map, &read.query);
-                let undecided = machine.query_blocked_by(&read.query).is_some();
+                let undecided = machine.read_blocked_by(&read.query).is_some();
                 elsewhere
-                    .map_or_else(|| Ok((machine.query_for(&read.query, Caller::viewer(&read.reply)), undecided)), Err)
+                    .map_or_else(|| Ok((machine.answer_for(&read.query, Caller::viewer(&read.reply)), undecided)), Err)
             });
             let (answer, undecided): (Answer, bool) = answer.unwrap_or(Err(Refusal::NoReplica { map: map.version }))?;
             // A transaction may be acknowledged although this shard does not know its end yet.
@@ -107,7 +107,7 @@ impl StaleReads {
             };
             Ok(Response::Stale { answer, age_ms })
         });
-        read.reply.send(answered);
+        read.reply.answer(answered);
     }
 }
 
@@ -123,7 +123,7 @@ async fn prove(reads: Arc<StaleReads>, group: Group) {
         let may_ask = request.is_none() && now >= not_before;
         let (ended, asks, is_done, mut wake) = {
             let mut freshness = freshness(&group);
-            let ended = freshness.end_waits(now, group.replica.applied_index());
+            let ended = freshness.take_ended(now, group.replica.applied_index());
             let asks = may_ask && freshness.needs_proof();
             let is_done = !asks && request.is_none() && freshness.release_task();
             (ended, asks, is_done, freshness.next())

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use metrics::{Counter, Histogram, counter, gauge, histogram};
-use wardlock_machine::{Effects, EndReason, FailedMember, Grant, Kind, MemberFailure, Millis, Outcome, Stamp};
+use wardlock_machine::{
+    EndReason, FailedMember, Grant, Kind, MemberFailure, Millis, Stamp,
+    internal::{Effects, Outcome},
+};
 use wardlock_placement::GroupId;
 
 use crate::group::freshness::{ProvenAge, TooStale};
@@ -130,7 +133,7 @@ impl ShardMetrics {
     }
 
     /// Counts an entry that was applied, with its grants.
-    pub fn committed(&self, outcomes: &[Outcome], took: Duration) {
+    pub(crate) fn count_outcomes(&self, outcomes: &[Outcome], took: Duration) {
         self.commits.record(took);
         self.committed.increment(1);
         self.grants.increment(outcomes.iter().map(|outcome| granted(outcome).len() as u64).sum());
@@ -142,7 +145,7 @@ impl ShardMetrics {
     }
 
     /// Counts the effects of an applied entry.
-    pub fn effects(&self, effects: &Effects, now: Stamp) {
+    pub(crate) fn count_effects(&self, effects: &Effects, now: Stamp) {
         let [served, timeout, deadlock, cancelled] = &self.waits;
         for answered in &effects.settled {
             self.grants.increment(granted(&answered.outcome).len() as u64);

@@ -20,6 +20,7 @@ use super::{
     followers::{Follower, Followers, Sending},
     hibernation::{Liveness, acked},
     network::Network,
+    outcomes::Outcomes,
     snapshot::Traffic,
     store::Store,
     types::{ReplicaNode, StoredMembership, Types},
@@ -38,6 +39,7 @@ pub(super) struct Shared {
     pub(super) timing: Timing,
     pub(super) followers: Arc<Followers>,
     pub(super) traffic: Arc<Traffic>,
+    pub(super) outcomes: Arc<Outcomes>,
     /// Counts the users of the state machine that may still write a snapshot.
     writers: TaskTracker,
     pub(super) liveness: Mutex<Liveness>,
@@ -115,6 +117,7 @@ impl Raft {
     ) -> Result<Raft, String> {
         let (followers, traffic) = (Arc::clone(&network.followers), Arc::clone(&network.traffic));
         let writers = store.writers();
+        let outcomes = Arc::clone(&store.outcomes);
         let [heartbeat, election_min, election_max] =
             [config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max]
                 .map(Duration::from_millis);
@@ -124,6 +127,7 @@ impl Raft {
             timing: Timing { heartbeat, election_min, election_max },
             followers,
             traffic,
+            outcomes,
             writers,
             liveness: Mutex::default(),
             news: watch::Sender::new(()),

@@ -8,7 +8,7 @@ use openraft::{
 use tokio::time::Instant;
 use wardlock_placement::ReplicaId;
 use wardlock_wire::{
-    Refusal, Response,
+    internal::{Refusal, Response},
     raft::{self as wire, RaftReply, RaftRequest},
 };
 
@@ -26,7 +26,7 @@ impl Raft {
     /// other on a current-thread runtime are first polled in that order, and before its first wait an append has taken
     /// its place in the library's queue. Another order would still be safe, only slower, because the library refuses an
     /// append that does not follow its log.
-    pub async fn answer(self, from: ReplicaId, request: RaftRequest) -> Result<Response, Refusal> {
+    pub(crate) async fn handle_request(self, from: ReplicaId, request: RaftRequest) -> Result<Response, Refusal> {
         let transfer_from = match request {
             RaftRequest::Vote { vote, transfer: true, .. } => self.leader_before(vote.term),
             _ => None,

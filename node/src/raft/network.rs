@@ -24,17 +24,18 @@ use openraft::{
     },
 };
 use tokio::{sync::Semaphore, time::Instant};
-use wardlock_link::{CallError, Transport};
+use wardlock_link::{Transport, internal::CallError};
 use wardlock_placement::{GroupId, NodeId, ReplicaId};
 use wardlock_wire::{
-    Body, Lane, Refusal, Response,
+    Lane,
+    internal::{Body, Refusal, Response},
     raft::{RaftReply, RaftRequest},
 };
 
 use super::{
     contacts::{Contact, Contacts},
     followers::{APPEND_TIMEOUT, Follower, Followers, Meaning},
-    snapshot::{SnapshotData, TOO_LARGE, Traffic},
+    snapshot::{SnapshotData, Traffic},
     throttle::{payload_bytes, throttled},
     types::*,
 };
@@ -125,7 +126,7 @@ impl ReplicaClient {
             }
         };
         let body = Body::Raft { group: self.group, from: self.from, to: self.to, request };
-        let error = match tokio::time::timeout(timeout, self.transport.call(self.node, lane, body)).await {
+        let error = match tokio::time::timeout(timeout, self.transport.send(self.node, lane, body)).await {
             Ok(Ok(Response::Raft(reply))) => {
                 self.contact.answered();
                 return Ok(reply);
@@ -135,7 +136,8 @@ impl ReplicaClient {
             Ok(Err(error @ CallError::Refused(Refusal::NoReplica { .. }))) if self.made.elapsed() < REPLICA_START => {
                 return Err(unreachable(error));
             }
-            Ok(Err(CallError::Refused(Refusal::Malformed(why)))) if why.starts_with(TOO_LARGE) => {
+            Ok(Err(CallError::Refused(refusal @ Refusal::SnapshotTooLarge { .. }))) => {
+                let why = refusal.to_string();
                 self.follower.snapshot_refused();
                 self.follower.fails_to_catch_up(self.group, self.node, why.clone());
                 return Err(RPCError::Unreachable(Unreachable::from_string(why)));
@@ -364,7 +366,7 @@ fn unexpected(what: &dyn std::fmt::Debug) -> RPCError<Types> {
 mod tests {
     use std::sync::Mutex;
 
-    use wardlock_link::PendingReply;
+    use wardlock_link::internal::PendingReply;
 
     use super::*;
 
@@ -373,7 +375,9 @@ mod tests {
     struct Lanes(Mutex<Vec<Lane>>);
 
     impl Transport for Lanes {
-        fn call(&self, _: NodeId, lane: Lane, _: Body) -> PendingReply {
+        wardlock_link::internal::released_methods!(Transport);
+
+        fn send(&self, _: NodeId, lane: Lane, _: Body) -> PendingReply {
             self.0.lock().unwrap().push(lane);
             PendingReply::failed(CallError::Lost)
         }

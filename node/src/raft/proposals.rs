@@ -1,44 +1,44 @@
 //! Proposals: entries on their way through the consensus library to the state machine.
 
-use bytes::Bytes;
+use std::sync::Arc;
+
 use openraft::{errors::ClientWriteError, impls::ProgressResponder};
-use wardlock_machine::{Batch, Outcome, RangeEpoch, Stamp, Term, WallMs};
-use wardlock_placement::Change;
-use wardlock_wire::Refusal;
+use wardlock_machine::{
+    RangeEpoch, Stamp, Term, WallMs,
+    internal::{Batch, Command, Outcome},
+};
+use wardlock_placement::{Change, Level};
+use wardlock_wire::internal::{Refusal, legacy};
 
 use super::{
     Raft,
-    entry::Maintenance,
     types::{Applied, CommittedLeaderId, Proposal},
 };
 
 impl Raft {
     /// Hands a batch to the library, in the order of the calls, and returns the wait for its outcomes. The library
     /// refuses the entry unless this replica still leads in `term`, because the entry has that leader's time stamp.
-    pub async fn propose(
+    /// `level` is the cluster version.
+    pub(crate) async fn propose_batch(
         &self,
         term: Term,
-        batch: &Batch,
+        batch: Batch,
+        level: Level,
     ) -> impl Future<Output = Result<Vec<Outcome>, Refusal>> + Send + use<> {
         self.wake_for_entry().await;
         let (responder, answer) = ProgressResponder::complete_only();
-        // The log keeps these bytes, so they get no spare capacity.
-        let length = postcard::serialize_with_flavor(batch, postcard::ser_flavors::Size::default());
-        let encoded = length.and_then(|length| postcard::to_extend(batch, Vec::with_capacity(length))).map(Bytes::from);
-        let sent = match encoded {
+        let sent = match legacy::write_entry(batch, level) {
             Ok(bytes) => {
-                let write = self.library.write(Proposal(bytes)).responder(responder);
+                let write = self.library.write(Proposal(bytes.into())).responder(responder);
                 write.with_leader(CommittedLeaderId::new(term.0)).await.map_err(|_| Refusal::Stopping)
             }
             Err(error) => Err(Refusal::Malformed(error.to_string())),
         };
+        let outcomes = Arc::clone(&self.shared.outcomes);
         async move {
             sent?;
             match answer.await {
-                Ok(Ok(written)) => match written.data {
-                    Applied::Outcomes(outcomes) => Ok(outcomes),
-                    _ => Err(Refusal::OutcomeUnknown),
-                },
+                Ok(Ok(written)) => outcomes.take(written.log_id.index).ok_or(Refusal::OutcomeUnknown),
                 Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(Refusal::NotLeader { hint: None }),
                 Ok(Err(_)) | Err(_) => Err(Refusal::OutcomeUnknown),
             }
@@ -46,26 +46,23 @@ impl Raft {
     }
 
     /// Proposes to trim the shard's history, and waits until that is done or has failed.
-    pub(crate) async fn propose_trim(&self, keep: u64) {
-        // This batch leaves the clock as it is, so it is valid in any term.
-        let batch = Batch { at: Stamp(0), wall: WallMs(0), epoch: RangeEpoch(0), commands: Vec::new() };
-        let entry = postcard::to_stdvec(&(batch, Maintenance::TrimHistory { keep })).expect("numbers always encode");
-        self.commit(entry).await;
+    pub(crate) async fn propose_trim(&self, keep: u64, level: Level) {
+        let Some(term) = self.leadership().current().own else { return };
+        // This batch leaves the clock as it is.
+        let commands = vec![Command::TrimHistory { keep }];
+        let batch = Batch { at: Stamp(0), wall: WallMs(0), epoch: RangeEpoch(0), commands };
+        let _ = self.propose_batch(term, batch, level).await.await;
     }
 
     /// Proposes a change to the placement group, and returns whether it was accepted. `None`: the outcome is unknown,
     /// because this replica has lost the leadership or has stopped.
     pub async fn propose_change(&self, change: &Change) -> Option<Result<(), String>> {
-        match self.commit(change.encode()).await? {
+        self.wake().await;
+        let (responder, answer) = ProgressResponder::complete_only();
+        self.library.write(Proposal(change.encode().into())).responder(responder).await.ok()?;
+        match answer.await.ok()?.ok()?.data {
             Applied::Placement(verdict) => Some(verdict),
             _ => Some(Ok(())),
         }
-    }
-
-    async fn commit(&self, entry: Vec<u8>) -> Option<Applied> {
-        self.wake().await;
-        let (responder, answer) = ProgressResponder::complete_only();
-        self.library.write(Proposal(entry.into())).responder(responder).await.ok()?;
-        Some(answer.await.ok()?.ok()?.data)
     }
 }

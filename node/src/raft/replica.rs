@@ -9,7 +9,10 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use wardlock_machine::{Effects, Frozen, Machine, Millis, SnapshotSink, internal::restore_from};
+use wardlock_machine::{
+    Frozen, Machine, Millis, SnapshotSink,
+    internal::{Effects, restore_from},
+};
 use wardlock_placement::{GroupId, Level, Placement, ShardMap, StoredPolicy};
 
 use crate::{
@@ -215,7 +218,7 @@ impl Replica {
 
     /// The effects since the last call, in order. [`Effects::held`] goes to `held`: nearly every entry adds to that list,
     /// so its memory stays here.
-    pub fn take_effects(&self, held: impl FnMut(Millis)) -> Effects {
+    pub(crate) fn drain_effects(&self, held: impl FnMut(Millis)) -> Effects {
         let mut effects = lock(&self.effects);
         effects.held.drain(..).for_each(held);
         let empty = Effects { held: std::mem::take(&mut effects.held), ..Effects::default() };

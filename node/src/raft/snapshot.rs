@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tokio::{sync::Semaphore, time::Instant};
 use wardlock_placement::{GroupId, ReplicaId};
 use wardlock_wire::{
-    Refusal,
+    internal::Refusal,
     raft::{LogPos, SnapshotMeta},
 };
 
@@ -27,9 +27,6 @@ const PART_BYTES: usize = 64 << 10;
 const INSTALL_FACTOR: u64 = 3;
 /// The silence of a sender after which another one may take its place.
 const ABANDONED: Duration = Duration::from_secs(3);
-
-/// The start of a refusal that a retry would get again. Nodes before 0.4.0 give it above 512 MiB.
-pub(super) const TOO_LARGE: &str = "the snapshot is too large";
 
 /// The data of a snapshot, as the library passes it around.
 pub enum SnapshotData {
@@ -104,8 +101,7 @@ impl Traffic {
         let arriving = slot.as_mut().filter(follows).ok_or_else(out_of_order)?;
         if self.memory.state.get() + INSTALL_FACTOR * (arriving.len + data.len()) as u64 > self.memory.limit() {
             *slot = None;
-            let mib = self.memory.limit() >> 20;
-            return Err(Refusal::Malformed(format!("{TOO_LARGE} for the node's {mib} MiB of memory")));
+            return Err(Refusal::SnapshotTooLarge { memory_mib: self.memory.limit() >> 20 });
         }
         match arriving.parts.last_mut() {
             Some(last) if last.len() < PART_BYTES => last.extend_from_slice(data),

@@ -24,13 +24,17 @@ use openraft::{
 };
 use tokio::sync::watch;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
-use wardlock_machine::{Effects, Term, internal::memory_bytes};
+use wardlock_machine::{
+    Term,
+    internal::{Effects, memory_bytes},
+};
 use wardlock_placement::{Change, GroupId, ShardMap};
+use wardlock_wire::internal::legacy;
 
 pub use super::builder::Builder;
 use super::{
     duty_cycle::DutyCycle,
-    entry::begin_entry,
+    outcomes::Outcomes,
     replica::{Replica, StateMachine, exclusive, lock},
     snapshot::SnapshotData,
     types::*,
@@ -58,6 +62,7 @@ const SLOW_RESTORE: Duration = Duration::from_secs(2);
 /// The state machine that the library drives, with its snapshots.
 pub struct Store {
     replica: Arc<Replica>,
+    pub(super) outcomes: Arc<Outcomes>,
     log: GroupLog,
     snapshots: Arc<Snapshots>,
     load: Arc<Load>,
@@ -95,6 +100,7 @@ impl Store {
         let replica = Replica::within(memory, environment, group, StateMachine::empty(group));
         let mut store = Store {
             replica: Arc::clone(&replica),
+            outcomes: Arc::default(),
             log,
             snapshots,
             load,
@@ -178,21 +184,25 @@ impl Store {
         let mut state = exclusive(&self.replica.state.machine);
         match &mut *state {
             StateMachine::Shard(machine) => {
-                let batch = begin_entry(machine, &proposal.0).map_err(|error| unreadable("a batch", log_id, &error))?;
+                let batch = legacy::read_entry(&proposal.0).map_err(|error| unreadable("a batch", log_id, &error))?;
                 // Read under the state's lock, because a new leader sets it before it reads the state.
                 if !is_awaited && !self.replica.leading.load(Ordering::SeqCst) {
-                    machine.follow(Term(*log_id.leader_id), batch);
+                    machine.follow_entry(Term(*log_id.leader_id), batch);
                     self.replica.size.set(memory_bytes(machine) as u64);
+                    self.outcomes.clear();
                     return Ok(Applied::Nothing);
                 }
                 let mut outcomes = Vec::with_capacity(batch.commands.len());
                 let mut effects = lock(&self.replica.effects);
-                machine.apply(Term(*log_id.leader_id), batch, &mut outcomes, &mut effects);
+                machine.apply_entry(Term(*log_id.leader_id), batch, &mut outcomes, &mut effects);
                 self.replica.size.set(memory_bytes(machine) as u64);
                 if !self.replica.leading.load(Ordering::SeqCst) {
                     *effects = Effects::default();
                 }
-                Ok(Applied::Outcomes(outcomes))
+                if is_awaited {
+                    self.outcomes.put(log_id.index, outcomes);
+                }
+                Ok(Applied::Nothing)
             }
             StateMachine::Placement(placement) => {
                 // To skip a change that another version understands would make the replicas differ.
@@ -305,7 +315,10 @@ mod tests {
         storage::{IOFlushed, RaftLogStorage},
     };
     use redb::backends::InMemoryBackend;
-    use wardlock_machine::{Batch, Command, Incarnation, Machine, RangeEpoch, Stamp, WallMs};
+    use wardlock_machine::{
+        Incarnation, Machine, RangeEpoch, Stamp, WallMs,
+        internal::{Batch, Command},
+    };
     use wardlock_wire::raft::LogPos;
 
     use super::*;
@@ -340,7 +353,7 @@ mod tests {
     /// A state that differs from an empty one, with its position in the log.
     fn state(epoch: u64, index: u64) -> (SnapshotMeta, Bytes) {
         let mut machine = Machine::new();
-        machine.follow(Term(1), set_epoch(epoch));
+        machine.follow_entry(Term(1), set_epoch(epoch));
         let last_log_id = Some(pos_from_wire(LogPos { term: 1, index }));
         let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::default() };
         (meta, machine.snapshot().into())

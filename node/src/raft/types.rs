@@ -8,7 +8,6 @@ use std::{
 
 use bytes::Bytes;
 use openraft::{impls::leader_id_std, vote::RaftLeaderId};
-use wardlock_machine::Outcome;
 use wardlock_placement::{NodeId, ReplicaId};
 use wardlock_wire::raft as wire;
 
@@ -32,11 +31,11 @@ impl fmt::Display for Proposal {
 /// The result of applying an entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Applied {
-    /// The entry was not for the state machine.
+    /// The entry was not for the placement group. The outcomes of a batch [take another way](super::outcomes).
     #[default]
     Nothing,
-    /// One outcome for each command of the batch, in order.
-    Outcomes(Vec<Outcome>),
+    /// No longer used.
+    Outcomes(Vec<wardlock_machine::Outcome>),
     /// The placement group's answer to a change.
     Placement(Result<(), String>),
 }

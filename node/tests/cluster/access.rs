@@ -1,6 +1,7 @@
 //! Access control in a whole cluster. The real entrances, TLS and the command line are in the tests of processes.
 
 mod backup;
+mod commands;
 mod expiry;
 mod hiding;
 mod identities;
@@ -22,7 +23,10 @@ use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use wardlock_client::{Client, Error};
-use wardlock_machine::{Command, Grant, Name, Outcome, SessionId, WallMs};
+use wardlock_machine::{
+    Grant, Name, SessionId, WallMs,
+    internal::{Command, Outcome},
+};
 use wardlock_node::{access::token, clock::Clock};
 use wardlock_router::{
     http::{Gateway, GatewayInfo},
@@ -69,7 +73,10 @@ async fn named(cluster: &Cluster, identity: &str) -> Client {
 
 impl Guarded {
     async fn off() -> Guarded {
-        let cluster = Cluster::start().await;
+        Guarded::around(Cluster::start().await).await
+    }
+
+    async fn around(cluster: Cluster) -> Guarded {
         // The leaderships settle, and each node has reported.
         sleep(Duration::from_secs(6)).await;
         Guarded { admin: named(&cluster, "admin").await, cluster }
@@ -132,7 +139,7 @@ fn assert_denied<T: std::fmt::Debug>(result: Result<T, Error>) {
 }
 
 async fn granted(client: &Client, command: Command) -> Grant {
-    match client.raw().write(command, TIMEOUT).await {
+    match client.shards().write(command, TIMEOUT).await {
         Ok(Outcome::Granted(grant)) => grant,
         other => panic!("{other:?}"),
     }

@@ -9,7 +9,10 @@ use hickory_proto::{
 };
 use tokio::time::Instant;
 use wardlock_client::Client;
-use wardlock_machine::{Command, Health, InstanceSpec, Key, Metadata, Name, Outcome, Register, SessionId};
+use wardlock_machine::{
+    Health, InstanceSpec, Key, Metadata, Name, Register, SessionId,
+    internal::{Command, Outcome},
+};
 use wardlock_router::dns::{
     Zone,
     answer::{Over, answer},
@@ -34,7 +37,7 @@ async fn register(client: &Client, session: SessionId, id: usize) {
         spec,
         health: Health::Passing,
     };
-    let outcome = client.raw().write(Command::Register(register), TIMEOUT).await;
+    let outcome = client.shards().write(Command::Register(register), TIMEOUT).await;
     assert!(matches!(outcome, Ok(Outcome::Registered(_))), "{outcome:?}");
 }
 

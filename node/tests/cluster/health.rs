@@ -20,7 +20,11 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn write(client: &Client, prefix: &str, count: u32) {
     let session = open_session(client, 600_000).await;
     for number in 0..count {
-        client.raw().write(acquire(client, session, &format!("{prefix}/{number}"), 0), TIMEOUT).await.expect("a write");
+        client
+            .shards()
+            .write(acquire(client, session, &format!("{prefix}/{number}"), 0), TIMEOUT)
+            .await
+            .expect("a write");
     }
 }
 
@@ -163,8 +167,7 @@ fn a_node_reports_its_round_trips_and_its_fsync_time() {
     paused(async {
         let fsync = Duration::from_millis(3);
         let cluster = Cluster { fsync, ..Cluster::unstarted(3) }.started().await;
-        let json = wardlock_client::internal::node_delays(&cluster.client().await, THIRD, TIMEOUT).await.unwrap();
-        let delays: wardlock_node::internal::Delays = serde_json::from_str(&json).unwrap();
+        let delays = wardlock_client::internal::delays(&cluster.client().await, THIRD, TIMEOUT).await.unwrap();
         assert_eq!(delays.fsync, Some(fsync));
         assert_eq!(Vec::from_iter(delays.round_trips.into_values()), [Duration::from_millis(2); 2]);
     });

@@ -30,4 +30,5 @@ mod stale_reads;
 mod support;
 mod takeover;
 mod transactions;
+mod versions;
 mod workers;

@@ -12,7 +12,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 use wardlock_client::{Client, Error, OrderError};
 use wardlock_link::memory::LinkConditions;
-use wardlock_machine::{Outcome, SessionId};
+use wardlock_machine::{SessionId, internal::Outcome};
 use wardlock_node::disk::log::{Options, SharedLog};
 use wardlock_placement::{GroupId, NodeId, NodeState, Order, PLACEMENT, ShardMap, hash_name};
 use wardlock_sim::disk::Call;
@@ -70,7 +70,7 @@ fn shard_of(client: &Client, name: &str) -> GroupId {
 async fn take_locks(client: &Client, session: SessionId, prefix: &str) -> Vec<String> {
     let names: Vec<String> = (0..20).map(|n| format!("{prefix}/{n}")).collect();
     for name in &names {
-        let outcome = client.raw().write(acquire(client, session, name, 0), TIMEOUT).await;
+        let outcome = client.shards().write(acquire(client, session, name, 0), TIMEOUT).await;
         assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{name}: {outcome:?}");
     }
     names

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use wardlock_client::{Client, Error};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_node::internal::{memory_used, set_memory};
 use wardlock_placement::{Level, NodeId};
 use wardlock_wire::KeptAlive;
@@ -15,19 +15,29 @@ const BUDGET: u64 = 1 << 20;
 const SMALL: NodeId = NodeId(3);
 const A_WHILE: Duration = Duration::from_secs(5);
 
-async fn with_a_small_node() -> (Cluster, Client) {
-    let cluster = Cluster::start().await;
+async fn with_a_small_node(cluster: Cluster) -> (Cluster, Client) {
     set_memory(&cluster.hosts[&SMALL].0, None, Some(BUDGET));
     sleep(A_WHILE).await;
     let client = cluster.client().await;
     (cluster, client)
 }
 
+fn put(n: usize) -> Command {
+    let content = Content { content_type: "text/plain".into(), value: Blob::new(&[0; 30_000]) };
+    let key = Key::config(Name::new(&format!("values/{n}")).unwrap());
+    Command::Configure(Configure {
+        request: wardlock_link::random::any(),
+        key,
+        change: Change::Put(content),
+        expected: None,
+    })
+}
+
 /// Returns the commands that were accepted.
 async fn fill(client: &Client, command: impl Fn(usize) -> Command) -> Vec<Command> {
     let mut accepted = Vec::new();
     for command in (0..1_000).map(command) {
-        match client.raw().write(command.clone(), TIMEOUT).await {
+        match client.shards().write(command.clone(), TIMEOUT).await {
             Err(Error::OverQuota(why)) if why.starts_with("node 3 has reached its memory budget of 1 MiB") => {
                 return accepted;
             }
@@ -41,7 +51,7 @@ async fn fill(client: &Client, command: impl Fn(usize) -> Command) -> Vec<Comman
 #[test]
 fn a_leak_stops_at_the_budget_of_a_node_that_is_down() {
     paused(async {
-        let (mut cluster, client) = with_a_small_node().await;
+        let (mut cluster, client) = with_a_small_node(Cluster::start().await).await;
         cluster.stop_node(SMALL).await;
         let session = open_session(&client, 600_000).await;
         let leak = |n| heavy_acquire(&client, session, &format!("jobs/{n}"));
@@ -54,11 +64,11 @@ fn a_leak_stops_at_the_budget_of_a_node_that_is_down() {
         let found = findings(&cluster, &client).await;
         assert!(found.contains("clients: \"tester\" 9") && found.contains("prefixes: lock \"jobs/\" 9"), "{found}");
 
-        let retried = client.raw().write(accepted.last().unwrap().clone(), TIMEOUT).await;
+        let retried = client.shards().write(accepted.last().unwrap().clone(), TIMEOUT).await;
         assert!(matches!(retried, Ok(Outcome::Granted(_))), "{retried:?}");
         assert_eq!(client.raw().keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
         assert_eq!(holder_count(&client, "jobs/0").await, 1);
-        client.raw().write(Command::CloseSession { session }, TIMEOUT).await.unwrap();
+        client.shards().write(Command::CloseSession { session }, TIMEOUT).await.unwrap();
         sleep(A_WHILE).await;
         assert_eq!(findings(&cluster, &client).await, "");
         open_session(&client, 10_000).await;
@@ -68,17 +78,7 @@ fn a_leak_stops_at_the_budget_of_a_node_that_is_down() {
 #[test]
 fn deleted_values_leave_the_history_when_memory_is_short() {
     paused(async {
-        let (cluster, client) = with_a_small_node().await;
-        let put = |n: usize| {
-            let content = Content { content_type: "text/plain".into(), value: Blob::new(&[0; 30_000]) };
-            let key = Key::config(Name::new(&format!("values/{n}")).unwrap());
-            Command::Configure(Configure {
-                request: wardlock_link::random::any(),
-                key,
-                change: Change::Put(content),
-                expected: None,
-            })
-        };
+        let (cluster, client) = with_a_small_node(Cluster::upgraded().await).await;
         let accepted = fill(&client, put).await;
         assert_eq!(cluster.hosts[&SMALL].0.map().roster.level, Level::UPGRADED, "a rollback is still possible");
         let success = accepted.iter().map(|put| Step { key: put.key().unwrap().clone(), act: Act::Delete }).collect();
@@ -87,6 +87,20 @@ fn deleted_values_leave_the_history_when_memory_is_short() {
         assert_eq!(cluster.hosts[&SMALL].0.map().roster.level, Level::BUDGET);
         let used = Vec::from_iter(cluster.hosts.values().map(|(host, _)| memory_used(host)));
         assert!(used == [used[0]; 3] && used[0] < BUDGET * 3 / 4, "{used:?}");
-        client.raw().write(put(0), TIMEOUT).await.unwrap();
+        client.shards().write(put(0), TIMEOUT).await.unwrap();
+    });
+}
+
+#[test]
+fn a_new_cluster_trims_its_history_while_a_node_is_down() {
+    paused(async {
+        let (mut cluster, client) = with_a_small_node(Cluster::start().await).await;
+        cluster.stop_node(NodeId(1)).await;
+        // Together they take seven times the budget.
+        for n in 0..246 {
+            client.shards().write(put(n % 12), TIMEOUT).await.unwrap();
+            sleep(Duration::from_millis(500)).await;
+        }
+        assert!(memory_used(&cluster.hosts[&SMALL].0) < BUDGET);
     });
 }

@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use wardlock_link::memory::LinkConditions;
-use wardlock_machine::{Command, Outcome};
+use wardlock_machine::internal::{Command, Outcome};
 
 use crate::support::{Cluster, TIMEOUT, acquire, holder_count, key, open_session, paused};
 
@@ -20,13 +20,13 @@ fn a_single_client_never_waits_and_its_first_contact_takes_two_entries() {
             client.raw().keep_alive(session, TIMEOUT).await.expect("an answer");
             let before = entries();
             client
-                .raw()
+                .shards()
                 .write(acquire(&client, session, &format!("{{a}}/{round}"), 0), TIMEOUT)
                 .await
                 .expect("a grant");
             assert_eq!(entries() - before, 2);
             let (name, began) = (format!("{{a}}/{round}/next"), Instant::now());
-            let outcome = client.raw().write(acquire(&client, session, &name, 0), TIMEOUT).await;
+            let outcome = client.shards().write(acquire(&client, session, &name, 0), TIMEOUT).await;
             assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
             assert_eq!(holder_count(&client, &name).await, 1);
             assert_eq!(began.elapsed(), Duration::from_millis(8), "four messages each");
@@ -81,7 +81,7 @@ fn a_call_costs_only_its_round_trips_and_fsyncs_alone_and_among_others() {
                 tokio::spawn(async move {
                     loop {
                         client
-                            .raw()
+                            .shards()
                             .write(acquire(&client, session, &format!("{{a}}/other/{other}"), 0), TIMEOUT)
                             .await
                             .unwrap();
@@ -89,7 +89,7 @@ fn a_call_costs_only_its_round_trips_and_fsyncs_alone_and_among_others() {
                     }
                 });
             }
-            let write = async |command| client.raw().write(command, TIMEOUT).await.unwrap();
+            let write = async |command| client.shards().write(command, TIMEOUT).await.unwrap();
             holder_count(&client, "{a}").await;
             for round in 0..5 {
                 let (name, holder, waiter) = (

@@ -20,7 +20,8 @@ use wardlock_node::{
 };
 use wardlock_placement::{GroupId, NodeId, ReplicaId};
 use wardlock_wire::{
-    Body, IdleGroup, LeadershipClaim, Refusal, Response,
+    IdleGroup, LeadershipClaim,
+    internal::{Body, Refusal, Response},
     raft::{Entry, LogPos, Members, Payload, RaftReply, RaftRequest, SnapshotMeta, Vote},
 };
 
@@ -40,7 +41,9 @@ const LAST: LogPos = LogPos { term: 1, index: 0 };
 struct Peers(Mutex<Vec<(RaftRequest, Replier)>>);
 
 impl CallHandler for Peers {
-    fn call(&self, _: &Peer, body: Body, reply: Replier) {
+    wardlock_link::internal::released_methods!(CallHandler);
+
+    fn handle(&self, _: &Peer, body: Body, reply: Replier) {
         let Body::Raft { request, .. } = body else { panic!("{body:?}") };
         self.0.lock().unwrap().push((request, reply));
     }
@@ -86,7 +89,7 @@ impl Follower {
     }
 
     async fn ask(&self, request: RaftRequest) -> Result<RaftReply, Refusal> {
-        match self.raft.clone().answer(LEADER.replica, request).await? {
+        match self.raft.clone().answer(LEADER.replica, request).await?.into() {
             Response::Raft(reply) => Ok(reply),
             other => panic!("{other:?}"),
         }
@@ -191,7 +194,7 @@ fn a_heartbeat_without_an_answer_does_not_hold_back_the_next() {
         let replica = Follower::start(Duration::ZERO).await;
         for (request, reply) in replica.transfer().await {
             let RaftRequest::Vote { vote, last, .. } = request else { panic!("{request:?}") };
-            reply.send(Ok(Response::Raft(RaftReply::Voted { vote, granted: true, last })));
+            reply.answer(Ok(Response::Raft(RaftReply::Voted { vote, granted: true, last })));
         }
         let mut unanswered = replica.sent_within(Duration::from_millis(50)).await;
         for _ in 0..4 {

@@ -9,20 +9,22 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{Cluster, SHARDS, TIMEOUT, key, open_session, paused};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use wardlock_client::{
     Client, LockError, SetError,
     raw::{AcquireSetError, AcquiredSet, LockSetRequest},
 };
-use wardlock_link::{PendingReply, Transport, memory::MemoryNetwork};
+use wardlock_link::{Transport, internal::PendingReply, memory::MemoryNetwork};
 use wardlock_machine::{
-    Answer, Command, FailedMember, Kind, LockId, Member, MemberFailure, Metadata, Millis, Mode, Outcome, Query,
+    self as released, FailedMember, Kind, LockId, Member, MemberFailure, Metadata, Millis, Mode,
+    internal::{Answer, Command, Outcome, Query},
 };
 use wardlock_placement::{GroupId, NodeId, hash_name};
 use wardlock_sim::environment;
-use wardlock_wire::{Body, Lane};
+use wardlock_wire::{Lane, internal::Body};
+
+use crate::support::{Cluster, SHARDS, TIMEOUT, key, open_session, paused};
 
 /// Names that all clients of a test want.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -57,7 +59,7 @@ fn set_request(session: wardlock_machine::SessionId, names: &[impl AsRef<str>], 
 async fn in_use(client: &Client, prefix: &str) -> usize {
     let prefix = prefix.to_owned();
     let query = Query::List { kind: Kind::Lock, prefix, held: None, session: None, after: None, limit: 100 };
-    match client.raw().read(query, TIMEOUT).await {
+    match client.shards().read(query, TIMEOUT).await {
         Ok(Answer::List(objects)) => objects.len(),
         other => panic!("{other:?}"),
     }
@@ -161,12 +163,14 @@ struct Mortal {
 }
 
 impl Transport for Mortal {
-    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+    wardlock_link::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
         if !matches!(body, Body::Map { .. }) && self.left.fetch_sub(1, Ordering::Relaxed) == 0 {
             self.network.mute_client(self.connection);
             self.left.store(0, Ordering::Relaxed);
         }
-        self.inner.call(to, lane, body)
+        self.inner.send(to, lane, body)
     }
 }
 
@@ -262,7 +266,7 @@ fn a_retry_by_key_completes_the_set_of_a_dead_gateway() {
                 let retry = client.raw().acquire_set(request(), key).await;
                 let retry = retry.unwrap_or_else(|error| panic!("after {messages} messages and {pause} s: {error}"));
                 assert_eq!((retry.locks.len(), in_use(client, &prefix).await), (names.len(), names.len()));
-                client.raw().write(Command::CloseSession { session }, TIMEOUT).await.unwrap();
+                client.shards().write(Command::CloseSession { session }, TIMEOUT).await.unwrap();
                 while in_use(client, &prefix).await > 0 {
                     sleep(Duration::from_millis(50)).await;
                 }
@@ -291,10 +295,10 @@ fn a_key_acquires_one_set_only() {
         for lock in &sets[0].locks {
             let (request, lock_id) = (client.raw().new_request_id(), lock.grant.lock_id);
             let release = Command::Release { request, key: lock.key.clone(), lock_id };
-            assert_eq!(client.raw().write(release, TIMEOUT).await, Ok(Outcome::Released));
+            assert_eq!(client.shards().write(release, TIMEOUT).await, Ok(Outcome::Released));
         }
         let late = client.raw().acquire_set(request(), Some(1)).await;
-        assert_eq!(late.map(|set| tokens(&set)), Err(AcquireSetError::Refused(Outcome::Expired)));
+        assert_eq!(late.map(|set| tokens(&set)), Err(AcquireSetError::Refused(released::Outcome::Expired)));
         assert_eq!(in_use(&client, "").await, 0);
     });
 }
@@ -309,8 +313,10 @@ fn a_retry_by_key_returns_the_same_grants() {
         let first = tokens(&client.raw().acquire_set(request(), Some(7)).await.unwrap());
         assert_eq!(tokens(&client.raw().acquire_set(request(), Some(7)).await.unwrap()), first);
         let other = client.raw().acquire_set(request(), Some(8)).await.unwrap_err();
-        let AcquireSetError::Refused(Outcome::Hindered(FailedMember { why: MemberFailure::AlreadyHeld(_), .. })) =
-            other
+        let AcquireSetError::Refused(released::Outcome::Hindered(FailedMember {
+            why: MemberFailure::AlreadyHeld(_),
+            ..
+        })) = other
         else {
             panic!("{other:?}")
         };

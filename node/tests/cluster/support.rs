@@ -18,11 +18,13 @@ use tokio::{
 };
 use wardlock_client::{BootTime, Client};
 use wardlock_link::{
-    CallHandler, Peer, PendingReply, Replier, Transport,
+    CallHandler, Peer, Replier, Transport,
+    internal::PendingReply,
     memory::{LinkConditions, MemoryNetwork},
 };
 use wardlock_machine::{
-    Acquire, Answer, ClientInfo, Command, Key, Metadata, Millis, Name, Outcome, Query, SessionId, WallMs,
+    ClientInfo, Key, Metadata, Millis, Name, SessionId, WallMs,
+    internal::{Acquire, Answer, Command, Outcome, Query},
 };
 use wardlock_node::{
     clock::Clock,
@@ -33,9 +35,9 @@ use wardlock_node::{
     },
     host::{Host, HostService, Parts, Start},
 };
-use wardlock_placement::{Goal, GroupId, NodeId, ShardMap};
+use wardlock_placement::{Goal, GroupId, Level, NodeId, ShardMap};
 use wardlock_sim::environment;
-use wardlock_wire::{Body, Lane, raft::RaftRequest};
+use wardlock_wire::{Lane, internal::Body, raft::RaftRequest};
 
 use crate::log_support::{self, MemDisk};
 
@@ -91,7 +93,9 @@ struct CountingTransport {
 }
 
 impl Transport for CountingTransport {
-    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+    wardlock_link::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
         let count = match &body {
             _ if to == self.node => None,
             Body::Raft { request: RaftRequest::Append { entries, .. }, .. } if entries.is_empty() => {
@@ -108,22 +112,28 @@ impl Transport for CountingTransport {
         if let Some(count) = count {
             count.fetch_add(1, Ordering::Relaxed);
         }
-        self.inner.call(to, lane, body)
+        self.inner.send(to, lane, body)
+    }
+
+    fn level(&self, node: NodeId) -> Option<Level> {
+        self.inner.level(node)
     }
 }
 
 struct SlowInstalls(Arc<HostService>, Arc<CallCounts>);
 
 impl CallHandler for SlowInstalls {
-    fn call(&self, peer: &Peer, body: Body, reply: Replier) {
+    wardlock_link::internal::released_methods!(CallHandler);
+
+    fn handle(&self, peer: &Peer, body: Body, reply: Replier) {
         let delay = *self.1.install_delay.lock().unwrap();
         if delay.is_zero() || !matches!(body, Body::Raft { request: RaftRequest::SnapshotEnd { .. }, .. }) {
-            return self.0.call(peer, body, reply);
+            return self.0.handle(peer, body, reply);
         }
         let (host, peer) = (Arc::clone(&self.0), peer.clone());
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
-            host.call(&peer, body, reply);
+            host.handle(&peer, body, reply);
         });
     }
 
@@ -155,6 +165,26 @@ pub struct Cluster {
 impl Cluster {
     pub async fn start() -> Cluster {
         Cluster::of(3).await
+    }
+
+    /// A cluster that version 0.3.0 has bootstrapped, and whose nodes have all been upgraded since.
+    pub async fn upgraded() -> Cluster {
+        let cluster = Cluster::with_third_node_at(Level::HEALTH).await;
+        cluster.set_level(NodeId(3), Level::LATEST).await;
+        cluster
+    }
+
+    /// A new cluster whose third node runs a release that reads this level.
+    pub async fn with_third_node_at(level: Level) -> Cluster {
+        let cluster = Cluster::unstarted(3);
+        wardlock_link::internal::set_level(&cluster.network, NodeId(3), level);
+        cluster.started().await
+    }
+
+    /// Changes the release of a node, and waits for its next report.
+    pub async fn set_level(&self, node: NodeId, level: Level) {
+        wardlock_link::internal::set_level(&self.network, node, level);
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 
     pub fn unstarted(nodes: u32) -> Cluster {
@@ -292,7 +322,7 @@ pub fn paused<T>(body: impl Future<Output = T>) -> T {
 pub async fn open_session(client: &Client, ttl: u64) -> SessionId {
     let session = client.raw().new_session_id();
     let holder = ClientInfo { client_id: "tester".into(), ttl: Millis(ttl), metadata: Metadata::new() };
-    let outcome = client.raw().write(Command::OpenSession { session, holder }, TIMEOUT).await;
+    let outcome = client.shards().write(Command::OpenSession { session, holder }, TIMEOUT).await;
     assert!(matches!(outcome, Ok(Outcome::Opened { .. })), "{outcome:?}");
     session
 }
@@ -310,7 +340,7 @@ pub fn key(name: &str) -> Key {
 }
 
 pub async fn holder_count(client: &Client, name: &str) -> usize {
-    match client.raw().read(Query::Object { key: key(name) }, TIMEOUT).await {
+    match client.shards().read(Query::Object { key: key(name) }, TIMEOUT).await {
         Ok(Answer::Object(object)) => object.map_or(0, |object| object.holders.len()),
         other => panic!("{other:?}"),
     }

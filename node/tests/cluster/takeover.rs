@@ -1,4 +1,8 @@
 //! A new leader serves at once, and inherits many sessions and waiters a page at a time.
+//!
+//! These tests drive a leader through the released API, so they cover its conversions, too.
+
+#![allow(clippy::disallowed_methods)]
 
 use std::{
     sync::{Arc, Mutex},

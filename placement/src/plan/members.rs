@@ -1,17 +1,13 @@
 //! The changes that concern nodes: the cluster's level, admissions, addresses and removals.
 
-use super::{Goal, Observed};
+use super::{Goal, Observed, version};
 use crate::{change::Change, ids::*, limits, machine::check_registration, map::*, roster::*};
 
 /// The next changes of the members.
 pub(crate) fn changes(map: &ShardMap, goal: &Goal, observed: &Observed) -> Vec<Change> {
     let has_shards = map.shards().next().is_some();
-    // A founder that has not come in time has no data. It is refused later if it reads too little.
-    let is_excused = |node: &NodeId| !has_shards && observed.timeout_over && !observed.alive.contains(node);
-    let founders = goal.expected.iter().filter(|node| !has_shards && !observed.disks.contains_key(node));
-    let mut holding_back = outdated(map, observed).chain(founders.copied());
-    if map.roster.level < Level::UPGRADED && !observed.disks.is_empty() && holding_back.all(|node| is_excused(&node)) {
-        return vec![Change::Raise { level: Level::UPGRADED }];
+    if let Some(level) = version::automatic(map, goal, observed) {
+        return vec![Change::Raise { level }];
     }
     let mut changes = admissions(map, observed);
     if map.roster.level >= Level::ELASTIC && has_shards && map.roster.aim.is_none() {

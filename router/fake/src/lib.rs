@@ -14,7 +14,7 @@ use std::{
 };
 
 use wardlock_placement::{GroupId, NodeId, ShardMap};
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 use wardlock_router::{
     Error, WatchError, WatchToken,
     http::{Gateway, GatewayInfo},

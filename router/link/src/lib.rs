@@ -15,6 +15,7 @@
 
 #[doc(hidden)]
 pub mod address_shares;
+mod compat;
 mod local;
 #[doc(hidden)]
 pub mod log_queue;
@@ -34,11 +35,27 @@ mod transport;
 pub mod wakeups;
 
 pub use log_throttle::LogThrottle;
-pub use transport::*;
+pub use transport::{Audience, CallHandler, ClientPeer, Peer, Rejection, Replier, ReplyPacer, ReplySink, Transport};
+
+pub use self::compat::{CallError, CallResult, PendingReply};
 
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::log_queue::internal::write_log_on_this_thread;
-    pub use crate::sockets::{bind_tcp, bind_udp};
+    pub use crate::{
+        __released_methods as released_methods,
+        log_queue::internal::write_log_on_this_thread,
+        sockets::{bind_tcp, bind_udp},
+        transport::{CallError, CallResult, PendingReply},
+    };
+
+    /// Lets a node stand for a release that reads this level: its messages take the earlier forms, and it reports that level.
+    #[cfg(feature = "memory")]
+    pub fn set_level(
+        network: &crate::memory::MemoryNetwork,
+        node: wardlock_placement::NodeId,
+        level: wardlock_placement::Level,
+    ) {
+        network.set_level(node, level);
+    }
 }

@@ -22,9 +22,17 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::{mpsc, watch};
 use wardlock_placement::{Level, NodeId};
 use wardlock_protocol::Name;
-use wardlock_wire::{Body, Lane, Message, Refusal, Response, frame};
+use wardlock_wire::{
+    Lane, frame,
+    internal::{Body, Message, Refusal, Response, legacy},
+};
 
-use crate::{CallError, CallHandler, ClientPeer, Peer, PendingReply, ReplySink, Transport, local, pending::Pending};
+use crate::{
+    CallHandler, ClientPeer, Peer, ReplySink, Transport,
+    internal::{CallError, PendingReply},
+    local,
+    pending::Pending,
+};
 
 /// The most messages under way from one party to another.
 const QUEUE: usize = 1 << 16;
@@ -65,6 +73,8 @@ struct NetworkState {
     waiting: BTreeMap<(Party, Party), Arc<Pending>>,
     cuts: BTreeSet<(NodeId, NodeId)>,
     held: BTreeSet<Party>,
+    /// The nodes that stand for an earlier release.
+    levels: BTreeMap<NodeId, Level>,
     /// The connections of clients whose messages are lost.
     muted: BTreeSet<u64>,
     /// Changes when held messages can go on.
@@ -111,6 +121,7 @@ impl MemoryNetwork {
             waiting: BTreeMap::new(),
             cuts: BTreeSet::new(),
             held: BTreeSet::new(),
+            levels: BTreeMap::new(),
             muted: BTreeSet::new(),
             released: watch::Sender::new(()),
             conditions: LinkConditions::default(),
@@ -222,6 +233,20 @@ impl MemoryNetwork {
         self.lock().lost_after = lost_after;
     }
 
+    pub(crate) fn set_level(&self, node: NodeId, level: Level) {
+        self.lock().levels.insert(node, level);
+    }
+
+    /// The highest level that two parties read.
+    fn level(&self, a: Party, b: Party) -> Level {
+        let state = self.lock();
+        let of = |party| match party {
+            Party::Node(node) => state.levels.get(&node).copied().unwrap_or(Level::LATEST),
+            Party::Client(_) => Level::LATEST,
+        };
+        of(a).min(of(b))
+    }
+
     fn drop_party(&self, party: Party, node: Option<NodeId>) {
         let (gone, others, waiting) = {
             let mut state = self.lock();
@@ -257,8 +282,7 @@ impl MemoryNetwork {
     /// Sends a message, or returns why it cannot be sent.
     fn send(&self, from: Party, to: Party, lane: Lane, message: &Message, call: Call) -> Result<(), CallError> {
         let mut bytes = bytes::BytesMut::new();
-        frame::encode(message, lane.frame_bytes(), &mut bytes)
-            .map_err(|error| CallError::NotSent(error.to_string()))?;
+        frame::write(message, lane.frame_bytes(), &mut bytes).map_err(|error| CallError::NotSent(error.to_string()))?;
         let mut state = self.lock();
         let LinkConditions { delay, jitter, reorders, .. } = state.conditions;
         let extra = if jitter.is_zero() { jitter } else { state.random.random_range(Duration::ZERO..=jitter) };
@@ -340,16 +364,28 @@ struct Attachment {
 impl Attachment {
     fn ask(&self, to: NodeId, lane: Lane, body: Body) -> Result<PendingReply, CallError> {
         let pending = self.network.waiting(self.party, self.connection, Party::Node(to))?;
-        let waiting = pending.enter()?;
+        let level = self.network.level(self.party, Party::Node(to));
+        if body.level() > level {
+            return Err(Refusal::NotAllowed(legacy::TOO_OLD.into()).into());
+        }
+        let body = if level < Level::EXTENSIBLE { legacy::write_call(&body).unwrap_or(body) } else { body };
+        let waiting = pending.begin()?;
         let id = waiting.id();
-        let sent =
-            self.network.send(self.party, Party::Node(to), lane, &Message::Call { id, body }, Call { pending, id });
+        let sent = self.network.send(
+            self.party,
+            Party::Node(to),
+            lane,
+            &Message::Call { id, body },
+            Call { pending, id, level },
+        );
         sent.map(|()| PendingReply::sent(waiting))
     }
 }
 
 impl Transport for Attachment {
-    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+    crate::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
         if self.party == Party::Node(to)
             && let Some(service) = self.network.attached(self.party).and_then(|me| me.service)
         {
@@ -359,7 +395,7 @@ impl Transport for Attachment {
     }
 
     fn level(&self, node: NodeId) -> Option<Level> {
-        self.network.attached(Party::Node(node)).map(|_| Level::LATEST)
+        self.network.attached(Party::Node(node)).map(|_| self.network.level(self.party, Party::Node(node)))
     }
 
     fn connected(&self) -> Vec<NodeId> {
@@ -379,12 +415,16 @@ struct ReplyPath {
     from: Party,
     to: Party,
     lane: Lane,
+    level: Level,
     pending: Arc<Pending>,
 }
 
 impl ReplySink for ReplyPath {
-    fn reply(&self, id: u64, result: Result<Response, Refusal>) {
-        let call = Call { pending: self.pending.clone(), id };
+    crate::internal::released_methods!(ReplySink);
+
+    fn deliver(&self, id: u64, result: Result<Response, Refusal>) {
+        let call = Call { pending: self.pending.clone(), id, level: self.level };
+        let result = legacy::write_reply(result, self.level);
         // The connection of the call may have ended, and another one begun.
         if self.pending.is_open()
             && self.network.send(self.from, self.to, self.lane, &Message::Reply { id, result }, call.clone()).is_err()

@@ -31,7 +31,10 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{CallError, CallResult, wakeups::TaskWaker};
+use crate::{
+    internal::{CallError, CallResult},
+    wakeups::TaskWaker,
+};
 
 /// The most waiting calls of one connection.
 const CALLS: usize = 1 << SLOT_BITS;
@@ -115,7 +118,8 @@ impl Pending {
     }
 
     /// Enters a call.
-    pub fn enter(self: &Arc<Self>) -> Result<PendingCall, CallError> {
+    #[doc(hidden)]
+    pub fn begin(self: &Arc<Self>) -> Result<PendingCall, CallError> {
         let mut table = self.lock();
         if !self.is_open() {
             return Err(CallError::NotSent("the connection is closing".into()));
@@ -136,7 +140,8 @@ impl Pending {
     }
 
     /// Completes a call with its reply (promise 4).
-    pub fn complete(&self, id: u64, answered: CallResult) {
+    #[doc(hidden)]
+    pub fn settle(&self, id: u64, answered: CallResult) {
         let answered = Box::new(answered);
         let mut table = self.lock();
         let Some(slot) = table.slot(id) else { return };

@@ -53,11 +53,15 @@ use table::PeerTable;
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 use wardlock_placement::{Level, Lineage, NodeId};
-use wardlock_wire::{Body, ClientCertificate, Hello, Lane, Refusal, Starts, VERSION};
+use wardlock_wire::{
+    ClientCertificate, Hello, Lane, Starts, VERSION,
+    internal::{Body, Refusal},
+};
 
 use crate::{
-    CallError, CallHandler, Peer, PendingReply, Rejection, Replier, Transport,
+    CallHandler, Peer, Rejection, Replier, Transport,
     address_shares::AddressShares,
+    internal::{CallError, PendingReply},
     local,
     log_throttle::LogThrottle,
     pending::Pending,
@@ -352,14 +356,16 @@ impl Drop for Endpoint {
 }
 
 impl Transport for Endpoint {
-    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+    crate::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
         if self.0.hello.node == Some(to) {
             return local::call(&*self.0.service, &self.0.own, to, body);
         }
-        self.ask(to, lane, &body)
+        self.send_borrowed(to, lane, &body)
     }
 
-    fn ask(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
+    fn send_borrowed(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
         if self.0.hello.node == Some(to) {
             return local::call(&*self.0.service, &self.0.own, to, body.clone());
         }
@@ -421,8 +427,10 @@ impl Transport for Endpoint {
 struct NoService;
 
 impl CallHandler for NoService {
-    fn call(&self, _: &Peer, _: Body, reply: Replier) {
-        reply.send(Err(Refusal::NotAllowed("a client answers no calls".into())));
+    crate::internal::released_methods!(CallHandler);
+
+    fn handle(&self, _: &Peer, _: Body, reply: Replier) {
+        reply.answer(Err(Refusal::NotAllowed("a client answers no calls".into())));
     }
 
     fn closed(&self, _: &Peer) {}

@@ -17,9 +17,12 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_protocol::Name;
-use wardlock_wire::{Body, ClientCertificate, Lane, Refusal, Response};
+use wardlock_wire::{
+    ClientCertificate, Lane,
+    internal::{Body, Refusal, Response},
+};
 
-use crate::pending;
+use crate::{compat, pending};
 
 /// The result of a call.
 pub type CallResult = Result<Response, CallError>;
@@ -50,12 +53,25 @@ pub enum Rejection {
 /// Sends calls to nodes.
 pub trait Transport: Send + Sync + 'static {
     /// Sends a call to a node. Returns at once; the future has the answer. Dropping the future cancels the wait for it.
-    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply;
+    fn call(&self, to: NodeId, lane: Lane, body: wardlock_wire::Body) -> crate::PendingReply;
+
+    /// The successor of [`Transport::call`].
+    #[doc(hidden)]
+    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+        compat::send(self, to, lane, body)
+    }
 
     /// Like [`Transport::call`], for a caller that keeps the body for retries. A transport that only encodes the body
     /// need not copy it.
-    fn ask(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
+    #[allow(clippy::disallowed_methods, reason = "it is released itself")]
+    fn ask(&self, to: NodeId, lane: Lane, body: &wardlock_wire::Body) -> crate::PendingReply {
         self.call(to, lane, body.clone())
+    }
+
+    /// The successor of [`Transport::ask`].
+    #[doc(hidden)]
+    fn send_borrowed(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
+        self.send(to, lane, body.clone())
     }
 
     /// Returns the certificates of the connected clients, those that expire first at the front, as many as fit into an
@@ -132,13 +148,25 @@ pub trait Audience: Send + Sync + 'static {
     fn caller(&self) -> &dyn Any;
 
     /// Removes the parts of a response that the caller may not see.
-    fn redact(&self, response: &mut Response);
+    fn redact(&self, response: &mut wardlock_wire::Response);
+
+    /// The successor of [`Audience::redact`].
+    #[doc(hidden)]
+    fn filter(&self, response: &mut Response) {
+        compat::filter(self, response);
+    }
 }
 
 /// Answers calls. It must not block: it answers at once or passes the [`Replier`] on.
 pub trait CallHandler: Send + Sync + 'static {
     /// Handles a call.
-    fn call(&self, peer: &Peer, body: Body, reply: Replier);
+    fn call(&self, peer: &Peer, body: wardlock_wire::Body, reply: Replier);
+
+    /// The successor of [`CallHandler::call`].
+    #[doc(hidden)]
+    fn handle(&self, peer: &Peer, body: Body, reply: Replier) {
+        compat::handle(self, peer, body, reply);
+    }
 
     /// Handles the end of a connection. Calls that came over it can no longer be answered.
     fn closed(&self, peer: &Peer);
@@ -147,7 +175,13 @@ pub trait CallHandler: Send + Sync + 'static {
 /// The destination of replies, such as a connection's queue.
 pub trait ReplySink: Send + Sync + 'static {
     /// Queues the reply to the call `id`. Never blocks.
-    fn reply(&self, id: u64, result: Result<Response, Refusal>);
+    fn reply(&self, id: u64, result: Result<wardlock_wire::Response, wardlock_wire::Refusal>);
+
+    /// The successor of [`ReplySink::reply`].
+    #[doc(hidden)]
+    fn deliver(&self, id: u64, result: Result<Response, Refusal>) {
+        self.reply(id, result.map(Response::into_released).map_err(Refusal::into_released));
+    }
 
     /// Whether the receiver is so far behind that it should get no further large reply.
     fn is_congested(&self) -> bool {
@@ -158,7 +192,13 @@ pub trait ReplySink: Send + Sync + 'static {
 /// Decides when a response is sent.
 pub trait ReplyPacer: Send + Sync + 'static {
     /// Sends the response now or later, or a refusal in its place. Never blocks.
-    fn send(&self, reply: Replier, response: Response);
+    fn send(&self, reply: Replier, response: wardlock_wire::Response);
+
+    /// The successor of [`ReplyPacer::send`].
+    #[doc(hidden)]
+    fn pace(&self, reply: Replier, response: Response) {
+        self.send(reply, response.into_released());
+    }
 
     /// Whether a large response for this connection would be refused now.
     fn is_full(&self, connection: u64) -> bool;
@@ -206,15 +246,16 @@ impl Replier {
     }
 
     /// Sends the answer.
-    pub fn send(mut self, mut result: Result<Response, Refusal>) {
+    #[doc(hidden)]
+    pub fn answer(mut self, mut result: Result<Response, Refusal>) {
         if let (Some(audience), Ok(response)) = (self.audience.take(), &mut result) {
-            audience.redact(response);
+            audience.filter(response);
         }
         match (self.pacer.take(), result) {
-            (Some(pacer), Ok(response)) => pacer.send(self, response),
+            (Some(pacer), Ok(response)) => pacer.pace(self, response),
             (_, result) => {
                 if let Some(sink) = self.sink.take() {
-                    sink.reply(self.id, result);
+                    sink.deliver(self.id, result);
                 }
             }
         }
@@ -224,7 +265,7 @@ impl Replier {
 impl Drop for Replier {
     fn drop(&mut self) {
         if let Some(sink) = self.sink.take() {
-            sink.reply(self.id, Err(Refusal::OutcomeUnknown));
+            sink.deliver(self.id, Err(Refusal::OutcomeUnknown));
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Each `match` here names every variant, so a new command or query does not compile until it is classified.
 
-use crate::{command::*, event::Pattern, fields, ids::*, limits, query::Query, terms::Metadata, waits::CircleStep};
+use crate::internal::*;
 
 /// Where a command belongs, who may send it, and whether the state grows by it.
 #[derive(Clone, Copy, Debug)]
@@ -16,36 +16,41 @@ pub struct CommandFacts<'a> {
     /// Whether the state grows by it. A shard refuses such commands while its disk is nearly full.
     pub grows: bool,
     /// The transaction whose keys must all belong to the same shard.
-    txn: Option<&'a Txn>,
+    pub(crate) txn: Option<&'a Txn>,
     /// The locks of a set, which must all belong to the same shard.
-    members: &'a [Member],
+    pub(crate) members: &'a [Member],
 }
 
 /// A command that clients may send.
-const CLIENT: CommandFacts<'static> =
+pub(crate) const CLIENT: CommandFacts<'static> =
     CommandFacts { key: None, session: None, is_public: true, grows: false, txn: None, members: &[] };
 /// A command that only leaders send.
-const LEADER: CommandFacts<'static> = CommandFacts { is_public: false, ..CLIENT };
+pub(crate) const LEADER: CommandFacts<'static> = CommandFacts { is_public: false, ..CLIENT };
 
 impl<'a> CommandFacts<'a> {
     #[inline]
-    fn key(self, key: &'a Key) -> CommandFacts<'a> {
+    pub(crate) fn key(self, key: &'a Key) -> CommandFacts<'a> {
         CommandFacts { key: Some(key), ..self }
     }
 
     #[inline]
-    fn session(self, session: SessionId) -> CommandFacts<'a> {
+    pub(crate) fn session(self, session: SessionId) -> CommandFacts<'a> {
         CommandFacts { session: Some(session), ..self }
     }
 
     #[inline]
-    fn txn(self, txn: &'a Txn) -> CommandFacts<'a> {
+    pub(crate) fn txn(self, txn: &'a Txn) -> CommandFacts<'a> {
         CommandFacts { txn: Some(txn), ..self }
     }
 
     #[inline]
-    fn grows(self) -> CommandFacts<'a> {
+    pub(crate) fn grows(self) -> CommandFacts<'a> {
         CommandFacts { grows: true, ..self }
+    }
+
+    #[inline]
+    pub(crate) fn further_keys(self) -> impl Iterator<Item = &'a Key> {
+        self.txn.into_iter().flat_map(Txn::keys).chain(self.members.iter().map(|member| &member.key))
     }
 }
 
@@ -54,9 +59,11 @@ impl Command {
     #[inline]
     pub fn facts(&self) -> CommandFacts<'_> {
         match self {
-            Command::SetRange { .. } | Command::Tick | Command::ExpireSessions { .. } | Command::Checkpoint { .. } => {
-                LEADER
-            }
+            Command::SetRange { .. }
+            | Command::Tick
+            | Command::ExpireSessions { .. }
+            | Command::Checkpoint { .. }
+            | Command::TrimHistory { .. } => LEADER,
 
             Command::OpenSession { session, .. } => CLIENT.session(*session).grows(),
             Command::CloseSession { session } => CLIENT.session(*session),
@@ -69,7 +76,10 @@ impl Command {
             | Command::AbortAttach { session, .. }
             | Command::DropSession { session, .. } => LEADER.session(*session),
 
-            Command::Acquire(ask) => CLIENT.key(&ask.key).session(ask.session).grows(),
+            Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => {
+                CLIENT.key(&ask.key).session(ask.session).grows()
+            }
+            Command::NumberWaiter { session, key } => CLIENT.key(key).session(*session).grows(),
             Command::Release { key, lock_id, .. }
             | Command::Renew { key, lock_id, .. }
             | Command::Proclaim { key, lock_id, .. } => CLIENT.key(key).session(lock_id.session),
@@ -93,7 +103,7 @@ impl Command {
 
             Command::SetHook(ask) => CLIENT.key(&ask.key).grows(),
             Command::SetOwnedHook { hook, .. } => LEADER.key(&hook.key).grows(),
-            Command::DropHook { key, .. } => CLIENT.key(key),
+            Command::DropHook { key, .. } | Command::RecordKey { key, .. } => CLIENT.key(key),
             Command::SettleDead(ask) => CLIENT.key(&ask.key),
             Command::Advance(ask) => LEADER.key(&ask.key),
 
@@ -134,8 +144,7 @@ impl Command {
     /// The keys that must belong to the same shard as [`Command::key`]: those of a transaction, and the locks of a set.
     #[inline]
     pub fn further_keys(&self) -> impl Iterator<Item = &Key> {
-        let CommandFacts { txn, members, .. } = self.facts();
-        txn.into_iter().flat_map(Txn::keys).chain(members.iter().map(|member| &member.key))
+        self.facts().further_keys()
     }
 
     /// About the bytes that the command takes in memory and in a log entry; never less than its encoded size.
@@ -148,7 +157,8 @@ impl Command {
             | Command::Detached { .. }
             | Command::BeginAttach { .. }
             | Command::AbortAttach { .. }
-            | Command::DropSession { .. } => 0,
+            | Command::DropSession { .. }
+            | Command::TrimHistory { .. } => 0,
             Command::OpenSession { holder, .. }
             | Command::FinishAttach { holder, .. }
             | Command::AdmitSession { holder, .. } => holder.client_id.len() + metadata(&holder.metadata),
@@ -157,14 +167,18 @@ impl Command {
             }
             Command::ExpireSessions { sessions, .. } => sessions.len() * 20,
             Command::Checkpoint { sessions } => sessions.len() * 32,
-            Command::Acquire(ask) => name(&ask.key) + metadata(&ask.metadata) + text(&ask.value),
+            Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => {
+                name(&ask.key) + metadata(&ask.metadata) + text(&ask.value)
+            }
             Command::Convert(ask) => name(&ask.key),
             Command::Release { key, .. }
             | Command::Renew { key, .. }
             | Command::Cancel { key, .. }
             | Command::Claim { key, .. }
             | Command::Withdraw { key, .. }
-            | Command::DropHook { key, .. } => name(key),
+            | Command::DropHook { key, .. }
+            | Command::NumberWaiter { key, .. }
+            | Command::RecordKey { key, .. } => name(key),
             Command::Break { key, reason } | Command::BreakGrant { key, reason, .. } => name(key) + reason.len(),
             Command::Proclaim { key, value, .. } => name(key) + value.len(),
             Command::BreakDeadlock(ask) => {
@@ -223,7 +237,9 @@ impl Command {
                 fields::holder(holder) && fields::owner(owner)
             }
             Command::SetOwnedHook { hook, owner } => fields::set_hook(hook) && fields::owner(owner),
-            Command::Acquire(ask) => fields::acquire(ask),
+            Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => ask.is_within_bounds(),
+            Command::NumberWaiter { key, .. } => matches!(key.kind, Kind::Lock | Kind::Election),
+            Command::RecordKey { key, .. } => key.kind == Kind::Hook && key.name.as_str().starts_with(KEY_RECORD),
             Command::Reserve(ask) => fields::reserve(ask),
             Command::Renew { lease, .. } => fields::lease(*lease),
             Command::Convert(ask) => fields::convert(ask),
@@ -259,7 +275,8 @@ impl Command {
             | Command::Withdraw { .. }
             | Command::CheckTxnStatus(_)
             | Command::FinishTxn(_)
-            | Command::AckTxn(_) => true,
+            | Command::AckTxn(_)
+            | Command::TrimHistory { .. } => true,
         }
     }
 }

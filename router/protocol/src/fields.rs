@@ -2,6 +2,7 @@
 //! every replica answers a mistake with [`Limit::Field`]. Each function returns whether its
 //! arguments are within the bounds.
 
+pub use crate::compat::acquire;
 use crate::{
     command::*,
     event::{Event, Pattern, What},
@@ -72,21 +73,23 @@ pub fn place(key: &Key, mode: Mode) -> bool {
     !matches!(mode, Mode::Tree(_)) || check_path(key.name.as_str()).is_ok()
 }
 
-/// A candidate must have an id.
-pub fn acquire(acquire: &Acquire) -> bool {
-    let candidate = match acquire.key.kind {
-        Kind::Lock => true,
-        Kind::Election => acquire.value.is_some(),
-        Kind::Config | Kind::Service | Kind::Hook => false,
-    };
-    candidate
-        && mode(acquire.key.kind, acquire.mode)
-        && place(&acquire.key, acquire.mode)
-        && (lease(acquire.lease) || crate::internal::Extension::of(acquire).is_some())
-        && acquire.wait <= limits::LEASE_MAX
-        && acquire.lock_delay <= limits::LEASE_MAX
-        && metadata(&acquire.metadata)
-        && acquire.value.as_deref().is_none_or(label)
+impl crate::internal::Acquire {
+    /// Whether every field is within its bounds. A candidate must have an id.
+    pub fn is_within_bounds(&self) -> bool {
+        let candidate = match self.key.kind {
+            Kind::Lock => true,
+            Kind::Election => self.value.is_some(),
+            Kind::Config | Kind::Service | Kind::Hook => false,
+        };
+        candidate
+            && mode(self.key.kind, self.mode)
+            && place(&self.key, self.mode)
+            && lease(self.lease)
+            && self.wait <= limits::LEASE_MAX
+            && self.lock_delay <= limits::LEASE_MAX
+            && metadata(&self.metadata)
+            && self.value.as_deref().is_none_or(label)
+    }
 }
 
 /// A change of a grant's mode.

@@ -3,9 +3,9 @@
 //! Such an id has three parts. Its first 80 bits identify the key and its use, the next 32 are a fingerprint of the
 //! rest of the request, and the last 16 mark ids of this form.
 
-use crate::{command::*, ids::RequestId};
+use crate::internal::*;
 
-/// The beginning of the names of webhooks that are deleted only so that a shard remembers the key of the request.
+/// The beginning of the names by which the record of an idempotency key selects its shard.
 pub const KEY_RECORD: &str = "key-";
 
 /// The last bits of an id with a fingerprint.
@@ -31,8 +31,10 @@ impl Command {
             | Command::ReportHealth { request, .. }
             | Command::SetHook(SetHook { request, .. })
             | Command::DropHook { request, .. }
+            | Command::RecordKey { request, .. }
             | Command::SettleDead(SettleDead { request, .. }) => return Some(request),
             Command::Acquire(Acquire { request, .. })
+            | Command::ReplaceHolder { by: Acquire { request, .. }, .. }
             | Command::Convert(Convert { request, .. })
             | Command::Release { request, .. }
             | Command::Renew { request, .. }

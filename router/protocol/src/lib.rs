@@ -4,12 +4,13 @@
 //! The crate is pure: it opens no socket, reads no clock and starts no thread. `.clippy.toml` forbids them.
 //!
 //! Logs and messages encode these types by position. So a field or variant never changes its place, and a new variant
-//! goes to the end.
+//! goes to the end. The commands and queries here are those of version 0.4.0, which every later cluster accepts.
 
 #![forbid(unsafe_code)]
 
 mod blob;
 pub mod command;
+mod compat;
 mod event;
 mod facts;
 pub mod fields;

@@ -6,7 +6,11 @@ use http::HeaderMap;
 use serde::Serialize;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use tokio::time::Instant;
-use wardlock_protocol::{Command, KEY_RECORD, Key, Millis, Name, Outcome, RequestId, SessionId, keyed_request};
+use wardlock_protocol::{
+    KEY_RECORD, Key, Millis, Name, RequestId, SessionId,
+    internal::{Command, Outcome},
+    keyed_request,
+};
 
 use super::{
     Api, Backend, Code, FULL, Problem, input, outcome,
@@ -251,8 +255,7 @@ impl<B: Backend> Api<B> {
     }
 
     /// Records a key that belongs to names in several shards. Each shard would miss that the key was used for other
-    /// names before, so the key gets an entry in a shard of its own. The deletion of a webhook that cannot exist serves
-    /// as this entry: it changes nothing, and its request is remembered.
+    /// names before, so the key gets an entry in a shard of its own.
     pub(super) async fn record_key(
         &self,
         call: &Call<'_>,
@@ -263,9 +266,9 @@ impl<B: Backend> Api<B> {
         let Some(request) = call.request(op, scope, content) else { return Ok(()) };
         let name =
             Name::new(&format!("{KEY_RECORD}{:020x}", request >> 48)).map_err(|e| Problem::internal(e.to_string()))?;
-        match self.backend().write(Command::DropHook { request, key: Key::hook(name) }, call.left()).await {
+        match self.backend().execute(Command::RecordKey { request, key: Key::hook(name) }, call.left()).await {
             // A caller that has lost all its rules may still release its locks.
-            Ok(Outcome::NoHook) | Err(Error::Denied(_)) => Ok(()),
+            Ok(Outcome::KeyRecorded) | Err(Error::Denied(_)) => Ok(()),
             Ok(other) => Err(outcome::refusal(other)),
             Err(error) => Err(error.into()),
         }

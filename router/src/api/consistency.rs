@@ -8,7 +8,10 @@
 use std::time::Duration;
 
 use http::HeaderValue;
-use wardlock_protocol::{Answer, Key, Object, Query};
+use wardlock_protocol::{
+    Key, Object,
+    internal::{Answer, Query},
+};
 
 use super::{
     Api, Backend, Problem, Reply,
@@ -88,10 +91,10 @@ impl<B: Backend> Api<B> {
         match consistency {
             Consistency::Stale { max_age } => {
                 // The box keeps the future of a linearizable read small.
-                let (answer, age) = Box::pin(self.backend().read_stale(query, max_age, timeout)).await?;
+                let (answer, age) = Box::pin(self.backend().query_stale(query, max_age, timeout)).await?;
                 Ok((answer, age.map_or(Age::Unknown, Age::AtMost)))
             }
-            Consistency::Linearizable => Ok((self.backend().read(query, timeout).await?, Age::Current)),
+            Consistency::Linearizable => Ok((self.backend().query(query, timeout).await?, Age::Current)),
         }
     }
 
@@ -107,7 +110,7 @@ impl<B: Backend> Api<B> {
             let (answer, age) = self.ask(query, consistency, timeout).await?;
             return Ok((answer, age, None));
         }
-        let (answer, token) = self.backend().list(query, timeout).await?;
+        let (answer, token) = self.backend().query_page(query, timeout).await?;
         Ok((answer, Age::Current, Some(Text(token))))
     }
 

@@ -5,8 +5,8 @@
 use serde::Serialize;
 use serde_json::Value;
 use wardlock_protocol::{
-    ConfigView, Configured, DeadLetter, Grant, HookView, InstanceView, Limit, Millis, Name, Object, Outcome, Revision,
-    ServiceView, SessionView, Trail, TreeView, Txn, WallMs,
+    ConfigView, Configured, DeadLetter, Grant, HookView, InstanceView, Limit, Millis, Name, Object, Revision,
+    ServiceView, SessionView, Trail, TreeView, Txn, WallMs, internal::Outcome,
 };
 use wardlock_wire::{Heat, Hottest, Outstanding, Pulse};
 

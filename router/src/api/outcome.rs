@@ -1,7 +1,7 @@
 //! The refusals for the outcomes of the state machine.
 
 use serde_json::json;
-use wardlock_protocol::{Limit, Mode, Outcome};
+use wardlock_protocol::{Limit, Mode, internal::Outcome};
 
 use super::{
     Code, Problem,
@@ -89,7 +89,13 @@ pub(crate) fn refusal(outcome: Outcome) -> Problem {
             let detail = "a transaction is using it; retry";
             refused(Code::Unavailable, detail)
         }
+        Outcome::Unsupported => refused(
+            Code::Unavailable,
+            "this needs a higher cluster version: upgrade all nodes, and start those that are down",
+        ),
         Outcome::Done
+        | Outcome::Numbered { .. }
+        | Outcome::KeyRecorded
         | Outcome::Reserved
         | Outcome::Claimed(_)
         | Outcome::Transacted { .. }

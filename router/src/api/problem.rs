@@ -269,7 +269,7 @@ impl From<Error> for Problem {
                 Code::CredentialExpired.because(detail).asking(header::WWW_AUTHENTICATE, BEARER)
             }
             Error::OverQuota(_) => Code::OverQuota.because(detail),
-            Error::Malformed(_) => Code::Invalid.because(detail),
+            Error::Malformed(_) | Error::TtlTooLong { .. } => Code::Invalid.because(detail),
             Error::TooStale => Code::TooStale.because(detail),
             _ => Problem::internal(detail),
         }

@@ -1,6 +1,9 @@
 //! The cluster as a source of services, by stale reads of limited age.
 
-use wardlock_protocol::{Answer, InstanceView, Key, Name, Query};
+use wardlock_protocol::{
+    InstanceView, Key, Name,
+    internal::{Answer, Query},
+};
 
 use super::{Directory, INSTANCES, InstanceRecord, MAX_AGE, TIMEOUT};
 use crate::{Client, Error, random};
@@ -27,7 +30,7 @@ impl Directory for Client {
 }
 
 async fn read_recent(client: &Client, query: Query) -> Result<Answer, Error> {
-    client.raw().read_stale(query, Some(MAX_AGE), TIMEOUT).await.map(|(answer, _)| answer)
+    client.shards().read_stale(query, Some(MAX_AGE), TIMEOUT).await.map(|(answer, _)| answer)
 }
 
 impl From<InstanceView> for InstanceRecord {

@@ -10,7 +10,10 @@
 use std::{convert::Infallible, time::Duration};
 
 use tokio::time::sleep;
-use wardlock_protocol::{Acquire, Command, Millis, Outcome, internal::Extension, limits};
+use wardlock_protocol::{
+    internal::{Acquire, Command, Outcome},
+    limits,
+};
 
 use super::{
     keys::{self, Entry, Role, Target, Ticket},
@@ -46,9 +49,9 @@ impl<B: Backend> Locks<'_, B> {
     pub(super) async fn number(&self, acquire: &Acquire) -> i64 {
         let mut backoff = BACKOFF.0;
         loop {
-            let ask = Acquire { request: self.new_request(), wait: Millis(0), ..acquire.clone() };
-            if let Ok(Outcome::Pending { nonce }) = self.write(Command::Acquire(Extension::Number.on(ask))).await {
-                return nonce.0 as i64;
+            let command = Command::NumberWaiter { session: acquire.session, key: acquire.key.clone() };
+            if let Ok(Outcome::Numbered { number }) = self.write(command).await {
+                return number as i64;
             }
             sleep(backoff).await;
             backoff = (2 * backoff).min(BACKOFF.1);

@@ -8,7 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
-use wardlock_protocol::{Answer, ClientInfo, Command, Kind, Metadata, Millis, Outcome, Query, SessionId, limits};
+use wardlock_protocol::{
+    ClientInfo, Kind, Metadata, Millis, SessionId,
+    internal::{Answer, Command, Outcome, Query},
+    limits,
+};
 use wardlock_wire::KeptAlive;
 
 use super::{
@@ -22,7 +26,6 @@ use super::{
 use crate::{
     Error,
     api::{Backend, Problem},
-    ttl_cap,
 };
 
 /// In seconds: one for the client's check, half a second for the response to reach it, and [`PROMPT`].
@@ -75,11 +78,12 @@ impl<B: Backend> Locks<'_, B> {
             let client_id = format!("etcd-{:08x}", random >> 96);
             let metadata = Metadata::from([(keys::CLIENT.into(), self.call.connection.address.clone())]);
             let (session, holder) = (self.session(lease)?, ClientInfo { client_id, ttl, metadata });
-            match self.api.backend().write(Command::OpenSession { session, holder }, TIMEOUT).await {
+            match self.api.backend().execute(Command::OpenSession { session, holder }, TIMEOUT).await {
                 Ok(Outcome::Opened { .. }) => {}
                 Ok(Outcome::IdTaken | Outcome::Closing | Outcome::Ended) => continue,
                 Ok(other) => return Err(other.into()),
-                Err(error) => return Err(ttl_cap::of(&error).map_or_else(|| error.into(), |_| TTL_TOO_LARGE)),
+                Err(crate::Error::TtlTooLong { .. }) => return Err(TTL_TOO_LARGE),
+                Err(error) => return Err(error.into()),
             }
             let ttl = if ttl_left(lease, sent) < seconds { self.keep_alive(lease).await? } else { seconds };
             if ttl > 0 {
@@ -110,7 +114,7 @@ impl<B: Backend> Locks<'_, B> {
         let session = self.session(Lease::of(request.id).ok_or(NO_LEASE)?)?;
         // The outcome of a close does not tell whether the session was open.
         self.silence(session).await?.ok_or(NO_LEASE)?;
-        match self.api.backend().write(Command::CloseSession { session }, TIMEOUT).await? {
+        match self.api.backend().execute(Command::CloseSession { session }, TIMEOUT).await? {
             // Some libraries unlock in this way, and expect the lock to be free afterwards.
             Outcome::Closing => drop(self.api.wait_until_closed(session).await),
             Outcome::Done | Outcome::Ended => {}
@@ -132,7 +136,7 @@ impl<B: Backend> Locks<'_, B> {
 
     /// The time since the last keep-alive, if the session is open.
     async fn silence(&self, session: SessionId) -> Result<Option<Millis>, Status> {
-        Ok(match self.api.backend().session_view(session, TIMEOUT).await? {
+        Ok(match self.api.backend().query_session(session, TIMEOUT).await? {
             (Answer::Session(Ok(view)), pulse) if !view.closing => Some(pulse.silent.unwrap_or(view.ttl)),
             _ => None,
         })
@@ -143,7 +147,7 @@ impl<B: Backend> Locks<'_, B> {
         let (session, limit, mut found) = (Some(self.session(lease)?), limits::PAGE as u32, Vec::new());
         for kind in [Kind::Lock, Kind::Election] {
             let query = Query::List { kind, prefix: String::new(), held: None, session, after: None, limit };
-            let objects = match self.api.backend().list(query, TIMEOUT).await {
+            let objects = match self.api.backend().query_page(query, TIMEOUT).await {
                 Ok((Answer::List(objects), _)) => objects,
                 Ok(_) => return Err(Problem::unexpected_answer().into()),
                 Err(Error::Denied(_)) => continue,

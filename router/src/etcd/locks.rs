@@ -9,8 +9,9 @@
 use std::{sync::PoisonError, time::Duration};
 
 use wardlock_protocol::{
-    Acquire, Answer, Command, Incarnation, Key, Kind, Limit, LockId, Object, Outcome, Query, RequestId, SessionId,
-    Trail, limits,
+    Incarnation, Key, Kind, LockId, Object, RequestId, SessionId, Trail,
+    internal::{Acquire, Answer, Command, Outcome, Query},
+    limits,
 };
 
 use super::{
@@ -243,7 +244,7 @@ impl<B: Backend> Locks<'_, B> {
 
     /// Stops retrying when the client has gone, because it may have moved on to its next use of the same key.
     pub(super) async fn write(&self, command: Command) -> Result<Outcome, Status> {
-        let written = async { Box::pin(self.api.backend().write(command, TIMEOUT)).await };
+        let written = async { Box::pin(self.api.backend().execute(command, TIMEOUT)).await };
         tokio::select! {
             biased;
             () = self.call.gone.cancelled() => Err(GONE),
@@ -270,11 +271,6 @@ impl<B: Backend> Locks<'_, B> {
     pub(super) fn new_request(&self) -> RequestId {
         RequestId::Keyed { key: self.api.backend().random_key() }
     }
-}
-
-/// Whether the nodes have refused an [`Extension`](wardlock_protocol::internal::Extension), because not all of them know it.
-pub(super) fn is_unsupported(outcome: &Outcome) -> bool {
-    *outcome == Outcome::Limit(Limit::Field)
 }
 
 /// A native client would go on working without its lock, so a careless delete must not end it.

@@ -4,13 +4,13 @@
 //! mod revision is a new fencing token.
 
 use wardlock_protocol::{
-    Command, Kind, Outcome,
-    internal::{CREATE_REVISION, Extension},
+    Kind,
+    internal::{CREATE_REVISION, Command, Outcome},
 };
 
 use super::{
     keys::{self, Entry, Role, Target},
-    locks::{ATTEMPTS, Locks, is_unsupported},
+    locks::{ATTEMPTS, Locks},
     messages::{PutRequest, PutResponse, header},
     recipe::{Claim, refuse},
     status::{CONTENDED, Code, DENIED, Status},
@@ -57,11 +57,11 @@ impl<B: Backend> Locks<'_, B> {
         acquire.metadata.insert(keys::CHANGES.into(), old.kv.version.to_string());
         acquire.metadata.extend(old.ticket.map(|ticket| (keys::TICKET.into(), ticket.0.to_string())));
         acquire.metadata.extend(old.identity.clone().map(|identity| (keys::IDENTITY.into(), identity)));
-        match self.write(Command::Acquire(Extension::Replace(lock_id.token).on(acquire))).await? {
+        match self.write(Command::ReplaceHolder { token: lock_id.token, by: acquire }).await? {
             Outcome::Granted(grant) => Ok(Entry::of_grant(&old.object, &grant)),
             Outcome::Expired => Ok(None),
             Outcome::Foreign => Err(DENIED),
-            outcome if is_unsupported(&outcome) => Err(refuse("until all nodes run 0.4.0, a Put", &put.key)),
+            Outcome::Unsupported => Err(refuse("until all nodes run 0.4.0, a Put", &put.key)),
             other => Err(other.into()),
         }
     }

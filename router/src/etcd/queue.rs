@@ -12,12 +12,14 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use wardlock_protocol::{
-    Acquire, Command, Grant, Key, Kind, Metadata, Millis, Object, Outcome, internal::Extension, limits,
+    Grant, Key, Kind, Metadata, Millis, Object,
+    internal::{Acquire, Command, Outcome},
+    limits,
 };
 
 use super::{
     keys::{self, Entry, Lease, Role, Target, Ticket},
-    locks::{ATTEMPTS, Locks, TIMEOUT, is_unsupported},
+    locks::{ATTEMPTS, Locks, TIMEOUT},
     messages::{KeyValue, NO_REVISION},
     recipe::{Claim, refuse},
     status::{CONTENDED, Code, GONE, LOST, STOPPING, Status},
@@ -86,8 +88,8 @@ impl<B: Backend> Locks<'_, B> {
     }
 
     async fn try_once(&self, claim: &Claim) -> Result<Outcome, Status> {
-        match self.write(Command::Acquire(Extension::Spaced.on(self.acquire(claim)?))).await? {
-            outcome if is_unsupported(&outcome) => self.write(Command::Acquire(self.acquire(claim)?)).await,
+        match self.write(Command::Acquire(Acquire { spaced: true, ..self.acquire(claim)? })).await? {
+            Outcome::Unsupported => self.write(Command::Acquire(self.acquire(claim)?)).await,
             outcome => Ok(outcome),
         }
     }
@@ -126,8 +128,8 @@ impl<B: Backend> Locks<'_, B> {
         loop {
             let (_, acquire) = self.waiting_acquire(claim).await?;
             let mut pending: Pending<'_> = Box::pin(async {
-                match self.send(Extension::Spaced.on(acquire.clone())).await? {
-                    outcome if is_unsupported(&outcome) => self.send(acquire.clone()).await,
+                match self.send(Acquire { spaced: true, ..acquire.clone() }).await? {
+                    Outcome::Unsupported => self.send(acquire.clone()).await,
                     outcome => Ok(outcome),
                 }
             });
@@ -240,7 +242,7 @@ impl<B: Backend> Locks<'_, B> {
         let cancel = Command::Cancel { session: acquire.session, request: acquire.request, key: acquire.key.clone() };
         let cancelled = async {
             loop {
-                let _ = Box::pin(self.api.backend().finish(cancel.clone(), TIMEOUT)).await;
+                let _ = Box::pin(self.api.backend().execute_finishing(cancel.clone(), TIMEOUT)).await;
                 // A cancel can overtake its request, so only the response to that is final.
                 let Some(request) = &mut pending else { return };
                 match timeout(POLL, request).await {
@@ -279,6 +281,6 @@ impl<B: Backend> Locks<'_, B> {
     }
 
     fn send(&self, acquire: Acquire) -> Pending<'_> {
-        Box::pin(self.api.backend().write(Command::Acquire(acquire), Duration::from_millis(WAIT.0) + TIMEOUT))
+        Box::pin(self.api.backend().execute(Command::Acquire(acquire), Duration::from_millis(WAIT.0) + TIMEOUT))
     }
 }

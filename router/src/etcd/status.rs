@@ -3,7 +3,7 @@
 use std::{borrow::Cow, fmt::Display};
 
 use http::StatusCode;
-use wardlock_protocol::Outcome;
+use wardlock_protocol::internal::Outcome;
 
 use crate::{
     Error,

@@ -21,15 +21,20 @@ use tokio::{
     net::{UnixListener, UnixStream},
     time::{sleep, timeout},
 };
-use wardlock_placement::NodeId;
+use wardlock_link::internal::{CallError, CallResult, PendingReply};
+use wardlock_placement::{Level, NodeId};
 use wardlock_wire::{
-    Body, Lane, Message, Refusal,
+    Lane,
     access::{Credential, Proof},
     frame::{self, Decoder},
+    internal::{Body, Message, Refusal, legacy},
 };
 
-use super::{CallError, CallResult, PendingReply, Transport, pending::Pending};
+use super::{Transport, pending::Pending};
 use crate::{Dialer, connections::Connections, open_files};
+
+/// The two sides agree on no level, and may be of different releases. So they use the earlier forms where there are any.
+const LEVEL: Level = Level::BUDGET;
 
 /// The socket's name in the data directory.
 pub const SOCKET: &str = "console.sock";
@@ -84,8 +89,8 @@ async fn forward(
     stream.write_u32(own.0).await?;
     let to = NodeId(stream.read_u32().await?);
     let Message::Call { id, body } = read(&mut stream).await? else { return Ok(()) };
-    let result = match body.on_behalf_of(credential) {
-        body @ (Body::For(..) | Body::Map { .. }) => transport.call(to, Lane::Client, body).await,
+    let result = match legacy::read_call(body).on_behalf_of(credential) {
+        body @ (Body::For(..) | Body::Finish(..) | Body::Map { .. }) => transport.send(to, Lane::Client, body).await,
         _ => Err(Refusal::NotAllowed("only nodes may send this".to_owned()).into()),
     };
     let result = result.map_err(|error| match error {
@@ -93,13 +98,13 @@ async fn forward(
         CallError::NotSent(_) => Refusal::NoQuorum,
         CallError::Lost => Refusal::OutcomeUnknown,
     });
-    write(&mut stream, &Message::Reply { id, result }).await
+    write(&mut stream, &Message::Reply { id, result: legacy::write_reply(result, LEVEL) }).await
 }
 
 async fn read(stream: &mut UnixStream) -> io::Result<Message> {
     let (decoder, mut buffer) = (Decoder::new(Lane::Client.frame_bytes()), BytesMut::new());
     loop {
-        if let Some(message) = decoder.next(&mut buffer).map_err(io::Error::other)? {
+        if let Some(message) = decoder.decode(&mut buffer).map_err(io::Error::other)? {
             return Ok(message);
         }
         buffer.reserve(32 << 10);
@@ -111,7 +116,7 @@ async fn read(stream: &mut UnixStream) -> io::Result<Message> {
 
 async fn write(stream: &mut UnixStream, message: &Message) -> io::Result<()> {
     let mut bytes = BytesMut::new();
-    frame::encode(message, Lane::Client.frame_bytes(), &mut bytes).map_err(io::Error::other)?;
+    frame::write(message, Lane::Client.frame_bytes(), &mut bytes).map_err(io::Error::other)?;
     stream.write_all(&bytes).await
 }
 
@@ -140,23 +145,26 @@ async fn exchange(dir: &File, to: NodeId, body: Body) -> CallResult {
     let (mut stream, _) = connect(dir).await.map_err(|error| CallError::NotSent(error.to_string()))?;
     let answered = async {
         stream.write_u32(to.0).await?;
+        let body = legacy::write_call(&body).unwrap_or(body);
         write(&mut stream, &Message::Call { id: 0, body }).await?;
         read(&mut stream).await
     };
     match answered.await {
-        Ok(Message::Reply { result, .. }) => Ok(result?),
+        Ok(Message::Reply { result, .. }) => Ok(legacy::read_reply(result)?),
         _ => Err(CallError::Lost),
     }
 }
 
 impl Transport for Console {
-    fn call(&self, to: NodeId, _: Lane, body: Body) -> PendingReply {
-        let waiting = match self.pending.enter() {
+    wardlock_link::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, _: Lane, body: Body) -> PendingReply {
+        let waiting = match self.pending.begin() {
             Ok(waiting) => waiting,
             Err(error) => return PendingReply::failed(error),
         };
         let (dir, pending, id) = (Arc::clone(&self.dir), Arc::clone(&self.pending), waiting.id());
-        tokio::spawn(async move { pending.complete(id, exchange(&dir, to, body).await) });
+        tokio::spawn(async move { pending.settle(id, exchange(&dir, to, body).await) });
         PendingReply::sent(waiting)
     }
 }
@@ -164,8 +172,12 @@ impl Transport for Console {
 impl Dialer for Console {
     fn set_peer(&self, _: NodeId, _: String) {}
 
-    fn connect_seed<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
+    fn connect_seed<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>> {
         let connected = connect(&self.dir);
-        connected.map(|done| done.map(|(_, node)| node).map_err(|error| CallError::NotSent(error.to_string()))).boxed()
+        connected
+            .map(|done| {
+                done.map(|(_, node)| node).map_err(|error| wardlock_link::CallError::NotSent(error.to_string()))
+            })
+            .boxed()
     }
 }

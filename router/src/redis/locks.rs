@@ -15,7 +15,9 @@ use bytes::Bytes;
 use futures_util::future::{FutureExt, TryFutureExt, join_all, try_join_all};
 use tokio::time::{Instant, timeout_at};
 use wardlock_protocol::{
-    Acquire, Command, Grant, Key, Limit, Metadata, Millis, Mode, Name, Outcome, RequestId, limits,
+    Grant, Key, Limit, Metadata, Millis, Mode, Name, RequestId,
+    internal::{Acquire, Command, Outcome},
+    limits,
 };
 use wardlock_wire::KeptAlive;
 
@@ -178,7 +180,7 @@ impl<B: Backend> Locks<'_, B> {
             // The reader may be a rival, so a withdrawal by this gateway goes first.
             self.wait_for(Change::Acquire, std::slice::from_ref(key), &value_of(&grant).unwrap_or_default()).await?;
             let use_up = Command::Withdraw { session: grant.lock_id.session, request, key: Key::lock(key.clone()) };
-            match self.caller.backend().write(use_up, self.left()).await {
+            match self.caller.backend().execute(use_up, self.left()).await {
                 Ok(Outcome::Cancelled | Outcome::TooOld | Outcome::NotAttached) => {}
                 Ok(other) => return Err(outcome::refusal(other)),
                 Err(Error::OutcomeUnknown) => return Err(undecided()),
@@ -296,7 +298,7 @@ impl<B: Backend> Locks<'_, B> {
             let mut acquire =
                 Acquire { mode, lease, metadata, ..Acquire::new(session.id, request.id(), Key::lock(key.clone())) };
             pending.sending(&mut acquire, request);
-            let written = self.caller.backend().write(Command::Acquire(acquire), self.left()).await;
+            let written = self.caller.backend().execute(Command::Acquire(acquire), self.left()).await;
             match written {
                 Err(Error::OutcomeUnknown) => return Err(unknown()),
                 Ok(Outcome::Granted(_)) => {}
@@ -399,7 +401,7 @@ impl<B: Backend> Locks<'_, B> {
     }
 
     async fn write(&self, command: Command) -> Result<Outcome, Problem> {
-        match self.caller.backend().write(command, self.left()).await {
+        match self.caller.backend().execute(command, self.left()).await {
             Err(Error::OutcomeUnknown) => Err(unknown()),
             written => Ok(written?),
         }

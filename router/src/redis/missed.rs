@@ -6,7 +6,7 @@
 
 use ring::digest::{SHA256, digest};
 use wardlock_placement::hash_tag;
-use wardlock_protocol::{Command, KEY_RECORD, Key, Name, keyed_request};
+use wardlock_protocol::{KEY_RECORD, Key, Name, internal::Command, keyed_request};
 
 /// The write that leaves the note.
 pub(super) fn note(key: &Name, value: &[u8]) -> Command {
@@ -25,10 +25,10 @@ pub(super) fn id(key: &Name, value: &[u8]) -> u128 {
     digest.as_ref()[..16].iter().fold(0, |id, byte| id << 8 | u128::from(*byte))
 }
 
-/// As for sets, the deletion of a webhook that cannot exist carries the key. The tag selects the lock's shard, unless
-/// it is too long or has a closing brace; any other shard keeps the note just as well.
+/// The tag selects the lock's shard, unless it is too long or has a closing brace; any other shard keeps the note just as
+/// well.
 fn record(key: &Name, value: &[u8], fingerprint: u32) -> Command {
     let name = Name::new(&format!("{KEY_RECORD}{{{}}}", hash_tag(key.as_str()))).or_else(|_| Name::new(KEY_RECORD));
     let request = keyed_request(id(key, value), fingerprint);
-    Command::DropHook { request, key: Key::hook(name.expect("the prefix is a name")) }
+    Command::RecordKey { request, key: Key::hook(name.expect("the prefix is a name")) }
 }

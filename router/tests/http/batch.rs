@@ -1,7 +1,7 @@
 //! Several calls in one request.
 
 use serde_json::json;
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::support::*;
 

@@ -5,7 +5,10 @@ use std::{convert::Infallible, time::Duration};
 use bytes::Bytes;
 use futures_util::stream;
 use serde_json::Value;
-use wardlock_machine::{Answer, Command, Grant, Outcome};
+use wardlock_machine::{
+    Grant,
+    internal::{Answer, Command, Outcome},
+};
 
 use crate::support::*;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::Error;
 
 use crate::support::*;
@@ -27,16 +27,8 @@ async fn acquire_sends_one_command_and_returns_the_grant() {
     assert_eq!(
         command,
         Command::Acquire(Acquire {
-            session: SESSION,
-            request: RequestId::Keyed { key: 42 },
-            key: Key::lock(name("orders/42")),
-            mode: Mode::Exclusive,
             lease: Some(Millis(30_000)),
-            wait: Millis(0),
-            priority: 0,
-            lock_delay: Millis(0),
-            metadata: Metadata::new(),
-            value: None,
+            ..Acquire::new(SESSION, RequestId::Keyed { key: 42 }, Key::lock(name("orders/42")))
         })
     );
 }

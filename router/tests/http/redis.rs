@@ -7,7 +7,7 @@ use tokio::{
     net::TcpListener,
     time::{sleep, timeout},
 };
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::{
     Error,
     http::ServerConfig,
@@ -89,7 +89,7 @@ fn held_by(grant: Grant) -> Answer {
 async fn an_unknown_outcome_is_an_error_that_invites_no_retry_and_the_acquire_is_withdrawn() {
     let fake = Fake::new();
     fake.will(OPENED).fails(Error::OutcomeUnknown).fails(Error::Overloaded);
-    fake.will(Outcome::Cancelled).will(Outcome::Granted(grant())).will(Outcome::NoHook).fails(Error::Overloaded);
+    fake.will(Outcome::Cancelled).will(Outcome::Granted(grant())).will(Outcome::KeyRecorded).fails(Error::Overloaded);
     let mut client = Client::of(&fake);
     assert!(client.ask("SET a v NX PX 1").await.starts_with("-ERR outcome unknown"));
     sleep(HOUR).await;

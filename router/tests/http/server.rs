@@ -10,7 +10,7 @@ use tokio::{
     task::JoinHandle,
     time::{Instant, timeout},
 };
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::http::{
     Gateway, GatewayInfo, MutualTls, ServeError, ServerConfig, serve,
     server::{check, serve_stream},

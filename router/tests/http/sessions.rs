@@ -1,7 +1,7 @@
 //! Sessions: open, keep alive, show, list and close.
 
 use serde_json::{Value, json};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::Error;
 use wardlock_wire::{KeptAlive, Pulse, Tight};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::support::*;
 
@@ -90,7 +90,7 @@ async fn the_same_key_is_the_same_request_whatever_the_order_of_the_names() {
     let fake = Fake::new();
     for names in [["a", "b"], ["b", "a"], ["a", "c"]] {
         // The gateway first records the key, with a command of its own.
-        fake.will(Outcome::NoHook).will(Outcome::Claimed(vec![grant(1), grant(2)]));
+        fake.will(Outcome::KeyRecorded).will(Outcome::Claimed(vec![grant(1), grant(2)]));
         let locks: Vec<Value> = names.iter().map(|name| json!({"lockName": name})).collect();
         let mut asked = request("POST", "/api/v1/locks:acquire", body(json!({"sessionId": SID, "locks": locks})));
         asked.headers_mut().insert("idempotency-key", "k".parse().unwrap());
@@ -101,7 +101,7 @@ async fn the_same_key_is_the_same_request_whatever_the_order_of_the_names() {
         .into_iter()
         .filter_map(|command| match command {
             Command::Reserve(ask) => Some(ask.request),
-            Command::DropHook { .. } => None,
+            Command::RecordKey { .. } => None,
             other => panic!("{other:?}"),
         })
         .collect();

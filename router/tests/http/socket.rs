@@ -21,7 +21,7 @@ use tokio_tungstenite::{
         },
     },
 };
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::{
     Error,
     http::{Gateway, GatewayInfo, ServerConfig, serve, server::serve_stream},

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::Error;
 
 use crate::support::*;

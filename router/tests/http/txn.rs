@@ -1,7 +1,7 @@
 //! Transactions: the command that each body becomes, and the response to each outcome.
 
 use serde_json::{Value, json};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::support::*;
 
@@ -94,7 +94,7 @@ async fn a_key_belongs_to_one_transaction() {
     let mut requests = Vec::new();
     for path in ["a", "a", "b"] {
         // The gateway first records the key, with a command of its own.
-        fake.will(Outcome::NoHook).will(ran(true, &[0], Some(vec![None])));
+        fake.will(Outcome::KeyRecorded).will(ran(true, &[0], Some(vec![None])));
         let body = json!({"success": [{"op": "get", "path": path}]}).to_string();
         let mut request = request("POST", PATH, body);
         request.headers_mut().insert("idempotency-key", "k".parse().unwrap());

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::{
     WatchToken,
     http::{Gateway, GatewayInfo},

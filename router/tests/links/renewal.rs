@@ -8,7 +8,7 @@ use wardlock_router::link::{
     CallHandler, Peer, Replier,
     quic::{Endpoint, LinkConfig},
 };
-use wardlock_wire::Body;
+use wardlock_wire::internal::Body;
 
 use crate::{
     authority::{Authority, Certs},
@@ -18,7 +18,9 @@ use crate::{
 struct Silent;
 
 impl CallHandler for Silent {
-    fn call(&self, _: &Peer, _: Body, _: Replier) {}
+    wardlock_link::internal::released_methods!(CallHandler);
+
+    fn handle(&self, _: &Peer, _: Body, _: Replier) {}
     fn closed(&self, _: &Peer) {}
 }
 

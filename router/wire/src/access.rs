@@ -3,13 +3,11 @@
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use wardlock_placement::{GroupId, NodeId, Order};
-use wardlock_protocol::{Name, RangeEpoch, Secret, WallMs};
+use wardlock_placement::NodeId;
+use wardlock_protocol::{Name, Secret, WallMs};
 
-use crate::{
-    Body, Op,
-    policy::{AccessMode, Edit, Policy},
-};
+pub use crate::compat::ClientCall;
+use crate::policy::{AccessMode, Edit, Policy};
 
 /// The longest bearer token.
 pub const BEARER_BYTES: usize = 12 << 10;
@@ -52,67 +50,6 @@ pub enum Proof {
     Console,
     /// The caller is the deliverer of a webhook of this identity. Only nodes may say this.
     Owner(Name),
-}
-
-/// The calls that a client can make for a caller. It is no [`Body`], because the decoder of nested values would recurse
-/// as deep as the sender likes.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[allow(clippy::large_enum_variant, reason = "it is always in a box, and nearly always the large variant")]
-pub enum ClientCall {
-    /// [`Body::Shard`], with its fields in their order.
-    Shard(GroupId, RangeEpoch, u32, Op),
-    /// [`Body::Transfer`].
-    Transfer(GroupId, NodeId),
-    /// [`Body::Status`].
-    Status,
-    /// [`Body::Clients`].
-    Clients,
-    /// [`Body::Members`].
-    Members(Option<Order>),
-    /// [`Body::Access`].
-    Access(Box<AccessCall>),
-    /// [`Body::Health`].
-    Health,
-}
-
-impl From<ClientCall> for Body {
-    fn from(call: ClientCall) -> Body {
-        match call {
-            ClientCall::Shard(group, epoch, timeout_ms, op) => Body::Shard { group, epoch, timeout_ms, op },
-            ClientCall::Transfer(group, to) => Body::Transfer { group, to },
-            ClientCall::Status => Body::Status,
-            ClientCall::Clients => Body::Clients,
-            ClientCall::Members(order) => Body::Members(order),
-            ClientCall::Access(call) => Body::Access(call),
-            ClientCall::Health => Body::Health,
-        }
-    }
-}
-
-impl Body {
-    /// This call for the caller with this credential. Calls that have no caller stay as they are.
-    pub fn on_behalf_of(self, credential: &std::sync::Arc<Credential>) -> Body {
-        let call = match self {
-            Body::Shard { group, epoch, timeout_ms, op } => ClientCall::Shard(group, epoch, timeout_ms, op),
-            Body::Transfer { group, to } => ClientCall::Transfer(group, to),
-            Body::Status => ClientCall::Status,
-            Body::Clients => ClientCall::Clients,
-            Body::Members(order) => ClientCall::Members(order),
-            Body::Access(call) => ClientCall::Access(call),
-            Body::Health => ClientCall::Health,
-            Body::Raft { .. }
-            | Body::Map { .. }
-            | Body::Report(_)
-            | Body::Confirm(_)
-            | Body::Hibernating(_)
-            | Body::Presence(_)
-            | Body::For(..)
-            | Body::Findings(_)
-            | Body::DialBack(_)
-            | Body::PolicySync(_) => return self,
-        };
-        Body::For(credential.clone(), Box::new(call))
-    }
 }
 
 /// A call about access control itself.

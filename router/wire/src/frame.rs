@@ -7,18 +7,24 @@
 //! # Promises
 //! 1. A length beyond the lane's bound is refused as soon as its four bytes are there. No memory is allocated for the
 //!    rest.
-//! 2. Whatever the bytes, [`Decoder::next`] returns a message, asks for more, or returns an error. It never panics.
+//! 2. Whatever the bytes, [`Decoder::decode`] returns a message, asks for more, or returns an error. It never panics.
 //! 3. A message fills its frame: bytes after it are an error.
-//! 4. [`encode`] writes only frames that a decoder with the same bound accepts. If the message is too long, it leaves
+//! 4. [`write()`] writes only frames that a decoder with the same bound accepts. If the message is too long, it leaves
 //!    the buffer unchanged.
 
 use bytes::{Buf, BytesMut};
 use postcard::ser_flavors::Flavor;
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 
-use crate::message::{Body, Lane, Message};
+pub use crate::compat::{encode, encode_call};
+use crate::{
+    Lane,
+    internal::{Body, Message},
+};
 
 const HEAD: usize = 4;
+/// The number of [`Message::Call`]. Postcard writes a variant as its number, then its fields.
+pub(crate) const CALL: u32 = 1;
 
 impl Lane {
     /// The longest message on this lane, in bytes. The sum over all lanes is the most memory that a peer can fill on
@@ -80,7 +86,12 @@ impl Decoder {
 
     /// The next message, or `None` until more bytes are there. After an error the stream is lost, because the start of
     /// the next frame is unknown.
-    pub fn next(&self, buffer: &mut BytesMut) -> Result<Option<Message>, FrameError> {
+    #[doc(hidden)]
+    pub fn decode(&self, buffer: &mut BytesMut) -> Result<Option<Message>, FrameError> {
+        self.decode_as(buffer)
+    }
+
+    pub(crate) fn decode_as<M: DeserializeOwned>(&self, buffer: &mut BytesMut) -> Result<Option<M>, FrameError> {
         let Some(head) = buffer.first_chunk::<HEAD>() else {
             return Ok(None);
         };
@@ -91,7 +102,7 @@ impl Decoder {
         let Some(content) = buffer.get(HEAD..HEAD + length) else {
             return Ok(None);
         };
-        let (message, rest) = postcard::take_from_bytes::<Message>(content).map_err(FrameError::Garbage)?;
+        let (message, rest) = postcard::take_from_bytes(content).map_err(FrameError::Garbage)?;
         if !rest.is_empty() {
             return Err(FrameError::Trailing(rest.len()));
         }
@@ -101,18 +112,18 @@ impl Decoder {
 }
 
 /// Appends the message's frame to the buffer.
-pub fn encode(message: &Message, limit: usize, buffer: &mut BytesMut) -> Result<(), FrameError> {
+#[doc(hidden)]
+pub fn write(message: &Message, limit: usize, buffer: &mut BytesMut) -> Result<(), FrameError> {
     append(message, limit, buffer)
 }
 
-/// The same as [`encode`] with a [`Message::Call`], but it borrows the body.
-pub fn encode_call(id: u64, body: &Body, limit: usize, buffer: &mut BytesMut) -> Result<(), FrameError> {
-    // Postcard writes a variant as its number, then its fields.
-    const CALL: u32 = 1;
+/// The same as [`write()`] with a [`Message::Call`], but it borrows the body.
+#[doc(hidden)]
+pub fn write_call(id: u64, body: &Body, limit: usize, buffer: &mut BytesMut) -> Result<(), FrameError> {
     append(&(CALL, id, body), limit, buffer)
 }
 
-fn append(message: &impl Serialize, limit: usize, buffer: &mut BytesMut) -> Result<(), FrameError> {
+pub(crate) fn append(message: &impl Serialize, limit: usize, buffer: &mut BytesMut) -> Result<(), FrameError> {
     let start = buffer.len();
     buffer.extend_from_slice(&[0; HEAD]);
     let end = start + HEAD + limit;
@@ -169,7 +180,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        message::{Hello, Refusal, Response},
+        Hello,
+        internal::{Refusal, Response},
         raft::{Entry, LogPos, Payload, RaftReply, RaftRequest, Vote},
     };
 
@@ -208,14 +220,14 @@ mod tests {
         fn what_is_encoded_is_decoded(messages in prop::collection::vec(message(), 0..6), cut in 1usize..64) {
             let mut sent = BytesMut::new();
             for message in &messages {
-                encode(message, LIMIT, &mut sent).unwrap();
+                write(message, LIMIT, &mut sent).unwrap();
             }
             // Each piece stands for one read.
             let mut arrived = BytesMut::new();
             let mut decoded = Vec::new();
             for piece in sent.chunks(cut) {
                 arrived.extend_from_slice(piece);
-                while let Some(message) = Decoder::new(LIMIT).next(&mut arrived).unwrap() {
+                while let Some(message) = Decoder::new(LIMIT).decode(&mut arrived).unwrap() {
                     decoded.push(message);
                 }
             }
@@ -227,8 +239,8 @@ mod tests {
         fn a_call_is_written_the_same_from_a_body_that_stays(message in message()) {
             if let Message::Call { id, body } = &message {
                 let (mut whole, mut parts) = (BytesMut::new(), BytesMut::new());
-                encode(&message, LIMIT, &mut whole).unwrap();
-                encode_call(*id, body, LIMIT, &mut parts).unwrap();
+                write(&message, LIMIT, &mut whole).unwrap();
+                write_call(*id, body, LIMIT, &mut parts).unwrap();
                 prop_assert_eq!(whole, parts);
             }
         }
@@ -236,61 +248,61 @@ mod tests {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..2_000)) {
             let mut buffer = BytesMut::from(&bytes[..]);
-            while let Ok(Some(_)) = Decoder::new(LIMIT).next(&mut buffer) {}
+            while let Ok(Some(_)) = Decoder::new(LIMIT).decode(&mut buffer) {}
         }
 
         #[test]
         fn arbitrary_content_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..2_000)) {
             let mut buffer = BytesMut::from(&(bytes.len() as u32).to_le_bytes()[..]);
             buffer.extend_from_slice(&bytes);
-            let _ = Decoder::new(LIMIT).next(&mut buffer);
+            let _ = Decoder::new(LIMIT).decode(&mut buffer);
         }
 
         #[test]
         fn flipped_bytes_never_panic(message in message(), at in any::<prop::sample::Index>(), flip in 1u8..) {
             let mut buffer = BytesMut::new();
-            encode(&message, LIMIT, &mut buffer).unwrap();
+            write(&message, LIMIT, &mut buffer).unwrap();
             let at = at.index(buffer.len());
             buffer[at] ^= flip;
-            while let Ok(Some(_)) = Decoder::new(LIMIT).next(&mut buffer) {}
+            while let Ok(Some(_)) = Decoder::new(LIMIT).decode(&mut buffer) {}
         }
 
         #[test]
         fn a_truncated_frame_waits(message in message(), at in any::<prop::sample::Index>()) {
             let mut buffer = BytesMut::new();
-            encode(&message, LIMIT, &mut buffer).unwrap();
+            write(&message, LIMIT, &mut buffer).unwrap();
             buffer.truncate(at.index(buffer.len()));
-            prop_assert_eq!(Decoder::new(LIMIT).next(&mut buffer), Ok(None));
+            prop_assert_eq!(Decoder::new(LIMIT).decode(&mut buffer), Ok(None));
         }
     }
 
     #[test]
     fn a_long_length_is_refused_before_its_content() {
         let mut buffer = BytesMut::from(&(LIMIT as u32 + 1).to_le_bytes()[..]);
-        let refused = Decoder::new(LIMIT).next(&mut buffer);
+        let refused = Decoder::new(LIMIT).decode(&mut buffer);
         assert_eq!(refused, Err(FrameError::TooLong { length: LIMIT + 1, limit: LIMIT }));
         let mut buffer = BytesMut::from(&u32::MAX.to_le_bytes()[..]);
-        assert!(Decoder::new(Lane::Bulk.frame_bytes()).next(&mut buffer).is_err());
+        assert!(Decoder::new(Lane::Bulk.frame_bytes()).decode(&mut buffer).is_err());
     }
 
     #[test]
     fn trailing_bytes_are_refused() {
         let mut buffer = BytesMut::new();
-        encode(&Message::Call { id: 1, body: Body::Status }, LIMIT, &mut buffer).unwrap();
+        write(&Message::Call { id: 1, body: Body::Status }, LIMIT, &mut buffer).unwrap();
         let length = buffer.len() - HEAD + 1;
         buffer.extend_from_slice(&[0]);
         buffer[..HEAD].copy_from_slice(&(length as u32).to_le_bytes());
-        assert_eq!(Decoder::new(LIMIT).next(&mut buffer), Err(FrameError::Trailing(1)));
+        assert_eq!(Decoder::new(LIMIT).decode(&mut buffer), Err(FrameError::Trailing(1)));
     }
 
     #[test]
     fn a_message_too_large_leaves_the_buffer_unchanged() {
         let mut buffer = BytesMut::new();
         let small = Message::Call { id: 1, body: Body::Status };
-        encode(&small, LIMIT, &mut buffer).unwrap();
+        write(&small, LIMIT, &mut buffer).unwrap();
         let before = buffer.clone();
         let large = Message::Reply { id: 2, result: Err(Refusal::Malformed("x".repeat(LIMIT))) };
-        assert!(matches!(encode(&large, LIMIT, &mut buffer), Err(FrameError::TooLong { .. })));
+        assert!(matches!(write(&large, LIMIT, &mut buffer), Err(FrameError::TooLong { .. })));
         assert_eq!(buffer, before);
     }
 }

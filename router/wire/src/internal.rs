@@ -1,44 +1,44 @@
-//! For Wardlock's own crates. It can change in any release.
+//! The messages that Wardlock's own crates use. This module can change in any release.
+//!
+//! The crate's root has types of the same names, which are frozen. These grow, at their ends.
 
-use wardlock_protocol::{Change, Command, internal::Extension};
+mod call;
+pub mod legacy;
+mod level;
+mod reply;
 
-use crate::{Body, Op, access::ClientCall};
+use serde::{Deserialize, Serialize};
+use wardlock_placement::Lineage;
 
-/// Whether an operation goes first under overload, because it keeps or ends what a client has. It never waits for a lock.
-pub fn is_urgent(op: &Op) -> bool {
-    match op {
-        Op::KeepAlive { .. }
-        | Op::Write(
-            Command::Release { .. }
-            | Command::Renew { .. }
-            | Command::CloseSession { .. }
-            | Command::Cancel { .. }
-            | Command::Withdraw { .. }
-            | Command::Claim { .. }
-            | Command::Break { .. }
-            | Command::BreakGrant { .. }
-            | Command::Deregister { .. }
-            | Command::DecideTxn(_),
-        ) => true,
-        Op::Write(Command::Configure(ask)) => ask.change == Change::Delete,
-        Op::Write(command) => !command.is_public(),
-        _ => false,
-    }
-}
+pub use self::{
+    call::{Body, ClientCall, MemoryReport, Op, is_urgent, operation},
+    level::log_level,
+    reply::{Delays, Refusal, Response},
+};
+pub use crate::compat::{command_from_released, outcome_into_released};
+use crate::{Hello, Starts};
 
-/// The operation of a call to a shard, for whichever caller.
-pub fn operation(body: &Body) -> Option<&Op> {
-    match body {
-        Body::Shard { op, .. } => Some(op),
-        Body::For(_, call) => match &**call {
-            ClientCall::Shard(.., op) => Some(op),
-            _ => None,
-        },
-        _ => None,
-    }
-}
-
-/// Whether an operation has an [`Extension`].
-pub fn is_extended(op: &Op) -> bool {
-    matches!(op, Op::Write(Command::Acquire(acquire)) if Extension::of(acquire).is_some())
+/// The content of a frame.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Message {
+    /// The first message on every connection, from both sides, on the urgent lane.
+    Hello(Hello),
+    /// A call.
+    Call {
+        /// The id of the call.
+        id: u64,
+        /// The request.
+        body: Body,
+    },
+    /// The answer to a call.
+    Reply {
+        /// The id of the call.
+        id: u64,
+        /// The response, or the refusal.
+        result: Result<Response, Refusal>,
+    },
+    /// Takes the place of [`Message::Hello`] above the first level, from a node that belongs to a cluster.
+    Greeting(Hello, Lineage),
+    /// Takes the place of both between two nodes from [`Level::HEALTH`](wardlock_placement::Level::HEALTH) on.
+    NodeHello(Hello, Option<Lineage>, Box<Starts>),
 }

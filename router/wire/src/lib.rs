@@ -6,11 +6,11 @@
 
 pub mod access;
 pub mod backup;
+mod compat;
 pub mod frame;
 pub mod health;
 #[doc(hidden)]
 pub mod internal;
-mod level;
 pub mod message;
 pub mod observed_leader;
 pub mod policy;

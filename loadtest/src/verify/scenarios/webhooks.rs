@@ -27,7 +27,10 @@ use serde_json::{Value, json};
 use tokio::{net::TcpListener, task::LocalSet, time::timeout};
 use wardlock_client::Client;
 use wardlock_link::random;
-use wardlock_protocol::{Command, Cursor, Key, Kind, Name, Outcome, Pattern, Secret, SetHook};
+use wardlock_protocol::{
+    Cursor, Key, Kind, Name, Pattern, Secret, SetHook,
+    internal::{Command, Outcome},
+};
 use wardlock_router::webhook;
 
 use crate::{
@@ -181,7 +184,7 @@ async fn measure(options: &WebhooksArgs) -> anyhow::Result<ExitCode> {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let drop = Command::DropHook { request: random::any(), key };
-    client.raw().write(drop, TIMEOUT).await?;
+    client.shards().write(drop, TIMEOUT).await?;
     receiving.abort();
 
     let arrived = arrived.borrow();
@@ -229,7 +232,7 @@ async fn create_webhook(client: &Client, url: &str, prefix: &str) -> anyhow::Res
         secret,
         cursor,
     };
-    match timeout(TIMEOUT, client.raw().write(Command::SetHook(ask), TIMEOUT)).await?? {
+    match timeout(TIMEOUT, client.shards().write(Command::SetHook(ask), TIMEOUT)).await?? {
         Outcome::HookChanged { .. } => Ok(key),
         other => bail!("the webhook was not created: {other:?}"),
     }

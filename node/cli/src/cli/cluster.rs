@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use wardlock_client::internal::finalize;
 use wardlock_placement::{GroupId, NodeId, NodeState, Progress};
 
 use super::connect::{Server, TIMEOUT};
@@ -40,6 +41,12 @@ enum ClusterCommand {
     #[command(after_help = "Shard 0 is the placement group.\n\nExample:\n  wardlock cluster shards")]
     Shards,
     CanStop(can_stop::CanStopArgs),
+    /// Finish an upgrade by raising the cluster version to the latest. No node can be rolled back afterwards.
+    ///
+    /// Until then an upgraded cluster keeps its version, unless it uses a feature that needs a higher one. All nodes must
+    /// be running this release.
+    #[command(after_help = "Example:\n  wardlock cluster finalize")]
+    Finalize,
     Transfer(Transfer),
     #[command(flatten)]
     Members(members::MembersCommand),
@@ -72,6 +79,16 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
         }
         ClusterCommand::Shards => shards(&Cluster::read(&connect.await?).await.map_err(Failure::error)?, output),
         ClusterCommand::CanStop(command) => can_stop::run(&command, &args.server).await,
+        ClusterCommand::Finalize => {
+            let client = connect.await?;
+            let before = client.raw().shard_map().roster.level;
+            let level = finalize(&client, TIMEOUT).await.map_err(Failure::error)?.level;
+            let text = || match level > before {
+                true => format!("the upgrade is finalized: the cluster version rose from {before} to {level}"),
+                false => format!("the cluster version is already {level}, the latest"),
+            };
+            output::show(output, || json!({ "success": true, "clusterVersion": level }), text)
+        }
         ClusterCommand::Members(command) => members::run(&connect.await?, command, output).await,
         ClusterCommand::Recover(args) => recover::run(&args, output).await,
         ClusterCommand::Transfer(Transfer { shard, to }) => {
@@ -101,6 +118,7 @@ fn show(cluster: &Cluster, output: Format) -> Result<ExitCode, Failure> {
     let document = || {
         json!({
             "mapVersion": cluster.map.version.0,
+            "clusterVersion": cluster.map.roster.level,
             "incarnation": cluster.map.incarnation,
             "nodes": cluster.map.nodes.len(),
             "nodesAnswering": cluster.reported.len(),
@@ -112,11 +130,12 @@ fn show(cluster: &Cluster, output: Format) -> Result<ExitCode, Failure> {
     };
     let text = || {
         format!(
-            "nodes   {} of {} are reachable\nshards  {led} of {shards} have a leader; {working} of {} replicas are healthy\nmap     version {}",
+            "nodes   {} of {} are reachable\nshards  {led} of {shards} have a leader; {working} of {} replicas are healthy\nmap     version {}\ncluster version {}",
             cluster.reported.len(),
             cluster.map.nodes.len(),
             states.len(),
-            cluster.map.version
+            cluster.map.version,
+            cluster.map.roster.level
         )
     };
     output::show(output, document, text)

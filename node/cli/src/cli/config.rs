@@ -9,7 +9,11 @@ use std::{path::PathBuf, process::ExitCode};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use wardlock_client::{Client, ConfigEntry};
-use wardlock_machine::{Answer, ConfigView, Key, Name, Query, Version, limits};
+use wardlock_machine::{
+    ConfigView, Key, Name, Version,
+    internal::{Answer, Query},
+    limits,
+};
 use wardlock_router::http::documents;
 
 use self::entry::{existing, guess, path, say, unchanged, version, versions};

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use wardlock_client::{Client, Error, Guard, LockError, Session, WatchError};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_wire::KeptAlive;
 
 use super::{
@@ -171,7 +171,7 @@ pub(super) async fn open_unattended(
 ) -> Result<SessionId, Failure> {
     let session = client.raw().new_session_id();
     let holder = ClientInfo { client_id, ttl: millis(ttl), metadata };
-    match client.raw().write(Command::OpenSession { session, holder }, TIMEOUT).await.map_err(Failure::error)? {
+    match client.shards().write(Command::OpenSession { session, holder }, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Opened { .. } => Ok(session),
         outcome => Err(refused_session(session, outcome)),
     }
@@ -180,7 +180,7 @@ pub(super) async fn open_unattended(
 /// Closes such a session when it is not needed after all.
 pub(super) async fn close_unattended(client: &Client, session: SessionId) {
     // If this fails, its TTL ends it.
-    let _ = client.raw().finish(Command::CloseSession { session }, TIMEOUT).await;
+    let _ = client.shards().finish(Command::CloseSession { session }, TIMEOUT).await;
 }
 
 /// Keeps such a session alive until `work` is done.

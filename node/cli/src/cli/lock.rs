@@ -12,7 +12,7 @@ use std::{process::ExitCode, time::Duration};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use wardlock_client::Client;
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::http::documents;
 
 use super::{
@@ -196,7 +196,7 @@ async fn renew(client: &Client, args: Renew, output: Format) -> Result<ExitCode,
         lock_id: args.grant.lock_id,
         lease: args.lease.map(remote::millis),
     };
-    match client.raw().write(command, TIMEOUT).await.map_err(Failure::error)? {
+    match client.shards().write(command, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Renewed(grant) => {
             let until = grant.expires.map_or_else(|| "its session ends".to_owned(), view::time);
             output::show(output, || view::grant(&grant), || format!("held until {until}"))
@@ -262,7 +262,7 @@ async fn break_lock(client: &Client, args: Break, output: Format) -> Result<Exit
     let holders = |grants: &[Grant]| {
         output::printable(&grants.iter().map(|grant| grant.holder.as_str()).collect::<Vec<_>>().join(", "))
     };
-    match client.raw().write(command, TIMEOUT).await.map_err(Failure::error)? {
+    match client.shards().write(command, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Broken(grants) if grants.is_empty() => Err(Failure::error(format!("{subject} is not held"))),
         Outcome::Broken(grants) => {
             let broken = || grants.iter().map(documents::holder).collect::<Vec<Value>>();

@@ -19,7 +19,11 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use wardlock_client::{Endpoint, WatchError};
 use wardlock_link::random;
-use wardlock_machine::{Command, Deregistered, InstanceView, Key, Name, Outcome, limits};
+use wardlock_machine::{
+    Deregistered, InstanceView, Key, Name,
+    internal::{Command, Outcome},
+    limits,
+};
 use wardlock_router::http::documents;
 
 /// Register and discover service instances.
@@ -196,11 +200,11 @@ async fn deregister(args: Deregister, server: &Server) -> Result<ExitCode, Failu
     let subject = format!("instance \"{}\" of service \"{}\"", args.id, args.name);
     let (key, instance) = (Key::service(args.name), args.id);
     let command = Command::Deregister { request: random::any(), key, instance, session: None };
-    match client.raw().write(command, TIMEOUT).await.map_err(Failure::error)? {
+    match client.shards().write(command, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Deregistered(Deregistered { revision, private }) => {
             if let Some(session) = private {
                 // If this fails, the session ends by itself.
-                let _ = client.raw().write(Command::CloseSession { session }, TIMEOUT).await;
+                let _ = client.shards().write(Command::CloseSession { session }, TIMEOUT).await;
             }
             let document = || json!({ "success": true, "revision": revision.0 });
             output::show(server.output, document, || "deregistered".to_owned())

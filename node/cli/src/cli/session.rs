@@ -5,7 +5,11 @@ use std::{process::ExitCode, time::Duration};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use wardlock_client::Client;
-use wardlock_machine::{Answer, Command, Outcome, SERIAL, SessionGone, SessionId, limits};
+use wardlock_machine::{
+    SERIAL, SessionGone, SessionId,
+    internal::{Answer, Command, Outcome},
+    limits,
+};
 use wardlock_router::http::documents;
 use wardlock_wire::{KeptAlive, Pulse, Tight};
 
@@ -139,7 +143,7 @@ pub(super) async fn run(args: SessionArgs) -> Result<ExitCode, Failure> {
         }
         SessionCommand::Close(which) => {
             let close = Command::CloseSession { session: which.session };
-            match client.raw().write(close, TIMEOUT).await.map_err(Failure::error)? {
+            match client.shards().write(close, TIMEOUT).await.map_err(Failure::error)? {
                 Outcome::Done | Outcome::Closing => done(output, "closed; its locks are being released"),
                 outcome => Err(refused_session(which.session, outcome)),
             }
@@ -208,7 +212,7 @@ async fn list(client: &Client, ls: &Ls, output: Format) -> Result<ExitCode, Fail
 }
 
 async fn show(client: &Client, session: SessionId, output: Format) -> Result<ExitCode, Failure> {
-    match client.raw().session_view(session, TIMEOUT).await.map_err(Failure::error)? {
+    match client.shards().session_view(session, TIMEOUT).await.map_err(Failure::error)? {
         (Answer::Session(Ok(session)), pulse) => {
             let last = pulse.last.map_or_else(|| "none since the last leader change".to_owned(), view::time);
             let mut table = Table::new(["FIELD", "VALUE"]);

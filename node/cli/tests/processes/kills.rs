@@ -18,7 +18,8 @@ use std::{
 
 use wardlock_client::Client;
 use wardlock_machine::{
-    Acquire, Answer, ClientInfo, Command, Key, LockId, Metadata, Millis, Name, Outcome, Query, SessionId, Token,
+    ClientInfo, Key, LockId, Metadata, Millis, Name, SessionId, Token,
+    internal::{Acquire, Answer, Command, Outcome, Query},
 };
 
 use crate::support::{Dev, TIMEOUT, half_of_the_places, wait_until};
@@ -167,7 +168,7 @@ async fn contend(contender: usize, client: Client, shared: &[Turnstile; SHARED],
 /// Retries with the same request id until there is an answer.
 async fn insist(client: &Client, command: Command) -> Outcome {
     loop {
-        match client.raw().write(command.clone(), Duration::from_secs(5)).await {
+        match client.shards().write(command.clone(), Duration::from_secs(5)).await {
             Ok(outcome) => return outcome,
             Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
         }
@@ -235,7 +236,7 @@ async fn compare(client: &Client, record: &Record) {
     for (key, told) in record {
         let query = Query::Object { key: key.clone() };
         let answer = loop {
-            match client.raw().read(query.clone(), Duration::from_secs(5)).await {
+            match client.shards().read(query.clone(), Duration::from_secs(5)).await {
                 Ok(answer) => break answer,
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }

@@ -12,7 +12,7 @@ use std::{
 use futures_util::{FutureExt, stream};
 use wardlock_client::{Error, WatchError, WatchEvent, WatchToken};
 use wardlock_fake::{Fake, FakeWatch, Request, TOKEN};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_placement::GroupId;
 use wardlock_router::http::Gateway;
 use wardlock_wire::{HotLock, Hottest, KeptAlive, Pulse, Tight};
@@ -140,7 +140,7 @@ fn check(command: &Command) {
     let mut machine = Machine::new();
     let mut outcomes = Vec::new();
     let batch = Batch { at: Stamp(1), wall: WallMs(1), epoch: RangeEpoch(0), commands: vec![command.clone()] };
-    machine.apply(Term(1), batch, &mut outcomes, &mut Effects::default());
+    machine.apply_entry(Term(1), batch, &mut outcomes, &mut Effects::default());
     assert_ne!(outcomes, [Outcome::Limit(Limit::Field)], "the gateway let through {command:?}");
     assert!(command.is_public(), "the gateway let through {command:?}");
 }
@@ -197,8 +197,7 @@ fn outcome(command: &Command, turn: usize) -> Outcome {
             Outcome::Deregistered(Deregistered { revision: Revision(u64::MAX), private: Some(machine::session(2)) })
         }
         Command::ReportHealth { .. } => Outcome::HealthReported { revision: Revision(u64::MAX) },
-        // The key is recorded.
-        Command::DropHook { key, .. } if key.name.as_str().starts_with("key-") => Outcome::NoHook,
+        Command::RecordKey { .. } => Outcome::KeyRecorded,
         Command::SetHook(_) | Command::DropHook { .. } | Command::SettleDead(_) => {
             Outcome::HookChanged { epoch: HookEpoch(u64::MAX), letters: 3 }
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use arbitrary::{Arbitrary, Unstructured};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use super::{Pair, TREE, configure, health, holder, hook, instance, key, objects, register, session, shard};
 
@@ -209,7 +209,7 @@ struct Id {
 impl Id {
     fn of(&self, machine: &Machine) -> (Key, LockId) {
         let (key, session) = (key(self.key), session(self.session % 6));
-        let Answer::Object(object) = machine.query(&Query::Object { key: key.clone() }) else {
+        let Answer::Object(object) = machine.answer(&Query::Object { key: key.clone() }) else {
             panic!("the query is for an object")
         };
         let held = object.and_then(|object| object.holders.into_iter().find(|held| held.lock_id.session == session));
@@ -237,8 +237,6 @@ fn command(step: &Step, machine: &Machine) -> Option<Command> {
             let length = usize::from(how.metadata) * 40;
             let metadata = (how.metadata % 4 == 3).then(|| ("m".to_owned(), "x".repeat(length)));
             Command::Acquire(Acquire {
-                session: of(session),
-                request: request.id(),
                 mode,
                 lease: how.lease.map(Length::millis),
                 wait: how.wait.millis(),
@@ -246,7 +244,7 @@ fn command(step: &Step, machine: &Machine) -> Option<Command> {
                 lock_delay: how.lock_delay.millis(),
                 metadata: metadata.into_iter().collect(),
                 value: how.value.then(|| "v".repeat(usize::from(how.metadata) * 2)),
-                key,
+                ..Acquire::new(of(session), request.id(), key)
             })
         }
         Step::Release { id, request } => {

@@ -1,6 +1,6 @@
 //! A command and a query of each kind.
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::machine;
 
@@ -47,6 +47,11 @@ pub(super) fn all_commands() -> Vec<Command> {
         Command::Break { key: key.clone(), reason: "stuck".into() },
         Command::BreakGrant { key: key.clone(), lock_id, reason: "stuck".into() },
         Command::Cancel { session, request, key: key.clone() },
+        Command::Acquire(Acquire { spaced: true, ..Acquire::new(session, request, key.clone()) }),
+        Command::ReplaceHolder { token: lock_id.token, by: Acquire::new(session, request, key.clone()) },
+        Command::NumberWaiter { session, key: election.clone() },
+        Command::RecordKey { request: 7, key: Key::hook(Name::new(KEY_RECORD).expect("a name")) },
+        Command::TrimHistory { keep: 100 },
         Command::BreakDeadlock(BreakDeadlock {
             session,
             arrival: 1,

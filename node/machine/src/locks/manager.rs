@@ -9,7 +9,7 @@
 mod sets;
 mod view;
 
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{
     collections::{

@@ -1,6 +1,6 @@
 //! The command that requests a lock.
 
-use wardlock_protocol::{internal::Extension, *};
+use wardlock_protocol::internal::*;
 
 use crate::{
     collections::table::{LockHandle, SessionHandle},
@@ -21,7 +21,7 @@ impl Machine {
     /// Refusals that changed nothing (a bound, a missing attachment, an old request) are not stored, so a retry tries
     /// again.
     pub(crate) fn acquire(&mut self, mut acquire: Acquire, cx: &mut ApplyContext<'_>) -> LazyOutcome {
-        if !fields::acquire(&acquire) {
+        if !acquire.is_within_bounds() {
             return Outcome::Limit(Limit::Field).into();
         }
         if acquire.priority == UPGRADE_PRIORITY && acquire.key.kind == Kind::Lock {
@@ -29,8 +29,8 @@ impl Machine {
         }
         let (session, request) = (acquire.session, acquire.request);
         let Some(attachment_at) = self.manager.attached_session(session) else { return Outcome::NotAttached.into() };
-        if let Some(extension) = Extension::of(&acquire) {
-            return self.acquire_extended(extension, acquire, attachment_at, cx);
+        if acquire.spaced && !self.skip_tokens() {
+            return Outcome::Limit(Limit::Tokens).into();
         }
         let recall = self.manager.recall(attachment_at, request);
         let attachment = &self.manager.attached[attachment_at];

@@ -1,6 +1,6 @@
 //! The attachment of sessions to a shard, and its end.
 
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{
     collections::table::LockHandle,

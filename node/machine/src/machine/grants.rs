@@ -1,6 +1,6 @@
 //! The commands on existing grants: release, renewal, proclamation, break, cancellation.
 
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{
     budget::AnswerBudget,
@@ -55,7 +55,7 @@ impl Machine {
     }
 
     /// Stores the outcome, if the session is attached, and returns it.
-    fn answer(
+    fn store_outcome(
         &mut self,
         attachment: Option<SessionHandle>,
         request: RequestId,
@@ -94,7 +94,7 @@ impl Machine {
             GrantStatus::Gone => CachedOutcome::Expired,
             GrantStatus::Foreign => CachedOutcome::Foreign,
         };
-        self.answer(attachment, request, stored, &key)
+        self.store_outcome(attachment, request, stored, &key)
     }
 
     /// Sets the grant's lease to `lease` from now, which may be shorter than the rest of the old one. `None` keeps the
@@ -138,7 +138,7 @@ impl Machine {
             GrantStatus::Released | GrantStatus::Gone => CachedOutcome::Expired,
             GrantStatus::Foreign => CachedOutcome::Foreign,
         };
-        self.answer(attachment, request, stored, &key)
+        self.store_outcome(attachment, request, stored, &key)
     }
 
     /// Replaces the value of an election while its leader leads. Retries work as with renewals: if an earlier
@@ -168,7 +168,7 @@ impl Machine {
             GrantStatus::Released | GrantStatus::Gone => CachedOutcome::Expired,
             GrantStatus::Foreign => CachedOutcome::Foreign,
         };
-        self.answer(attachment, request, stored, &key)
+        self.store_outcome(attachment, request, stored, &key)
     }
 
     /// Ends all grants and reservations of a lock, and its lock-delay, because the operator has decided that it is

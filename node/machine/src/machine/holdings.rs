@@ -2,7 +2,7 @@
 
 use std::ops::Bound::Included;
 
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{
     locks::queue::{QueueOrder, UPGRADE_PRIORITY},
@@ -135,7 +135,8 @@ impl Machine {
 
     /// The bytes that a command would add now to the values under a prefix; negative if it would free some. For one
     /// part of a transaction, the other shards may decide which branch runs, so the larger one counts.
-    pub fn added_bytes(&self, command: &Command, prefix: &str) -> i64 {
+    #[doc(hidden)]
+    pub fn bytes_added_by(&self, command: &Command, prefix: &str) -> i64 {
         let (txn, is_whole) = match command {
             Command::Configure(ask) if ask.key.name.as_str().starts_with(prefix) => return self.added_by_change(ask),
             Command::Transact(ask) => (&ask.txn, true),
@@ -187,7 +188,8 @@ impl Machine {
     }
 
     /// Whether a command of any kind is the retry of one that has an outcome or waits. It adds nothing to the shard.
-    pub fn is_retry(&self, command: &Command) -> bool {
+    #[doc(hidden)]
+    pub fn is_write_retry(&self, command: &Command) -> bool {
         let now = self.now();
         match command {
             Command::OpenSession { session, .. } => self.home.get(*session).is_some(),
@@ -196,15 +198,15 @@ impl Machine {
             Command::SetHook(SetHook { request, .. }) | Command::SettleDead(SettleDead { request, .. }) => {
                 self.hooks.answers.has(*request, now)
             }
-            Command::Transact(_) => self.is_answered(command),
+            Command::Transact(_) => self.is_txn_retry(command),
             Command::BeginTxn(BeginTxn { prepare: ask, .. }) | Command::PrepareTxn(ask) => {
-                self.is_answered(command) || self.txns.parts.contains_key(&(ask.id, ask.part))
+                self.is_txn_retry(command) || self.txns.parts.contains_key(&(ask.id, ask.part))
             }
             Command::Proclaim { lock_id, request, .. } => {
                 let attached = self.manager.attached.get(&lock_id.session);
                 attached.is_some_and(|attached| attached.answers.peek(*request).is_some())
             }
-            _ => self.is_known_retry(command),
+            _ => self.is_lock_retry(command),
         }
     }
 }

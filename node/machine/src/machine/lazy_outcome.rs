@@ -1,7 +1,7 @@
 //! Outcomes before they are built. A follower never builds them, which saves most of their cost.
 
 use super::reserve::tokens;
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{collections::table::LockHandle, machine::Machine, sessions::dedup::CachedOutcome};
 

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, ops::Bound::Unbounded};
 
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{heap, machine::Machine};
 
@@ -34,30 +34,33 @@ pub fn history_bytes(machine: &Machine) -> [usize; 4] {
     ]
 }
 
-/// Drops the oldest history of each kind beyond about `keep` bytes, up to [`limits::SCAN`] entries of it. A stored
-/// outcome goes only after its time. Replicas must do this at the same place in the log, so it uses no estimate that a
-/// later release might change.
-pub fn trim_history(machine: &mut Machine, keep: usize) {
-    machine.configs.trim_to(keep / 3, limits::SCAN);
-    machine.manager.events.trim_to(keep / 2);
-    for _ in 0..limits::SCAN {
-        if machine.manager.trails.size().1 <= keep / 3 {
-            break;
+impl Machine {
+    /// Drops the oldest history of each kind beyond about `keep` bytes, up to [`limits::SCAN`] entries of it. A stored
+    /// outcome goes only after its time. Replicas must do this at the same place in the log, so it uses no estimate that a
+    /// later release might change.
+    pub(super) fn trim_history(&mut self, keep: usize) -> Outcome {
+        self.configs.trim_to(keep / 3, limits::SCAN);
+        self.manager.events.trim_to(keep / 2);
+        for _ in 0..limits::SCAN {
+            if self.manager.trails.size().1 <= keep / 3 {
+                break;
+            }
+            self.forget_oldest_trail();
         }
-        machine.forget_oldest_trail();
+        let now = self.now();
+        self.configs.requests.forget_expired(now);
+        self.services.requests.forget_expired(now);
+        self.hooks.answers.forget_expired(now);
+        self.txns.over.forget_expired(now);
+        Outcome::Done
     }
-    let now = machine.now();
-    machine.configs.requests.forget_expired(now);
-    machine.services.requests.forget_expired(now);
-    machine.hooks.answers.forget_expired(now);
-    machine.txns.over.forget_expired(now);
 }
 
 /// About the memory that a command adds if it succeeds.
 pub fn added_memory(command: &Command) -> usize {
     let lock = |key, mode, metadata| heap::GRANT + heap::request(key, mode, Some(metadata));
     match command {
-        Command::Acquire(ask) => lock(&ask.key, ask.mode, &ask.metadata),
+        Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => lock(&ask.key, ask.mode, &ask.metadata),
         Command::Reserve(ask) => ask.members.iter().map(|member| lock(&member.key, member.mode, &ask.metadata)).sum(),
         Command::OpenSession { holder, .. } => heap::session(holder),
         Command::Register(ask) => heap::instance(&ask.key.name, &ask.instance, &ask.spec),

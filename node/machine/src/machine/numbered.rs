@@ -1,6 +1,6 @@
 //! Looks up numbered requests for the leader, which checks their terms because `apply` compares only their numbers.
 
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{
     locks::{
@@ -42,7 +42,8 @@ impl Machine {
     }
 
     /// Whether the command's number `seq` belongs to a wait or a grant with other terms. The time to wait is no term.
-    pub fn is_number_reused(&self, command: &Command, seq: u64) -> bool {
+    #[doc(hidden)]
+    pub fn reuses_number(&self, command: &Command, seq: u64) -> bool {
         self.has_same_terms(command, seq) == Some(false)
     }
 
@@ -66,7 +67,7 @@ impl Machine {
         Some(match command {
             // The usual case needs no lookup of the lock.
             Command::Acquire(_) if attached.entries() == 0 => return None,
-            Command::Acquire(ask) => {
+            Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => {
                 let fixed = |first| has_terms(first, ask.mode, ask.lock_delay, &ask.metadata);
                 let changing = |first: &LockRequest| lease(first) == ask.lease && first.value() == ask.value.as_ref();
                 match waiter(&ask.key) {

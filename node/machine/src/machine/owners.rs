@@ -1,7 +1,7 @@
 //! The owners of sessions and webhooks. The node decides by them; `apply` never does.
 
 use serde::{Deserialize, Serialize};
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{
     collections::table::Entries,
@@ -89,8 +89,10 @@ impl Machine {
     }
 
     /// Whether a command is a request for locks that the shard has seen before, so that it starts nothing new.
-    pub fn is_known_retry(&self, command: &Command) -> bool {
+    #[doc(hidden)]
+    pub fn is_lock_retry(&self, command: &Command) -> bool {
         let (Command::Acquire(Acquire { request, .. })
+        | Command::ReplaceHolder { by: Acquire { request, .. }, .. }
         | Command::Convert(Convert { request, .. })
         | Command::Reserve(Reserve { request, .. })) = *command
         else {

@@ -10,8 +10,8 @@
 //! any request with the key, so the next request counts as its retry.
 
 use wardlock_protocol::{
+    internal::*,
     keyed::{MARK, MARK_BITS, REST},
-    *,
 };
 
 use crate::{
@@ -57,7 +57,8 @@ impl Machine {
     /// The outcome of a request that its key alone decides, at `now` by the shard's clock: [`Outcome::KeyReused`] if
     /// the key was used for another request. A leader calls this before it proposes the request. If the request is
     /// known by an id without a fingerprint, the command gets that id, so that it finds its stored outcome.
-    pub fn look_up_key(&self, command: &mut Command, now: Stamp) -> Option<Outcome> {
+    #[doc(hidden)]
+    pub fn outcome_by_key(&self, command: &mut Command, now: Stamp) -> Option<Outcome> {
         if let Command::OpenSession { session, holder } = command {
             // The session's id is made from the key. Another client gets `IdTaken`.
             let known = self.home.get(*session).filter(|known| known.closing.is_none())?;
@@ -70,7 +71,7 @@ impl Machine {
             Command::Register(_) | Command::Deregister { .. } | Command::ReportHealth { .. } => {
                 self.services.requests.used(request, now)
             }
-            Command::SetHook(_) | Command::DropHook { .. } | Command::SettleDead(_) => {
+            Command::SetHook(_) | Command::DropHook { .. } | Command::RecordKey { .. } | Command::SettleDead(_) => {
                 self.hooks.answers.used(request, now)
             }
             _ => self.used_by_session(command, request, now),

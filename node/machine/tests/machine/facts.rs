@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Serialize, de::DeserializeOwned};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 const LONG: usize = 900;
 const SESSION: SessionId = SessionId(u128::MAX);
@@ -180,6 +180,18 @@ fn commands() -> Vec<Command> {
         Command::OpenOwnedSession { session, holder: holder(), owner: name() },
         Command::AdmitOwnedSession { session, holder: holder(), owner: name() },
         Command::SetOwnedHook { hook: Box::new(hook()), owner: name() },
+        Command::NumberWaiter { session, key: key() },
+        Command::ReplaceHolder {
+            token: Token(u64::MAX),
+            by: Acquire {
+                metadata: metadata(),
+                value: Some(text()),
+                spaced: true,
+                ..Acquire::new(session, REQUEST, key())
+            },
+        },
+        Command::RecordKey { request, key: key() },
+        Command::TrimHistory { keep: u64::MAX },
     ]
 }
 

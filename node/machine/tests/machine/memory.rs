@@ -1,11 +1,11 @@
 //! The estimate of a shard's memory is close to its real allocations, whatever fills it.
 
-use wardlock_machine::{internal::*, *};
+use wardlock_machine::internal::*;
 
 const COUNT: u64 = 3_000;
 
 fn apply(machine: &mut Machine, at: u64, commands: Vec<Command>) {
-    machine.follow(Term(1), Batch { at: Stamp(at), wall: WallMs(at), epoch: RangeEpoch(1), commands });
+    machine.follow_entry(Term(1), Batch { at: Stamp(at), wall: WallMs(at), epoch: RangeEpoch(1), commands });
 }
 
 fn session(number: u64) -> SessionId {
@@ -110,10 +110,9 @@ fn trimming_frees_the_history_and_keeps_the_outcomes_for_their_time() {
     ["ended", "deleted"].iter().for_each(|kind| fill(&mut machine, kind, &Metadata::new()));
     let mut restored = Machine::restore(&machine.snapshot()).unwrap();
     for machine in [&mut machine, &mut restored] {
-        (0..2).for_each(|_| trim_history(machine, 50_000));
+        apply(machine, 0, vec![Command::TrimHistory { keep: 50_000 }; 2]);
         assert_eq!(history_bytes(machine).map(|bytes| (1..=50_000).contains(&bytes)), [true, true, true, false]);
-        apply(machine, limits::KEY_LIFE.0, Vec::new());
-        trim_history(machine, 50_000);
+        apply(machine, limits::KEY_LIFE.0, vec![Command::TrimHistory { keep: 50_000 }]);
         assert_eq!(history_bytes(machine)[3], 0);
     }
     assert!(Machine::restore(&machine.snapshot()).unwrap() == restored);

@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 
 use proptest::{collection::vec, prelude::*};
-use wardlock_machine::*;
-use wardlock_protocol::internal::Extension;
+use wardlock_machine::internal::*;
 
 const SESSIONS: u8 = 4;
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -103,9 +102,6 @@ fn commands(machine: &Machine, op: &Op) -> Vec<Command> {
     match op.clone() {
         Op::Acquire { session: of, key: on, mode, lease, wait, priority, delay, request: id } => {
             vec![Command::Acquire(Acquire {
-                session: session(of),
-                request: request(id),
-                key: key(on),
                 mode: match mode {
                     _ if on >= 3 => Mode::Exclusive,
                     0..2 => Mode::Exclusive,
@@ -116,8 +112,8 @@ fn commands(machine: &Machine, op: &Op) -> Vec<Command> {
                 wait: Millis(wait),
                 priority,
                 lock_delay: Millis(delay / 4),
-                metadata: Metadata::new(),
                 value: (on >= 3).then(|| "candidate".to_owned()),
+                ..Acquire::new(session(of), request(id), key(on))
             })]
         }
         Op::Release { session: of, key: on, pick, request: id } => {
@@ -162,20 +158,20 @@ fn commands(machine: &Machine, op: &Op) -> Vec<Command> {
     }
 }
 
-/// Adds one of the etcd front's extensions to most acquires.
+/// Turns most acquires into commands of the etcd front.
 fn extend(machine: &Machine, command: Command, pick: u8) -> Command {
     let Command::Acquire(acquire) = command else { return command };
     let holder = object(machine, &acquire.key).and_then(|object| Some(object.holders.first()?.lock_id.token));
-    Command::Acquire(match pick {
-        0 => Extension::Spaced.on(acquire),
-        1 => Extension::Number.on(acquire),
-        2 => Extension::Replace(holder.unwrap_or(Token(1))).on(acquire),
-        _ => acquire,
-    })
+    match pick {
+        0 => Command::Acquire(Acquire { spaced: true, ..acquire }),
+        1 => Command::NumberWaiter { session: acquire.session, key: acquire.key },
+        2 => Command::ReplaceHolder { token: holder.unwrap_or(Token(1)), by: acquire },
+        _ => Command::Acquire(acquire),
+    }
 }
 
 fn object(machine: &Machine, key: &Key) -> Option<Object> {
-    match machine.query(&Query::Object { key: key.clone() }) {
+    match machine.answer(&Query::Object { key: key.clone() }) {
         Answer::Object(object) => object,
         other => panic!("{other:?}"),
     }
@@ -188,7 +184,7 @@ fn objects(machine: &Machine) -> Vec<Object> {
 fn apply(machine: &mut Machine, at: u64, commands: Vec<Command>) -> (Vec<Outcome>, Effects) {
     let (mut outcomes, mut effects) = (Vec::new(), Effects::default());
     let batch = Batch { at: Stamp(at), wall: WallMs(at), epoch: EPOCH, commands };
-    machine.apply(Term(1), batch, &mut outcomes, &mut effects);
+    machine.apply_entry(Term(1), batch, &mut outcomes, &mut effects);
     (outcomes, effects)
 }
 
@@ -406,13 +402,13 @@ proptest! {
         // Stored events and histories remain, which have bounds of their own.
         let every = [Kind::Lock, Kind::Election, Kind::Config];
         let patterns = every.map(|kind| Pattern { kind, name: String::new(), prefix: true }).to_vec();
-        let Answer::Events(Ok(past)) = machine.query(&Query::Events { after: Revision(0), patterns, limit: 1_000 })
+        let Answer::Events(Ok(past)) = machine.answer(&Query::Events { after: Revision(0), patterns, limit: 1_000 })
         else {
             panic!("they are all there")
         };
         prop_assert_eq!(past.upto, machine.revision());
         let encoded = |answer: &Answer| postcard::to_allocvec(answer).expect("plain data encodes").len();
-        let trails = (0..6).map(|number| machine.query(&Query::Trail { key: key(number), limit: 100 }));
+        let trails = (0..6).map(|number| machine.answer(&Query::Trail { key: key(number), limit: 100 }));
         let past = encoded(&Answer::Events(Ok(past))) + trails.map(|trail| encoded(&trail)).sum::<usize>();
         prop_assert!(machine.snapshot().len() < past + 100 + sessions * 100 + usize::from(SESSIONS) * 40);
     }

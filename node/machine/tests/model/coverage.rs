@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::{model::Model, ops::History};
 
@@ -233,6 +233,16 @@ const LEAST: &[(&str, u64)] = &[
     ("Convert → Queued", 40),
     ("granted from the queue, Tree", 120),
     ("histories about Trees", 8),
+    ("NumberWaiter → Done", 100),
+    ("NumberWaiter → Numbered", 50),
+    ("RecordKey → KeyRecorded", 5),
+    ("ReplaceHolder → Expired", 30),
+    ("ReplaceHolder → Foreign", 20),
+    ("ReplaceHolder → Granted", 100),
+    ("ReplaceHolder → Mismatch", 100),
+    ("TrimHistory → Done", 100),
+    ("granted after skipped tokens", 100),
+    ("retried ReplaceHolder → Granted", 3),
 ];
 
 impl Coverage {
@@ -289,6 +299,9 @@ impl Coverage {
         let granted = effects.settled.iter().filter(|settled| matches!(settled.outcome, Outcome::Granted(_))).count();
         match (command, outcome) {
             (Command::Acquire(ask), Outcome::Granted(grant)) => {
+                if ask.spaced {
+                    self.count("granted after skipped tokens");
+                }
                 if ask.mode != Mode::Exclusive {
                     self.count("granted, not exclusive");
                 }
@@ -348,6 +361,7 @@ impl Coverage {
                 | Command::Claim { .. }
                 | Command::Withdraw { .. }
                 | Command::Convert(_)
+                | Command::ReplaceHolder { .. }
         ) {
             self.count(format!("retried {} → {}", kind(command), kind(outcome)));
         }

@@ -1,6 +1,6 @@
 //! Turns the acts of a history into commands, with the names, tokens and requests that the model knows.
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::{
     model::{Header, Model},
@@ -105,6 +105,24 @@ impl Generator {
                 let request = self.request(*who, asks);
                 Command::Acquire(acquire(session(*who), request, key(*on), terms))
             }
+            Op::Spaced { who, on, terms, asks } => {
+                let request = self.request(*who, asks);
+                Command::Acquire(Acquire { spaced: true, ..acquire(session(*who), request, key(*on), terms) })
+            }
+            Op::Replace { who, on, picks, terms, asks } => {
+                let (key, lock_id) = pick(model, session(*who), key(*on), picks);
+                let request = self.request(*who, asks);
+                Command::ReplaceHolder { token: lock_id.token, by: acquire(session(*who), request, key, terms) }
+            }
+            Op::Number { who, on } => {
+                let mut candidates = model.waiting.iter().filter(|waiter| waiter.ask.key.kind == Kind::Election);
+                let own = candidates.clone().find(|waiter| waiter.ask.session == session(*who));
+                match own.or(candidates.next()) {
+                    Some(waiter) => Command::NumberWaiter { session: waiter.ask.session, key: waiter.ask.key.clone() },
+                    None => Command::NumberWaiter { session: session(*who), key: key(*on) },
+                }
+            }
+            Op::Trim => Command::TrimHistory { keep: 1 << 30 },
             Op::Release { who, on, picks, asks } => {
                 let (key, lock_id) = pick(model, session(*who), key(*on), picks);
                 Command::Release { request: self.request(number(lock_id.session), asks), key, lock_id }
@@ -240,8 +258,6 @@ impl Generator {
 pub(crate) fn acquire(session: SessionId, request: RequestId, key: Key, terms: &Terms) -> Acquire {
     let election = key.kind == Kind::Election;
     let mut ask = Acquire {
-        session,
-        request,
         mode: match terms.mode {
             _ if election => Mode::Exclusive,
             // Sometimes it is a plain lock, or in a hierarchy with a name that is no path.
@@ -253,13 +269,12 @@ pub(crate) fn acquire(session: SessionId, request: RequestId, key: Key, terms: &
             5..8 => Mode::Semaphore { permits: 2 },
             _ => Mode::Semaphore { permits: 3 },
         },
-        key,
         lease: terms.lease,
         wait: terms.wait,
         priority: terms.priority,
         lock_delay: terms.delay,
-        metadata: Metadata::new(),
         value: election.then(|| format!("candidate {}", terms.priority)),
+        ..Acquire::new(session, request, key)
     };
     if terms.metadata {
         ask.metadata =
@@ -311,7 +326,7 @@ fn pick(model: &Model, session: SessionId, key: Key, picks: &Picks) -> (Key, Loc
 /// Repeats a request, perhaps with a higher `low`.
 fn again(mut command: Command, raised: Option<u8>) -> Command {
     let request = match &mut command {
-        Command::Acquire(acquire) => Some(&mut acquire.request),
+        Command::Acquire(acquire) | Command::ReplaceHolder { by: acquire, .. } => Some(&mut acquire.request),
         Command::Release { request, .. }
         | Command::Renew { request, .. }
         | Command::Cancel { request, .. }

@@ -1,7 +1,7 @@
 //! Webhooks in the model, each with its dead letters.
 
 use proptest::{prelude::*, test_runner::TestCaseResult};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::model::Model;
 
@@ -138,6 +138,12 @@ impl Model {
         })
     }
 
+    /// A key shares its table with the requests about webhooks.
+    pub(crate) fn record_key(&mut self, request: u128) -> Outcome {
+        self.hook_once(request, |_| Outcome::NoHook);
+        Outcome::KeyRecorded
+    }
+
     pub(crate) fn drop_hook(&mut self, request: u128, key: &Key) -> Outcome {
         if key.kind != Kind::Hook {
             return Outcome::Limit(Limit::Field);
@@ -233,7 +239,7 @@ impl Model {
         revised.sort();
         prop_assert_eq!(machine.hooks().map(|(id, epoch)| (id.clone(), epoch)).collect::<Vec<_>>(), revised);
         let ask = |query: Query| -> TestCaseResult {
-            prop_assert_eq!(machine.query(&query), self.query_hook(&query), "{:?}", query);
+            prop_assert_eq!(machine.answer(&query), self.query_hook(&query), "{:?}", query);
             Ok(())
         };
         for id in ids() {
@@ -387,6 +393,7 @@ impl Act {
                 }
                 Command::SetHook(ask)
             }
+            Choice::Drop if fresh.is_multiple_of(4) => Command::RecordKey { request, key },
             Choice::Drop => Command::DropHook { request, key },
             Choice::Settle(redeliver) => Command::SettleDead(SettleDead { request, key, redeliver: *redeliver }),
             Choice::Advance { late, older, by, dead, settled, counts, odd } => {

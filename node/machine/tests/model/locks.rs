@@ -2,10 +2,11 @@
 
 mod commands;
 mod deadlines;
+mod etcd;
 
 use std::cmp::Reverse;
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::{
     answers::Kept,

@@ -20,7 +20,7 @@
 //! broken lock loses its youngest holder first. A lock-delay that is over ends with a tick, with a new request, or when
 //! a holder or waiter leaves the lock.
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::{
     answers::ShardSession,
@@ -168,7 +168,12 @@ impl Model {
             }
             Command::DropSession { session, reason } => self.drop_session(*session, *reason),
 
+            Command::Acquire(ask) if ask.spaced => self.skip_tokens(ask).unwrap_or_else(|| self.acquire(ask)),
             Command::Acquire(ask) => self.acquire(ask),
+            Command::ReplaceHolder { token, by } => {
+                self.skip_tokens(by).unwrap_or_else(|| self.replace_holder(*token, by))
+            }
+            Command::NumberWaiter { session, key } => self.number_waiter(*session, key),
             Command::Release { request, key, lock_id } => self.release(*request, key, *lock_id, seen),
             Command::Renew { request, key, lock_id, lease } => self.renew(*request, key, *lock_id, *lease, seen),
             Command::Break { key, reason } => self.break_open(key, reason),
@@ -189,6 +194,9 @@ impl Model {
                 unreachable!("owners have tests of their own")
             }
             Command::DropHook { request, key } => self.drop_hook(*request, key),
+            Command::RecordKey { request, .. } => self.record_key(*request),
+            // The histories keep less than any trim does. `machine::memory` and the scripts test larger ones.
+            Command::TrimHistory { .. } => Outcome::Done,
             Command::Advance(ask) => self.advance(ask),
             Command::SettleDead(ask) => self.settle_dead(ask),
             Command::Reserve(ask) => self.reserve(ask),

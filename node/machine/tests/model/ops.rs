@@ -3,7 +3,7 @@
 mod strategies;
 
 use proptest::sample::Index;
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 pub(crate) use self::strategies::history;
 use crate::{configs, hooks, services, sets};
@@ -61,6 +61,26 @@ pub(crate) enum Op {
         terms: Terms,
         asks: Asks,
     },
+    /// An acquire of the etcd front.
+    Spaced {
+        who: u8,
+        on: u8,
+        terms: Terms,
+        asks: Asks,
+    },
+    Replace {
+        who: u8,
+        on: u8,
+        picks: Picks,
+        terms: Terms,
+        asks: Asks,
+    },
+    /// Numbers a candidate: the session's own wait, or else any.
+    Number {
+        who: u8,
+        on: u8,
+    },
+    Trim,
     Release {
         who: u8,
         on: u8,

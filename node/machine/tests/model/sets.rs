@@ -7,7 +7,7 @@
 
 mod commands;
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 pub(crate) use self::commands::{Act, act};
 use crate::{
@@ -363,16 +363,13 @@ impl Model {
 /// The request for one lock of a set.
 fn of_one(ask: &Reserve, member: &Member) -> Acquire {
     Acquire {
-        session: ask.session,
-        request: ask.request,
-        key: member.key.clone(),
         mode: member.mode,
         lease: ask.lease,
         wait: ask.wait,
         priority: ask.priority,
         lock_delay: ask.lock_delay,
         metadata: ask.metadata.clone(),
-        value: None,
+        ..Acquire::new(ask.session, ask.request, member.key.clone())
     }
 }
 

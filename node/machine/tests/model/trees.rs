@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use proptest::prelude::*;
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use crate::{
     answers::{Kept, Known},
@@ -274,9 +274,6 @@ impl Model {
             return self.keep_and_tell(session, *request, Kept::Granted(lock_id.token), key);
         }
         let wanted = Acquire {
-            session,
-            request: *request,
-            key: key.clone(),
             mode: *mode,
             lease: held.grant.lease,
             wait: *wait,
@@ -284,6 +281,7 @@ impl Model {
             lock_delay: held.lock_delay,
             metadata: held.grant.metadata.clone(),
             value: held.grant.value.clone(),
+            ..Acquire::new(session, *request, key.clone())
         };
         let less = match (tree(now), tree(*mode)) {
             (Some(now), Some(mode)) => (0..5).all(|at| !TOGETHER[now as usize][at] || TOGETHER[mode as usize][at]),
@@ -376,7 +374,7 @@ impl Model {
                 })
                 .collect();
             nodes.sort_by(|a, b| a.key.cmp(&b.key));
-            let answer = machine.query(&Query::Tree { key: root.clone() });
+            let answer = machine.answer(&Query::Tree { key: root.clone() });
             prop_assert_eq!(answer, Answer::Tree(TreeView { nodes, more: false }), "below {}", root.name);
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! The commands of a script's lines.
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use super::{Line, Runner};
 
@@ -85,7 +85,7 @@ impl Runner {
             }),
             "unhook" => Command::DropHook { request, key },
             "advance" => {
-                let Answer::Hook(known) = self.machine.query(&Query::Hook { key: key.clone() }) else { panic!() };
+                let Answer::Hook(known) = self.machine.answer(&Query::Hook { key: key.clone() }) else { panic!() };
                 let last = known.map_or(0, |known| known.epoch.0);
                 let dead = |(shard, revision)| DeadLetter {
                     shard,
@@ -205,18 +205,17 @@ impl Runner {
             }
             "unpend" => Command::AbortAttach { session: line.session(), nonce: nonce() },
             "drop" => Command::DropSession { session: line.session(), reason: reason() },
-            "acquire" => Command::Acquire(Acquire {
-                session: line.session(),
-                request,
-                key: line.key(2),
-                mode: line.mode(),
-                lease: line.time("lease"),
-                wait: line.time("wait").unwrap_or_default(),
-                priority: line.pair("priority").map_or(0, |value| value.parse().expect("a priority")),
-                lock_delay: line.time("delay").unwrap_or_default(),
-                metadata: Metadata::new(),
-                value: line.pair("value").map(str::to_owned),
-            }),
+            "acquire" => Command::Acquire(line.acquire(request)),
+            "replace" => Command::ReplaceHolder {
+                token: Token(line.number("token").expect("token=")),
+                by: line.acquire(request),
+            },
+            "number" => Command::NumberWaiter { session: line.session(), key: line.key(2) },
+            "record" => Command::RecordKey {
+                request: line.number("k").expect("k=").into(),
+                key: Key::hook(Name::new(line.words[1]).expect("a name")),
+            },
+            "trim" => Command::TrimHistory { keep: line.number("keep").expect("keep=") },
             "reserve" => Command::Reserve(Reserve {
                 session: line.session(),
                 request,
@@ -257,6 +256,21 @@ impl Runner {
             "cancel" => Command::Cancel { session: line.session(), request, key: line.key(2) },
             "hook" | "unhook" | "advance" | "redrive" | "forget" => self.hook(line),
             verb => panic!("no such verb: {verb}"),
+        }
+    }
+}
+
+impl Line<'_> {
+    fn acquire(&self, request: RequestId) -> Acquire {
+        Acquire {
+            mode: self.mode(),
+            lease: self.time("lease"),
+            wait: self.time("wait").unwrap_or_default(),
+            priority: self.pair("priority").map_or(0, |value| value.parse().expect("a priority")),
+            lock_delay: self.time("delay").unwrap_or_default(),
+            value: self.pair("value").map(str::to_owned),
+            spaced: self.flags.contains(&"spaced"),
+            ..Acquire::new(self.session(), request, self.key(2))
         }
     }
 }

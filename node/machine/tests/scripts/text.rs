@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use super::name;
 
@@ -171,6 +171,8 @@ pub(super) fn tell(outcome: &Outcome) -> String {
         Outcome::Attached(holder) => format!("attached {} ttl={}", holder.client_id, holder.ttl),
         Outcome::Mismatch { mode } => format!("mismatch {mode:?}"),
         Outcome::Pending { nonce } => format!("pending nonce={nonce}"),
+        Outcome::Numbered { number } => format!("numbered {number}"),
+        Outcome::KeyRecorded => "recorded".to_owned(),
         Outcome::Dropped { more } => format!("dropped more={more}"),
         Outcome::StaleEpoch { current } => format!("stale-epoch current={current}"),
         Outcome::Configured(done) => format!("version={} revision={}", done.version, done.revision),

@@ -10,7 +10,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use wardlock_client::Client;
-use wardlock_machine::{Answer, Command, Query};
+use wardlock_machine::internal::{Answer, Command, Query};
 
 use super::{HEALTHY_WITHIN, Settings, TIMEOUT, becomes_healthy, comes_true, describe, inject_faults, start, timing};
 use crate::{
@@ -135,7 +135,7 @@ impl Run<'_> {
 
     /// Closes the sessions of the Redis fronts, which would stay for a day, and waits for the others to expire.
     async fn read_leftovers(&self, end: &mut FinalState) -> Verdict {
-        let operator = self.operator.raw();
+        let operator = self.operator.shards();
         let Ok(Answer::Sessions(sessions)) =
             operator.read(Query::Sessions { after: None, limit: 1_000 }, TIMEOUT).await
         else {

@@ -32,7 +32,7 @@ fn a_jwt_that_is_wrong_in_one_field_is_refused() {
     let jwk = |key: &Ed25519KeyPair| json!({"kty": "OKP", "crv": "Ed25519", "kid": "a", "x": text(key.public_key())});
     let issuers = issuer(&json!({"keys": [jwk(&key), {"kty": "unknown"}]}).to_string());
     let by = |key: &Ed25519KeyPair, header: &Value, claims: &Value| {
-        check(&issuers, &token(header, claims, |message| key.sign(message).as_ref().to_vec()), NOW)
+        verify_token(&issuers, &token(header, claims, |message| key.sign(message).as_ref().to_vec()), NOW)
     };
     let header = json!({"alg": "EdDSA", "kid": "a"});
     let identity = Name::new("jwt:k8s/system:serviceaccount:payments:api").unwrap();
@@ -74,7 +74,7 @@ fn a_jwt_that_is_wrong_in_one_field_is_refused() {
     assert!(reason(by(&other, &header, &with(claims(), "exp", json!(1)))).contains("no key"), "forged, not expired");
     let unsigned = token(&json!({"alg": "none"}), &claims(), |_| Vec::new());
     for token in [&unsigned, "", ".", "..", "a.b.c", "a.b.c.d"] {
-        assert!(matches!(check(&issuers, token, NOW), Err(Refusal::Unauthenticated(_))), "{token}");
+        assert!(matches!(verify_token(&issuers, token, NOW), Err(Refusal::Unauthenticated(_))), "{token}");
     }
 }
 
@@ -87,15 +87,18 @@ fn a_key_of_a_curve_is_read_from_its_two_coordinates() {
     let issuers = issuer(&json!({"keys": [{"kty": "EC", "crv": "P-256", "x": text(x), "y": text(y)}]}).to_string());
     let token =
         token(&json!({"alg": "ES256"}), &claims(), |message| key.sign(&random, message).unwrap().as_ref().to_vec());
-    assert!(check(&issuers, &token, NOW).is_ok());
+    assert!(verify_token(&issuers, &token, NOW).is_ok());
 }
 
 /// OpenSSL made the key, and signed these claims with it.
 #[test]
 fn a_jwt_as_kubernetes_signs_it_is_accepted() {
     let (key_set, token) = include_str!("rs256.txt").trim().split_once('\n').unwrap();
-    assert!(check(&issuer(key_set), token, NOW).is_ok());
-    assert!(check(&issuer(&key_set.replace("RS256", "PS256")), token, NOW).is_err(), "the key set names the algorithm");
+    assert!(verify_token(&issuer(key_set), token, NOW).is_ok());
+    assert!(
+        verify_token(&issuer(&key_set.replace("RS256", "PS256")), token, NOW).is_err(),
+        "the key set names the algorithm"
+    );
 }
 
 #[test]
@@ -107,7 +110,7 @@ fn spiffes_keys_are_used_and_each_other_key_says_why_it_is_not() {
         let issuers = issuer(&json!({"keys": [jwk]}).to_string());
         let header = json!({"alg": "EdDSA", "kid": "a"});
         let token = token(&header, &claims(), |message| key.sign(message).as_ref().to_vec());
-        (issuers[0].keys[0].fault(), check(&issuers, &token, NOW))
+        (issuers[0].keys[0].fault(), verify_token(&issuers, &token, NOW))
     };
     assert!(matches!(checked(json!({"kty": "OKP", "crv": "Ed25519", "use": "jwt-svid", "x": x})), (None, Ok(_))));
     for (jwk, expected) in [

@@ -1,7 +1,10 @@
 //! Picks the message that stands for a call with several messages. Only that one counts for the request rate.
 
-use wardlock_machine::{Command, Query, QueryTarget};
-use wardlock_wire::{LeaderQuery, Op};
+use wardlock_machine::{
+    QueryTarget,
+    internal::{Command, Query},
+};
+use wardlock_wire::{LeaderQuery, internal::Op};
 
 use super::super::needs;
 
@@ -9,7 +12,7 @@ use super::super::needs;
 /// `owns` says whether the receiving shard owns a text.
 pub(super) fn counts(op: &Op, covers: impl Fn(Option<&str>) -> bool, owns: impl Fn(&str) -> bool) -> bool {
     // Calls that give something up or keep it are never refused.
-    if needs::own(op).is_some() {
+    if needs::own_thing(op).is_some() {
         return false;
     }
     // A call that goes to all shards counts at the one that owns its prefix.
@@ -38,12 +41,13 @@ pub(super) fn counts(op: &Op, covers: impl Fn(Option<&str>) -> bool, owns: impl 
 
 fn begins_call(command: &Command, covers: impl Fn(Option<&str>) -> bool) -> bool {
     match command {
-        // These finish work that has begun. Sets and transactions record their idempotency keys by `DropHook`.
+        // These finish work that has begun. A set or a transaction counts with its own command, not with its key.
         Command::Claim { .. }
         | Command::DecideTxn(_)
         | Command::Break { .. }
         | Command::BreakGrant { .. }
-        | Command::DropHook { .. } => false,
+        | Command::DropHook { .. }
+        | Command::RecordKey { .. } => false,
         Command::Reserve(ask) if ask.continues_call() => false,
         Command::BeginTxn(ask) if !ask.prepare.id.is_first_attempt() => false,
         // A transaction counts with its record, unless the quota does not cover that.

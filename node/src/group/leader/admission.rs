@@ -4,17 +4,21 @@ use std::{collections::BTreeSet, time::Duration};
 
 use wardlock_link::Replier;
 use wardlock_machine::{
-    Acquire, Answer, Attachment, Command, Limit, Machine, Millis, Outcome, Query, Register, Reserve, SessionId, Viewer,
-    WallMs, limits,
+    Attachment, Limit, Machine, Millis, Register, Reserve, SessionId, Viewer, WallMs,
+    internal::{Acquire, Answer, Command, Outcome, Query},
+    limits,
 };
-use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Refusal, Response, ShardLoad, Tight};
+use wardlock_wire::{
+    LeaderAnswer, LeaderQuery, ShardLoad, Tight,
+    internal::{Op, Refusal, Response},
+};
 
 use super::{
-    super::{GroupRequest, sessions::Heard, txn_waiters::BlockedRequest, unattached::Stage, weight},
-    Leader, Read, Recipient,
+    super::{ShardRequest, sessions::Heard, txn_waiters::HeldRequest, unattached::Stage, weight},
+    Leader, PendingRead, Recipient,
     large_writes::is_large,
     ownership::owned,
-    respond,
+    response_to,
 };
 use crate::access::Caller;
 
@@ -44,7 +48,7 @@ impl Leader {
     }
 
     /// Takes a request. The answer goes to its `reply`, now or later.
-    pub fn admit(&mut self, machine: &Machine, request: GroupRequest, now: Duration, wall: WallMs) {
+    pub(crate) fn admit_request(&mut self, machine: &Machine, request: ShardRequest, now: Duration, wall: WallMs) {
         self.admit_since(machine, request, now, now, wall);
     }
 
@@ -52,7 +56,7 @@ impl Leader {
     pub(super) fn admit_since(
         &mut self,
         machine: &Machine,
-        request: GroupRequest,
+        request: ShardRequest,
         since: Duration,
         now: Duration,
         wall: WallMs,
@@ -60,8 +64,8 @@ impl Leader {
         if self.backups.holds_back(machine, &request.op) {
             return self.backups.hold(request);
         }
-        let GroupRequest { op, until, reply } = request;
-        let bytes = weight::op(&op);
+        let ShardRequest { op, until, reply } = request;
+        let bytes = weight::of(&op);
         let (count, queued) = match op {
             Op::KeepAlive { .. } => (0, 0),
             Op::Write(_) => (self.queue.len(), self.queue_bytes),
@@ -69,21 +73,21 @@ impl Leader {
         };
         if count >= QUEUED || queued + bytes > QUEUED_BYTES {
             self.metrics.shed(1);
-            return reply.send(Err(Refusal::Overloaded));
+            return reply.answer(Err(Refusal::Overloaded));
         }
         let blocked = match &op {
-            Op::Write(command) if !machine.is_answered(command) => machine
-                .blocked_by_txn(command)
-                .or_else(|| self.txn_waiters.blocked_by_older(command, now).map(Outcome::Conflict))
+            Op::Write(command) if !machine.is_txn_retry(command) => machine
+                .write_blocked_by(command)
+                .or_else(|| self.txn_waiters.older_in_the_way(command, now).map(Outcome::Conflict))
                 .or_else(|| self.numbered.admit(machine, command)),
             _ => None,
         };
         match blocked {
             Some(Outcome::Locked(by)) => {
-                let request = BlockedRequest::Write(GroupRequest { op, until, reply });
-                return self.txn_waiters.hold(by, request, since, now);
+                let request = HeldRequest::Write(ShardRequest { op, until, reply });
+                return self.txn_waiters.hold_request(by, request, since, now);
             }
-            Some(outcome) => return reply.send(respond(outcome)),
+            Some(outcome) => return reply.answer(response_to(outcome)),
             None => {}
         }
         if matches!(op, Op::Read(_) | Op::Marked(_) | Op::ReadIndex) {
@@ -95,38 +99,40 @@ impl Leader {
         match op {
             Op::Write(
                 command @ Command::Acquire(Acquire { session, .. })
+                | command @ Command::ReplaceHolder { by: Acquire { session, .. }, .. }
+                | command @ Command::NumberWaiter { session, .. }
                 | command @ Command::Register(Register { session, .. })
                 | command @ Command::Reserve(Reserve { session, .. }),
             ) => self.queue_when_attached(machine, session, command, reply, until),
             Op::Write(command @ Command::Convert(_)) => self.queue_for_client(command, reply),
             Op::Write(command @ Command::DropSession { session, .. }) => {
                 self.unattached.dropped(session);
-                self.queue(command, Recipient::Reply(reply));
+                self.enqueue(command, Recipient::Reply(reply));
             }
             Op::Write(command) if is_large(&command) => self.large.push(command, reply, until),
-            Op::Write(command) => self.queue(owned(command, Caller::of(&reply)), Recipient::Reply(reply)),
-            Op::Read(query) => self.reads.push(Read::Query(query, reply)),
-            Op::Marked(query) => self.reads.push(Read::Marked(query, reply)),
+            Op::Write(command) => self.enqueue(owned(command, Caller::of(&reply)), Recipient::Reply(reply)),
+            Op::Read(query) => self.reads.push(PendingRead::Query(query, reply)),
+            Op::Marked(query) => self.reads.push(PendingRead::Marked(query, reply)),
             Op::KeepAlive { session } => match self.keep_alive(machine, session, now, wall) {
-                Heard::Round | Heard::Unknown => self.reads.push(Read::KeepAlive(session, reply)),
+                Heard::Round | Heard::Unknown => self.reads.push(PendingRead::KeepAlive(session, reply)),
                 Heard::Expiry => self.sessions.park(session, reply),
                 Heard::Clearing(number) => {
-                    self.queue(
+                    self.enqueue(
                         Command::Checkpoint { sessions: vec![(session, None)] },
                         Recipient::Cleared(session, number, reply),
                     );
                 }
             },
             Op::Watch { query, wait_ms } => {
-                self.watches.subscribe(machine, query, Duration::from_millis(u64::from(wait_ms)), now, reply);
+                self.watches.add_poll(machine, query, Duration::from_millis(u64::from(wait_ms)), now, reply);
             }
-            Op::ReadIndex => self.reads.push(Read::Index(reply)),
+            Op::ReadIndex => self.reads.push(PendingRead::Index(reply)),
             Op::Recall(query) => {
                 let answer = self.answer_from_memory(machine, query, Caller::viewer(&reply), now);
-                reply.send(Ok(Response::Recalled(answer)));
+                reply.answer(Ok(Response::Recalled(answer)));
             }
             Op::Backup(call) => self.admit_backup(machine, call, reply, now),
-            Op::Stale { .. } => reply.send(Err(Refusal::Malformed("a stale read needs no leader".to_owned()))),
+            Op::Stale { .. } => reply.answer(Err(Refusal::Malformed("a stale read needs no leader".to_owned()))),
         }
     }
 
@@ -147,7 +153,7 @@ impl Leader {
                     (!viewer.sees_session(None)).then(|| machine.sessions_seen_by(viewer).collect());
                 let is_seen = |session| seen.as_ref().is_none_or(|seen| seen.contains(&session));
                 let tightest = self.sessions.tightest((limit as usize).min(SESSIONS_NEAR_EXPIRY), is_seen, now);
-                let view = |(session, pulse)| match machine.query(&Query::Session { session }) {
+                let view = |(session, pulse)| match machine.answer(&Query::Session { session }) {
                     Answer::Session(Ok(session)) => Some(Tight { session, pulse }),
                     _ => None,
                 };
@@ -188,13 +194,13 @@ impl Leader {
     ) {
         match self.unattached.stage(session) {
             Some(Stage::Admitted) => self.queue_for_client(command, reply),
-            Some(Stage::Asked | Stage::Dropped) => drop(self.unattached.hold(session, (command, reply, until))),
+            Some(Stage::Asked | Stage::Dropped) => drop(self.unattached.hold_command(session, (command, reply, until))),
             None if machine.attachment(session) == Attachment::Attached => self.queue_for_client(command, reply),
             None if self.unattached.sessions() >= machine.room_for_sessions() => {
-                reply.send(respond(Outcome::Limit(Limit::Sessions)));
+                reply.answer(response_to(Outcome::Limit(Limit::Sessions)));
             }
             None => {
-                if self.unattached.hold(session, (command, reply, until)) {
+                if self.unattached.hold_command(session, (command, reply, until)) {
                     self.shard_calls.attach(session);
                 }
             }
@@ -209,7 +215,7 @@ impl Leader {
                 (reserve.session, reserve.request, &reserve.members[0].key, reserve.wait)
             }
             Command::Convert(convert) => (convert.lock_id.session, convert.request, &convert.key, convert.wait),
-            _ => return self.queue(command, Recipient::Reply(reply)),
+            _ => return self.enqueue(command, Recipient::Reply(reply)),
         };
         let reply = if wait > Millis(0) {
             self.waiters.register(session, request, key.clone(), reply);
@@ -217,6 +223,6 @@ impl Leader {
         } else {
             self.waiters.answer_orphan(session, request, reply)
         };
-        self.queue(command, reply.map_or(Recipient::Waiter(session, request), Recipient::Reply));
+        self.enqueue(command, reply.map_or(Recipient::Waiter(session, request), Recipient::Reply));
     }
 }

@@ -10,15 +10,15 @@
 use std::time::Duration;
 
 use wardlock_link::{Replier, random};
-use wardlock_machine::{Blob, Command, Cut, Machine, WallMs};
+use wardlock_machine::{Blob, Cut, Machine, WallMs, internal::Command};
 use wardlock_wire::{
-    Op, Refusal, Response,
     backup::{BackupAnswer, BackupCall, BackupId, HOLD, HoldId},
+    internal::{Op, Refusal, Response},
 };
 
 use super::{
-    super::{GroupRequest, weight},
-    Leader, Read,
+    super::{ShardRequest, weight},
+    Leader, PendingRead,
 };
 
 /// The time after which a backup that is not read is forgotten.
@@ -34,7 +34,7 @@ const HELD_BYTES: usize = 4 << 20;
 #[derive(Default)]
 pub(super) struct Backups {
     running: Vec<Backup>,
-    held: Vec<GroupRequest>,
+    held: Vec<ShardRequest>,
     held_bytes: usize,
     /// The number of commands that the leader has proposed.
     proposed: u64,
@@ -76,10 +76,10 @@ impl Backups {
     }
 
     /// Keeps a change until all holds have ended.
-    pub(super) fn hold(&mut self, request: GroupRequest) {
-        let bytes = weight::op(&request.op);
+    pub(super) fn hold(&mut self, request: ShardRequest) {
+        let bytes = weight::of(&request.op);
         if self.held.len() >= HELD || self.held_bytes + bytes > HELD_BYTES {
-            return request.reply.send(Err(Refusal::Overloaded));
+            return request.reply.answer(Err(Refusal::Overloaded));
         }
         self.held_bytes += bytes;
         self.held.push(request);
@@ -90,7 +90,7 @@ impl Backups {
         self.proposed += commands.len() as u64;
         for backup in &mut self.running {
             if let Stage::Cut(cut) | Stage::Released(cut, _) = &mut backup.stage {
-                commands.iter().for_each(|command| cut.preserve(machine, command));
+                commands.iter().for_each(|command| cut.preserve_before(machine, command));
             }
         }
     }
@@ -108,10 +108,10 @@ impl Backups {
     /// Forgets all backups, and refuses the held changes.
     pub(super) fn refuse_all(&mut self, refusal: &Refusal) {
         self.forget(|_| true);
-        self.take_held().into_iter().for_each(|request| request.reply.send(Err(refusal.clone())));
+        self.take_held().into_iter().for_each(|request| request.reply.answer(Err(refusal.clone())));
     }
 
-    fn take_held(&mut self) -> Vec<GroupRequest> {
+    fn take_held(&mut self) -> Vec<ShardRequest> {
         self.held_bytes = 0;
         std::mem::take(&mut self.held)
     }
@@ -137,7 +137,7 @@ impl Backups {
                 if self.running.len() >= BACKUPS {
                     let released = self.running.iter().filter(|backup| !backup.is_holding());
                     let Some(idlest) = released.min_by_key(|backup| backup.expires).map(|backup| backup.id) else {
-                        return reply.send(Err(Refusal::Overloaded));
+                        return reply.answer(Err(Refusal::Overloaded));
                     };
                     self.forget(|backup| backup.id == idlest);
                 }
@@ -214,7 +214,7 @@ impl Leader {
             }
             BackupCall::Release(id) => match backups.release(id, now) {
                 // A deposed leader may have held and cut an old state. The round rules that out.
-                true => self.reads.push(Read::Confirm(reply)),
+                true => self.reads.push(PendingRead::Confirm(reply)),
                 false => answer(reply, BackupAnswer::Interrupted),
             },
             BackupCall::Read(id, number) => {
@@ -222,10 +222,10 @@ impl Leader {
             }
             BackupCall::Discard(id) => {
                 backups.forget(|backup| backup.id == id);
-                reply.send(Ok(Response::Done));
+                reply.answer(Ok(Response::Done));
             }
             BackupCall::Describe => {
-                reply.send(Err(Refusal::Malformed("only the placement group describes the cluster".to_owned())));
+                reply.answer(Err(Refusal::Malformed("only the placement group describes the cluster".to_owned())));
             }
         }
     }
@@ -240,8 +240,8 @@ impl Leader {
         for request in self.backups.take_held() {
             match request.until <= now {
                 // The caller has stopped waiting, and nothing was done.
-                true => request.reply.send(Err(Refusal::Overloaded)),
-                false => self.admit(machine, request, now, wall),
+                true => request.reply.answer(Err(Refusal::Overloaded)),
+                false => self.admit_request(machine, request, now, wall),
             }
         }
     }
@@ -259,5 +259,5 @@ fn begins_change(machine: &Machine, command: &Command) -> bool {
 }
 
 fn answer(reply: Replier, answer: BackupAnswer) {
-    reply.send(Ok(Response::Backup(Box::new(answer))));
+    reply.answer(Ok(Response::Backup(Box::new(answer))));
 }

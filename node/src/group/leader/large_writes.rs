@@ -4,11 +4,11 @@
 use std::{collections::VecDeque, time::Duration};
 
 use wardlock_link::Replier;
-use wardlock_machine::Command;
-use wardlock_wire::{Op, Refusal};
+use wardlock_machine::internal::Command;
+use wardlock_wire::internal::{Op, Refusal};
 
 use super::{Leader, Recipient};
-use crate::{group::GroupRequest, pacer::Allowance};
+use crate::{group::ShardRequest, pacer::Allowance};
 
 /// The size above which a write to the configuration is large.
 const LARGE_BYTES: usize = 4 << 10;
@@ -38,23 +38,23 @@ impl LargeWrites {
     /// Queues a write, or refuses it if the queue is full.
     pub(super) fn push(&mut self, command: Command, reply: Replier, until: Duration) {
         if self.bytes + command.size() > QUEUE_BYTES {
-            return reply.send(Err(Refusal::Overloaded));
+            return reply.answer(Err(Refusal::Overloaded));
         }
         self.bytes += command.size();
         self.waiting.push_back((command, reply, until));
     }
 
     /// Removes the waiting writes that match.
-    pub(super) fn take_where(&mut self, matches: impl Fn(&Command) -> bool) -> Vec<GroupRequest> {
+    pub(super) fn take_where(&mut self, matches: impl Fn(&Command) -> bool) -> Vec<ShardRequest> {
         let (taken, kept): (VecDeque<_>, _) = self.waiting.drain(..).partition(|(command, ..)| matches(command));
         self.waiting = kept;
         self.bytes -= taken.iter().map(|(command, ..)| command.size()).sum::<usize>();
-        taken.into_iter().map(|(command, reply, until)| GroupRequest { op: Op::Write(command), until, reply }).collect()
+        taken.into_iter().map(|(command, reply, until)| ShardRequest { op: Op::Write(command), until, reply }).collect()
     }
 
     pub(super) fn refuse_all(&mut self, refusal: &Refusal) {
         (self.bytes, self.allowance) = (0, None);
-        self.waiting.drain(..).for_each(|(_, reply, _)| reply.send(Err(refusal.clone())));
+        self.waiting.drain(..).for_each(|(_, reply, _)| reply.answer(Err(refusal.clone())));
     }
 }
 
@@ -79,17 +79,17 @@ impl Leader {
             }
             self.large.bytes -= bytes;
             if until <= now {
-                reply.send(Err(Refusal::Overloaded));
+                reply.answer(Err(Refusal::Overloaded));
             } else {
                 used += bytes;
-                self.queue(command, Recipient::Reply(reply));
+                self.enqueue(command, Recipient::Reply(reply));
             }
         }
         self.large.allowance = (used > 0).then_some(allowance);
     }
 
     /// The allowance for an entry of these commands, if it has large writes.
-    pub fn take_allowance(&mut self, commands: &[Command]) -> Option<Allowance> {
+    pub(crate) fn take_allowance_for(&mut self, commands: &[Command]) -> Option<Allowance> {
         self.large.allowance.take_if(|_| commands.iter().any(is_large))
     }
 }

@@ -5,14 +5,22 @@
 
 use std::time::Duration;
 
-use wardlock_machine::{Command, Key, Machine, Name, Outcome, Register, SessionId, SetHook, SettleDead};
-use wardlock_wire::{KeptAlive, Op, Refusal, Response, policy::AccessMode};
+use wardlock_machine::{
+    Key, Machine, Name, Register, SessionId, SetHook, SettleDead,
+    internal::{Command, Outcome},
+};
+use wardlock_wire::{
+    KeptAlive,
+    internal::{Op, Refusal, Response},
+    policy::AccessMode,
+};
 
 use super::{Leader, Recipient};
 use crate::access::{
     Caller, Gate,
     needs::to_hold,
     rule::{Need, RuleKind, Verb},
+    rules::Purpose,
 };
 
 /// The time after a change of the policy at which the leader looks again, for the requests that were on their way.
@@ -34,7 +42,7 @@ fn check(caller: &Caller, kind: RuleKind, owner: Option<&Name>, unknown: Option<
     if owner.is_some() && owner == caller.identity() {
         return None;
     }
-    match caller.check(&Need::owned(Verb::Break, kind, owner)).err()? {
+    match caller.authorize(&Need::owned(Verb::Break, kind, owner)).err()? {
         Refusal::Denied(_) => Some(unknown.ok_or_else(|| {
             Refusal::Denied("this belongs to the session of another identity, and takes \"break session\"".to_owned())
         })),
@@ -49,7 +57,7 @@ pub(super) fn check_session(caller: &Caller, owner: &Name) -> Option<Rebuff> {
 
 impl Leader {
     /// The answer to an operation on another identity's session, instance or webhook.
-    pub fn check_owner(&self, machine: &Machine, caller: &Caller, op: &Op) -> Option<Rebuff> {
+    pub(crate) fn check_ownership(&self, machine: &Machine, caller: &Caller, op: &Op) -> Option<Rebuff> {
         let command = match op {
             Op::KeepAlive { session } => {
                 let unknown = Response::KeptAlive(KeptAlive::Unknown);
@@ -58,16 +66,19 @@ impl Leader {
             Op::Write(command) => command,
             _ => return None,
         };
-        if let Err(refusal) = caller.check_finishing(command, machine) {
+        if let Err(refusal) = caller.authorize_finishing(command, machine) {
             return Some(Err(refusal));
         }
         let owner = command.session().and_then(|session| self.owner(machine, session));
         let of_session = owner.filter(|owner| Some(*owner) != caller.identity()).and_then(|owner| match command {
             // The machine answers that the id is taken.
             Command::OpenSession { .. } => None,
-            Command::CloseSession { .. } | Command::Acquire(_) | Command::Reserve(_) | Command::Register(_) => {
-                check_session(caller, owner)
-            }
+            Command::CloseSession { .. }
+            | Command::Acquire(_)
+            | Command::ReplaceHolder { .. }
+            | Command::NumberWaiter { .. }
+            | Command::Reserve(_)
+            | Command::Register(_) => check_session(caller, owner),
             Command::Deregister { key, .. } => check_instance(caller, key, owner),
             _ => check(caller, RuleKind::Session, Some(owner), None),
         });
@@ -78,6 +89,8 @@ impl Leader {
             }
             Command::SetHook(SetHook { key, .. })
             | Command::DropHook { key, .. }
+            // Its earlier form would delete a webhook of that name.
+            | Command::RecordKey { key, .. }
             | Command::SettleDead(SettleDead { key, .. }) => {
                 let unknown = Response::Outcome(Outcome::NoHook);
                 check(caller, RuleKind::Webhook, machine.hook_owner(&key.name)?, Some(unknown))
@@ -105,19 +118,21 @@ impl Leader {
         self.watches.answer_where(|reply| Caller::of(reply).is_none_or(|caller| caller.version != state));
         self.backlog
             .refuse_where(&Refusal::Overloaded, |it| Caller::of(&it.reply).is_some_and(|it| it.version != state));
-        let refused = self.waiters.refuse_where(|session, request, key, reply| {
+        let refused = self.waiters.refuse_matching(|session, request, key, reply| {
             let caller = Caller::of(reply).filter(|caller| caller.version != state)?;
             let awaited = Some(machine.awaited(session, request, key)).filter(|awaited| !awaited.is_empty())?;
             let may_hold =
-                |caller: &Caller| awaited.iter().try_for_each(|(key, mode)| caller.check(&to_hold(key, *mode)));
+                |caller: &Caller| awaited.iter().try_for_each(|(key, mode)| caller.authorize(&to_hold(key, *mode)));
             // A wait goes on after its token has expired.
-            gate.resolve(&caller.origin.finishing()).and_then(|caller| caller.as_deref().map_or(Ok(()), may_hold)).err()
+            gate.caller_with(caller.origin.clone(), Purpose::Finish)
+                .and_then(|caller| caller.as_deref().map_or(Ok(()), may_hold))
+                .err()
         });
-        refused.into_iter().for_each(|cancel| self.queue(cancel, Recipient::Nobody));
+        refused.into_iter().for_each(|cancel| self.enqueue(cancel, Recipient::Nobody));
         let policy = &present.rules.policy;
         if policy.mode == AccessMode::On && !policy.revoked.is_empty() {
             for (session, _) in machine.owned_sessions().filter(|(_, owner)| policy.revoked.contains(*owner)) {
-                self.queue(Command::CloseSession { session }, Recipient::Nobody);
+                self.enqueue(Command::CloseSession { session }, Recipient::Nobody);
             }
         }
     }
@@ -127,7 +142,7 @@ impl Leader {
 fn check_instance(caller: &Caller, service: &Key, owner: &Name) -> Option<Rebuff> {
     let of_service = Need::named(Verb::Break, RuleKind::Service, service.name.as_str());
     match Some(owner) != caller.identity() && caller.has(&of_service) {
-        true => caller.check(&of_service).err().map(Err),
+        true => caller.authorize(&of_service).err().map(Err),
         false => check(caller, RuleKind::Session, Some(owner), None),
     }
 }

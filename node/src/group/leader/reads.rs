@@ -3,10 +3,17 @@
 use std::time::Duration;
 
 use wardlock_link::Replier;
-use wardlock_machine::{Answer, Machine, Query, SessionId, limits};
-use wardlock_wire::{KeptAlive, Pulse, Refusal, Response};
+use wardlock_machine::{
+    Machine, SessionId,
+    internal::{Answer, Query},
+    limits,
+};
+use wardlock_wire::{
+    KeptAlive, Pulse,
+    internal::{Refusal, Response},
+};
 
-use super::{super::txn_waiters::BlockedRequest, Leader};
+use super::{super::txn_waiters::HeldRequest, Leader};
 use crate::access::Caller;
 
 /// The longest list of reads whose memory is kept for the next ones.
@@ -15,7 +22,7 @@ const SPARE_READS: usize = 1_024;
 const DEFERRED: usize = 1_024;
 
 /// A read that waits for its round.
-pub enum Read {
+pub(crate) enum PendingRead {
     /// A query.
     Query(Query, Replier),
     /// A list, whose answer has the revision that it is of.
@@ -28,42 +35,42 @@ pub enum Read {
     Confirm(Replier),
 }
 
-impl Read {
+impl PendingRead {
     /// The way back to the client.
-    pub fn into_reply(self) -> Replier {
-        let (Read::Query(_, reply)
-        | Read::Marked(_, reply)
-        | Read::KeepAlive(_, reply)
-        | Read::Index(reply)
-        | Read::Confirm(reply)) = self;
+    pub(crate) fn into_reply(self) -> Replier {
+        let (PendingRead::Query(_, reply)
+        | PendingRead::Marked(_, reply)
+        | PendingRead::KeepAlive(_, reply)
+        | PendingRead::Index(reply)
+        | PendingRead::Confirm(reply)) = self;
         reply
     }
 
     /// The way back to the client.
-    pub fn reply(&self) -> &Replier {
-        let (Read::Query(_, reply)
-        | Read::Marked(_, reply)
-        | Read::KeepAlive(_, reply)
-        | Read::Index(reply)
-        | Read::Confirm(reply)) = self;
+    pub(crate) fn reply(&self) -> &Replier {
+        let (PendingRead::Query(_, reply)
+        | PendingRead::Marked(_, reply)
+        | PendingRead::KeepAlive(_, reply)
+        | PendingRead::Index(reply)
+        | PendingRead::Confirm(reply)) = self;
         reply
     }
 
     /// The query, if the read has one. Only such reads may have to wait for a transaction.
-    pub fn query(&self) -> Option<&Query> {
+    pub(crate) fn query(&self) -> Option<&Query> {
         match self {
-            Read::Query(query, _) | Read::Marked(query, _) => Some(query),
-            Read::KeepAlive(..) | Read::Index(_) | Read::Confirm(_) => None,
+            PendingRead::Query(query, _) | PendingRead::Marked(query, _) => Some(query),
+            PendingRead::KeepAlive(..) | PendingRead::Index(_) | PendingRead::Confirm(_) => None,
         }
     }
 
     /// The weight of the query.
-    pub fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         self.query().map_or(0, Query::size)
     }
 
     pub(super) fn cost(&self, machine: &Machine) -> usize {
-        self.query().map_or(0, |query| machine.query_cost(query))
+        self.query().map_or(0, |query| machine.read_cost(query))
     }
 }
 
@@ -74,7 +81,7 @@ impl Leader {
     }
 
     /// The reads for the next round.
-    pub fn take_reads(&mut self) -> Vec<Read> {
+    pub(crate) fn take_round(&mut self) -> Vec<PendingRead> {
         self.reads_bytes = 0;
         let spare = std::mem::take(&mut self.spare);
         std::mem::replace(&mut self.reads, spare)
@@ -83,7 +90,7 @@ impl Leader {
     /// Answers reads after a round that began when they had arrived. The state has every write that was acknowledged
     /// before them, and the log at least up to the index `applied`. Expensive reads beyond about a page of work are
     /// left for [`Leader::serve_deferred`], so that the node's heartbeats and keep-alives do not wait for them.
-    pub fn serve(&mut self, machine: &Machine, applied: u64, mut reads: Vec<Read>, now: Duration) {
+    pub(crate) fn serve_round(&mut self, machine: &Machine, applied: u64, mut reads: Vec<PendingRead>, now: Duration) {
         let mut left = if self.deferred.is_empty() { limits::PAGE } else { 0 };
         for read in reads.drain(..) {
             let cost = read.cost(machine);
@@ -93,7 +100,7 @@ impl Leader {
             } else if self.deferred.len() < DEFERRED {
                 self.deferred.push_back(read);
             } else {
-                read.into_reply().send(Err(Refusal::Overloaded));
+                read.into_reply().answer(Err(Refusal::Overloaded));
             }
         }
         // A burst must not keep its memory for ever.
@@ -127,20 +134,20 @@ impl Leader {
         machine: &Machine,
         applied: Option<u64>,
         cost: usize,
-        read: Read,
+        read: PendingRead,
         since: Duration,
         now: Duration,
     ) {
-        if let Some(by) = read.query().and_then(|query| machine.query_blocked_by(query)) {
-            return self.txn_waiters.hold(by, BlockedRequest::Read(read), since, now);
+        if let Some(by) = read.query().and_then(|query| machine.read_blocked_by(query)) {
+            return self.txn_waiters.hold_request(by, HeldRequest::Read(read), since, now);
         }
         // An expensive answer is not built only to be refused. The search for deadlocks must go on under any load.
         if cost > 0 && read.reply().is_congested() && !matches!(read.query(), Some(Query::Waits { .. })) {
-            return read.into_reply().send(Err(Refusal::Overloaded));
+            return read.into_reply().answer(Err(Refusal::Overloaded));
         }
         match read {
-            Read::Query(query, reply) => {
-                let answer = machine.query_for(&query, Caller::viewer(&reply));
+            PendingRead::Query(query, reply) => {
+                let answer = machine.answer_for(&query, Caller::viewer(&reply));
                 if let Answer::Fence(verdicts) = &answer {
                     self.metrics.fenced(verdicts);
                 }
@@ -154,13 +161,13 @@ impl Leader {
                     }
                     _ => Response::Answer(answer),
                 };
-                reply.send(Ok(response));
+                reply.answer(Ok(response));
             }
-            Read::Marked(query, reply) => {
-                let (revision, answer) = (machine.revision(), machine.query_for(&query, Caller::viewer(&reply)));
-                reply.send(Ok(Response::Marked { revision, answer }));
+            PendingRead::Marked(query, reply) => {
+                let (revision, answer) = (machine.revision(), machine.answer_for(&query, Caller::viewer(&reply)));
+                reply.answer(Ok(Response::Marked { revision, answer }));
             }
-            Read::KeepAlive(session, reply) => {
+            PendingRead::KeepAlive(session, reply) => {
                 let kept = match machine.session_ttl(session) {
                     Some(_) if self.sessions.is_alive(session) => KeptAlive::Alive,
                     // Its expiry was proposed after this keep-alive arrived. The answer waits for the outcome.
@@ -168,12 +175,12 @@ impl Leader {
                     None if machine.closing_shards(session).is_some() || machine.is_ended(session) => KeptAlive::Ended,
                     None => KeptAlive::Unknown,
                 };
-                reply.send(Ok(Response::KeptAlive(kept)));
+                reply.answer(Ok(Response::KeptAlive(kept)));
             }
-            Read::Index(reply) => {
-                reply.send(applied.map(Response::ReadIndex).ok_or(Refusal::OutcomeUnknown));
+            PendingRead::Index(reply) => {
+                reply.answer(applied.map(Response::ReadIndex).ok_or(Refusal::OutcomeUnknown));
             }
-            Read::Confirm(reply) => reply.send(Ok(Response::Done)),
+            PendingRead::Confirm(reply) => reply.answer(Ok(Response::Done)),
         }
     }
 }

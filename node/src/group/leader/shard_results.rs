@@ -1,16 +1,19 @@
 //! Results of a leader's calls to other shards: sessions get attached and dropped, transactions end.
 
 use wardlock_link::Replier;
-use wardlock_machine::{AckTxn, ClientInfo, Command, DecisionNotice, Outcome, SessionId};
+use wardlock_machine::{
+    AckTxn, ClientInfo, DecisionNotice, SessionId,
+    internal::{Command, Outcome},
+};
 use wardlock_placement::Level;
-use wardlock_wire::{Op, Refusal, Response};
+use wardlock_wire::internal::{Op, Refusal, Response};
 
 use super::{
-    super::shard_calls::{ShardCall, ShardCallResult},
+    super::shard_calls::{ShardCall, ShardReply},
     Leader, Recipient,
     ownership::check_session,
 };
-use crate::{access::Caller, group::GroupRequest};
+use crate::{access::Caller, group::ShardRequest};
 
 impl Leader {
     /// Acts on the answer of a session's home. `None`: the home did not answer.
@@ -18,7 +21,7 @@ impl Leader {
         match outcome {
             Some(Outcome::AttachedOwned(holder, owner)) => {
                 let rebuff = |reply: &Replier| check_session(Caller::of(reply)?, &owner);
-                self.unattached.set_owner(session, &owner, rebuff);
+                self.unattached.note_owner(session, &owner, rebuff);
                 self.attach(session, Command::AdmitOwnedSession { session, holder, owner });
             }
             Some(Outcome::Attached(holder)) if self.level >= Level::ELASTIC => {
@@ -26,7 +29,7 @@ impl Leader {
             }
             // The question stays open until this is applied, so an end of the session is still noticed.
             Some(Outcome::Attached(holder)) => {
-                self.queue(Command::BeginAttach { session }, Recipient::Began(session, Box::new(holder)));
+                self.enqueue(Command::BeginAttach { session }, Recipient::Began(session, Box::new(holder)));
             }
             Some(outcome) => self.end_contact(session, &Ok(Response::Outcome(outcome))),
             None => self.end_contact(session, &Err(Refusal::NoQuorum)),
@@ -42,31 +45,31 @@ impl Leader {
             return self.end_contact(session, &answer);
         };
         if !self.attach(session, Command::FinishAttach { session, nonce, holder }) {
-            self.queue(Command::AbortAttach { session, nonce }, Recipient::Nobody);
+            self.enqueue(Command::AbortAttach { session, nonce }, Recipient::Nobody);
         }
     }
 
     /// Queues the command that attaches a session, and its requests behind it. False: the session has ended.
     fn attach(&mut self, session: SessionId, command: Command) -> bool {
-        let Some(requests) = self.unattached.admit(session) else {
+        let Some(requests) = self.unattached.take_admitted(session) else {
             self.end_contact(session, &Ok(Response::Outcome(Outcome::Ended)));
             return false;
         };
-        self.queue(command, Recipient::Attach(session));
+        self.enqueue(command, Recipient::Attach(session));
         // They have not counted towards the size of an entry or the memory yet.
         for (command, reply, until) in requests.into_iter().rev() {
-            self.backlog.put_back(GroupRequest { op: Op::Write(command), until, reply });
+            self.backlog.put_back(ShardRequest { op: Op::Write(command), until, reply });
         }
         true
     }
 
     fn end_contact(&mut self, session: SessionId, answer: &Result<Response, Refusal>) {
-        self.unattached.end(session).into_iter().for_each(|(_, reply, _)| reply.send(answer.clone()));
+        self.unattached.take_remaining(session).into_iter().for_each(|(_, reply, _)| reply.answer(answer.clone()));
     }
 
     /// Ends a first contact whose entry is applied. From now on the machine knows the session.
     pub(super) fn admitted(&mut self, session: SessionId) {
-        let waiting = self.unattached.end(session);
+        let waiting = self.unattached.take_remaining(session);
         assert!(waiting.is_empty(), "invariant 3: the requests of session {session} follow its admission");
     }
 
@@ -76,21 +79,21 @@ impl Leader {
     }
 
     /// Acts on the result of a call. Returns the call if it must be repeated after a pause.
-    pub fn shard_call_done(&mut self, result: ShardCallResult) -> Option<ShardCall> {
+    pub(crate) fn handle_shard_reply(&mut self, result: ShardReply) -> Option<ShardCall> {
         match result {
-            ShardCallResult::Attach(session, outcome) => {
+            ShardReply::Attach(session, outcome) => {
                 self.shard_calls.attach_answered();
                 self.home_answered(session, outcome);
             }
-            ShardCallResult::SessionDropped(session, shard) => {
+            ShardReply::SessionDropped(session, shard) => {
                 self.shard_calls.session_dropped(session, shard);
-                self.queue(Command::Detached { session, shard }, Recipient::Nobody);
+                self.enqueue(Command::Detached { session, shard }, Recipient::Nobody);
             }
-            ShardCallResult::TxnDecided(finish) => {
+            ShardReply::TxnDecided(finish) => {
                 self.txn_waiters.decided(finish.id);
-                self.queue(Command::FinishTxn(finish), Recipient::Nobody);
+                self.enqueue(Command::FinishTxn(finish), Recipient::Nobody);
             }
-            ShardCallResult::TxnFinished(notice, acknowledged) => {
+            ShardReply::TxnFinished(notice, acknowledged) => {
                 self.shard_calls.txn_finished(&notice);
                 match (notice.finish.success, acknowledged) {
                     // A shard that misses the abort will ask. The transaction's record is gone already.
@@ -99,7 +102,7 @@ impl Leader {
                     (Some(_), true) => {
                         let DecisionNotice { finish, record } = notice;
                         let ack = AckTxn { id: finish.id, record, by: finish.key };
-                        self.queue(Command::AckTxn(ack), Recipient::Nobody);
+                        self.enqueue(Command::AckTxn(ack), Recipient::Nobody);
                     }
                 }
             }

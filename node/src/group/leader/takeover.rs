@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use wardlock_machine::{
-    Acquire, AnsweredWaiter, Command, Convert, EndReason, Incarnation, Machine, Reserve, SessionId, ShardId,
+    Convert, EndReason, Incarnation, Machine, Reserve, SessionId, ShardId,
+    internal::{Acquire, AnsweredWaiter, Command},
 };
 use wardlock_placement::GroupId;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use wardlock_machine::{Command, Incarnation, RangeEpoch};
-use wardlock_wire::Refusal;
+use wardlock_machine::{Incarnation, RangeEpoch, internal::Command};
+use wardlock_wire::internal::Refusal;
 
 use super::{
     super::leader::{Leader, Recipient},
@@ -51,7 +51,7 @@ impl Runner {
         self.hooks.send_if_modified(|leads| leads.take().is_some());
         self.group.replica.set_leading(false);
         if let Role::Leading(leader) = std::mem::replace(&mut state.role, Role::Follower) {
-            leader.resign(refusal);
+            leader.step_down(refusal);
         }
         // Proposals and rounds end by themselves. Their events have this leader's number and are dropped.
         state.proposals.clear();
@@ -90,7 +90,7 @@ impl Runner {
             leader.level = self.maps.borrow().roster.level;
             leader.drop_earlier_sessions(machine, self.group.id);
             match (machine.range(), self.set_range()) {
-                (None, Some(set_range)) => leader.queue(set_range, Recipient::Range),
+                (None, Some(set_range)) => leader.enqueue(set_range, Recipient::Range),
                 (None, None) => return None,
                 (Some(_), _) => {}
             }
@@ -98,7 +98,7 @@ impl Runner {
         });
         if let Some(Some(leader)) = leader {
             // The effects so far are part of the state that the leader was built from.
-            self.group.replica.take_effects(drop);
+            self.group.replica.drain_effects(drop);
             state.role = Role::Leading(Box::new(leader));
             self.hooks.send_replace(Some(0));
         }

@@ -2,12 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use wardlock_machine::{Machine, Outcome, Stamp, WallMs};
-use wardlock_placement::ShardMap;
-use wardlock_wire::{Op, Refusal, Response};
+use wardlock_machine::{
+    Machine, Stamp, WallMs,
+    internal::{Command, Outcome},
+};
+use wardlock_placement::{Level, ShardMap};
+use wardlock_wire::internal::{Op, Refusal, Response, log_level};
 
 use super::{
-    super::{GroupRequest, leader::Leader, range_check, room::Room},
+    super::{ShardRequest, leader::Leader, range_check, room::Room},
     PROPOSALS, Role, Runner, State,
 };
 use crate::{access::Caller, metrics::ShardMetrics};
@@ -37,17 +40,17 @@ impl Runner {
             }
             Role::Leading(_) if state.is_broken => self.refuse_all(state, &Refusal::NoQuorum),
             Role::Leading(_) => {
-                self.group.inbox.drain(&mut state.drained);
+                self.group.inbox.take_all(&mut state.drained);
                 self.admit(state);
             }
         }
     }
 
     pub(super) fn refuse_all(&self, state: &mut State, refusal: &Refusal) {
-        self.group.inbox.drain(&mut state.drained);
+        self.group.inbox.take_all(&mut state.drained);
         state.drained.closed.clear();
         for request in state.drained.requests.drain(..) {
-            request.reply.send(Err(refusal.clone()));
+            request.reply.answer(Err(refusal.clone()));
         }
     }
 
@@ -98,18 +101,18 @@ struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    fn admit(&self, leader: &mut Leader, mut request: GroupRequest) {
+    fn admit(&self, leader: &mut Leader, mut request: ShardRequest) {
         let Checks { machine, now, wall, .. } = *self;
         // The machine hides the things of others from reads.
         let caller = if matches!(request.op, Op::Read(_)) { None } else { Caller::of(&request.reply) };
-        if let Some(answer) = caller.and_then(|caller| leader.check_owner(machine, caller, &request.op)) {
-            return request.reply.send(answer);
+        if let Some(answer) = caller.and_then(|caller| leader.check_ownership(machine, caller, &request.op)) {
+            return request.reply.answer(answer);
         }
         let refusal = match () {
             () if !self.has_quorum => Some(Refusal::NoQuorum),
             // The caller has stopped waiting, and nothing was done.
             () if request.until <= now => Some(Refusal::Overloaded),
-            () if matches!(request.op, Op::Write(_)) && request.op.level() > leader.level => {
+            () if matches!(&request.op, Op::Write(command) if !can_log(command, leader.level)) => {
                 Some(Refusal::NotAllowed("this works only when all nodes run this version".to_owned()))
             }
             () => range_check::check_op(machine.range(), machine.epoch(), &self.map, &request.op),
@@ -117,17 +120,17 @@ impl Checks<'_> {
         if refusal.is_none()
             && let Some(outcome) = stored_outcome(machine, &mut request.op, leader.stamp(now))
         {
-            return request.reply.send(Ok(Response::Outcome(outcome)));
+            return request.reply.answer(Ok(Response::Outcome(outcome)));
         }
         let Some(refusal) = refusal.or_else(|| self.room.take(machine, &request.op).err()) else {
-            return leader.admit(machine, request, now, wall);
+            return leader.admit_request(machine, request, now, wall);
         };
         if let Op::KeepAlive { session } = request.op {
             leader.inherit_session(machine, session, now);
             leader.note_alive(session, now, wall);
         }
         self.metrics.shed((refusal == Refusal::Overloaded).into());
-        request.reply.send(Err(refusal));
+        request.reply.answer(Err(refusal));
     }
 }
 
@@ -135,5 +138,14 @@ impl Checks<'_> {
 /// the state has the answer to every earlier request with that key.
 fn stored_outcome(machine: &Machine, op: &mut Op, now: Stamp) -> Option<Outcome> {
     let Op::Write(command) = op else { return None };
-    machine.look_up_key(command, now)
+    machine.outcome_by_key(command, now)
+}
+
+/// The earlier form of a trim needs an entry of its own, which only [`Raft::propose_trim`](crate::raft::Raft::propose_trim)
+/// gives it.
+fn can_log(command: &Command, level: Level) -> bool {
+    match command {
+        Command::TrimHistory { .. } => level >= Level::EXTENSIBLE,
+        _ => level >= log_level(command),
+    }
 }

@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use metrics::counter;
 use wardlock_client::{deadlock, deadlock::WaitSnapshot};
-use wardlock_machine::{Command, ShardId};
+use wardlock_machine::{ShardId, internal::Command};
 use wardlock_placement::GroupId;
 
 use super::PlacementLeader;
@@ -73,7 +73,7 @@ impl PlacementLeader {
         let Some(verdict) = found.verdict(seen) else { return };
         tracing::warn!(lock = %verdict.key.name, session = %verdict.session, "a deadlock is broken: {}", found.circle);
         // If this fails, the next reads find the deadlock again.
-        if self.cx.parts.client.raw().write(Command::BreakDeadlock(verdict), TIMEOUT).await.is_ok() {
+        if self.cx.parts.client.shards().write(Command::BreakDeadlock(verdict), TIMEOUT).await.is_ok() {
             counter!("wardlock_deadlocks_total").increment(1);
         }
     }

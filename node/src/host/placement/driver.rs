@@ -6,9 +6,12 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use wardlock_link::{CallError, LogThrottle};
+use wardlock_link::{LogThrottle, internal::CallError};
 use wardlock_placement::{Change, GroupId, HashKey, NodeId, ShardMap, Step, plan};
-use wardlock_wire::{Body, Lane, Refusal};
+use wardlock_wire::{
+    Lane,
+    internal::{Body, Refusal},
+};
 
 use super::PlacementLeader;
 use crate::{group::Group, host::context::leads};
@@ -106,7 +109,7 @@ pub(super) async fn run(leader: Arc<PlacementLeader>, group: Group) {
                 Step::Log(step) => leader.log_change(&group, step, &refused).await,
                 Step::Transfer { .. } if !may_move => {}
                 Step::Transfer { group, from, to } => {
-                    let answer = leader.cx.parts.transport.call(from, Lane::Urgent, Body::Transfer { group, to });
+                    let answer = leader.cx.parts.transport.send(from, Lane::Urgent, Body::Transfer { group, to });
                     let answer = tokio::time::timeout(VERDICT, answer).await;
                     let now = leader.cx.parts.clock.now();
                     if let Ok(Err(CallError::Refused(Refusal::NotAllowed(why)))) = answer {

@@ -5,29 +5,44 @@
 use std::sync::{Arc, PoisonError};
 
 use wardlock_link::Replier;
-use wardlock_placement::{GroupId, Observed, Order, PLACEMENT, Progress, ShardMap, obey};
-use wardlock_wire::{Refusal, Response};
+use wardlock_placement::{GroupId, Observed, Order, PLACEMENT, Progress, ShardMap, internal::finalize, obey};
+use wardlock_wire::internal::{Refusal, Response};
 
-use super::PlacementLeader;
+use super::{PlacementLeader, reports::FRESH};
 use crate::{group::Group, host::context::leads};
+
+/// What an operator asks of the placement leader.
+#[derive(Clone, Copy)]
+enum Task {
+    Order(Order),
+    Finalize,
+}
 
 impl PlacementLeader {
     pub(in crate::host) fn take_order(self: &Arc<Self>, order: Option<Order>, reply: Replier) {
+        self.answer_with_progress(order.map(Task::Order), reply);
+    }
+
+    pub(in crate::host) fn finalize(self: &Arc<Self>, reply: Replier) {
+        self.answer_with_progress(Some(Task::Finalize), reply);
+    }
+
+    fn answer_with_progress(self: &Arc<Self>, task: Option<Task>, reply: Replier) {
         let group = match self.led_placement() {
             Ok(group) => group,
-            Err(refusal) => return reply.send(Err(refusal)),
+            Err(refusal) => return reply.answer(Err(refusal)),
         };
         let leader = Arc::clone(self);
         self.cx.answer_later(reply, async move |reply| {
-            let answer = match order {
-                Some(order) => leader.execute(&group, order).await,
+            let answer = match task {
+                Some(task) => leader.execute(&group, task).await,
                 None => Ok(Ok(())),
             };
             let progress = |()| {
                 let map = leader.cx.map();
                 Box::new(leader.progress(&map, &leader.observe(&map).0))
             };
-            reply.send(answer.map(|verdict| Response::Members(verdict.map(progress))));
+            reply.answer(answer.map(|verdict| Response::Members(verdict.map(progress))));
         });
     }
 
@@ -42,18 +57,27 @@ impl PlacementLeader {
     }
 
     /// The inner error is the reason why the order is declined.
-    async fn execute(&self, group: &Group, order: Order) -> Result<Result<(), String>, Refusal> {
+    async fn execute(&self, group: &Group, task: Task) -> Result<Result<(), String>, Refusal> {
         let map = self.cx.map();
-        let changes = match obey(&map, &self.observe(&map).0, order) {
+        let observed = self.observe(&map).0;
+        let changes = match task {
+            Task::Order(order) => obey(&map, &observed, order).map_err(|declined| declined.to_string()),
+            // A node's first report to a new leader may still be on its way. The client retries.
+            Task::Finalize if observed.silent.values().any(|silence| *silence < FRESH) => {
+                return Err(Refusal::NoQuorum);
+            }
+            Task::Finalize => finalize(&map, &observed).map_err(|held_back| held_back.to_string()),
+        };
+        let changes = match changes {
             Ok(changes) => changes,
-            Err(declined) => return Ok(Err(declined.to_string())),
+            Err(why) => return Ok(Err(why)),
         };
         for change in changes {
             if let Err(why) = self.propose(group, &change).await.ok_or(Refusal::OutcomeUnknown)? {
                 return Ok(Err(why));
             }
         }
-        if let Order::Move { group, .. } = order {
+        if let Task::Order(Order::Move { group, .. }) = task {
             self.driving().ordered.insert(group, self.cx.parts.clock.now());
         }
         Ok(Ok(()))

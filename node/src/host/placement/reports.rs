@@ -3,13 +3,16 @@
 use std::{sync::PoisonError, time::Duration};
 
 use wardlock_placement::{Disk, Level, Observed, ShardMap};
-use wardlock_wire::{Presence, Refusal, Report, Response, Stage};
+use wardlock_wire::{
+    Presence, Report, Stage,
+    internal::{Refusal, Response},
+};
 
 use super::PlacementLeader;
 use crate::host::founding;
 
 /// How long a report is valid. After that the planner takes the node for silent.
-const FRESH: Duration = Duration::from_millis(2_500);
+pub(super) const FRESH: Duration = Duration::from_millis(2_500);
 
 /// The last report of a node.
 pub(super) struct Heard {

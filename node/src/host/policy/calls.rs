@@ -7,8 +7,8 @@ use wardlock_link::{Replier, random};
 use wardlock_machine::Name;
 use wardlock_placement::{Change, Level, PLACEMENT};
 use wardlock_wire::{
-    Refusal, Response,
     access::{AccessAnswer, AccessCall, Introduction, PolicyState},
+    internal::{Refusal, Response},
     policy::{AccessMode, Edit, Policy},
 };
 
@@ -19,7 +19,7 @@ use crate::{
         audit::Record,
         edit,
         needs::{ADMINISTER, READ_CLUSTER},
-        rules::{Origin, Rules},
+        rules::{Origin, Purpose, Rules},
     },
     group::Group,
     host::context::leads,
@@ -30,7 +30,7 @@ use crate::{
 const AUDIT_WAIT: Duration = Duration::from_secs(1);
 
 fn answer(reply: Replier, answer: Result<AccessAnswer, Refusal>) {
-    reply.send(answer.map(|answer| Response::Access(Box::new(answer))));
+    reply.answer(answer.map(|answer| Response::Access(Box::new(answer))));
 }
 
 impl Policies {
@@ -53,7 +53,7 @@ impl Policies {
                 answer(reply, Ok(AccessAnswer::Audit(page.unwrap_or_else(|_| audit.page(from)))));
             }),
             AccessCall::Policy(change) => match self.placement.led_placement() {
-                Err(refusal) => reply.send(Err(refusal)),
+                Err(refusal) => reply.answer(Err(refusal)),
                 Ok(group) => self.cx.answer_later(reply, async move |reply| {
                     policies.take_logged_policy();
                     let verdict = match change {
@@ -109,8 +109,11 @@ impl Policies {
             return Ok(Ok(()));
         }
         // The call was admitted by the node's policy, which may have been older than the log's.
-        self.cx.gate.resolve(editor)?.map_or(Ok(()), |caller| caller.require(&ADMINISTER))?;
-        let identity = present.identify(editor, now).ok().map(|editor| editor.identity);
+        self.cx
+            .gate
+            .caller_with(editor.clone(), Purpose::Any)?
+            .map_or(Ok(()), |caller| caller.authorize_quietly(&ADMINISTER))?;
+        let identity = present.identify_for(editor, Purpose::Any, now).ok().map(|editor| editor.identity);
         let rule = identity.as_ref().and_then(|identity| present.book.explain(identity.as_str(), &ADMINISTER));
         let described = edit::describe(&change);
         let next = self.check_level().and_then(|()| edit::next(&present.policy, id, change, now, random::any()));

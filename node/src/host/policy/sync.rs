@@ -9,8 +9,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 use wardlock_placement::{NodeId, PLACEMENT};
 use wardlock_wire::{
-    Body, Lane, Response,
+    Lane,
     access::{PolicySync, PolicyUpdate, QuotaUse},
+    internal::{Body, Response},
     policy::Policy,
 };
 
@@ -54,7 +55,7 @@ async fn sync(policies: &Arc<Policies>, mut saved: u64, counted: &Counted) {
         }
         let used = present.as_ref().map(|present| counted.of(present.rules.policy.version)).unwrap_or_default();
         let (sent, request) = (clock.now(), Body::PolicySync(PolicySync { known: saved, used: used.clone() }));
-        let update = match timeout(TIMEOUT, policies.cx.parts.transport.call(asked, Lane::Client, request)).await {
+        let update = match timeout(TIMEOUT, policies.cx.parts.transport.send(asked, Lane::Client, request)).await {
             Ok(Ok(Response::PolicyUpdate(update))) => *update,
             _ => PolicyUpdate { newer: None, totals: None, leader: None },
         };

@@ -3,7 +3,7 @@
 use std::{io, sync::Mutex};
 
 use wardlock_client::{SessionState, internal::finishing};
-use wardlock_machine::{Acquire, Kind, Millis, Secret};
+use wardlock_machine::{Kind, Millis, Secret, internal::Acquire};
 use wardlock_wire::access::Credential;
 
 use super::*;
@@ -104,7 +104,12 @@ fn a_guard_learns_of_a_break_after_its_rule_is_gone() {
         let session = guarded.client("a").await.session("worker").open().await.unwrap();
         let guards = session.locks(["a/{t}1", "a/{t}2"]).acquire().await.unwrap();
         guarded.apply(&TEAMS.replace("\"write * a/*\", ", "")).await;
-        guarded.admin.raw().write(Command::Break { key: key("a/{t}1"), reason: String::new() }, TIMEOUT).await.unwrap();
+        guarded
+            .admin
+            .shards()
+            .write(Command::Break { key: key("a/{t}1"), reason: String::new() }, TIMEOUT)
+            .await
+            .unwrap();
         sleep(4 * SECOND).await;
         assert_eq!(guards.iter().map(|guard| guard.is_held()).collect::<Vec<_>>(), [false, true]);
     });
@@ -161,8 +166,8 @@ fn an_expired_token_finishes_its_own_work_and_starts_nothing() {
         let foreign = open_session(&guarded.admin, 600_000).await;
         sleep(10 * SECOND).await;
 
-        client.raw().cancel_acquire(late.clone());
-        client.raw().cancel_acquire(lock_request(&client, session, "a/unseen", 0));
+        client.shards().cancel_acquire(late.clone());
+        client.shards().cancel_acquire(lock_request(&client, session, "a/unseen", 0));
         sleep(SECOND).await;
         assert_eq!(holder_count(&guarded.admin, "a/late").await, 0, "the grant whose answer was lost");
 
@@ -174,7 +179,7 @@ fn an_expired_token_finishes_its_own_work_and_starts_nothing() {
             Command::Renew { request, key: key("a/kept"), lock_id, lease: Some(Millis(60_000)) },
             Command::CloseSession { session: foreign },
         ] {
-            assert_eq!(marked.raw().write(command, TIMEOUT).await, Err(Error::CredentialExpired));
+            assert_eq!(marked.shards().write(command, TIMEOUT).await, Err(Error::CredentialExpired));
         }
         assert_eq!(marked.raw().keep_alive(session, TIMEOUT).await, Err(Error::CredentialExpired));
         assert_eq!(marked.object(key("a/kept"), TIMEOUT).await, Err(Error::CredentialExpired));

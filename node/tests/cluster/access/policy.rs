@@ -1,10 +1,13 @@
 //! The way of a policy to the nodes, and from an open cluster to a closed one.
 
 use wardlock_client::OrderError;
-use wardlock_link::CallError;
-use wardlock_machine::{Millis, Query, RangeEpoch};
+use wardlock_link::internal::CallError;
+use wardlock_machine::{Millis, RangeEpoch, internal::Query};
 use wardlock_placement::{GroupId, Level, NodeId, PLACEMENT};
-use wardlock_wire::{Body, Lane, Op, Refusal};
+use wardlock_wire::{
+    Lane,
+    internal::{Body, Op, Refusal},
+};
 
 use super::*;
 use crate::support::{key, paused};
@@ -14,7 +17,7 @@ async fn ask(cluster: &Cluster, node: NodeId, identity: &str) -> Result<(), Call
     let query = Query::Configs { prefix: "a/".to_owned(), after: None, limit: 1 };
     let (group, epoch, op) = (GroupId(1), RangeEpoch(1), Op::Stale { query, max_age_ms: None });
     let transport = cluster.network.attach_named_client(7, identity);
-    transport.call(node, Lane::Client, Body::Shard { group, epoch, timeout_ms: 1_000, op }).await.map(drop)
+    transport.send(node, Lane::Client, Body::Shard { group, epoch, timeout_ms: 1_000, op }).await.map(drop)
 }
 
 #[test]
@@ -47,7 +50,7 @@ fn a_node_without_a_confirmation_serves_reads_and_no_operator() {
         cluster.network.cut(cut_off, leader);
         sleep(Duration::from_secs(4)).await;
         let transfer = Body::Transfer { group: GroupId(1), to: third };
-        let ordered = cluster.network.attach_named_client(8, "admin").call(cut_off, Lane::Client, transfer).await;
+        let ordered = cluster.network.attach_named_client(8, "admin").send(cut_off, Lane::Client, transfer).await;
         assert_eq!((ordered, ask(cluster, cut_off, "a").await), (Err(Refusal::PolicyUnconfirmed.into()), Ok(())));
 
         guarded.edit(Edit::Revoke(name("a"))).await;
@@ -81,7 +84,7 @@ fn all_nodes_have_a_change_within_a_second_and_a_new_node_before_it_serves() {
 #[test]
 fn the_first_policy_needs_all_nodes_and_raises_the_level() {
     paused(async {
-        let mut guarded = Guarded::off().await;
+        let mut guarded = Guarded::around(Cluster::upgraded().await).await;
         let observe = || Edit::SetMode { mode: AccessMode::Observe, trial: None };
         guarded.cluster.stop_node(NodeId(3)).await;
         sleep(Duration::from_secs(5)).await;

@@ -94,9 +94,9 @@ fn holders_keep_their_locks_and_waiters_lose_their_places() {
         second.await.unwrap().unwrap();
 
         let (key, lock_id): (Key, _) = (key("a/x"), own.lock_id);
-        assert_denied(a.raw().write(acquire(&a, session, "a/y", 0), TIMEOUT).await);
+        assert_denied(a.shards().write(acquire(&a, session, "a/y", 0), TIMEOUT).await);
         assert_eq!(a.raw().keep_alive(session, TIMEOUT).await, Ok(KeptAlive::Alive));
-        let renewed = a.raw().write(
+        let renewed = a.shards().write(
             Command::Renew { request: a.raw().new_request_id(), key: key.clone(), lock_id, lease: None },
             TIMEOUT,
         );

@@ -15,8 +15,8 @@
 //! ```
 
 mod access;
+pub(crate) mod cluster;
 mod deadlocks;
-pub(crate) mod delays;
 mod members;
 mod stats;
 

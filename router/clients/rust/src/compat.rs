@@ -1,5 +1,9 @@
-//! The names of version 0.1.0 that have changed, so that programs written for it still compile. All are hidden from
-//! the documentation, and each deprecation warning gives the new name.
+//! What is kept for the programs of earlier releases: the calls with the frozen types in [`raw`], and here the names of
+//! version 0.1.0 that have changed. These are hidden from the documentation, and each deprecation warning gives the new name.
+
+#![allow(clippy::disallowed_methods, reason = "the old names lead to the released calls")]
+
+pub(crate) mod raw;
 
 use std::{sync::Arc, time::Duration};
 

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 use futures_util::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, interval_at};
 use wardlock_link::{
-    CallError, Rejection,
+    Rejection,
     quic::{BindError, DialError, Endpoint, LinkConfig},
     tls::{Identity, TlsError},
 };
@@ -165,8 +165,8 @@ impl Dialer for Endpoint {
         Endpoint::remove_peer(self, node);
     }
 
-    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
-        self.dial_seed(address).map_err(|error| CallError::NotSent(error.to_string())).boxed()
+    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>> {
+        self.dial_seed(address).map_err(|error| wardlock_link::CallError::NotSent(error.to_string())).boxed()
     }
 
     /// The address can also be the URL of a gateway, which names the nodes.

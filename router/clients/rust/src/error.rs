@@ -5,7 +5,8 @@ pub(crate) mod text;
 use std::{fmt::Display, time::Duration};
 
 use wardlock_link::Rejection;
-use wardlock_protocol::NameError;
+use wardlock_protocol::{Millis, NameError};
+use wardlock_wire::internal::Refusal;
 
 /// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,6 +68,14 @@ pub enum Error {
     /// Nothing was changed: the client is [closed](crate::Client::close). Create a new one.
     #[error("the client is closed")]
     Closed,
+    /// Nothing was changed: the TTL of a new session exceeds the cluster's maximum. Only Wardlock's own crates get this;
+    /// a program gets [`Error::Malformed`] with the same message.
+    #[doc(hidden)]
+    #[error("malformed: {}", Refusal::TtlTooLong { max: *.max })]
+    TtlTooLong {
+        /// The longest TTL.
+        max: Millis,
+    },
 }
 
 /// The beginning of the message for a refused certificate.

@@ -66,6 +66,7 @@ pub mod raw;
 mod routing;
 mod services;
 mod session;
+mod shards;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -110,18 +111,19 @@ pub use self::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        admin::delays::node_delays,
+        admin::cluster::{delays, finalize},
         background::in_background,
         client::with_clocks,
         clock::{WallClock, less_drift},
+        compat::raw::{finishing, node_delays, split_bearer},
         connect::{address::split_host_port, gateway::fetch},
         election::{
             LeaderChange, LeaderTracker,
             source::{ElectionSource, EventSource},
         },
         error::text::{blocked_text, limit_text},
-        routing::credentials::{finishing, split_bearer},
         routing::retry_budget::failing_fast,
+        shards::Shards,
         watch::pattern_index::PatternIndex,
         work::record_run,
     };

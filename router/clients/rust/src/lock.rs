@@ -6,7 +6,10 @@ mod inspect;
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
-use wardlock_protocol::{Acquire, Command, Grant, Key, Kind, Metadata, Millis, Mode, Name, Outcome, check_path};
+use wardlock_protocol::{
+    Grant, Key, Kind, Metadata, Millis, Mode, Name, check_path,
+    internal::{Acquire, Command, Outcome},
+};
 
 pub use self::error::LockError;
 use crate::{
@@ -224,9 +227,6 @@ impl<'a> Lock<'a> {
         }
         let open = session.requests().begin().with_claim(claim.cloned());
         let acquire = Acquire {
-            session: session.id(),
-            request: open.id(),
-            key: key.clone(),
             mode: self.mode,
             lease: self.lease.map(to_millis),
             wait: to_millis(self.wait),
@@ -234,6 +234,7 @@ impl<'a> Lock<'a> {
             lock_delay: to_millis(self.lock_delay),
             metadata: self.metadata,
             value: self.value,
+            ..Acquire::new(session.id(), open.id(), key.clone())
         };
         let timeout = self.timeout.unwrap_or(default_timeout(self.wait));
         let clock = &session.client().router().clock;
@@ -285,7 +286,7 @@ pub(crate) async fn wait_for_grant(session: &Session, command: Command, timeout:
     let mut is_queued = false;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        let answer = session.client().raw().write(command.clone(), left).await;
+        let answer = session.client().shards().write(command.clone(), left).await;
         // A queued request can still be granted, even if its repeat has changed nothing.
         if is_queued && answer.as_ref().is_err_and(Error::is_transient) {
             return Err(Error::OutcomeUnknown.into());

@@ -9,7 +9,9 @@ mod single_flight;
 use std::{fmt, future::Future, ops::Index, sync::Arc, time::Duration};
 
 use futures_util::future::{join_all, select_all};
-use wardlock_protocol::{FailedMember, Key, Member, Metadata, Mode, Name, Outcome, Token, limits};
+use wardlock_protocol::{
+    self as released, FailedMember, Key, Member, Metadata, Mode, Name, Token, internal::Outcome, limits,
+};
 
 pub use self::coordinator::{AcquiredLock, AcquiredSet, LockSetRequest};
 pub use self::error::AcquireSetError;
@@ -253,10 +255,10 @@ impl<'a> LockSet<'a> {
 
 fn refused(session: &Session, why: AcquireSetError) -> SetError {
     match why {
-        AcquireSetError::Refused(Outcome::Hindered(FailedMember { key, why })) => {
+        AcquireSetError::Refused(released::Outcome::Hindered(FailedMember { key, why })) => {
             SetError { name: Some(key.name.to_string()), why: refusal(session, why.into()) }
         }
-        AcquireSetError::Refused(outcome) => refusal(session, outcome).into(),
+        AcquireSetError::Refused(outcome) => refusal(session, outcome.into()).into(),
         AcquireSetError::Call(error) => error.into(),
         AcquireSetError::Gone => LockError::Expired.into(),
     }

@@ -36,9 +36,12 @@ use tokio::{
     sync::{Notify, watch},
     time::timeout,
 };
-use wardlock_link::{CallError, PendingReply, Rejection, Transport, log_queue, quic::DialError, random};
+use wardlock_link::{Rejection, Transport, internal::PendingReply, log_queue, quic::DialError, random};
 use wardlock_placement::{MapVersion, NodeId, ShardMap};
-use wardlock_wire::{Body, Lane, Response};
+use wardlock_wire::{
+    Lane,
+    internal::{Body, Response},
+};
 
 use self::{
     credentials::Credentials,
@@ -73,7 +76,7 @@ pub trait Dialer: Transport {
 
     /// Connects to an address, and learns from the certificate which node answers there. Calls to that node then work
     /// for a moment at least; [`Dialer::set_peer`] makes them work for long.
-    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>>;
+    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>>;
 
     /// Like [`Dialer::connect_seed`], with an error that tells a rejection from silence. The default reports every
     /// failure as silence.
@@ -92,16 +95,20 @@ pub trait Dialer: Transport {
 pub struct DirectDialer(pub Arc<dyn Transport>);
 
 impl Transport for DirectDialer {
-    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
-        self.0.call(to, lane, body)
+    wardlock_link::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+        self.0.send(to, lane, body)
     }
 }
 
 impl Dialer for DirectDialer {
     fn set_peer(&self, _: NodeId, _: String) {}
 
-    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
-        let node = address.parse().map_err(|_| CallError::NotSent(format!("{address:?} is not a node's number")));
+    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>> {
+        let node = address
+            .parse()
+            .map_err(|_| wardlock_link::CallError::NotSent(format!("{address:?} is not a node's number")));
         ready(node).boxed()
     }
 }
@@ -347,7 +354,7 @@ impl ShardRouter {
 
     async fn ask_for_map(&self, node: NodeId, known: MapVersion, wait: Duration) -> Result<Option<ShardMap>, Error> {
         let body = Body::Map { known, wait_ms: millis(wait) };
-        let answered = timeout(wait + SILENCE, self.dialer.call(node, Lane::Client, body)).await;
+        let answered = timeout(wait + SILENCE, self.dialer.send(node, Lane::Client, body)).await;
         match answered.map(|answered| answered.map(Response::into_map)) {
             Ok(Ok(Ok(map))) => Ok(map),
             Ok(Ok(_)) => {

@@ -17,8 +17,11 @@ use std::{
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use wardlock_protocol::{ClientInfo, Command, Limit, Metadata, Millis, Outcome, SERIAL, SessionId};
-use wardlock_wire::Op;
+use wardlock_protocol::{
+    ClientInfo, Limit, Metadata, Millis, SERIAL, SessionId,
+    internal::{Command, Outcome},
+};
+use wardlock_wire::internal::Op;
 
 use self::{
     cleanup::CleanupJob,
@@ -129,7 +132,8 @@ impl SessionBuilder {
             ClientInfo { client_id: self.client_id, ttl: Millis(ttl.as_millis() as u64), metadata: self.metadata };
         let id = client.raw().new_session_id();
         let sent = client.router().clock.now();
-        match client.raw().write(Command::OpenSession { session: id, holder: holder.clone() }, TIMEOUT).await? {
+        let open = Command::OpenSession { session: id, holder: holder.clone() };
+        match client.shards().write(open, TIMEOUT).await.map_err(Error::into_released)? {
             Outcome::Opened { .. } => {}
             Outcome::Limit(limit) => return Err(OpenError::Limit(limit)),
             Outcome::Closing | Outcome::Ended => return Err(OpenError::TooSlow),
@@ -280,7 +284,7 @@ impl Session {
 
     /// After an error, the cleanup task goes on with this.
     async fn end_now(&self) -> Result<(), Error> {
-        let outcome = self.client().raw().finish(Command::CloseSession { session: self.id() }, TIMEOUT).await;
+        let outcome = self.client().shards().finish(Command::CloseSession { session: self.id() }, TIMEOUT).await;
         // Guards can keep the session from being dropped for long.
         let was_closed = self.inner.closed.swap(true, Ordering::Relaxed);
         if outcome.is_err() && !was_closed {

@@ -26,8 +26,8 @@ use futures_util::{
 };
 use wardlock_link::random;
 use wardlock_placement::{GroupId, hash_tag};
-use wardlock_protocol::*;
-use wardlock_wire::{Op, Response};
+use wardlock_protocol::internal::*;
+use wardlock_wire::internal::{Op, Response};
 
 pub(crate) use self::feed::Feeds;
 pub use self::token::{ParseTokenError, WatchToken};

@@ -3,7 +3,10 @@
 use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use wardlock_link::random;
-use wardlock_protocol::{Acquire, ClientInfo, Command, Key, Metadata, Millis, Mode, Name, Outcome};
+use wardlock_protocol::{
+    ClientInfo, Key, Metadata, Millis, Name,
+    internal::{Acquire, Command, Outcome},
+};
 
 use crate::{
     Client, Election, Error, Guard, Leadership, Lock, LockError, SessionState,
@@ -106,19 +109,12 @@ pub async fn record_run(guard: &Guard, at_least: Duration) -> Result<(), LockErr
     let holder =
         ClientInfo { client_id: owner.client_id().to_owned(), ttl: to_millis(owner.ttl()), metadata: Metadata::new() };
     let acquire = Acquire {
-        session,
-        request: raw.new_request_id(),
-        key,
-        mode: Mode::Exclusive,
         lease: Some(MIN_LEASE),
-        wait: Millis(0),
-        priority: 0,
         lock_delay: to_millis(at_least),
-        metadata: Metadata::new(),
-        value: None,
+        ..Acquire::new(session, raw.new_request_id(), key)
     };
     for command in [Command::OpenSession { session, holder }, Command::Acquire(acquire)] {
-        match raw.write(command, TIMEOUT).await? {
+        match owner.client().shards().write(command, TIMEOUT).await.map_err(crate::Error::into_released)? {
             // The retry of a granted request finds it expired.
             Outcome::Opened { .. } | Outcome::Granted(_) | Outcome::Expired => {}
             // This says nothing about the session of the guard.

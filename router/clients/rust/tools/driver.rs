@@ -17,12 +17,14 @@ use wardlock_client::{
     raw::{
         Dialer,
         link::{
-            CallError, PendingReply, Rejection, Transport,
+            Rejection, Transport,
             quic::{DialError, Endpoint, LinkConfig},
         },
-        wire::{ANY_CLUSTER, Body, Lane},
+        wire::{ANY_CLUSTER, Lane},
     },
 };
+use wardlock_link::internal::PendingReply;
+use wardlock_wire::internal::Body;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The wait of a command that names no limit.
@@ -362,8 +364,10 @@ struct Relayed {
 }
 
 impl Transport for Relayed {
-    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
-        self.endpoint.call(to, lane, body)
+    wardlock_link::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+        self.endpoint.send(to, lane, body)
     }
 }
 
@@ -372,7 +376,7 @@ impl Dialer for Relayed {
         self.endpoint.set_peer(node, self.relays[address].as_str().expect("every node has a relay").to_owned());
     }
 
-    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
+    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>> {
         Dialer::connect_seed(&self.endpoint, address)
     }
 

@@ -8,10 +8,15 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until},
 };
-use wardlock_wire::{Lane, Message, frame::Decoder};
+use wardlock_placement::Level;
+use wardlock_wire::{
+    Lane,
+    frame::Decoder,
+    internal::{Message, legacy},
+};
 
 use super::{Fate, MemoryNetwork, Party, QUEUE, ReplyPath};
-use crate::{CallError, Peer, Replier, pending::Pending};
+use crate::{Peer, Replier, internal::CallError, pending::Pending};
 
 /// A message under way.
 #[derive(Clone)]
@@ -31,6 +36,8 @@ pub(super) struct Parcel {
 pub(super) struct Call {
     pub(super) pending: Arc<Pending>,
     pub(super) id: u64,
+    /// The highest level that both parties read when it was sent.
+    pub(super) level: Level,
 }
 
 /// Starts the task for one direction. It ends when the sender is dropped.
@@ -85,15 +92,16 @@ pub(super) fn lose(network: &MemoryNetwork, call: Call) {
     let lost_after = network.lock().lost_after;
     tokio::spawn(async move {
         tokio::time::sleep(lost_after).await;
-        call.pending.complete(call.id, Err(CallError::Lost));
+        call.pending.settle(call.id, Err(CallError::Lost));
     });
 }
 
 fn deliver(network: &MemoryNetwork, from: Party, to: Party, mut parcel: Parcel) {
     let lane = parcel.lane;
-    let decoded = Decoder::new(lane.frame_bytes()).next(&mut parcel.bytes);
+    let decoded = Decoder::new(lane.frame_bytes()).decode(&mut parcel.bytes);
     assert!(parcel.bytes.is_empty(), "a parcel is one frame");
-    let pending = parcel.call.pending;
+    let Call { pending, level, .. } = parcel.call;
+    let is_earlier = level < Level::EXTENSIBLE;
     if !pending.is_open() {
         // One of the parties was detached, which has completed the call.
         return;
@@ -107,12 +115,16 @@ fn deliver(network: &MemoryNetwork, from: Party, to: Party, mut parcel: Parcel) 
             };
             let client = sender.client.map(|client| client.at(&receiver));
             let peer = Peer { node, connection: sender.connection, client };
-            let sink = Arc::new(ReplyPath { network: network.clone(), from: to, to: from, lane, pending });
+            let sink = Arc::new(ReplyPath { network: network.clone(), from: to, to: from, lane, level, pending });
+            let body = if is_earlier { legacy::read_call(body) } else { body };
             if let Some(service) = receiver.service {
-                service.call(&peer, body, Replier::new(sink, id, sender.connection));
+                service.handle(&peer, body, Replier::new(sink, id, sender.connection));
             }
         }
-        Ok(Some(Message::Reply { id, result })) => pending.complete(id, result.map_err(Into::into)),
+        Ok(Some(Message::Reply { id, result })) => {
+            let result = if is_earlier { legacy::read_reply(result) } else { result };
+            pending.settle(id, result.map_err(Into::into));
+        }
         decoded => panic!("the codec cannot read its own frame: {decoded:?}"),
     }
 }

@@ -16,7 +16,12 @@ use bytes::BytesMut;
 use quinn::{ConnectionError, RecvStream, SendStream};
 use tokio::{io::AsyncReadExt, task::JoinSet};
 use wardlock_placement::{Level, Lineage};
-use wardlock_wire::{Body, ClientCertificate, Lane, Message, Refusal, access::Proof, frame::Decoder};
+use wardlock_wire::{
+    ClientCertificate, Lane,
+    access::Proof,
+    frame::Decoder,
+    internal::{Body, Message, Refusal, legacy},
+};
 
 use super::{
     DialError, Shared,
@@ -28,7 +33,11 @@ use super::{
     settings,
 };
 use crate::{
-    CallError, CallHandler, Peer, PendingReply, Replier, address_shares::Place, log_queue, pending::Pending,
+    CallHandler, Peer, Replier,
+    address_shares::Place,
+    internal::{CallError, PendingReply},
+    log_queue,
+    pending::Pending,
     wakeups::batched,
 };
 
@@ -126,22 +135,22 @@ impl Connection {
         };
         if self.level < Level::LATEST && body.level() > self.level {
             // A cluster with such a node has no policy, so all clients with a certificate are equal.
-            if let Body::For(credential, call) = body
+            if let Body::For(credential, call) | Body::Finish(credential, call) = body
                 && credential.proof != Proof::Nothing
             {
                 return self.call(lane, &Body::from((**call).clone()));
             }
-            let why = "the node runs an older version, which cannot do this: upgrade all nodes";
-            return PendingReply::failed(Refusal::NotAllowed(why.into()).into());
+            return PendingReply::failed(Refusal::NotAllowed(legacy::TOO_OLD.into()).into());
         }
         if outgoing.sheds(body) {
             return PendingReply::failed(Refusal::Overloaded.into());
         }
-        let waiting = match self.pending.enter() {
+        let waiting = match self.pending.begin() {
             Ok(waiting) => waiting,
             Err(error) => return PendingReply::failed(error),
         };
-        match outgoing.call(waiting.id(), body) {
+        let earlier = if self.level < Level::EXTENSIBLE { legacy::write_call(body) } else { None };
+        match outgoing.call(waiting.id(), earlier.as_ref().unwrap_or(body)) {
             Ok(()) => PendingReply::sent(waiting),
             Err(error) => PendingReply::failed(CallError::NotSent(error.to_string())),
         }
@@ -177,13 +186,16 @@ impl Connection {
 
     /// Handles a message.
     fn dispatch(&self, service: &dyn CallHandler, sink: &Arc<Outgoing>, message: Message) -> Result<(), &'static str> {
+        let is_earlier = self.level < Level::EXTENSIBLE;
         match message {
             Message::Call { id, body } => {
-                service.call(&self.peer, body, Replier::new(sink.clone(), id, self.peer.connection));
+                let body = if is_earlier { legacy::read_call(body) } else { body };
+                service.handle(&self.peer, body, Replier::new(sink.clone(), id, self.peer.connection));
                 Ok(())
             }
             Message::Reply { id, result } => {
-                self.pending.complete(id, result.map_err(Into::into));
+                let result = if is_earlier { legacy::read_reply(result) } else { result };
+                self.pending.settle(id, result.map_err(Into::into));
                 Ok(())
             }
             Message::Hello(_) | Message::Greeting(..) | Message::NodeHello(..) => Err("a second hello"),
@@ -291,7 +303,7 @@ async fn frames(
     let limit = if connection.peer.node.is_some() { lane.frame_bytes() } else { lane.call_bytes() };
     let decoder = Decoder::new(limit);
     loop {
-        while let Some(message) = decoder.next(&mut buffer).map_err(|error| error.to_string())? {
+        while let Some(message) = decoder.decode(&mut buffer).map_err(|error| error.to_string())? {
             connection.dispatch(&*shared.service, sink, message)?;
         }
         if buffer.is_empty() && buffer.capacity() > KEEP_BYTES {

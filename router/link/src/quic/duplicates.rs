@@ -19,10 +19,10 @@ use std::{
 use quinn::{ConnectionError, VarInt};
 use tokio::sync::watch;
 use wardlock_placement::{MapVersion, NodeId};
-use wardlock_wire::{Body, Lane, Starts};
+use wardlock_wire::{Lane, Starts, internal::Body};
 
 use super::{Shared, code::CloseCode, hello::Unacceptable};
-use crate::CallError;
+use crate::internal::CallError;
 
 /// An endpoint's knowledge of duplicates.
 #[derive(Default)]

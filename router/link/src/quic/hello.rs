@@ -10,8 +10,9 @@ use tokio::io::AsyncReadExt;
 use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_protocol::Name;
 use wardlock_wire::{
-    ANY_CLUSTER, Hello, Lane, Message, Starts, VERSION,
+    ANY_CLUSTER, Hello, Lane, Starts, VERSION,
     frame::{self, Decoder},
+    internal::Message,
 };
 
 use super::{
@@ -101,7 +102,7 @@ async fn send_hello(connection: &Connection, own: &Shared, to: Option<NodeId>) -
         (Some(lineage), _) if level(connection) > Level::FIRST => Message::Greeting(hello, lineage),
         _ => Message::Hello(hello),
     };
-    frame::encode(&hello, Lane::Urgent.frame_bytes(), &mut bytes)
+    frame::write(&hello, Lane::Urgent.frame_bytes(), &mut bytes)
         .map_err(|error| DialError::Refused(error.to_string()))?;
     match stream.write_all(&bytes).await {
         Ok(()) => Ok(stream),
@@ -125,7 +126,7 @@ async fn read_hello(connection: &Connection, own: &Shared) -> Result<(Greeting, 
     let decoder = Decoder::new(Lane::Urgent.frame_bytes());
     let mut buffer = BytesMut::new();
     loop {
-        let greeting = match decoder.next(&mut buffer) {
+        let greeting = match decoder.decode(&mut buffer) {
             Ok(Some(Message::Hello(hello))) => Some((hello, None, None)),
             Ok(Some(Message::Greeting(hello, lineage))) => Some((hello, Some(lineage), None)),
             Ok(Some(Message::NodeHello(hello, lineage, starts))) => Some((hello, lineage, Some(*starts))),

@@ -21,8 +21,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::Notify;
 use wardlock_placement::Level;
 use wardlock_wire::{
-    Body, Lane, Message, Refusal, Response, frame,
-    internal::{is_urgent, operation},
+    Lane, frame,
+    internal::{Body, Message, Refusal, Response, is_urgent, legacy, operation},
 };
 
 use super::{
@@ -125,7 +125,7 @@ impl Outgoing {
 
     /// Queues a call.
     pub(super) fn call(&self, id: u64, body: &Body) -> Result<(), Unqueued> {
-        self.push(|buffer| frame::encode_call(id, body, self.call_bytes, buffer), |_| call_limit(self.lane))
+        self.push(|buffer| frame::write_call(id, body, self.call_bytes, buffer), |_| call_limit(self.lane))
     }
 
     /// See promise 3.
@@ -198,18 +198,19 @@ impl Outgoing {
 }
 
 impl ReplySink for Outgoing {
+    crate::internal::released_methods!(ReplySink);
+
     fn is_congested(&self) -> bool {
         let queue = self.lock();
         queue.bytes.len() + queue.writing >= CONGESTED_BYTES
     }
 
-    fn reply(&self, id: u64, result: Result<Response, Refusal>) {
-        let result = if self.level == Level::FIRST { result.and_then(Response::at_first_level) } else { result };
-        let result = if self.level < Level::ACCESS { result.map_err(Refusal::below_access_level) } else { result };
+    fn deliver(&self, id: u64, result: Result<Response, Refusal>) {
+        let result = legacy::write_reply(result, self.level);
         let limit = self.lane.frame_bytes();
         let reply = |result| {
             self.push(
-                |buffer| frame::encode(&Message::Reply { id, result }, limit, buffer),
+                |buffer| frame::write(&Message::Reply { id, result }, limit, buffer),
                 |length| reply_limit(self.lane, length),
             )
         };

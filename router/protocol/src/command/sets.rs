@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Blocked, Grant, Limit, Metadata, Mode, Outcome};
+use super::{Blocked, Grant, Limit, Metadata, Mode};
 use crate::ids::*;
 
 /// Reserves one shard's part of a set. A reserved lock is kept free for the set until the set claims it
@@ -81,17 +81,4 @@ pub enum MemberFailure {
     },
     /// The request exceeds a bound of the shard.
     Limit(Limit),
-}
-
-impl From<MemberFailure> for Outcome {
-    /// The outcome that a request for this lock alone would get.
-    fn from(why: MemberFailure) -> Outcome {
-        match why {
-            MemberFailure::Held(by) => Outcome::Held(by),
-            MemberFailure::WaitTimeout(by) => Outcome::WaitTimeout(by),
-            MemberFailure::AlreadyHeld(grant) => Outcome::AlreadyHeld(*grant),
-            MemberFailure::Mismatch { mode } => Outcome::Mismatch { mode },
-            MemberFailure::Limit(limit) => Outcome::Limit(limit),
-        }
-    }
 }

@@ -16,7 +16,9 @@
 use http::{HeaderValue, header};
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::{
-    Answer, Change, Command, ConfigView, Configure, Configured, Key, Name, Outcome, Query, Version, limits,
+    Change, ConfigView, Configure, Configured, Key, Name, Version,
+    internal::{Answer, Command, Outcome, Query},
+    limits,
 };
 
 use self::value::{BYTES, document, file, plain};
@@ -231,7 +233,7 @@ impl<B: Backend> Api<B> {
     /// The stored versions of a path, newest first.
     async fn stored_versions(&self, path: &Name, call: &Call<'_>) -> Result<Vec<ConfigView>, Problem> {
         let query = Query::Versions { key: Key::config(path.clone()) };
-        match self.backend().read(query, call.left_to_begin()).await? {
+        match self.backend().query(query, call.left_to_begin()).await? {
             Answer::Versions(versions) => Ok(versions),
             _ => Err(Problem::unexpected_answer()),
         }
@@ -257,7 +259,7 @@ impl<B: Backend> Api<B> {
             let about = &about[..if attempt == 0 { 1 } else { 2 }];
             let request = call.request(op, about, &content).unwrap_or_else(|| self.backend().random_key());
             let ask = Configure { request, key: Key::config(path.clone()), change: change.clone(), expected };
-            match self.backend().write(Command::Configure(ask), call.left()).await? {
+            match self.backend().execute(Command::Configure(ask), call.left()).await? {
                 Outcome::Configured(done) => return Ok((done, expected)),
                 Outcome::VersionMismatch { current } => expected = Some(condition.check(current, &change)?),
                 Outcome::NoConfig => {

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::{
-    Acquire, Answer, Command, Grant, Key, Kind, LockId, Millis, Mode, Name, Object, Outcome, Query, SessionId,
+    Grant, Key, Kind, LockId, Name, Object, SessionId,
+    internal::{Acquire, Answer, Command, Outcome, Query},
 };
 
 use super::{page_end, page_size};
@@ -106,16 +107,11 @@ impl<B: Backend> Api<B> {
         let request = self.request_id(call, "elect", session, &name, &(&candidate, wait, priority, &metadata));
         let key = Key::election(name);
         let acquire = Acquire {
-            session,
-            request,
-            key: key.clone(),
-            mode: Mode::Exclusive,
-            lease: None,
             wait,
             priority,
-            lock_delay: Millis(0),
             metadata,
             value: Some(candidate.clone()),
+            ..Acquire::new(session, request, key.clone())
         };
         if cancels {
             return self.cancel_acquire(acquire, call.timeout).await;
@@ -175,7 +171,7 @@ impl<B: Backend> Api<B> {
         let key = Key::election(name);
         let request = self.request_id(call, "proclaim", lock_id.session, &key.name, &(given_id, &value));
         let command = Command::Proclaim { request, key, lock_id, value };
-        match self.backend().write(command, call.timeout).await? {
+        match self.backend().execute(command, call.timeout).await? {
             Outcome::Renewed(grant) => Reply::ok(&ProclaimedDoc::from(&grant)),
             other => Err(call.refusal(other)),
         }
@@ -190,7 +186,7 @@ impl<B: Backend> Api<B> {
         let outcome = match given_id {
             Some(_) => self.release(request, key, lock_id, call).await?,
             // A late copy of this request must not end a later leadership of the session.
-            None => self.backend().write(Command::Release { request, key, lock_id }, call.timeout).await?,
+            None => self.backend().execute(Command::Release { request, key, lock_id }, call.timeout).await?,
         };
         match outcome {
             Outcome::Released => Reply::ok(&SUCCESS),

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::{
-    Acquire, Answer, Command, Key, Kind, LockId, Mode, Name, Object, Outcome, Query, RequestId, TreeMode,
+    Key, Kind, LockId, Mode, Name, Object, RequestId, TreeMode,
+    internal::{Acquire, Answer, Command, Outcome, Query},
 };
 
 use super::{history, page_end, page_size, trees::in_tree};
@@ -133,7 +134,8 @@ impl<B: Backend> Api<B> {
         let content = (mode, lease, wait, priority, lock_delay, &metadata);
         let request = self.request_id(call, "acquire", session, &name, &content);
         let key = Key::lock(name);
-        let acquire = Acquire { session, request, key, mode, lease, wait, priority, lock_delay, metadata, value: None };
+        let acquire =
+            Acquire { mode, lease, wait, priority, lock_delay, metadata, ..Acquire::new(session, request, key) };
         if cancels {
             // The box keeps the future of every other acquire small.
             return Box::pin(self.cancel_acquire(acquire, call.timeout)).await;
@@ -159,7 +161,7 @@ impl<B: Backend> Api<B> {
         let call = &call.numbered(request.seq, request.low)?;
         let request = self.request_id(call, "renew", lock_id.session, &name, &(lock_id, lease));
         let command = Command::Renew { request, key: Key::lock(name), lock_id, lease };
-        match self.backend().write(command, call.timeout).await? {
+        match self.backend().execute(command, call.timeout).await? {
             // A later renewal has shortened the lease, and the client of this retry would count on the longer one.
             Outcome::Renewed(grant) if call.may_be_retried() && grant.lease < lease => {
                 Err(call.refusal(Outcome::TooOld))
@@ -175,7 +177,7 @@ impl<B: Backend> Api<B> {
             Some(lock_id) => Command::BreakGrant { key, lock_id, reason },
             None => Command::Break { key, reason },
         };
-        match self.backend().write(command, call.timeout).await? {
+        match self.backend().execute(command, call.timeout).await? {
             Outcome::Broken(grants) if grants.is_empty() => Err(not_held(&name)),
             Outcome::Held(by) => {
                 let detail = "this grant has ended, and other sessions hold the lock now; nothing was changed";
@@ -229,7 +231,7 @@ impl<B: Backend> Api<B> {
         let timeout = call.timeout + Duration::from_millis(acquire.wait.0);
         let cancel = (!call.may_be_retried()).then(|| {
             let acquire = acquire.clone();
-            move || self.backend().cancel_acquire(acquire)
+            move || self.backend().abandon_acquire(acquire)
         });
         self.write_or_cancel(Command::Acquire(acquire), timeout, cancel)
     }
@@ -245,7 +247,7 @@ impl<B: Backend> Api<B> {
     ) -> Result<Outcome, Error> {
         let mut is_forgotten = false;
         loop {
-            match self.backend().write(Command::Release { request, key: key.clone(), lock_id }, call.timeout).await? {
+            match self.backend().execute(Command::Release { request, key: key.clone(), lock_id }, call.timeout).await? {
                 Outcome::TooOld if matches!(request, RequestId::Native { .. }) => {
                     (request, is_forgotten) = (RequestId::Keyed { key: self.backend().random_key() }, true);
                 }
@@ -259,7 +261,7 @@ impl<B: Backend> Api<B> {
     /// Takes an acquire out of the queue, or releases its grant. If it has not arrived yet, it will never be granted.
     pub(crate) async fn cancel_acquire(&self, acquire: Acquire, timeout: Duration) -> CallResult {
         let is_numbered = matches!(acquire.request, RequestId::Native { .. });
-        match self.backend().cancel_acquire_now(acquire, timeout).await? {
+        match self.backend().abandon_acquire_now(acquire, timeout).await? {
             // The cancel has other fields than its request, and the leader forgot it between its two steps. A retry works.
             Outcome::KeyReused if is_numbered => Err(Error::OutcomeUnknown.into()),
             refused @ (Outcome::KeyReused | Outcome::Closing | Outcome::Ended | Outcome::UnknownSession) => {
@@ -278,7 +280,7 @@ impl<B: Backend> Api<B> {
         cancel: Option<impl FnOnce() + Send>,
     ) -> Result<Outcome, Problem> {
         let mut cancel = CancelOnDrop(cancel);
-        let answer = self.backend().write(command, timeout).await;
+        let answer = self.backend().execute(command, timeout).await;
         if !matches!(answer, Ok(Outcome::Queued { .. }) | Err(Error::OutcomeUnknown)) {
             cancel.0 = None;
         }
@@ -287,7 +289,7 @@ impl<B: Backend> Api<B> {
 
     /// One lock or election, if it is in use.
     pub(crate) async fn object(&self, key: Key, timeout: Duration) -> Result<Option<Object>, Problem> {
-        match self.backend().read(Query::Object { key }, timeout).await? {
+        match self.backend().query(Query::Object { key }, timeout).await? {
             Answer::Object(object) => Ok(object),
             _ => Err(Problem::unexpected_answer()),
         }

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use wardlock_protocol::{Key, Member, Name, Outcome, RequestId, limits};
+use wardlock_protocol::{Key, Member, Name, RequestId, internal::Outcome, limits};
 
 use super::locks::lock_mode;
 use crate::{
@@ -121,7 +121,7 @@ impl<B: Backend> Api<B> {
             None => timeout(wait + call.left(), self.backend().acquire_set(set, None)).await,
         };
         match taken.unwrap_or(Err(Error::OutcomeUnknown.into())) {
-            Err(AcquireSetError::Refused(outcome)) => Err(call.refusal(outcome)),
+            Err(AcquireSetError::Refused(outcome)) => Err(call.refusal(outcome.into())),
             taken => Reply::ok(&GrantedSet::from(&taken?)),
         }
     }
@@ -163,7 +163,7 @@ impl<B: Backend> Api<B> {
 impl From<AcquireSetError> for Problem {
     fn from(error: AcquireSetError) -> Problem {
         match error {
-            AcquireSetError::Refused(other) => outcome::refusal(other),
+            AcquireSetError::Refused(other) => outcome::refusal(other.into()),
             AcquireSetError::Gone => outcome::refused(Code::Unavailable, error.to_string()),
             AcquireSetError::Call(error) => error.into(),
         }

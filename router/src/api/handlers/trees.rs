@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use wardlock_protocol::{Answer, Command, Convert, Grant, Key, Millis, Name, Outcome, Query, check_path};
+use wardlock_protocol::{
+    Convert, Grant, Key, Millis, Name, check_path,
+    internal::{Answer, Command, Outcome, Query},
+};
 
 use crate::{
     Error,
@@ -85,8 +88,9 @@ impl<B: Backend> Api<B> {
     async fn cancel_convert(&self, convert: Convert, timeout: Duration) -> CallResult {
         let cancel =
             Command::Cancel { session: convert.lock_id.session, request: convert.request, key: convert.key.clone() };
-        self.backend().write(cancel, timeout).await?;
-        match self.backend().finish(Command::Convert(Convert { wait: Millis(0), ..convert }), timeout).await {
+        self.backend().execute(cancel, timeout).await?;
+        match self.backend().execute_finishing(Command::Convert(Convert { wait: Millis(0), ..convert }), timeout).await
+        {
             Ok(Outcome::Granted(grant)) => Reply::ok(&Granted::from(&grant)),
             Ok(refused @ (Outcome::KeyReused | Outcome::Expired | Outcome::Foreign | Outcome::TooOld)) => {
                 Err(outcome::refusal(refused))

@@ -5,7 +5,7 @@
 //! in `failure`. Values are in JSON, as in the calls for the configuration.
 
 use serde::Deserialize;
-use wardlock_protocol::{Act, Compare, Key, Kind, Outcome, Step, Test, Txn, limits};
+use wardlock_protocol::{Act, Compare, Key, Kind, Step, Test, Txn, internal::Outcome, limits};
 
 use super::config::value;
 use crate::{

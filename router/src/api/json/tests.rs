@@ -1,6 +1,7 @@
 use proptest::{collection, option, prelude::*, sample::select};
 use wardlock_protocol::{
-    Blocked, Grant, Key, KeyTag, Millis, Mode, Name, Object, Outcome, Revision, Token, Trail, TreeMode, WallMs,
+    Blocked, Grant, Key, KeyTag, Millis, Mode, Name, Object, Revision, Token, Trail, TreeMode, WallMs,
+    internal::Outcome,
 };
 
 use super::*;

@@ -17,9 +17,9 @@ use anyhow::bail;
 use futures_util::future::{BoxFuture, join_all};
 use serde::Serialize;
 use wardlock_client::{Client, raw::Dialer};
-use wardlock_link::{CallError, PendingReply, Transport, quic, tls::Identity};
+use wardlock_link::{Transport, internal::PendingReply, quic, tls::Identity};
 use wardlock_placement::{NodeId, hash_name};
-use wardlock_wire::{ANY_CLUSTER, Body, Lane};
+use wardlock_wire::{ANY_CLUSTER, Lane, internal::Body};
 
 /// How long a node may take to return its status.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,15 +43,17 @@ struct Counted {
 }
 
 impl Transport for Counted {
-    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
-        self.ask(to, lane, &body)
+    wardlock_link::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+        self.send_borrowed(to, lane, &body)
     }
 
-    fn ask(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
+    fn send_borrowed(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
         if let Body::Shard { .. } = body {
             self.calls.fetch_add(1, Ordering::Relaxed);
         }
-        Transport::ask(&self.endpoint, to, lane, body)
+        Transport::send_borrowed(&self.endpoint, to, lane, body)
     }
 }
 
@@ -60,7 +62,7 @@ impl Dialer for Counted {
         Dialer::set_peer(&self.endpoint, node, address);
     }
 
-    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
+    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>> {
         Dialer::connect_seed(&self.endpoint, address)
     }
 }

@@ -23,7 +23,8 @@ use std::{
 use tokio::time::{Instant, sleep, timeout};
 use wardlock_client::{Client, Error};
 use wardlock_protocol::{
-    Acquire, ClientInfo, Command, Key, LockId, Metadata, Millis, Name as LockName, Outcome, RequestId, SessionId, Token,
+    ClientInfo, Key, LockId, Metadata, Millis, Name as LockName, RequestId, SessionId, Token,
+    internal::{Acquire, Command, Outcome},
 };
 use wardlock_wire::KeptAlive;
 
@@ -415,7 +416,7 @@ async fn attempt_natively(client: &Client, command: &Command) -> Settled {
         Command::Acquire(acquire) => Duration::from_millis(acquire.wait.0),
         _ => Duration::ZERO,
     };
-    match client.raw().write(command.clone(), ATTEMPT + wait).await {
+    match client.shards().write(command.clone(), ATTEMPT + wait).await {
         Ok(outcome) => Settled::Answer(outcome),
         Err(Error::OutcomeUnknown) => Settled::Unknown,
         Err(_) => Settled::Nothing,

@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use wardlock_protocol::{Answer, Query, Token};
+use wardlock_protocol::{
+    Token,
+    internal::{Answer, Query},
+};
 
 use super::{
     client::ATTEMPT,
@@ -60,7 +63,7 @@ impl ChaosContext {
             let now = history.now();
             (history.key(name), now, history.safety.reading(HistoryRecorder::check_number(name), now))
         };
-        let read = self.pool.any(rng).raw().read(Query::Object { key }, ATTEMPT).await;
+        let read = self.pool.any(rng).shards().read(Query::Object { key }, ATTEMPT).await;
         let mut history = self.history();
         let now = history.now();
         let Ok(Answer::Object(object)) = read else {

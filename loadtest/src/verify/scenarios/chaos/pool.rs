@@ -17,12 +17,13 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 use wardlock_client::{Client, raw::Dialer};
 use wardlock_link::{
-    CallError, PendingReply, Transport,
+    Transport,
+    internal::{CallError, PendingReply},
     quic::{Endpoint, LinkConfig},
     tls::Identity,
 };
 use wardlock_placement::NodeId;
-use wardlock_wire::{ANY_CLUSTER, Body, Lane};
+use wardlock_wire::{ANY_CLUSTER, Lane, internal::Body};
 
 use crate::bench::workload::FastRng;
 
@@ -107,12 +108,14 @@ fn refused() -> PendingReply {
 }
 
 impl Transport for Frozen {
-    fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
-        if self.refuses(&body) { refused() } else { self.endpoint.call(to, lane, body) }
+    wardlock_link::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+        if self.refuses(&body) { refused() } else { self.endpoint.send(to, lane, body) }
     }
 
-    fn ask(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
-        if self.refuses(body) { refused() } else { self.endpoint.ask(to, lane, body) }
+    fn send_borrowed(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
+        if self.refuses(body) { refused() } else { self.endpoint.send_borrowed(to, lane, body) }
     }
 }
 
@@ -121,7 +124,7 @@ impl Dialer for Frozen {
         Dialer::set_peer(&self.endpoint, node, address);
     }
 
-    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
+    fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>> {
         Dialer::connect_seed(&self.endpoint, address)
     }
 }

@@ -4,18 +4,16 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use wardlock_client::{Client, internal::node_delays};
-use wardlock_node::internal::Delays;
+use wardlock_client::{Client, internal::delays};
 use wardlock_placement::NodeId;
+use wardlock_wire::internal::Delays;
 
 use super::STATUS;
 
 /// Leaves out the nodes that do not answer, and those of earlier releases.
 pub(super) async fn ask(client: &Client) -> Vec<(NodeId, Delays)> {
     let nodes = Vec::from_iter(client.raw().shard_map().nodes.keys().copied());
-    let answers = nodes
-        .into_iter()
-        .map(|node| async move { Some((node, serde_json::from_str(&node_delays(client, node, STATUS).await?).ok()?)) });
+    let answers = nodes.into_iter().map(|node| async move { Some((node, delays(client, node, STATUS).await.ok()?)) });
     join_all(answers).await.into_iter().flatten().collect()
 }
 

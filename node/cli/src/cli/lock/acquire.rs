@@ -8,7 +8,7 @@ use wardlock_client::{
     Client, Error,
     raw::{AcquireSetError, AcquiredSet, LockSetRequest},
 };
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::http::documents;
 
 use crate::{
@@ -120,7 +120,7 @@ async fn acquire(
     if let [key] = keys {
         let (request, key) = (client.raw().new_request_id(), key.clone());
         let acquire = Acquire { lease, wait: millis(wait), metadata, mode, ..Acquire::new(session, request, key) };
-        return Ok(match client.raw().write(Command::Acquire(acquire), wait + TIMEOUT).await? {
+        return Ok(match client.shards().write(Command::Acquire(acquire), wait + TIMEOUT).await? {
             Outcome::Granted(grant) => Ok(Acquired::One(Box::new(grant))),
             outcome => Err(outcome),
         });
@@ -129,7 +129,7 @@ async fn acquire(
     let request = LockSetRequest { session, members, lease, wait, priority: 0, lock_delay: Millis(0), metadata };
     match client.raw().acquire_set(request, None).await {
         Ok(set) => Ok(Ok(Acquired::Set(set))),
-        Err(AcquireSetError::Refused(outcome)) => Ok(Err(outcome)),
+        Err(AcquireSetError::Refused(outcome)) => Ok(Err(outcome.into())),
         Err(AcquireSetError::Gone) => Ok(Err(Outcome::Expired)),
         Err(AcquireSetError::Call(error)) => Err(error),
     }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use wardlock_client::Client;
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_router::http::documents;
 
 use crate::{
@@ -138,7 +138,7 @@ pub(super) async fn convert(client: &Client, args: Convert, output: Format) -> R
         mode: args.mode,
         wait: remote::millis(wait),
     };
-    match client.raw().write(Command::Convert(convert), wait + TIMEOUT).await.map_err(Failure::error)? {
+    match client.shards().write(Command::Convert(convert), wait + TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Granted(grant) => {
             let text = || format!("lock id  {}\ntoken    {}", grant.lock_id, grant.lock_id.token);
             output::show(output, || view::grant(&grant), text)

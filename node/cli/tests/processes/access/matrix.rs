@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 use wardlock::access::rule::{KINDS, VERBS, is_possible};
 use wardlock_client::{Error, OrderError, WatchError};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_placement::Order;
 
 use super::*;
@@ -27,6 +27,9 @@ enum Entrance {
     Batch,
     Socket,
     Quic,
+    /// The commands of the etcd front, which a native client can send, too.
+    QuicReplace,
+    QuicNumber,
     CommandLine,
     Transaction,
     HttpWatch,
@@ -35,9 +38,22 @@ enum Entrance {
     Webhook,
 }
 
-const ENTRANCES: [Entrance; 10] = {
+const ENTRANCES: [Entrance; 12] = {
     use Entrance::*;
-    [Http, Batch, Socket, Quic, CommandLine, Transaction, HttpWatch, SocketWatch, QuicWatch, Webhook]
+    [
+        Http,
+        Batch,
+        Socket,
+        Quic,
+        QuicReplace,
+        QuicNumber,
+        CommandLine,
+        Transaction,
+        HttpWatch,
+        SocketWatch,
+        QuicWatch,
+        Webhook,
+    ]
 };
 
 fn rights() -> Vec<Right> {
@@ -104,9 +120,12 @@ impl Tester<'_> {
         let name = format!("{prefix}{}-{}-{entrance:?}", self.role, right.0);
         let session = json!({"clientId": "tester", "ttl": 600});
         let own = match entrance {
-            Entrance::Quic if right.0 == "write" => {
+            Entrance::QuicReplace | Entrance::QuicNumber if !matches!(right, ("write", "lock" | "election")) => {
+                return Ok(Attempt { name, own: String::new(), foreign: String::new() });
+            }
+            Entrance::Quic | Entrance::QuicReplace | Entrance::QuicNumber if right.0 == "write" => {
                 let (session, holder) = (self.client.raw().new_session_id(), holder());
-                let opening = self.client.raw().write(Command::OpenSession { session, holder }, TIMEOUT);
+                let opening = self.client.shards().write(Command::OpenSession { session, holder }, TIMEOUT);
                 self.runtime.block_on(opening).map(|_| true).or_else(by_error)?;
                 session.to_string()
             }
@@ -175,6 +194,19 @@ impl Tester<'_> {
                 socket(&call, body)
             }
             Entrance::Quic => self.runtime.block_on(self.quic(right, attempt)),
+            Entrance::QuicReplace | Entrance::QuicNumber => {
+                let session = attempt.own.parse().ok()?;
+                let key = Key { kind: kind(right), name: Name::new(name).unwrap() };
+                let by = Acquire {
+                    value: Some("a".into()),
+                    ..Acquire::new(session, self.client.raw().new_request_id(), key)
+                };
+                let command = match entrance {
+                    Entrance::QuicReplace => Command::ReplaceHolder { token: Token(1), by },
+                    _ => Command::NumberWaiter { session, key: by.key },
+                };
+                self.runtime.block_on(self.client.shards().write(command, TIMEOUT)).map(|_| true).or_else(by_error)
+            }
             Entrance::CommandLine => self.command_line(right, attempt),
             Entrance::Transaction => {
                 let txn = match right {
@@ -230,8 +262,8 @@ impl Tester<'_> {
         let (client, request) = (&self.client, wardlock_link::random::any());
         let key = || Key { kind: kind(right), name: Name::new(name).unwrap() };
         let (session, hook) = (own.parse().unwrap(), || Key::hook(Name::new(foreign).unwrap()));
-        let write = async |command| client.raw().write(command, TIMEOUT).await.map(|outcome| format!("{outcome:?}"));
-        let read = async |query| client.raw().read(query, TIMEOUT).await.map(|answer| format!("{answer:?}"));
+        let write = async |command| client.shards().write(command, TIMEOUT).await.map(|outcome| format!("{outcome:?}"));
+        let read = async |query| client.shards().read(query, TIMEOUT).await.map(|answer| format!("{answer:?}"));
         let one = Name::new("one").unwrap();
         let answer = match right {
             ("read", "lock" | "election") => read(Query::Object { key: key() }).await,

@@ -1,6 +1,6 @@
 //! Members of sets in the queues of their locks.
 
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{
     collections::table::SessionHandle,
@@ -28,16 +28,13 @@ impl LockManager {
         let SetPart { ask, since, .. } = self.sets.get(part).expect("invariant 16: the part of a member is stored");
         let priority = if stands == SetRole::Reserved { UPGRADE_PRIORITY } else { ask.priority };
         let acquire = Acquire {
-            session: ask.session,
-            request: ask.request,
-            key: entry.key.clone(),
             mode,
             lease: ask.lease,
             wait: ask.wait,
             priority,
             lock_delay: ask.lock_delay,
             metadata: ask.metadata.clone(),
-            value: None,
+            ..Acquire::new(ask.session, ask.request, entry.key.clone())
         };
         let waiter = Waiter {
             place: QueueOrder { priority, arrival: self.counters.arrival },

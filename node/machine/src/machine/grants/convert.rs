@@ -5,7 +5,7 @@
 //! ever, so the later one is refused.
 
 use super::GrantStatus;
-use wardlock_protocol::*;
+use wardlock_protocol::internal::*;
 
 use crate::{
     collections::table::{LockHandle, SessionHandle},
@@ -49,8 +49,8 @@ impl Machine {
             (GrantStatus::Holds(at), Some(attachment)) if !self.manager.attached[attachment].dropping => {
                 self.convert_held(at, attachment, ask, cx)
             }
-            (GrantStatus::Foreign, _) => self.answer(attachment, ask.request, CachedOutcome::Foreign, &ask.key),
-            _ => self.answer(attachment, ask.request, CachedOutcome::Expired, &ask.key),
+            (GrantStatus::Foreign, _) => self.store_outcome(attachment, ask.request, CachedOutcome::Foreign, &ask.key),
+            _ => self.store_outcome(attachment, ask.request, CachedOutcome::Expired, &ask.key),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The commands for one lock.
 
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use super::{Claim, Holding, are_of_one_kind, came_later, is_acquire, is_lease};
 use crate::{

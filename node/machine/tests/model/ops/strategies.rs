@@ -1,7 +1,7 @@
 //! Random histories.
 
 use proptest::{collection::vec, prelude::*, sample::Index};
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 
 use super::{Asks, Entry, History, Op, Passes, Picks, SESSIONS, Terms, Theme};
 use crate::{configs, hooks, services, sets};
@@ -125,6 +125,12 @@ fn op(theme: Theme) -> BoxedStrategy<Op> {
         4 => (0..=SESSIONS, shard()).prop_map(|(who, shard)| Op::Attach { who, shard }),
         4 => (who(), shard()).prop_map(|(who, shard)| Op::Detached { who, shard }),
     ];
+    let etcd = prop_oneof![
+        3 => (who(), on(), terms(theme), asks(theme)).prop_map(|(who, on, terms, asks)| Op::Spaced { who, on, terms, asks }),
+        4 => (who(), on(), picks(), terms(theme), asks(theme))
+            .prop_map(|(who, on, picks, terms, asks)| Op::Replace { who, on, picks, terms, asks }),
+        3 => (who(), on()).prop_map(|(who, on)| Op::Number { who, on }),
+    ];
     let convert = if matches!(theme, Theme::Trees | Theme::Crowd) { 30 } else { 6 };
     let back = if matches!(theme, Theme::Memory) { any::<u8>().boxed() } else { (0..40u8).boxed() };
     prop_oneof![
@@ -147,6 +153,8 @@ fn op(theme: Theme) -> BoxedStrategy<Op> {
         serve => services::act().prop_map(Op::Serve),
         together => sets::act(who(), terms(theme), asks(theme)).prop_map(Op::Set),
         configure => change,
+        8 => etcd,
+        1 => Just(Op::Trim),
         tick => Just(Op::Tick),
         come => going,
         home => home_ops,

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use wardlock_protocol::{Answer, ConfigView, Event, Grant, InstanceView, Key, Kind, Name, Object, Query, What, limits};
+use wardlock_protocol::{
+    ConfigView, Event, Grant, InstanceView, Key, Kind, Name, Object, What,
+    internal::{Answer, Query},
+    limits,
+};
 
 use crate::{Client, Error, routing::unpack::unpack};
 

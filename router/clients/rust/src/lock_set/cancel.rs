@@ -12,7 +12,11 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
-use wardlock_protocol::{Command, Key, Millis, Outcome, RequestId, Reserve, SessionId};
+use wardlock_protocol::{
+    self as released, Key, Millis, RequestId, Reserve, SessionId,
+    internal::{Command, Outcome},
+};
+use wardlock_wire::internal::outcome_into_released;
 
 use super::{
     AcquireSetError, LockSetRequest, SetId,
@@ -56,14 +60,14 @@ impl Raw<'_> {
         self.client.ready(TIMEOUT).await?;
         let ids = SetRequestIds::Given(id);
         let mut marker = first_part(self.client, &request, &ids, CANCELLED)?;
-        match (self.write(withdraw(&marker), TIMEOUT).await?, ids.fallback(CANCELLED)) {
+        match (self.client.shards().write(withdraw(&marker), TIMEOUT).await?, ids.fallback(CANCELLED)) {
             (Outcome::NotAttached, _) => {
                 self.client.attach(first_part(self.client, &request, &ids, ATTACH)?).await?;
-                self.finish(withdraw(&marker), TIMEOUT).await?;
+                self.client.shards().finish(withdraw(&marker), TIMEOUT).await?;
             }
             (Outcome::TooOld, Some(fallback)) => {
                 marker.command.request = fallback;
-                self.finish(withdraw(&marker), TIMEOUT).await?;
+                self.client.shards().finish(withdraw(&marker), TIMEOUT).await?;
             }
             _ => {}
         }
@@ -91,7 +95,7 @@ impl Client {
         }
         let marker = first_part(self, request, ids, CANCELLED + next.number)?;
         if self.marker(&marker).await? == Marker::Unset {
-            self.raw().finish(withdraw(&marker), TIMEOUT).await?;
+            self.shards().finish(withdraw(&marker), TIMEOUT).await?;
         } else {
             // Another call has begun the round, at an unknown time.
             next.after = last.after;
@@ -111,7 +115,7 @@ impl Client {
         first: &Part,
     ) -> Result<(), Error> {
         let marker = first_part(self, request, ids, REFUSED)?;
-        try_join_all([&marker, first].map(|part| self.raw().finish(withdraw(part), TIMEOUT))).await.map(drop)
+        try_join_all([&marker, first].map(|part| self.shards().finish(withdraw(part), TIMEOUT))).await.map(drop)
     }
 
     pub(super) async fn was_refused(&self, request: &LockSetRequest, ids: &SetRequestIds) -> Result<bool, Error> {
@@ -135,7 +139,7 @@ impl Client {
                 let found = try_join_all((next..NUMBERED_ROUNDS).map(|round| async move {
                     let mut part = first_part(self, request, ids, round)?;
                     part.command.continue_call();
-                    let outcome = self.raw().write(part.repeat(), TIMEOUT).await?;
+                    let outcome = self.shards().write(part.repeat(), TIMEOUT).await?;
                     Ok::<_, Error>((outcome != Outcome::TooOld).then_some(round & !1))
                 }));
                 found.await?.into_iter().flatten().max().ok_or(TOO_OLD)
@@ -155,23 +159,23 @@ impl Client {
                 marker = Marker::Set;
             }
         }
-        if marker == Marker::Set { Err(AcquireSetError::Refused(Outcome::Cancelled)) } else { Ok(marker) }
+        if marker == Marker::Set { Err(AcquireSetError::Refused(released::Outcome::Cancelled)) } else { Ok(marker) }
     }
 
     /// Reserves a part and withdraws it again. It is never claimed.
     async fn attach(&self, part: Part) -> Result<(), AcquireSetError> {
         let reserve = Reserve { hold: Millis(1_000), ..part.command.clone() };
-        match self.raw().write(Command::Reserve(reserve), TIMEOUT).await? {
+        match self.shards().write(Command::Reserve(reserve), TIMEOUT).await? {
             ended @ (Outcome::Closing | Outcome::Ended | Outcome::UnknownSession) => {
-                Err(AcquireSetError::Refused(ended))
+                Err(AcquireSetError::Refused(outcome_into_released(ended)))
             }
-            _ => Ok(self.raw().finish(withdraw(&part), TIMEOUT).await.map(drop)?),
+            _ => Ok(self.shards().finish(withdraw(&part), TIMEOUT).await.map(drop)?),
         }
     }
 
     /// Makes the part's shard store the withdrawals, so that a late request reserves nothing there.
     async fn ensure_attached(&self, mut part: Part) -> Result<(), Error> {
-        if self.raw().finish(withdraw(&part), TIMEOUT).await? != Outcome::NotAttached {
+        if self.shards().finish(withdraw(&part), TIMEOUT).await? != Outcome::NotAttached {
             return Ok(());
         }
         part.command.continue_call();
@@ -219,7 +223,7 @@ impl Client {
             match outcome {
                 Outcome::TooOld if has_begun => drop(self.withdraw_part(&part).await?),
                 // A withdrawal for each possible round would use up the session's keys.
-                Outcome::TooOld => drop(self.raw().finish(part.cancel(), TIMEOUT).await?),
+                Outcome::TooOld => drop(self.shards().finish(part.cancel(), TIMEOUT).await?),
                 _ => {}
             }
         }
@@ -228,9 +232,9 @@ impl Client {
 
     /// Ends a part, claimed or not. Returns the outcome of its withdrawal.
     async fn withdraw_part(&self, part: &Part) -> Result<Outcome, Error> {
-        let outcome = self.raw().finish(withdraw(part), TIMEOUT).await?;
+        let outcome = self.shards().finish(withdraw(part), TIMEOUT).await?;
         if !matches!(outcome, Outcome::Cancelled | Outcome::NotAttached) {
-            self.raw().finish(part.cancel(), TIMEOUT).await?;
+            self.shards().finish(part.cancel(), TIMEOUT).await?;
         }
         Ok(outcome)
     }
@@ -238,7 +242,7 @@ impl Client {
     /// The claim of a request that never existed reads its stored outcome, and changes nothing.
     async fn marker(&self, marker: &Part) -> Result<Marker, Error> {
         let (session, request, key) = names(marker);
-        Ok(match self.raw().finish(Command::Claim { session, request, key }, TIMEOUT).await? {
+        Ok(match self.shards().finish(Command::Claim { session, request, key }, TIMEOUT).await? {
             Outcome::Cancelled => Marker::Set,
             Outcome::TooOld => Marker::Forgotten,
             _ => Marker::Unset,

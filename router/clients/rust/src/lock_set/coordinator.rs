@@ -22,7 +22,9 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wardlock_placement::GroupId;
-use wardlock_protocol::{Grant, Key, Member, MemberFailure, Metadata, Millis, Outcome, Reserve, SessionId};
+use wardlock_protocol::{
+    self as released, Grant, Key, Member, MemberFailure, Metadata, Millis, Reserve, SessionId, internal::Outcome,
+};
 
 use super::{
     AcquireSetError,
@@ -135,7 +137,7 @@ impl Client {
                     let why = set.release(request, why).await;
                     // The reservation ended for another reason than a held lock, or the wait ended with a token that
                     // has been replaced, so begin again.
-                    let is_replaced = why == AcquireSetError::Refused(Outcome::Cancelled)
+                    let is_replaced = why == AcquireSetError::Refused(released::Outcome::Cancelled)
                         && credential != self.router().credentials.current();
                     if why == TOO_OLD {
                         round.number = self.find_round(request, ids, round.number).await?;
@@ -287,7 +289,7 @@ impl SetCoordinator<'_> {
         let claimed = join_all(self.parts.iter_mut().map(|part| part.claim(client))).await;
         // One lease has ended, and the other parts may be held. A caller that has got the set from another call may
         // rely on them, so only its cancel can release them.
-        if self.retriable && claimed.contains(&Err(AcquireSetError::Refused(Outcome::Expired))) {
+        if self.retriable && claimed.contains(&Err(AcquireSetError::Refused(released::Outcome::Expired))) {
             return Err(Error::OutcomeUnknown.into());
         }
         // Promise 1.
@@ -314,7 +316,7 @@ impl SetCoordinator<'_> {
     async fn find_refusal(&mut self) -> AcquireSetError {
         let client = self.client;
         let asked = join_all(self.parts.iter_mut().map(|part| async {
-            let answer = client.raw().finish(part.repeat(), TIMEOUT).await;
+            let answer = client.shards().finish(part.repeat(), TIMEOUT).await;
             part.state = match &answer {
                 Ok(Outcome::Reserved) => PartState::Reserved,
                 Ok(Outcome::Claimed(grants)) => PartState::Claimed(grants.clone()),
@@ -327,9 +329,9 @@ impl SetCoordinator<'_> {
             match answer {
                 // This request does not wait, so only an earlier call can have got this answer.
                 Ok(Outcome::Hindered(failure)) if matches!(failure.why, MemberFailure::WaitTimeout(_)) => {
-                    return AcquireSetError::Refused(Outcome::Hindered(failure));
+                    return AcquireSetError::Refused(released::Outcome::Hindered(failure));
                 }
-                Ok(Outcome::Deadlock(circle)) => return AcquireSetError::Refused(Outcome::Deadlock(circle)),
+                Ok(Outcome::Deadlock(circle)) => return AcquireSetError::Refused(released::Outcome::Deadlock(circle)),
                 Ok(Outcome::TooOld) => self.is_overtaken = true,
                 Ok(_) => {}
                 Err(error) => return error.into(),
@@ -337,7 +339,7 @@ impl SetCoordinator<'_> {
         }
         // Another call may complete the set with a fallback id, unless the first part can no longer be claimed.
         if self.is_overtaken {
-            match client.raw().finish(withdraw(&self.parts[0]), TIMEOUT).await {
+            match client.shards().finish(withdraw(&self.parts[0]), TIMEOUT).await {
                 Ok(Outcome::Cancelled) => {}
                 Ok(_) => return TOO_OLD,
                 Err(error) => return error.into(),
@@ -358,7 +360,7 @@ impl SetCoordinator<'_> {
             match &why {
                 AcquireSetError::Gone => {}
                 // The parts belong to the request that had this id first.
-                AcquireSetError::Refused(Outcome::KeyReused) => self.parts.clear(),
+                AcquireSetError::Refused(released::Outcome::KeyReused) => self.parts.clear(),
                 AcquireSetError::Refused(refusal) if is_final(refusal) => {
                     let may_fall_back =
                         self.parts.len() > 1 && !request.wait.is_zero() && self.ids.fallback(0).is_some();
@@ -378,7 +380,7 @@ impl SetCoordinator<'_> {
         }
         let known = self.parts.iter_mut().filter(|part| !matches!(part.state, PartState::Nothing | PartState::Unknown));
         join_all(known.map(|part| async {
-            if client.raw().finish(part.cancel(), RELEASE_TIMEOUT).await.is_ok() {
+            if client.shards().finish(part.cancel(), RELEASE_TIMEOUT).await.is_ok() {
                 part.state = PartState::Nothing;
             }
         }))
@@ -436,10 +438,10 @@ pub(super) fn divide(
 }
 
 /// Whether a retry of the request would be refused as well.
-fn is_final(refusal: &Outcome) -> bool {
+fn is_final(refusal: &released::Outcome) -> bool {
     match refusal {
-        Outcome::Hindered(failure) => !matches!(failure.why, MemberFailure::Limit(_)),
-        refusal => matches!(refusal, Outcome::Deadlock(_)),
+        released::Outcome::Hindered(failure) => !matches!(failure.why, MemberFailure::Limit(_)),
+        refusal => matches!(refusal, released::Outcome::Deadlock(_)),
     }
 }
 
@@ -457,7 +459,7 @@ fn error_after_wait(why: AcquireSetError) -> AcquireSetError {
 /// Whether the lock is held, so that waiting may help.
 fn is_held(why: &AcquireSetError) -> bool {
     match why {
-        AcquireSetError::Refused(Outcome::Hindered(failure)) => matches!(failure.why, MemberFailure::Held(_)),
+        AcquireSetError::Refused(released::Outcome::Hindered(failure)) => matches!(failure.why, MemberFailure::Held(_)),
         _ => false,
     }
 }

@@ -6,7 +6,11 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 use wardlock_link::random;
 use wardlock_placement::GroupId;
-use wardlock_protocol::{Command, Grant, Millis, Outcome, RequestId, Reserve};
+use wardlock_protocol::{
+    self as released, Grant, Millis, RequestId, Reserve,
+    internal::{Command, Outcome},
+};
+use wardlock_wire::internal::outcome_into_released;
 
 use super::AcquireSetError;
 use crate::{
@@ -25,7 +29,7 @@ use crate::{
 pub(super) const REPEAT: Duration = Duration::from_secs(3);
 
 /// The error of a part whose shard has forgotten its request, and has neither reservations nor grants for it.
-pub(super) const TOO_OLD: AcquireSetError = AcquireSetError::Refused(Outcome::TooOld);
+pub(super) const TOO_OLD: AcquireSetError = AcquireSetError::Refused(released::Outcome::TooOld);
 
 /// The id by which the retries and the cancel of a set find it, at any gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +128,7 @@ impl Part {
         self.state = PartState::Unknown;
         let mut is_queued = false;
         loop {
-            let answer = client.raw().write(Command::Reserve(self.command.clone()), left(until)).await;
+            let answer = client.shards().write(Command::Reserve(self.command.clone()), left(until)).await;
             self.state = match answer {
                 Ok(Outcome::Reserved) => PartState::Reserved,
                 Ok(Outcome::Claimed(grants)) => PartState::Claimed(grants),
@@ -155,10 +159,10 @@ impl Part {
     pub(super) async fn claim(&mut self, client: &Client) -> Result<(), AcquireSetError> {
         let Reserve { session, request, members, .. } = &self.command;
         let command = Command::Claim { session: *session, request: *request, key: members[0].key.clone() };
-        let mut outcome = client.raw().finish(command, TIMEOUT).await?;
+        let mut outcome = client.shards().finish(command, TIMEOUT).await?;
         if outcome == Outcome::TooOld {
             // The shard has forgotten an earlier claim, but finds its grants by the names of the locks.
-            outcome = client.raw().finish(self.repeat(), TIMEOUT).await?;
+            outcome = client.shards().finish(self.repeat(), TIMEOUT).await?;
         }
         match outcome {
             Outcome::Claimed(grants) => {
@@ -182,7 +186,7 @@ impl Part {
         id: RequestId,
         wait: Duration,
     ) -> Result<(), AcquireSetError> {
-        match client.raw().finish(first.repeat(), TIMEOUT).await? {
+        match client.shards().finish(first.repeat(), TIMEOUT).await? {
             Outcome::Reserved => {
                 self.command.request = id;
                 self.reserve(client, wait).await
@@ -209,7 +213,7 @@ impl Part {
             Outcome::Cancelled if self.keyed => AcquireSetError::Gone,
             Outcome::TooOld if !self.keyed => AcquireSetError::Gone,
             Outcome::Lapsed => AcquireSetError::Gone,
-            other => AcquireSetError::Refused(other),
+            other => AcquireSetError::Refused(outcome_into_released(other)),
         }
     }
 
@@ -241,7 +245,7 @@ pub(super) async fn keep_reserved(client: &Client, parts: &[Part], due: &mut Ins
     loop {
         sleep_until(*due).await;
         *due = Instant::now() + REPEAT;
-        let repeats = parts.iter().map(async |part| (part, client.raw().finish(part.repeat(), REPEAT).await));
+        let repeats = parts.iter().map(async |part| (part, client.shards().finish(part.repeat(), REPEAT).await));
         for (part, answer) in join_all(repeats).await {
             match answer {
                 // Without an answer the part may still be reserved; the claim will show it.

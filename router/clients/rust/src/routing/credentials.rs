@@ -1,8 +1,8 @@
 //! The credential that a client sends with its calls, and what it does when the nodes refuse it.
 //!
 //! A token from a source is read again each second, and after each refusal. An expired token that cannot be replaced
-//! still lets its holder finish what it began: the client then [marks](finishing) it, and the nodes accept it for
-//! cancels, releases and the like.
+//! still lets its holder finish what it began: the client then sends it in a [`Body::Finish`], and the nodes
+//! accept it for cancels, releases and the like.
 
 use std::{
     io,
@@ -13,32 +13,18 @@ use std::{
 use tokio::time::Instant;
 use wardlock_link::log_queue;
 use wardlock_protocol::Secret;
-use wardlock_wire::{Body, Refusal, access::Credential};
+use wardlock_wire::{
+    access::Credential,
+    internal::{Body, Refusal},
+};
 
-/// The prefix of a bearer token that is sent only to finish earlier work. No HTTP header can contain a line feed, so the
-/// caller of a gateway cannot set it. A node that does not know the prefix refuses the token.
-const FINISHING: &str = "finish\n";
 /// How long a token is used before its source is asked again.
 const REREAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of other tokens that one call tries in a row.
 const RENEWALS: u32 = 3;
 
-/// Returns the credential marked as one that only finishes earlier work, which it may do after it has expired.
-#[doc(hidden)]
-pub fn finishing(credential: &Credential) -> Credential {
-    let bearer = split_bearer(credential).map(|(token, _)| Secret::new(format!("{FINISHING}{token}")));
-    Credential { bearer, ..credential.clone() }
-}
-
-/// Returns the bearer token of a credential, and whether it is marked by [`finishing`].
-#[doc(hidden)]
-pub fn split_bearer(credential: &Credential) -> Option<(&str, bool)> {
-    let bearer = credential.bearer.as_ref()?.expose();
-    Some(bearer.strip_prefix(FINISHING).map_or((bearer, false), |token| (token, true)))
-}
-
 fn token(credential: &Credential) -> Option<&str> {
-    split_bearer(credential).map(|(token, _)| token)
+    credential.bearer.as_ref().map(Secret::expose)
 }
 
 /// The credential of a client's calls.
@@ -66,19 +52,21 @@ impl Credentials {
 
     /// Gives a call the current token before it is retried.
     pub(crate) fn refresh(&self, body: &mut Body) {
-        if let (Credentials::Source(source), Body::For(sent, _)) = (self, body) {
-            let current = source.current();
-            if token(sent) != token(&current) {
-                *sent = current;
-            }
+        if let Credentials::Source(source) = self
+            && let Body::For(sent, call) | Body::Finish(sent, call) = body
+            && let current = source.current()
+            && token(sent) != token(&current)
+        {
+            *body = Body::For(current, call.clone());
         }
     }
 
-    /// Returns whether a refused call is worth a retry: with another token, with the same one marked if the call
+    /// Returns whether a refused call is worth a retry: with another token, with the same one if the call
     /// `finishes` earlier work, or because the source is failing. `renewals` counts the call's other tokens.
     pub(crate) fn may_retry(&self, body: &mut Body, refusal: &Refusal, finishes: bool, renewals: &mut u32) -> bool {
         let is_expired = *refusal == Refusal::CredentialExpired;
-        let Body::For(sent, _) = body else { return false };
+        let is_finishing = matches!(body, Body::Finish(..));
+        let (Body::For(sent, call) | Body::Finish(sent, call)) = body else { return false };
         if !is_expired && !matches!(refusal, Refusal::Unauthenticated(_)) {
             return false;
         }
@@ -87,8 +75,8 @@ impl Credentials {
             *renewals += 1;
             return true;
         }
-        if is_expired && finishes && matches!(split_bearer(sent), Some((_, false))) {
-            *sent = Arc::new(finishing(sent));
+        if is_expired && finishes && !is_finishing && sent.bearer.is_some() {
+            *body = Body::Finish(Arc::clone(sent), call.clone());
             return true;
         }
         source.is_some_and(|source| source.lock().is_failing)

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use wardlock_placement::{GroupId, NodeId, Order, PLACEMENT};
-use wardlock_protocol::{BeginTxn, Change, Command, Configure, Outcome, Query, QueryTarget, RangeEpoch, RequestId};
+use wardlock_protocol::{
+    BeginTxn, Change, Configure, QueryTarget, RangeEpoch, RequestId,
+    internal::{Command, Outcome, Query},
+};
 use wardlock_wire::{
-    Body, Op, Response,
-    access::{AccessCall, ClientCall},
-    internal::{is_urgent, operation},
+    access::AccessCall,
+    internal::{Body, ClientCall, Op, Response, is_urgent, operation},
 };
 
 use super::{ShardRouter, route_table::Target};
@@ -58,6 +60,11 @@ impl ShardRequest {
         ShardRequest { body: Body::Members(order), group: Some(PLACEMENT), finishes: false }
     }
 
+    /// A request to finalize an upgrade.
+    pub(crate) fn finalize() -> ShardRequest {
+        ShardRequest { body: Body::Finalize, group: Some(PLACEMENT), finishes: false }
+    }
+
     /// A request about access control, to the placement group.
     pub(crate) fn access(call: AccessCall) -> ShardRequest {
         ShardRequest { body: Body::Access(Box::new(call)), group: Some(PLACEMENT), finishes: false }
@@ -99,7 +106,7 @@ impl ShardRequest {
     pub(crate) fn address(&mut self, to: GroupId, by: RangeEpoch, timeout: Duration) -> &Body {
         if let Body::Shard { group, epoch, timeout_ms, .. } = &mut self.body {
             (*group, *epoch, *timeout_ms) = (to, by, millis(timeout));
-        } else if let Body::For(_, call) = &mut self.body
+        } else if let Body::For(_, call) | Body::Finish(_, call) = &mut self.body
             && let ClientCall::Shard(group, epoch, timeout_ms, _) = &mut **call
         {
             (*group, *epoch, *timeout_ms) = (to, by, millis(timeout));

@@ -36,9 +36,15 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time::{Instant, timeout_at};
-use wardlock_link::{CallError, CallResult, PendingReply, random};
+use wardlock_link::{
+    internal::{CallError, CallResult, PendingReply},
+    random,
+};
 use wardlock_placement::{GroupId, MapVersion, NodeId};
-use wardlock_wire::{Body, Lane, Refusal, Response};
+use wardlock_wire::{
+    Lane,
+    internal::{Body, Refusal, Response},
+};
 
 use super::{
     ShardRouter,
@@ -196,7 +202,7 @@ impl ShardRouter {
         // It must not queue behind a flood of other calls.
         let lane = if request.is_keep_alive() { Lane::Urgent } else { Lane::Client };
         let body = request.address(group, epoch, deadline.saturating_duration_since(began));
-        let reply = self.dialer.ask(node, lane, body);
+        let reply = self.dialer.send_borrowed(node, lane, body);
         Some(Attempt { routes, group, node, began, until, sent, reply })
     }
 
@@ -394,7 +400,9 @@ impl RetryState {
             | Refusal::Denied(_)
             | Refusal::Unauthenticated(_)
             | Refusal::CredentialExpired
-            | Refusal::OverQuota(_)) => return Err(self.final_error(error_of(refusal))),
+            | Refusal::OverQuota(_)
+            | Refusal::TtlTooLong { .. }
+            | Refusal::SnapshotTooLarge { .. }) => return Err(self.final_error(error_of(refusal))),
         };
         self.last = last;
         Ok(next)
@@ -454,6 +462,7 @@ fn error_of(refusal: Refusal) -> Error {
         Refusal::Unauthenticated(why) => Error::Unauthenticated(why),
         Refusal::CredentialExpired => Error::CredentialExpired,
         Refusal::OverQuota(why) => Error::OverQuota(why),
+        Refusal::TtlTooLong { max } => Error::TtlTooLong { max },
         passing => Error::unavailable(passing.to_string()),
     }
 }
@@ -466,7 +475,7 @@ impl ShardRouter {
         let mut call = RetryState::new(deadline, PAUSE_MAX, "the node does not answer");
         loop {
             self.closing.check()?;
-            let answered = self.dialer.ask(node, Lane::Client, &body).by(call.deadline).await;
+            let answered = self.dialer.send_borrowed(node, Lane::Client, &body).by(call.deadline).await;
             call.last = match answered {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(CallError::NotSent(why))) => Error::not_connected(why, self.dialer.rejection(node)),

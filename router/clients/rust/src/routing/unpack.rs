@@ -1,7 +1,7 @@
 //! Unpacks the answers of nodes. An answer of an unexpected kind is an error, never a panic.
 
-use wardlock_protocol::Answer;
-use wardlock_wire::{Response, access::AccessAnswer};
+use wardlock_protocol::internal::Answer;
+use wardlock_wire::{access::AccessAnswer, internal::Response};
 
 use crate::Error;
 
@@ -51,6 +51,7 @@ impl Received for Response {
             Response::Members(_) => "the progress of the members",
             Response::Status(_) => "a status",
             Response::Health(_) => "the health of a node",
+            Response::Delays(_) => "the delays of a node",
             Response::Dialed(_) => "the check of an address",
             Response::Backup(_) => "a part of a backup",
             Response::Done => "a confirmation",

@@ -11,12 +11,19 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
-use wardlock_link::{CallError, CallResult, PendingReply, Rejection, Transport, pending::Pending};
+use wardlock_link::{
+    Rejection, Transport,
+    internal::{CallError, CallResult, PendingReply},
+    pending::Pending,
+};
 use wardlock_placement::{
     Epoch, Group, GroupId, HashKey, MapVersion, Node, NodeId, Range, Replica, ReplicaId, ShardMap,
 };
-use wardlock_protocol::*;
-use wardlock_wire::{Body, Lane, Op, Refusal, Response, access::ClientCall};
+use wardlock_protocol::internal::*;
+use wardlock_wire::{
+    Lane,
+    internal::{Body, ClientCall, Op, Refusal, Response},
+};
 
 use crate::{BootTime, Client, Clock, routing::Dialer};
 
@@ -81,8 +88,10 @@ impl Fake {
 }
 
 impl Transport for Fake {
-    fn call(&self, to: NodeId, _: Lane, body: Body) -> PendingReply {
-        let waiting = match self.pending.enter() {
+    wardlock_link::internal::released_methods!(Transport);
+
+    fn send(&self, to: NodeId, _: Lane, body: Body) -> PendingReply {
+        let waiting = match self.pending.begin() {
             Ok(waiting) => waiting,
             Err(error) => return PendingReply::failed(error),
         };
@@ -111,10 +120,10 @@ impl Transport for Fake {
             other => panic!("no test sends this: {other:?}"),
         };
         match reply {
-            Reply::Now(answered) => pending.complete(id, answered),
+            Reply::Now(answered) => pending.settle(id, answered),
             Reply::After(delay, answered) => drop(tokio::spawn(async move {
                 tokio::time::sleep(delay).await;
-                pending.complete(id, answered);
+                pending.settle(id, answered);
             })),
             Reply::Never => {}
         }
@@ -127,7 +136,7 @@ impl Dialer for Fake {
         self.peers.lock().expect("peers").insert(node, address);
     }
 
-    fn connect_seed<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<NodeId, CallError>> {
+    fn connect_seed<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>> {
         Box::pin(async { Ok(NodeId(1)) })
     }
 

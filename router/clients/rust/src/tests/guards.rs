@@ -9,9 +9,9 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep, timeout};
-use wardlock_link::CallError;
-use wardlock_protocol::*;
-use wardlock_wire::{Op, Response};
+use wardlock_link::internal::CallError;
+use wardlock_protocol::internal::*;
+use wardlock_wire::internal::{Op, Response};
 
 use super::fake::{Fake, Reply, grant, healthy, map, outcome};
 use crate::{Error, LockError, Session};
@@ -152,18 +152,7 @@ async fn a_dropped_conversion_releases_the_grant_that_it_left() {
 }
 
 pub(super) fn blank() -> Acquire {
-    Acquire {
-        session: SessionId(0),
-        request: RequestId::Keyed { key: 0 },
-        key: super::fake::key("a"),
-        mode: Mode::Exclusive,
-        lease: None,
-        wait: Millis(0),
-        priority: 0,
-        lock_delay: Millis(0),
-        metadata: Metadata::new(),
-        value: None,
-    }
+    Acquire::new(SessionId(0), RequestId::Keyed { key: 0 }, super::fake::key("a"))
 }
 
 #[tokio::test(start_paused = true)]

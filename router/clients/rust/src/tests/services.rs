@@ -6,9 +6,9 @@ use std::{
 };
 
 use tokio::time::timeout;
-use wardlock_machine::*;
+use wardlock_machine::internal::*;
 use wardlock_placement::GroupId;
-use wardlock_wire::{Op, Response};
+use wardlock_wire::internal::{Op, Response};
 
 use super::fake::*;
 use crate::{Client, Endpoint, RegisterError, ServiceWatch, Session};
@@ -23,14 +23,14 @@ impl Shard {
     fn new() -> Arc<Shard> {
         let mut machine = Machine::new();
         let (epoch, incarnation) = (RangeEpoch(1), Incarnation(7));
-        machine.follow(Term(1), batch(Command::SetRange { first: 0, last: u64::MAX, epoch, incarnation }));
+        machine.follow_entry(Term(1), batch(Command::SetRange { first: 0, last: u64::MAX, epoch, incarnation }));
         Arc::new(Shard(Mutex::new(machine)))
     }
 
     fn apply(&self, command: Command) -> Outcome {
         let mut outcomes = Vec::new();
         let mut machine = self.0.lock().unwrap();
-        machine.apply(Term(1), batch(command), &mut outcomes, &mut Effects::default());
+        machine.apply_entry(Term(1), batch(command), &mut outcomes, &mut Effects::default());
         outcomes.remove(0)
     }
 
@@ -48,7 +48,7 @@ impl Shard {
                 Reply::After(at_once, Ok(Response::Outcome(self.apply(command.clone()))))
             }
             Op::Read(query) | Op::Watch { query, .. } => {
-                let answer = self.0.lock().unwrap().query(query);
+                let answer = self.0.lock().unwrap().answer(query);
                 let idle = matches!(&answer, Answer::Events(Ok(page)) if page.events.is_empty());
                 let after = if idle && matches!(op, Op::Watch { .. }) { HELD } else { at_once };
                 Reply::After(after, Ok(Response::Answer(answer)))

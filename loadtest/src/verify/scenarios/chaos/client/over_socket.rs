@@ -10,7 +10,8 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use wardlock_protocol::{
-    Acquire, Blocked, Command, Grant, Key, Kind, Metadata, Millis, Mode, Outcome, RequestId, Revision, WallMs,
+    Blocked, Grant, Key, Kind, Metadata, Millis, Mode, RequestId, Revision, WallMs,
+    internal::{Acquire, Command, Outcome},
 };
 
 use super::{AfterUse, ChaosClient, ClientSession, PAUSE, PERSISTENCE, Settled};

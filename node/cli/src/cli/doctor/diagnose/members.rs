@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use wardlock_placement::Level;
+use wardlock_wire::Finding;
 
 use super::replicas::lost_majorities;
 use crate::cli::{
@@ -12,6 +13,12 @@ use crate::cli::{
 
 /// A move that takes longer is reported. A snapshot of 256 MiB takes 16 seconds.
 const SLOW: Duration = Duration::from_secs(120);
+
+/// What a cluster lacks below each version.
+const FEATURES: [(Level, &str); 2] = [
+    (Level::BUDGET, "while a node is down, it cannot drop history to free memory, nor take an etcd Put on a lock"),
+    (Level::EXTENSIBLE, "it writes its log in the format of an earlier release"),
+];
 
 pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
     let map = observed.survey.map();
@@ -24,6 +31,8 @@ pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
             "until they do, no node can join or be replaced, and idle shards use more CPU",
             advice.unwrap_or_else(|| "restart the other nodes with this version, one at a time".to_owned()),
         );
+    } else if map.shards().next().is_some() {
+        diagnosis.notes.extend(unfinalized(map.roster.level));
     }
     let Some(progress) = &observed.progress else { return };
     // No move helps these, and they have a finding of their own.
@@ -54,4 +63,17 @@ pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
     if !moving.is_empty() {
         diagnosis.fine.push(format!("the replicas of {} are moving (`wardlock cluster moves`)", shards(&moving)));
     }
+}
+
+/// It is only a note, because the cluster works, and an operator may want to keep the way back.
+fn unfinalized(level: Level) -> Option<Finding> {
+    let lacks = Vec::from_iter(FEATURES.iter().filter(|(needed, _)| level < *needed).map(|(_, lack)| *lack));
+    (!lacks.is_empty()).then(|| {
+        Finding::new(
+            "upgrade-not-finalized",
+            format!("the cluster version is {level}, not {}: {}", Level::STORED, lacks.join(", and ")),
+            "the cluster can still be rolled back, but its version can rise only while all nodes run",
+            "once all nodes run this release and you will not roll back, run `wardlock cluster finalize`",
+        )
+    })
 }

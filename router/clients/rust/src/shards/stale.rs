@@ -13,12 +13,15 @@ use futures_util::{
 use tokio::time::Instant;
 use wardlock_link::random;
 use wardlock_placement::{GroupId, MapVersion};
-use wardlock_protocol::{Answer, Query};
-use wardlock_wire::{Lane, Op, Response};
+use wardlock_protocol::internal::{Answer, Query};
+use wardlock_wire::{
+    Lane,
+    internal::{Op, Response},
+};
 
-use super::{Raw, fan_out};
+use super::{Shards, fan_out};
 use crate::{
-    Error,
+    Error, Raw,
     routing::{
         ShardRouter,
         request::{FOREVER, ShardRequest, millis, read_from},
@@ -36,23 +39,11 @@ const GRACE: Duration = Duration::from_millis(50);
 /// An answer, and its greatest possible age in milliseconds.
 type Aged = (Answer, Option<u64>);
 
-impl<'a> Raw<'a> {
+impl<'a> Shards<'a> {
     /// Reads from any replica. The result has every write that was acknowledged up to the returned age before the call;
     /// `None` means that the age is unknown. If no replica can prove in time that it is within `max_age`, the call
     /// fails with [`Error::TooStale`]. Zero makes the read linearizable. A page over all shards is as old as its oldest
     /// part.
-    ///
-    /// ```no_run
-    /// # async fn example(client: wardlock_client::Client) -> Result<(), wardlock_client::Error> {
-    /// use std::time::Duration;
-    /// use wardlock_client::{Key, Name, raw::Query};
-    ///
-    /// let query = Query::Object { key: Key::lock(Name::new("orders/42").expect("a name")) };
-    /// let (answer, age) = client.raw().read_stale(query, Some(Duration::from_millis(500)), Duration::from_secs(2)).await?;
-    /// println!("{answer:?}, at most {age:?} old");
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn read_stale(
         self,
         query: Query,
@@ -86,11 +77,13 @@ impl<'a> Raw<'a> {
         let oldest = ages.into_iter().try_fold(0, |oldest, age| age.map(|age: u64| age.max(oldest)));
         Ok((fan_out::merge(&query, answers)?, oldest))
     }
+}
 
+impl Raw<'_> {
     /// Returns the log index up to which a group's leader has applied, proved by a read round that begins after this
     /// call. For nodes.
     pub async fn read_index(self, group: GroupId, timeout: Duration) -> Result<u64, Error> {
-        unpack!(Response::ReadIndex, self.call(group, Op::ReadIndex, timeout).await?)
+        unpack!(Response::ReadIndex, self.client.shards().call(group, Op::ReadIndex, timeout).await?)
     }
 }
 
@@ -124,7 +117,7 @@ impl ShardRouter {
             self.credentials.refresh(request.body_mut());
             let now = Instant::now();
             let own_timeout = answer_timeout.min(deadline.saturating_duration_since(now));
-            let reply = self.dialer.ask(node, Lane::Client, request.address(group.id, epoch, own_timeout));
+            let reply = self.dialer.send_borrowed(node, Lane::Client, request.address(group.id, epoch, own_timeout));
             let known = routes.map().version;
             let then = match reply.by(deadline.min(now + own_timeout + GRACE)).await {
                 Some(Ok(Response::Stale { answer, age_ms })) => return Ok((answer, age_ms)),

@@ -1,9 +1,6 @@
-//! The [extensions](Extension) of an acquire.
+//! The commands of the etcd front. Its clients take fencing tokens for revisions, so each change needs one of its own.
 
-use wardlock_protocol::{
-    internal::{CREATE_REVISION, Extension},
-    *,
-};
+use wardlock_protocol::internal::*;
 
 use crate::{
     collections::table::SessionHandle,
@@ -19,29 +16,26 @@ const SKIPPED: u64 = 3;
 const NUMBERED: u32 = 128;
 
 impl Machine {
-    pub(super) fn acquire_extended(
-        &mut self,
-        extension: Extension,
-        acquire: Acquire,
-        attachment: SessionHandle,
-        cx: &mut ApplyContext<'_>,
-    ) -> LazyOutcome {
-        let acquire = Acquire { lease: None, ..acquire };
-        if self.manager.counters.token.0 + SKIPPED + 1 >= limits::TOKEN_END {
-            return Outcome::Limit(Limit::Tokens).into();
+    /// Returns false if the tokens are used up.
+    pub(super) fn skip_tokens(&mut self) -> bool {
+        let token = &mut self.manager.counters.token.0;
+        let has_room = *token + SKIPPED + 1 < limits::TOKEN_END;
+        if has_room {
+            *token += SKIPPED;
         }
-        self.manager.counters.token.0 += SKIPPED;
-        match extension {
-            Extension::Spaced => self.acquire(acquire, cx),
-            Extension::Number => {
-                let number = self.number_waiter(&acquire.key, attachment);
-                number.map_or(Outcome::Done, |number| Outcome::Pending { nonce: Nonce(number) }).into()
-            }
-            Extension::Replace(token) => self.replace_grant(token, acquire, attachment, cx),
-        }
+        has_room
     }
 
-    fn number_waiter(&mut self, key: &Key, attachment: SessionHandle) -> Option<u64> {
+    pub(super) fn number_waiter(&mut self, session: SessionId, key: &Key) -> Outcome {
+        let Some(attachment) = self.manager.attached_session(session) else { return Outcome::NotAttached };
+        if !self.skip_tokens() {
+            return Outcome::Limit(Limit::Tokens);
+        }
+        self.restart_wait(key, attachment).map_or(Outcome::Done, |number| Outcome::Numbered { number })
+    }
+
+    /// Returns the waiter's number, if it has or gets one.
+    fn restart_wait(&mut self, key: &Key, attachment: SessionHandle) -> Option<u64> {
         let number_of = |ask: &LockRequest| ask.extra.as_ref()?.metadata.get(CREATE_REVISION)?.parse().ok();
         let (at, now) = (self.locks.find(key).filter(|_| key.kind == Kind::Election)?, self.now());
         let place = self.manager.attached[attachment].waits.get(at)?;
@@ -62,13 +56,16 @@ impl Machine {
         number_of(&waiter.ask)
     }
 
-    fn replace_grant(
-        &mut self,
-        token: Token,
-        acquire: Acquire,
-        attachment: SessionHandle,
-        cx: &mut ApplyContext<'_>,
-    ) -> LazyOutcome {
+    pub(super) fn replace_holder(&mut self, token: Token, acquire: Acquire, cx: &mut ApplyContext<'_>) -> LazyOutcome {
+        if !acquire.is_within_bounds() {
+            return Outcome::Limit(Limit::Field).into();
+        }
+        let Some(attachment) = self.manager.attached_session(acquire.session) else {
+            return Outcome::NotAttached.into();
+        };
+        if !self.skip_tokens() {
+            return Outcome::Limit(Limit::Tokens).into();
+        }
         match self.manager.recall(attachment, acquire.request) {
             RequestStatus::Answered(stored) => return self.stored_outcome(stored, &acquire.key),
             RequestStatus::TooOld => return Outcome::TooOld.into(),

@@ -9,12 +9,16 @@ use std::{
 
 use futures_util::future::try_join_all;
 use wardlock_placement::GroupId;
-use wardlock_protocol::{Answer, Key, Object, Query, Revision, Token, limits};
-use wardlock_wire::{Op, Response};
+use wardlock_protocol::{
+    Key, Object, Revision, Token,
+    internal::{Answer, Query},
+    limits,
+};
+use wardlock_wire::internal::{Op, Response};
 
-use super::Raw;
+use super::Shards;
 use crate::{
-    Error, WatchToken,
+    Error, Raw, WatchToken,
     routing::{
         request::ShardRequest,
         route_table::Target,
@@ -25,7 +29,7 @@ use crate::{
 /// A check, and its index among all checks.
 type Placed = (usize, (Key, Token));
 
-impl Raw<'_> {
+impl Shards<'_> {
     /// Returns a page of the cluster's objects in the order of their names, by a [`Query::List`] to every shard. At
     /// most [`limits::PAGE`] objects.
     pub async fn list(self, query: Query, timeout: Duration) -> Result<Vec<Object>, Error> {
@@ -35,7 +39,7 @@ impl Raw<'_> {
         unpack!(Answer::List, self.page(query, timeout).await?)
     }
 
-    /// Returns a page of a list ([`Query::is_list`]) as [`Raw::read`] does, and a token. A watch since that token
+    /// Returns a page of a list ([`Query::is_list`]) as [`Shards::read`] does, and a token. A watch since that token
     /// delivers every event after the read of its shard's part, and none before. To list several pages, watch since the
     /// token of the first: a change between two pages is delivered, even if the later page already shows it.
     pub async fn page_with_token(self, query: Query, timeout: Duration) -> Result<(Answer, WatchToken), Error> {
@@ -45,7 +49,7 @@ impl Raw<'_> {
         }
         // The token is of the map that names these shards. A watch then detects a restore in between.
         self.client.ready(timeout).await?;
-        let origin = WatchToken::of(&self.shard_map());
+        let origin = WatchToken::of(&self.client.raw().shard_map());
         let query = within_bounds(query)?;
         let mut positions = BTreeMap::new();
         let mut pages = Vec::new();
@@ -57,21 +61,10 @@ impl Raw<'_> {
         Ok((merge(&query, pages)?, WatchToken { positions, ..origin }))
     }
 
-    /// Returns a lock or an election as a list shows it, and the token from which a watch delivers its later events.
-    pub async fn object_with_token(self, key: Key, timeout: Duration) -> Result<(Option<Object>, WatchToken), Error> {
-        let (prefix, kind) = (key.name.as_str().to_owned(), key.kind);
-        let query = Query::List { kind, prefix, held: None, session: None, after: None, limit: 1 };
-        match self.page_of_owner(&key, query, timeout).await? {
-            // Without that object, the first in the list can be one with a longer name.
-            (Answer::List(page), token) => Ok((page.into_iter().next().filter(|object| object.key == key), token)),
-            (other, _) => Err(unexpected(&other)),
-        }
-    }
-
     /// Returns the page of the shard that owns a key, and its token.
     async fn page_of_owner(self, key: &Key, query: Query, timeout: Duration) -> Result<(Answer, WatchToken), Error> {
         self.client.ready(timeout).await?;
-        let origin = WatchToken::of(&self.shard_map());
+        let origin = WatchToken::of(&self.client.raw().shard_map());
         let owner = self.router().routes().resolve(Target::Key(key)).map(|(group, _)| group.id);
         let owner = owner.ok_or_else(|| Error::unavailable("no shard owns this name"))?;
         let replied = self.router().run(ShardRequest::op_for(owner, Op::Marked(query)), timeout).await?;
@@ -87,6 +80,29 @@ impl Raw<'_> {
         merge(&query, pages.collect::<Result<_, _>>()?)
     }
 
+    pub(crate) async fn every_shard(self, op: &Op, timeout: Duration) -> Result<Vec<(GroupId, Response)>, Error> {
+        self.client.ready(timeout).await?;
+        let shards: BTreeSet<GroupId> = self.router().routes().shards().collect();
+        let asked = shards.into_iter().map(|group| async move {
+            let replied = self.router().run(ShardRequest::op_for(group, op.clone()), timeout).await?;
+            Ok((group, replied.response))
+        });
+        try_join_all(asked).await
+    }
+}
+
+impl Raw<'_> {
+    /// Returns a lock or an election as a list shows it, and the token from which a watch delivers its later events.
+    pub async fn object_with_token(self, key: Key, timeout: Duration) -> Result<(Option<Object>, WatchToken), Error> {
+        let (prefix, kind) = (key.name.as_str().to_owned(), key.kind);
+        let query = Query::List { kind, prefix, held: None, session: None, after: None, limit: 1 };
+        match self.client.shards().page_of_owner(&key, query, timeout).await? {
+            // Without that object, the first in the list can be one with a longer name.
+            (Answer::List(page), token) => Ok((page.into_iter().next().filter(|object| object.key == key), token)),
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
     /// Like [`Client::fence`](crate::Client::fence), for locks and elections.
     pub async fn fence_keys(self, checks: Vec<(Key, Token)>, timeout: Duration) -> Result<Vec<bool>, Error> {
         let routes = self.router().routes();
@@ -100,7 +116,7 @@ impl Raw<'_> {
         }
         let asked = parts.values().flat_map(|part| part.chunks(limits::FENCE_CHECKS)).map(|part| async move {
             let checks = part.iter().map(|(_, check)| check.clone()).collect();
-            match self.read(Query::Fence { checks }, timeout).await? {
+            match self.client.shards().read(Query::Fence { checks }, timeout).await? {
                 Answer::Fence(held) if held.len() == part.len() => Ok((part, held)),
                 other => Err(unexpected(&other)),
             }
@@ -111,16 +127,6 @@ impl Raw<'_> {
             }
         }
         Ok(verdicts)
-    }
-
-    pub(crate) async fn every_shard(self, op: &Op, timeout: Duration) -> Result<Vec<(GroupId, Response)>, Error> {
-        self.client.ready(timeout).await?;
-        let shards: BTreeSet<GroupId> = self.router().routes().shards().collect();
-        let asked = shards.into_iter().map(|group| async move {
-            let replied = self.router().run(ShardRequest::op_for(group, op.clone()), timeout).await?;
-            Ok((group, replied.response))
-        });
-        try_join_all(asked).await
     }
 }
 

@@ -1,0 +1,55 @@
+//! The rights that the etcd front's commands and the newer calls need.
+
+use wardlock_client::{
+    AdminError,
+    internal::{delays, finalize},
+};
+use wardlock_machine::internal::*;
+use wardlock_placement::{GroupId, NodeId};
+
+use super::{Error, Guarded, TEAMS, hold};
+use crate::support::{TIMEOUT, key, lock_request, open_session, paused};
+
+#[test]
+fn a_holder_is_replaced_only_by_its_own_identity() {
+    paused(async {
+        let guarded = Guarded::on(TEAMS).await;
+        let (a, b) = (guarded.client("a").await, guarded.client("b").await);
+        let (owner, grant) = hold(&a, "both/x").await;
+        let stranger = open_session(&b, 600_000).await;
+        let replace =
+            |session| Command::ReplaceHolder { token: grant.lock_id.token, by: lock_request(&a, session, "both/x", 0) };
+        let number = Command::NumberWaiter { session: owner, key: key("both/x") };
+        assert_eq!(b.shards().write(replace(stranger), TIMEOUT).await, Ok(Outcome::Foreign));
+        for in_foreign_session in [replace(owner), number] {
+            assert_eq!(b.shards().write(in_foreign_session, TIMEOUT).await, Ok(Outcome::UnknownSession));
+        }
+
+        let mut forged = replace(open_session(&a, 600_000).await);
+        let Command::ReplaceHolder { by, .. } = &mut forged else { unreachable!() };
+        by.metadata.insert(OWNER.to_owned(), "b".to_owned());
+        let outcome = a.shards().write(forged, TIMEOUT).await;
+        let Ok(Outcome::Granted(grant)) = outcome else { panic!("{outcome:?}") };
+        assert_ne!(grant.metadata.get(OWNER).map(String::as_str), Some("b"));
+    });
+}
+
+#[test]
+fn keys_trims_and_operators_calls_need_their_rights() {
+    paused(async {
+        let guarded = Guarded::on(TEAMS).await;
+        let (team, nobody) = (guarded.client("a").await, guarded.client("nobody").await);
+        let record = |name| Command::RecordKey { request: 1, key: Key::hook(Name::new(name).unwrap()) };
+        assert_eq!(team.shards().write(record("key-1"), TIMEOUT).await, Ok(Outcome::KeyRecorded));
+        assert_eq!(team.shards().write(record("a-webhook"), TIMEOUT).await, Ok(Outcome::Limit(Limit::Field)));
+        assert!(matches!(nobody.shards().write(record("key-1"), TIMEOUT).await, Err(Error::Denied(_))));
+
+        let trim = guarded.admin.shards().write_to(GroupId(1), Command::TrimHistory { keep: 0 }, TIMEOUT).await;
+        assert!(matches!(trim, Err(Error::NotAllowed(_))), "{trim:?}");
+
+        assert!(matches!(finalize(&team, TIMEOUT).await, Err(AdminError::Call(Error::Denied(_)))));
+        assert!(matches!(delays(&team, NodeId(1), TIMEOUT).await, Err(Error::Denied(_))));
+        finalize(&guarded.admin, TIMEOUT).await.unwrap();
+        delays(&guarded.admin, NodeId(1), TIMEOUT).await.unwrap();
+    });
+}

@@ -1,0 +1,214 @@
+//! The queries of a shard, and their answers. A query changes nothing and is not logged. The node makes it linearizable
+//! before it asks the machine.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    command::{DeadLetter, TxnId},
+    event::{EventPage, NoEvents, Pattern},
+    ids::*,
+    query::*,
+    waits::Wait,
+};
+
+/// A query to one shard.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Query {
+    /// One lock or election, with its holders and its queue.
+    Object {
+        /// The object.
+        key: Key,
+    },
+    /// A page of this shard's objects, in the order of their names.
+    List {
+        /// The kind: locks or elections.
+        kind: Kind,
+        /// The beginning of the names.
+        prefix: String,
+        /// Only objects with a holder (`true`), or only those with waiters, held or not (`false`).
+        held: Option<bool>,
+        /// Only objects that this session holds or waits for.
+        session: Option<SessionId>,
+        /// Only names after this one.
+        after: Option<String>,
+        /// The most entries; the machine has a bound, too.
+        limit: u32,
+    },
+    /// One session, at its home.
+    Session {
+        /// The session.
+        session: SessionId,
+    },
+    /// A page of the sessions at home here, in the order of their ids.
+    Sessions {
+        /// Only ids after this one.
+        after: Option<SessionId>,
+        /// The most entries; the machine has a bound, too.
+        limit: u32,
+    },
+    /// Checks whether tokens belong to present grants.
+    Fence {
+        /// Locks and tokens.
+        checks: Vec<(Key, Token)>,
+    },
+    /// One path of the configuration.
+    Config {
+        /// The object.
+        key: Key,
+        /// The version; `None` for the present one.
+        version: Option<Version>,
+    },
+    /// The stored versions of a path.
+    Versions {
+        /// The object.
+        key: Key,
+    },
+    /// A page of the paths with a value, in order.
+    Configs {
+        /// The beginning of the paths.
+        prefix: String,
+        /// Only paths after this one.
+        after: Option<String>,
+        /// The most entries; the machine has a bound, too.
+        limit: u32,
+    },
+    /// A page of events, in order.
+    Events {
+        /// Only events after this revision.
+        after: Revision,
+        /// Only events that match one of these.
+        patterns: Vec<Pattern>,
+        /// The most entries; the machine has a bound, too.
+        limit: u32,
+    },
+    /// A page of a service's instances, in the order of their ids.
+    Service {
+        /// The service.
+        key: Key,
+        /// Only healthy instances.
+        healthy: bool,
+        /// Only instances with this tag.
+        tag: Option<String>,
+        /// Only ids after this one.
+        after: Option<String>,
+        /// The most entries; the machine has a bound, too.
+        limit: u32,
+    },
+    /// One instance of a service.
+    Instance {
+        /// The service.
+        key: Key,
+        /// The instance's id.
+        instance: Name,
+    },
+    /// A page of the services, in the order of their names.
+    Services {
+        /// The beginning of the names.
+        prefix: String,
+        /// Only names after this one.
+        after: Option<String>,
+        /// The most entries; the machine has a bound, too.
+        limit: u32,
+    },
+    /// Some healthy instances of a service, drawn by weight.
+    Sample {
+        /// The service.
+        key: Key,
+        /// The number of instances, at most [`limits::SAMPLE`](crate::limits::SAMPLE).
+        count: u32,
+        /// The source of chance: the same seed draws the same instances from the same service.
+        seed: u64,
+    },
+    /// One webhook.
+    Hook {
+        /// The object.
+        key: Key,
+    },
+    /// A page of this shard's webhooks, in the order of their ids.
+    Hooks {
+        /// Only ids after this one.
+        after: Option<String>,
+        /// The most entries, at most [`limits::HOOK_PAGE`](crate::limits::HOOK_PAGE).
+        limit: u32,
+    },
+    /// The dead letters of a webhook.
+    DeadLetters {
+        /// The object.
+        key: Key,
+    },
+    /// A page of the waiters for locks for which a serial session waits, from which deadlocks are found.
+    Waits {
+        /// Only of locks after this one.
+        after: Option<Key>,
+    },
+    /// A node of a hierarchy and the nodes below it.
+    Tree {
+        /// The node.
+        key: Key,
+    },
+    /// Whether a transaction has ended here. A leader answers when it has.
+    TxnEnded {
+        /// A key of this shard.
+        key: Key,
+        /// The transaction.
+        id: TxnId,
+    },
+    /// One lock or election with its history.
+    Trail {
+        /// The object.
+        key: Key,
+        /// The most ended grants.
+        limit: u32,
+    },
+}
+
+/// The answer to a [`Query`] of the same name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Answer {
+    /// `None` if it has neither holders nor waiters nor a lock-delay.
+    Object(Option<Object>),
+    /// In the order of names.
+    List(Vec<Object>),
+    /// `Err` if the session is not open or closing.
+    Session(Result<SessionView, SessionGone>),
+    /// In the order of ids.
+    Sessions(Vec<SessionView>),
+    /// One result for each check, in order.
+    Fence(Vec<bool>),
+    /// With its value. `None` if the path has no value, or the version is not stored.
+    Config(Option<ConfigView>),
+    /// Newest first, without values.
+    Versions(Vec<ConfigView>),
+    /// In the order of paths, without values.
+    Configs(Vec<ConfigView>),
+    /// In the order of revisions.
+    Events(Result<EventPage, NoEvents>),
+    /// In the order of ids; empty for an unknown service.
+    Service(ServicePage),
+    /// `None` if it is not registered.
+    Instance(Option<InstanceView>),
+    /// In the order of names.
+    Services(Vec<ServiceView>),
+    /// In the order of the draw, each once.
+    Sample(Vec<InstanceView>),
+    /// `None` if it does not exist.
+    Hook(Option<HookView>),
+    /// In the order of ids.
+    Hooks(Vec<HookView>),
+    /// Those that wait for another delivery, then the others, oldest first, as far as they fit. `None` if the webhook
+    /// does not exist.
+    DeadLetters(Option<Vec<DeadLetter>>),
+    /// In the order of the locks' names, each queue from its front.
+    Waits {
+        /// The waits that fit. The last lock of a page has all of its waits.
+        waits: Vec<Wait>,
+        /// There are more waits.
+        more: bool,
+    },
+    /// Whether the transaction has ended here, or never was here.
+    TxnEnded(bool),
+    /// The node, and the nodes below it that are in use.
+    Tree(TreeView),
+    /// Empty for an unknown lock.
+    Trail(Box<Trail>),
+}

@@ -1,0 +1,251 @@
+//! The requests.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use wardlock_placement::{GroupId, Level, MapVersion, NodeId, Order, ReplicaId};
+use wardlock_protocol::{
+    Change, RangeEpoch, SessionId,
+    internal::{Command, Query},
+};
+
+use crate::{
+    Finding, IdleGroup, LeaderQuery, LeadershipClaim, Presence, Report,
+    access::{AccessCall, Credential, PolicySync},
+    backup::BackupCall,
+    raft::RaftRequest,
+};
+
+/// The request.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Body {
+    /// A Raft message between two replicas.
+    Raft {
+        /// The replicas' group.
+        group: GroupId,
+        /// The sending replica.
+        from: ReplicaId,
+        /// The receiving replica. A node that hosts another replica of the group refuses.
+        to: ReplicaId,
+        /// The message.
+        request: RaftRequest,
+    },
+    /// An operation on a shard, sent to its leader.
+    Shard {
+        /// The group of the shard.
+        group: GroupId,
+        /// The range epoch that the sender used to find the shard; zero if it used a session or the group alone.
+        epoch: RangeEpoch,
+        /// The time that the sender waits, in milliseconds from the arrival.
+        timeout_ms: u32,
+        /// The message.
+        op: Op,
+    },
+    /// Asks for the shard map, if it is newer than `known`. Otherwise the reply waits for a newer one, or for
+    /// `wait_ms`.
+    Map {
+        /// The version of the sender's map.
+        known: MapVersion,
+        /// The longest wait, in milliseconds.
+        wait_ms: u32,
+    },
+    /// A node's report to the placement leader, about every second.
+    Report(Report),
+    /// Asks a node to transfer the leadership of a group.
+    Transfer {
+        /// The group.
+        group: GroupId,
+        /// The next leader's node.
+        to: NodeId,
+    },
+    /// Asks for a node's state and its groups, for `/cluster`.
+    Status,
+    /// Asks whether leaderships still stand, by the votes of the replicas on this node. Only nodes send it.
+    Confirm(Vec<LeadershipClaim>),
+    /// Asks for the certificates of connected clients, those that expire first.
+    Clients,
+    /// A node's heartbeat for all hibernating groups that it leads. Only nodes send it.
+    Hibernating(Vec<IdleGroup>),
+    /// Takes the place of [`Body::Report`] above the first level.
+    Presence(Box<Presence>),
+    /// Gives the placement leader an order, if there is one, and asks for the progress of all changes of membership.
+    Members(Option<Order>),
+    /// A call that the sender makes for another caller.
+    For(Arc<Credential>, Box<ClientCall>),
+    /// A call about access control.
+    Access(Box<AccessCall>),
+    /// Asks for a newer policy of access control. Only nodes send it.
+    PolicySync(PolicySync),
+    /// Asks for a node's own findings, its links and its limits.
+    Health,
+    /// A router's current findings. They replace its earlier ones, and expire unless it sends them again.
+    Findings(Vec<Finding>),
+    /// Asks a node to check that it reaches the sender at this `host:port`. Only nodes send it.
+    DialBack(String),
+    /// Like [`Body::For`], for a write that only finishes earlier work. The caller's bearer token may have expired.
+    Finish(Arc<Credential>, Box<ClientCall>),
+    /// A node's report to each other node, about every second.
+    Memory(MemoryReport),
+    /// Asks a node for the round trips and fsync times that it sees.
+    Delays,
+    /// Asks the placement leader to raise the cluster version to the latest that it knows, which ends rollback.
+    Finalize,
+}
+
+/// An operation on a shard.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Op {
+    /// A command, which is logged.
+    Write(Command),
+    /// A linearizable query.
+    Read(Query),
+    /// A keep-alive of a session, sent to its home.
+    KeepAlive {
+        /// The session.
+        session: SessionId,
+    },
+    /// Asks for the next events. The reply waits for the first one, or for `wait_ms`. It is [`Query::Events`] without a
+    /// read round, so the events are true but may be late.
+    Watch {
+        /// The events, as a [`Query::Events`].
+        query: Query,
+        /// The longest wait, in milliseconds.
+        wait_ms: u32,
+    },
+    /// A query that any replica answers from its present state. The answer has a bound for its age.
+    Stale {
+        /// The query; neither events nor fences.
+        query: Query,
+        /// The highest age in milliseconds, counted back from the arrival; 0 makes the query linearizable. `None`
+        /// accepts any age.
+        max_age_ms: Option<u32>,
+    },
+    /// Asks for the leader's applied index, confirmed by a read round that starts after the call. Only nodes send it.
+    ReadIndex,
+    /// A page of a list as with [`Op::Read`], with the shard's revision of the same state. A watch from that revision
+    /// delivers every later change. It is a variant of its own, not a query around a query, because the decoder of
+    /// nested values would recurse as deep as the sender likes.
+    Marked(Query),
+    /// Asks for the leader's statistics. It needs no read round, so a deposed leader may answer with old ones.
+    Recall(LeaderQuery),
+    /// A step of a backup. Nothing is logged.
+    Backup(BackupCall),
+}
+
+/// The calls that a client can make for a caller. It is no [`Body`], because the decoder of nested values would recurse
+/// as deep as the sender likes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "it is always in a box, and nearly always the large variant")]
+pub enum ClientCall {
+    /// [`Body::Shard`], with its fields in their order.
+    Shard(GroupId, RangeEpoch, u32, Op),
+    /// [`Body::Transfer`].
+    Transfer(GroupId, NodeId),
+    /// [`Body::Status`].
+    Status,
+    /// [`Body::Clients`].
+    Clients,
+    /// [`Body::Members`].
+    Members(Option<Order>),
+    /// [`Body::Access`].
+    Access(Box<AccessCall>),
+    /// [`Body::Health`].
+    Health,
+    /// [`Body::Delays`].
+    Delays,
+    /// [`Body::Finalize`].
+    Finalize,
+}
+
+/// A node's memory budget and the sizes of its shards, from which each node works out how much the shards may grow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemoryReport {
+    /// The budget, in bytes.
+    pub budget: u64,
+    /// The bytes of the shards that the node leads, as only those are sure to be current.
+    pub shards: Vec<(GroupId, u64)>,
+    /// A cluster version that the node has work for.
+    pub wanted_level: Option<Level>,
+    /// Whether a request has just begun to wait for that version.
+    pub is_urgent: bool,
+}
+
+impl From<ClientCall> for Body {
+    fn from(call: ClientCall) -> Body {
+        match call {
+            ClientCall::Shard(group, epoch, timeout_ms, op) => Body::Shard { group, epoch, timeout_ms, op },
+            ClientCall::Transfer(group, to) => Body::Transfer { group, to },
+            ClientCall::Status => Body::Status,
+            ClientCall::Clients => Body::Clients,
+            ClientCall::Members(order) => Body::Members(order),
+            ClientCall::Access(call) => Body::Access(call),
+            ClientCall::Health => Body::Health,
+            ClientCall::Delays => Body::Delays,
+            ClientCall::Finalize => Body::Finalize,
+        }
+    }
+}
+
+impl Body {
+    /// This call for the caller with this credential. Calls that have no caller stay as they are.
+    pub fn on_behalf_of(self, credential: &Arc<Credential>) -> Body {
+        let call = match self {
+            Body::Shard { group, epoch, timeout_ms, op } => ClientCall::Shard(group, epoch, timeout_ms, op),
+            Body::Transfer { group, to } => ClientCall::Transfer(group, to),
+            Body::Status => ClientCall::Status,
+            Body::Clients => ClientCall::Clients,
+            Body::Members(order) => ClientCall::Members(order),
+            Body::Access(call) => ClientCall::Access(call),
+            Body::Health => ClientCall::Health,
+            Body::Delays => ClientCall::Delays,
+            Body::Finalize => ClientCall::Finalize,
+            Body::Raft { .. }
+            | Body::Map { .. }
+            | Body::Report(_)
+            | Body::Confirm(_)
+            | Body::Hibernating(_)
+            | Body::Presence(_)
+            | Body::For(..)
+            | Body::Finish(..)
+            | Body::Memory(_)
+            | Body::Findings(_)
+            | Body::DialBack(_)
+            | Body::PolicySync(_) => return self,
+        };
+        Body::For(credential.clone(), Box::new(call))
+    }
+}
+
+/// Whether an operation goes first under overload, because it keeps or ends what a client has. It never waits for a lock.
+pub fn is_urgent(op: &Op) -> bool {
+    match op {
+        Op::KeepAlive { .. }
+        | Op::Write(
+            Command::Release { .. }
+            | Command::Renew { .. }
+            | Command::CloseSession { .. }
+            | Command::Cancel { .. }
+            | Command::Withdraw { .. }
+            | Command::Claim { .. }
+            | Command::Break { .. }
+            | Command::BreakGrant { .. }
+            | Command::Deregister { .. }
+            | Command::DecideTxn(_),
+        ) => true,
+        Op::Write(Command::Configure(ask)) => ask.change == Change::Delete,
+        Op::Write(command) => !command.is_public(),
+        _ => false,
+    }
+}
+
+/// The operation of a call to a shard, for whichever caller.
+pub fn operation(body: &Body) -> Option<&Op> {
+    match body {
+        Body::Shard { op, .. } => Some(op),
+        Body::For(_, call) | Body::Finish(_, call) => match &**call {
+            ClientCall::Shard(.., op) => Some(op),
+            _ => None,
+        },
+        _ => None,
+    }
+}
