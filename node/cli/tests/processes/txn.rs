@@ -1,30 +1,23 @@
 //! Transactions, over HTTP and from a shell.
 
-use std::{process::Command, time::Instant};
+use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, TIMEOUT, half_of_the_places, place};
+use crate::support::{Dev, fleet::Fleet, place};
 
 #[test]
 fn a_transaction_over_all_shards_may_have_four_mebibytes() {
-    let _places = half_of_the_places();
-    let dir = tempfile::tempdir().unwrap();
-    let dev = Dev::start(dir.path(), &["--shards", "4"]);
-    let session = dev.open("tester", 3600.0);
-    let token = dev.acquire("orders/42", &session).number("fencingToken");
-    let holds = |token: u64| json!({"lock": "orders/42", "fencingToken": token});
-    // Retry on 503, which a slow machine can cause. A 503 means that nothing has changed.
-    let txn = |body: &Value| {
-        let body = body.to_string();
-        let began = Instant::now();
-        loop {
-            let answer = dev.call("POST", "/txn", &body, &[("x-wardlock-timeout", "60")]);
-            if answer.status != 503 || began.elapsed() > TIMEOUT {
-                return answer;
-            }
-        }
-    };
+    let mut fleet = Fleet::unstarted();
+    let peers: Vec<String> = (1..=3).map(|node| format!("{node}={}", fleet.address(node))).collect();
+    // A busy node paces large writes, and an unoptimized one then misses the transaction's deadline.
+    for node in 1..=3 {
+        fleet.start(node, &format!("--peers {} --data-dir d{node} --background-percent 100", peers.join(",")));
+    }
+    fleet.settle(1, 3);
+    let token = fleet.token(1, "orders");
+    let holds = |token: u64| json!({"lock": "orders", "fencingToken": token});
+    let txn = |body: &Value| fleet.http(1, "POST", "/txn", body);
     let value = |n: usize| char::from(b'a' + n as u8).to_string().repeat(1_040_000);
     // First across all shards, then within one shard.
     for paths in [["a", "b", "c", "d"], ["{x}a", "{x}b", "{x}c", "{x}d"]] {
