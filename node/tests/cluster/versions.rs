@@ -61,6 +61,22 @@ fn finalizing_needs_every_node_on_this_release() {
 }
 
 #[test]
+fn the_last_report_before_a_rollback_does_not_allow_finalizing() {
+    paused(async {
+        let cluster = Cluster::with_third_node_at(Level::BUDGET).await;
+        let client = cluster.client().await;
+        for node in cluster.hosts.keys().copied() {
+            cluster.set_level(THIRD, Level::LATEST).await;
+            sleep(TIMEOUT).await;
+            wardlock_link::internal::set_level(&cluster.network, node, Level::BUDGET);
+            assert!(finalize(&client, TIMEOUT).await.is_err(), "node {node} is rolled back");
+            assert_eq!(level(&cluster), Level::BUDGET);
+            cluster.set_level(node, Level::LATEST).await;
+        }
+    });
+}
+
+#[test]
 fn a_command_raises_the_version_only_as_far_as_it_needs() {
     paused(async {
         let cluster = Cluster::with_third_node_at(Level::HEALTH).await;

@@ -5,7 +5,9 @@
 use std::sync::{Arc, PoisonError};
 
 use wardlock_link::Replier;
-use wardlock_placement::{GroupId, Observed, Order, PLACEMENT, Progress, ShardMap, internal::finalize, obey};
+use wardlock_placement::{
+    GroupId, Level, NodeId, Observed, Order, PLACEMENT, Progress, ShardMap, internal::finalize, obey,
+};
 use wardlock_wire::internal::{Refusal, Response};
 
 use super::{PlacementLeader, reports::FRESH};
@@ -62,10 +64,8 @@ impl PlacementLeader {
         let observed = self.observe(&map).0;
         let changes = match task {
             Task::Order(order) => obey(&map, &observed, order).map_err(|declined| declined.to_string()),
-            // A node's first report to a new leader may still be on its way. The client retries.
-            Task::Finalize if observed.silent.values().any(|silence| *silence < FRESH) => {
-                return Err(Refusal::NoQuorum);
-            }
+            // The client retries.
+            Task::Finalize if self.awaits_report(&map, &observed) => return Err(Refusal::NoQuorum),
             Task::Finalize => finalize(&map, &observed).map_err(|held_back| held_back.to_string()),
         };
         let changes = match changes {
@@ -81,6 +81,17 @@ impl PlacementLeader {
             self.driving().ordered.insert(group, self.cx.parts.clock.now());
         }
         Ok(Ok(()))
+    }
+
+    /// Whether the release of a node is about to be known: its first report to a new leader is on its way, or its last one
+    /// is from a process that has ended since.
+    fn awaits_report(&self, map: &ShardMap, observed: &Observed) -> bool {
+        let is_latest = |level: Level| level >= Level::STORED;
+        let is_stale = |node: &NodeId| {
+            let connected = self.cx.parts.transport.level(*node).map(is_latest);
+            observed.disks.get(node).is_some_and(|(reported, _)| connected != Some(is_latest(*reported)))
+        };
+        observed.silent.values().any(|silence| *silence < FRESH) || map.nodes.keys().any(is_stale)
     }
 
     /// The state of all changes, as this placement leader sees it.
