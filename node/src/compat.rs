@@ -1,4 +1,4 @@
-//! What is kept for the programs of earlier releases. Each function converts the frozen types, and calls its successor.
+//! Keeps programs of earlier releases compiling. Each function converts the frozen types, and calls its successor.
 
 pub(crate) mod access;
 pub(crate) mod group;

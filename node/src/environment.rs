@@ -1,4 +1,4 @@
-//! What a simulation replaces in a host, beside the clock, the network and the disks of its [`Parts`](crate::host::Parts).
+//! Lets a simulation replace a host's executor and page size. [`Parts`](crate::host::Parts) has the clock, network and disks.
 
 use std::{fmt::Debug, io, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! What is kept for the programs of earlier releases.
+//! Keeps programs of earlier releases compiling.
 
 pub(crate) mod backend;
 

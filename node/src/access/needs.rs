@@ -122,7 +122,7 @@ fn of_command(command: &Command) -> Demand<'_> {
             let told = ask.patterns.iter().map(|pattern| to_read(pattern, Extent::AllWithPrefix));
             Demand::Each([WEBHOOKS].into_iter().chain(told).collect())
         }
-        // Whoever may ask for a set or a transaction.
+        // Gateways record keys for lock sets and transactions, so the right to either is enough.
         Command::RecordKey { .. } => Demand::Either(SESSIONS, Need::any(Read, Config, "")),
         Command::DropHook { .. } | Command::SettleDead(_) => Demand::Either(WEBHOOKS, Need::any(Break, Webhook, "")),
         Command::Transact(ask) => of_txn(&ask.txn, None),

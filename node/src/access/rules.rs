@@ -61,7 +61,7 @@ impl Origin {
     }
 }
 
-/// What a call may do.
+/// The purpose of a call, which limits the commands that it may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
     /// Whatever the rules allow.

@@ -13,7 +13,7 @@ use wardlock_wire::internal::{Refusal, Response};
 use super::{PlacementLeader, reports::FRESH};
 use crate::{group::Group, host::context::leads};
 
-/// What an operator asks of the placement leader.
+/// An operator's request to the placement leader.
 #[derive(Clone, Copy)]
 enum Task {
     Order(Order),

@@ -1,4 +1,4 @@
-//! What is kept for the programs of earlier releases: the calls with the frozen types in [`raw`], and here the names of
+//! Keeps programs of earlier releases compiling. [`raw`] has the calls with the frozen types, and this file the names of
 //! version 0.1.0 that have changed. These are hidden from the documentation, and each deprecation warning gives the new name.
 
 #![allow(clippy::disallowed_methods, reason = "the old names lead to the released calls")]

@@ -34,7 +34,7 @@ pub enum Body {
     Shard {
         /// The group of the shard.
         group: GroupId,
-        /// The range epoch that the sender used to find the shard; zero if it used a session or the group alone.
+        /// The range epoch by which the sender routes the call; zero if it routes by a session or the group alone.
         epoch: RangeEpoch,
         /// The time that the sender waits, in milliseconds from the arrival.
         timeout_ms: u32,

@@ -39,7 +39,7 @@ const NUMBER: u64 = 0xe8 << 56;
 const REPLACE: u64 = 0xe9 << 56;
 const TOKEN_BITS: u64 = (1 << 56) - 1;
 
-/// What follows the batch in an entry.
+/// The earlier form of [`Command::TrimHistory`], which follows the batch in an entry.
 #[derive(Serialize, Deserialize)]
 enum Maintenance {
     TrimHistory { keep: u64 },

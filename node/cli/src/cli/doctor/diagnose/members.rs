@@ -14,7 +14,7 @@ use crate::cli::{
 /// A move that takes longer is reported. A snapshot of 256 MiB takes 16 seconds.
 const SLOW: Duration = Duration::from_secs(120);
 
-/// What a cluster lacks below each version.
+/// Each cluster version, with the limitation that `doctor` reports below it.
 const FEATURES: [(Level, &str); 2] = [
     (Level::BUDGET, "while a node is down, it cannot drop history to free memory, nor take an etcd Put on a lock"),
     (Level::EXTENSIBLE, "it writes its log in the format of an earlier release"),
