@@ -52,7 +52,16 @@ pub mod internal {
 
     /// Runs a log whose syncs take this long by tokio's clock.
     pub fn run_log(writer: LogWriter, fsync: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(writer.run_with_latency(fsync))
+        let workers = if fsync.is_zero() { 1 } else { usize::MAX };
+        Box::pin(writer.run_with_latency(workers, Box::new(move || fsync)))
+    }
+
+    /// The same for a disk whose speed changes.
+    pub fn run_log_with(
+        writer: LogWriter,
+        fsync: impl Fn() -> Duration + Send + Sync + 'static,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(writer.run_with_latency(usize::MAX, Box::new(fsync)))
     }
 
     /// Adds a thread to a host's load. The function returns its total busy time.

@@ -63,6 +63,8 @@ pub struct SimNode {
     pub clock: Arc<Drifting>,
     /// The disks of the log and of the snapshots.
     pub disks: [Disk; 2],
+    /// The time that each sync of the log takes beyond the usual.
+    pub(crate) throttle: watch::Sender<Duration>,
     /// Counts the disks that the machine has had.
     generation: u32,
     running: Option<Running>,
@@ -71,7 +73,7 @@ pub struct SimNode {
 impl SimNode {
     fn new(random: &mut StdRng) -> SimNode {
         let clock = Arc::new(Drifting::new(random.random_range(-DRIFT_PPM..=DRIFT_PPM)));
-        SimNode { clock, disks: Default::default(), generation: 0, running: None }
+        SimNode { clock, disks: Default::default(), throttle: watch::Sender::default(), generation: 0, running: None }
     }
 }
 
@@ -204,7 +206,9 @@ impl Cluster {
             self.run_log.violation(format!("node {node}: {error}"));
             return;
         }
-        tokio::spawn(internal::run_log(writer, hardware::fsync()));
+        let fsync = hardware::fsync();
+        let throttle = machine.throttle.subscribe();
+        tokio::spawn(internal::run_log_with(writer, move || fsync + *throttle.borrow()));
         let service = Arc::new(HostService::default());
         let transport = self.network.attach(node, Arc::clone(&service) as _);
         let client = environment::client(Arc::clone(&transport), self.seeds(), Arc::clone(&machine.clock));

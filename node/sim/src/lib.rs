@@ -9,6 +9,8 @@
 //! A second kind of run puts real gateways ([`gateways`]) in front of the nodes. Its clients ([`gateway_clients`]) speak
 //! the socket's protocol and those of Redis and etcd.
 //!
+//! A third kind has gray failures ([`gray`]), which last, and checks that the cluster serves meanwhile.
+//!
 //! The log has tests of its own ([`crash`]): a crash after every call to its disk, with all kinds of torn and lost
 //! writes; a failure of every call; and a flipped bit in every kind of page.
 
@@ -27,6 +29,7 @@ pub mod event;
 pub mod faults;
 mod gateway_clients;
 mod gateways;
+mod gray;
 mod hardware;
 pub mod operator;
 pub mod restore;

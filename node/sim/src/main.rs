@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use clap::Parser;
+use clap::{CommandFactory, Parser, error::ErrorKind};
 use wardlock_sim::{
     crash,
     run::{Settings, run},
@@ -62,7 +62,11 @@ struct Args {
     /// Run socket, Redis and etcd clients through gateways that fail, instead of Rust clients.
     #[arg(long, conflicts_with_all = ["elastic", "access"])]
     gateways: bool,
-    /// How long faults are injected, in simulated seconds. [default: 30, or 8 with --gateways]
+    /// Inject gray failures, which last: slow disks and links, a starved or flapping node, a firewall. Check that every
+    /// shard serves meanwhile.
+    #[arg(long, conflicts_with_all = ["elastic", "gateways"])]
+    gray: bool,
+    /// How long faults are injected, in simulated seconds. [default: 30, or 8 with --gateways or --gray]
     #[arg(long)]
     faults_for: Option<u64>,
     /// Number of seeds that run at the same time. [default: the number of cores]
@@ -90,12 +94,16 @@ fn main() -> ExitCode {
     if let Some(Command::Crash(args)) = &args.command {
         return crash::run(args);
     }
+    if args.gray && args.nodes.is_some_and(|nodes| nodes < 3) {
+        Args::command().error(ErrorKind::ValueValidation, "--gray needs at least 3 nodes").exit();
+    }
     let settings = Settings {
         nodes: args.nodes,
         is_elastic: args.elastic,
         has_access: args.access,
         has_gateways: args.gateways,
-        faults_for: Duration::from_secs(args.faults_for.unwrap_or(if args.gateways { 8 } else { 30 })),
+        is_gray: args.gray,
+        faults_for: Duration::from_secs(args.faults_for.unwrap_or(if args.gateways || args.gray { 8 } else { 30 })),
         traced: args.trace,
     };
     let (first, count) = match (args.seed, args.from) {

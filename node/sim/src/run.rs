@@ -26,6 +26,7 @@ use crate::{
     cluster::{Cluster, Shape},
     event::Event,
     faults::{Injector, Kind, Mix},
+    gray::Gray,
     operator::Operator,
     restore,
     run_log::{Record, RunLog},
@@ -46,6 +47,15 @@ const ISOLATED: Duration = Duration::from_secs(4);
 /// How long one call may take in a healthy cluster.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How many round trips with an fsync a bootstrap may take.
+const BOOTSTRAP_DELAYS: u32 = 30;
+/// The product's default timing, which must do for all gray failures.
+const DEFAULT_TIMING: Timing = Timing {
+    heartbeat: Duration::from_millis(150),
+    election_min: Duration::from_millis(170),
+    election_max: Duration::from_millis(300),
+};
+
 /// The settings that all runs share.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
@@ -57,6 +67,8 @@ pub struct Settings {
     pub has_access: bool,
     /// Whether the clients go through gateways. The members and the policy do not change then.
     pub has_gateways: bool,
+    /// Whether the faults are gray failures, under which the cluster must serve. The members do not change then.
+    pub is_gray: bool,
     /// How long faults are injected.
     pub faults_for: Duration,
     /// Whether the trace is kept.
@@ -82,18 +94,22 @@ pub fn run(seed: u64, settings: &Settings) -> (Record, Duration) {
 
 async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     let run_log = Arc::new(RunLog::new(settings.traced));
-    let is_elastic = settings.is_elastic.unwrap_or_else(|| random.random_bool(0.5));
+    let is_elastic = settings.is_elastic.unwrap_or_else(|| !settings.is_gray && random.random_bool(0.5));
     let sizes: &[u32] = if is_elastic { &[1, 3, 3, 4, 5] } else { &[3, 3, 5] };
     let nodes = settings.nodes.unwrap_or_else(|| sizes[random.random_range(0..sizes.len())]);
     let replace_after =
         (is_elastic && random.random_bool(0.5)).then(|| Duration::from_secs(random.random_range(3..12)));
-    let shape = Shape { nodes, shards: random.random_range(1..=5), timing: timing(random), is_elastic, replace_after };
+    let gray = settings.is_gray.then(|| Gray::draw(nodes, random));
+    let timing = if settings.is_gray { DEFAULT_TIMING } else { timing(random) };
+    let shape = Shape { nodes, shards: random.random_range(1..=5), timing, is_elastic, replace_after };
     let mix = Mix::draw(is_elastic, random);
-    run_log.note(&format!("{shape:?} {mix:?}"));
+    run_log.note(&format!("{shape:?} {mix:?} {gray:?}"));
     let mut cluster = Cluster::new(shape, Arc::clone(&run_log), random);
     let mut injector = Injector::new(&cluster, Operator::new(&cluster, Arc::clone(&run_log), random.random_bool(0.25)));
     let operator = injector.operator.client.clone();
-    if let Err(why) = start(&mut cluster, &operator, &run_log, random).await {
+    gray.iter().for_each(|gray| gray.begin_early(&cluster));
+    let within = HEALTHY_WITHIN + gray.as_ref().map_or(Duration::ZERO, |gray| BOOTSTRAP_DELAYS * gray.delay());
+    if let Err(why) = start(&mut cluster, &operator, within, &run_log, random).await {
         run_log.violation(why);
         return run_log.finish(&FinalState::default());
     }
@@ -149,8 +165,11 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     sleep(Duration::from_millis(random.random_range(2_000..CALM.as_millis() as u64))).await;
     let lulls =
         random.random_bool(0.3).then(|| tokio::spawn(lulls(phase.clone(), StdRng::seed_from_u64(random.random()))));
-    inject_faults(&mut injector, &mut cluster, &run_log, &mix, settings.faults_for, random).await;
-    if nodes > 1 && random.random_bool(0.15) {
+    match &gray {
+        Some(gray) => gray.endure(&mut cluster, settings.faults_for, &run_log, random).await,
+        None => inject_faults(&mut injector, &mut cluster, &run_log, &mix, settings.faults_for, random).await,
+    }
+    if gray.is_none() && nodes > 1 && random.random_bool(0.15) {
         injector.start_majority_without_disks(&mut cluster, &run_log, random).await;
     }
     lulls.inspect(JoinHandle::abort);
@@ -228,7 +247,13 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
 }
 
 /// Starts the nodes, and waits until they serve the operator.
-async fn start(cluster: &mut Cluster, operator: &Client, run_log: &RunLog, random: &mut StdRng) -> Verdict {
+async fn start(
+    cluster: &mut Cluster,
+    operator: &Client,
+    within: Duration,
+    run_log: &RunLog,
+    random: &mut StdRng,
+) -> Verdict {
     cluster.network.set_seed(random.random());
     // Such a cluster logs the earlier forms, and its first node speaks them.
     let is_upgraded = random.random_ratio(1, 3);
@@ -238,7 +263,7 @@ async fn start(cluster: &mut Cluster, operator: &Client, run_log: &RunLog, rando
     for node in 1..=cluster.shape.nodes {
         cluster.start(NodeId(node)).await;
     }
-    if !becomes_healthy(cluster, true).await || operator.ready(HEALTHY_WITHIN).await.is_err() {
+    if !comes_true_within(within, || cluster.is_healthy(true)).await || operator.ready(HEALTHY_WITHIN).await.is_err() {
         return Err(format!("the cluster does not start: {}", describe(cluster)));
     }
     if is_upgraded {
@@ -301,7 +326,11 @@ async fn becomes_healthy(cluster: &Cluster, quiet: bool) -> bool {
 }
 
 async fn comes_true(condition: impl Fn() -> bool) -> bool {
-    let until = Instant::now() + HEALTHY_WITHIN;
+    comes_true_within(HEALTHY_WITHIN, condition).await
+}
+
+async fn comes_true_within(limit: Duration, condition: impl Fn() -> bool) -> bool {
+    let until = Instant::now() + limit;
     while Instant::now() < until {
         if condition() {
             return true;

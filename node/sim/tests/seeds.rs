@@ -15,6 +15,7 @@ fn a_seed_always_gives_the_same_run_which_keeps_every_promise() {
         is_elastic: Some(true),
         has_access: true,
         has_gateways: false,
+        is_gray: false,
         faults_for: Duration::from_secs(6),
         traced: true,
     };
@@ -32,6 +33,7 @@ fn clients_of_failing_gateways_get_the_same_run_which_keeps_every_promise() {
         is_elastic: None,
         has_access: false,
         has_gateways: true,
+        is_gray: false,
         faults_for: Duration::from_secs(8),
         traced: true,
     };
@@ -41,6 +43,21 @@ fn clients_of_failing_gateways_get_the_same_run_which_keeps_every_promise() {
     {
         assert!(record.counts.contains_key(kind), "no {kind}: {:?}", record.counts);
     }
+}
+
+#[test]
+fn gray_failures_give_the_same_run_in_which_every_shard_serves() {
+    let settings = Settings {
+        nodes: Some(3),
+        is_elastic: None,
+        has_access: false,
+        has_gateways: false,
+        is_gray: true,
+        faults_for: Duration::from_secs(4),
+        traced: true,
+    };
+    let record = run_twice(&settings);
+    assert!(record.counts.contains_key("locks under gray failures"), "{:?}", record.counts);
 }
 
 /// Checks that both runs are the same, and have no violation.

@@ -10,6 +10,7 @@
 //! party is known by the name under which it was attached.
 
 mod delivery;
+mod lasting;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,6 +74,10 @@ struct NetworkState {
     waiting: BTreeMap<(Party, Party), Arc<Pending>>,
     cuts: BTreeSet<(NodeId, NodeId)>,
     held: BTreeSet<Party>,
+    /// The pairs that have no connection, in both orders.
+    blocked: BTreeSet<(Party, Party)>,
+    /// The additional delay of the messages from and to each node.
+    node_delays: BTreeMap<Party, Duration>,
     /// The nodes that stand for an earlier release.
     levels: BTreeMap<NodeId, Level>,
     /// The connections of clients whose messages are lost.
@@ -121,6 +126,8 @@ impl MemoryNetwork {
             waiting: BTreeMap::new(),
             cuts: BTreeSet::new(),
             held: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            node_delays: BTreeMap::new(),
             levels: BTreeMap::new(),
             muted: BTreeSet::new(),
             released: watch::Sender::new(()),
@@ -213,6 +220,8 @@ impl MemoryNetwork {
         let mut state = self.lock();
         state.cuts.clear();
         state.held.clear();
+        state.blocked.clear();
+        state.node_delays.clear();
         state.muted.clear();
         state.conditions = LinkConditions { delay: state.conditions.delay, ..LinkConditions::default() };
         state.released.send_replace(());
@@ -273,7 +282,8 @@ impl MemoryNetwork {
     /// Returns the waiting calls from one party to another, if both are attached.
     fn waiting(&self, from: Party, connection: u64, to: Party) -> Result<Arc<Pending>, CallError> {
         let mut state = self.lock();
-        if state.attached.get(&from).is_none_or(|me| me.connection != connection) || !state.attached.contains_key(&to) {
+        let is_attached = state.attached.get(&from).is_some_and(|me| me.connection == connection);
+        if !is_attached || !state.attached.contains_key(&to) || state.blocked.contains(&(from, to)) {
             return Err(CallError::NotSent(format!("no connection to {to:?}")));
         }
         Ok(state.waiting.entry((from, to)).or_insert_with(Pending::new).clone())
@@ -287,7 +297,7 @@ impl MemoryNetwork {
         let LinkConditions { delay, jitter, reorders, .. } = state.conditions;
         let extra = if jitter.is_zero() { jitter } else { state.random.random_range(Duration::ZERO..=jitter) };
         let parcel = Parcel {
-            due: tokio::time::Instant::now() + delay + extra,
+            due: tokio::time::Instant::now() + delay + extra + state.node_delay(from, to),
             reorders,
             is_duplicate: false,
             lane,
@@ -402,6 +412,7 @@ impl Transport for Attachment {
         let state = self.network.lock();
         let other = |party: &Party| match (self.party, *party) {
             (Party::Node(own), Party::Node(node)) if own == node || state.cuts.contains(&(node, own)) => None,
+            pair if state.blocked.contains(&pair) => None,
             (_, Party::Node(node)) => Some(node),
             (_, Party::Client(_)) => None,
         };

@@ -59,7 +59,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     async fn play(&mut self, faults_for: Duration, end: &mut FinalState) -> Verdict {
-        start(&mut self.cluster, &self.operator, &self.run_log, self.random).await?;
+        start(&mut self.cluster, &self.operator, HEALTHY_WITHIN, &self.run_log, self.random).await?;
         let (gateways, run_log) = (Arc::clone(&self.gateways), Arc::clone(&self.run_log));
         let ctx = Arc::new(Context::new(gateways, run_log, self.phase.subscribe(), &self.cluster.map));
         for number in 301..=302 {

@@ -149,6 +149,10 @@ impl Queue {
         }
     }
 
+    pub(super) fn has_vote(&self) -> bool {
+        locked(&self.inner).ops.iter().any(|queued| matches!(queued.op, Op::Vote { .. }))
+    }
+
     /// Takes all operations. False: there were none.
     pub(super) fn drain_now(&self, batch: &mut Vec<Queued>) -> bool {
         let mut inner = locked(&self.inner);

@@ -5,18 +5,73 @@
 //!
 //! The number of active workers follows the time of a sync. A fast disk gets one, because larger commits save CPU time.
 
-use std::{fs::File, io, sync::Mutex, thread, time::Duration};
+use std::{
+    fs::File,
+    io,
+    sync::{Arc, Mutex},
+    thread,
+    time::Duration,
+};
 
 use futures_util::future::join_all;
+use redb::StorageBackend;
 use tokio::{sync::watch, time::Instant};
 use wardlock_link::wakeups::batched;
 
-use super::{super::journal::MAX_UNSYNCED, LogWriter, WriteError};
+use super::{
+    super::{journal::MAX_UNSYNCED, queue::Queue},
+    LogWriter, WriteError,
+};
 use crate::disk::locked;
 
 /// There is one worker for each such time in a sync. So overlapping causes at most 2,000 syncs a second, which is within
 /// the IOPS of common cloud volumes.
 const SYNC_INTERVAL: Duration = Duration::from_micros(500);
+
+/// Returns the time that a sync takes now.
+pub(crate) type Latency = Box<dyn Fn() -> Duration + Send + Sync>;
+
+/// The storage of the log, as a worker waits for it.
+trait Device {
+    /// Syncs the journal.
+    async fn sync(&self) -> io::Result<()>;
+
+    /// Runs before a commit. The database syncs by itself, so a device that does not block spends that time here.
+    async fn before_commit(&self, _: &Queue) {}
+}
+
+impl Device for File {
+    async fn sync(&self) -> io::Result<()> {
+        self.sync_data()
+    }
+}
+
+struct SlowStorage {
+    storage: Arc<dyn StorageBackend>,
+    latency: Latency,
+}
+
+impl SlowStorage {
+    async fn wait(&self) {
+        let latency = (self.latency)();
+        if !latency.is_zero() {
+            tokio::time::sleep(latency).await;
+        }
+    }
+}
+
+impl Device for SlowStorage {
+    async fn sync(&self) -> io::Result<()> {
+        self.wait().await;
+        self.storage.sync_data()
+    }
+
+    async fn before_commit(&self, queue: &Queue) {
+        if queue.has_vote() {
+            self.wait().await;
+        }
+    }
+}
 
 struct Pipeline {
     writer: Mutex<LogWriter>,
@@ -35,7 +90,7 @@ impl LogWriter {
             let Some((first, others)) = files.split_first() else { return runtime.block_on(batched(self.run())) };
             let pipeline = Pipeline::new(self, files.len());
             let work = |worker, file: &File| {
-                runtime.handle().block_on(batched(pipeline.work(worker, || async { file.sync_data() })));
+                runtime.handle().block_on(batched(pipeline.work(worker, file)));
             };
             thread::scope(|scope| {
                 for (worker, file) in (1..).zip(others) {
@@ -51,20 +106,14 @@ impl LogWriter {
 
     /// Writes until the log is closed or the disk fails.
     pub async fn run(self) {
-        self.run_with_latency(Duration::ZERO).await;
+        self.run_with_latency(1, Box::new(|| Duration::ZERO)).await;
     }
 
-    /// The same on a simulated disk, where each sync of the journal takes this long by tokio's clock.
-    pub(crate) async fn run_with_latency(self, latency: Duration) {
-        let storage = self.journal.storage();
-        let sync = || async {
-            if !latency.is_zero() {
-                tokio::time::sleep(latency).await;
-            }
-            storage.sync_data()
-        };
-        let pipeline = Pipeline::new(self, if latency.is_zero() { 1 } else { MAX_UNSYNCED });
-        join_all((0..pipeline.workers).map(|worker| pipeline.work(worker, sync))).await;
+    /// The same on a simulated disk, where each sync takes as long by tokio's clock as `latency` says at that time.
+    pub(crate) async fn run_with_latency(self, workers: usize, latency: Latency) {
+        let disk = SlowStorage { storage: self.journal.storage(), latency };
+        let pipeline = Pipeline::new(self, workers.min(MAX_UNSYNCED));
+        join_all((0..pipeline.workers).map(|worker| pipeline.work(worker, &disk))).await;
         locked(&pipeline.writer).close();
     }
 }
@@ -75,7 +124,7 @@ impl Pipeline {
         Pipeline { writer: Mutex::new(writer), workers, depth: watch::Sender::new(1) }
     }
 
-    async fn work<F: Future<Output = io::Result<()>>>(&self, worker: usize, sync: impl Fn() -> F) {
+    async fn work(&self, worker: usize, device: &impl Device) {
         let fsync = metrics::histogram!("wardlock_log_fsync_duration_seconds");
         let batch_entries = metrics::histogram!("wardlock_log_batch_entries");
         let (queue, mut depth) = (locked(&self.writer).queue.clone(), self.depth.subscribe());
@@ -83,7 +132,8 @@ impl Pipeline {
             // Groups that are about to append get a turn first. On a shared thread this makes the batch larger.
             tokio::task::yield_now().await;
             let started = Instant::now();
-            let committed = self.commit(&sync).await;
+            device.before_commit(&queue).await;
+            let committed = self.commit(device).await;
             if let Ok(Some(entries)) = committed {
                 fsync.record(started.elapsed().as_secs_f64());
                 batch_entries.record(entries as f64);
@@ -97,14 +147,11 @@ impl Pipeline {
     }
 
     /// Commits the queue. Returns the number of new entries, or `None` if another worker has taken them.
-    async fn commit<F: Future<Output = io::Result<()>>>(
-        &self,
-        sync: impl Fn() -> F,
-    ) -> Result<Option<u64>, WriteError> {
+    async fn commit(&self, device: &impl Device) -> Result<Option<u64>, WriteError> {
         let Some(written) = locked(&self.writer).write_queue() else { return Ok(None) };
         if let Some(row) = written.unsynced_row {
             let began = Instant::now();
-            sync().await.map_err(WriteError::Journal)?;
+            device.sync().await.map_err(WriteError::Journal)?;
             let (took, mut writer) = (began.elapsed(), locked(&self.writer));
             writer.synced(row, took);
             // A busy CPU or a queue at the disk lengthens some syncs, and overlapping would help with neither.
