@@ -33,6 +33,8 @@ class Cluster:
     # Their data directories and Redis listeners, if known.
     data_dirs: list[Path] = field(default_factory=list)
     redis: list[str] = field(default_factory=list)
+    # The QUIC addresses that others dial, if known.
+    quic: list[str] = field(default_factory=list)
 
     @property
     def target(self) -> str:
@@ -117,6 +119,7 @@ def nodes(
             processes.append(process)
         cluster = Cluster([f"http://{address}" for address in http.values()], [process.pid for process in processes])
         cluster.data_dirs, cluster.redis = [directory / str(node) for node in quic], list(redis.values())
+        cluster.quic = [delays.far(address) for address in quic.values()]
         deadline = time.monotonic() + READY
         while not is_ready(cluster, shards):
             if time.monotonic() > deadline or any(process.poll() is not None for process in processes):
@@ -141,10 +144,37 @@ def etcd(tools: Path, delays: Delays) -> Iterator[Cluster]:
             command[:0] = ["setpriv", "--pdeathsig=KILL", *delays.prefix]
             process = stack.enter_context(subprocess.Popen(command, cwd=directory))
             stack.callback(process.kill)
+            cluster.pids.append(process.pid)
         for client in cluster.gateways:
             timeouts = f"--dial-timeout={READY}s", f"--command-timeout={READY}s"
             output(str(tools / "etcdctl"), f"--endpoints={client}", *timeouts, "get", "ready")
         yield cluster
+
+
+@contextlib.contextmanager
+def router(wardlock: str, certs: Path, cluster: Cluster) -> Iterator[str]:
+    """Runs a router in front of the nodes, and yields its URL."""
+    address = free_addresses(socket.SOCK_STREAM, 1)[1]
+    command = ["setpriv", "--pdeathsig=KILL", wardlock, "router", "--cluster=figures", f"--certs={certs}"]
+    command += [f"--seed={','.join(cluster.quic)}", f"--http={address}"]
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
+        try:
+            deadline = time.monotonic() + READY
+            while not answers(f"http://{address}/readyz"):
+                if time.monotonic() > deadline or process.poll() is not None:
+                    raise RuntimeError("the router did not get ready")
+                time.sleep(0.1)
+            yield f"http://{address}"
+        finally:
+            process.kill()
+
+
+def answers(url: str) -> bool:
+    try:
+        get(url)
+    except OSError:
+        return False
+    return True
 
 
 def make_certificates(wardlock: str, directory: Path) -> None:

@@ -12,6 +12,8 @@ from .shell import output
 
 SOURCES = Path(__file__).resolve().parents[1]
 DEVICE, NEAR, FAR = "slow", "10.99.0.1", "10.99.0.2"
+# A device that nothing reads, and the routing table that leads there.
+VOID, VOID_TABLE = "void", "7"
 # Marks the process that runs in the namespace.
 INSIDE = "DELAYS_NAMESPACE"
 
@@ -58,3 +60,19 @@ def emulate(tools: Path, round_trip_ms: int, fsync_ms: int) -> Iterator[Delays]:
             yield Delays((str(tools / "slow_disk"), str(1000 * fsync_ms), "0"), NEAR, FAR)
         finally:
             link.kill()
+
+
+@contextlib.contextmanager
+def firewall(port: int, exempt: list[int]) -> Iterator[None]:
+    """Silently drops the packets to a port at the far address, unless they come from one of the `exempt` ports."""
+    rules = [f"pref 10 sport {source} lookup main" for source in exempt]
+    rules.append(f"pref 20 to {FAR} dport {port} lookup {VOID_TABLE}")
+    with contextlib.ExitStack() as stack:
+        output("ip", "tuntap", "add", VOID, "mode", "tun")
+        stack.callback(output, "ip", "link", "delete", VOID)
+        output("ip", "link", "set", VOID, "up")
+        output("ip", "route", "add", FAR, "dev", VOID, "src", NEAR, "table", VOID_TABLE)
+        for rule in rules:
+            output("ip", "rule", "add", *rule.split())
+            stack.callback(output, "ip", "rule", "delete", *rule.split())
+        yield

@@ -106,11 +106,14 @@ struct Pending {
     done: oneshot::Sender<Result<(), Refusal>>,
 }
 
+/// Returns the timeout that applies now.
+type Timeout = Box<dyn Fn() -> Duration + Send + Sync>;
+
 /// The barrier of a node. Groups ask, and one task ([`Barrier::run`]) runs the rounds.
 pub struct Barrier {
     transport: Arc<dyn Transport>,
     /// A round without a quorum fails after this time.
-    timeout: Duration,
+    timeout: Timeout,
     pending: Mutex<Vec<Pending>>,
     arrived: Notify,
     /// The nodes in the order in which they have answered, when all were asked.
@@ -120,6 +123,10 @@ pub struct Barrier {
 impl Barrier {
     /// A barrier whose rounds fail after `timeout` without a quorum.
     pub fn new(transport: Arc<dyn Transport>, timeout: Duration) -> Barrier {
+        Barrier::with_timeout(transport, Box::new(move || timeout))
+    }
+
+    pub(crate) fn with_timeout(transport: Arc<dyn Transport>, timeout: Timeout) -> Barrier {
         Barrier { transport, timeout, pending: Mutex::default(), arrived: Notify::new(), quickest: Mutex::default() }
     }
 
@@ -179,7 +186,7 @@ impl Barrier {
                     }
                 }
             };
-            let _ = tokio::time::timeout_at(began + if asks_all { self.timeout } else { HEDGE }, gathered).await;
+            let _ = tokio::time::timeout_at(began + if asks_all { (self.timeout)() } else { HEDGE }, gathered).await;
             if round.open == 0 || std::mem::replace(&mut asks_all, true) {
                 break;
             }

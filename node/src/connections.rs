@@ -2,6 +2,7 @@
 
 use wardlock_router::{
     http::server::{CONNECTIONS, CONNECTIONS_MIN},
+    memory,
     open_files::{self, Beside},
 };
 use wardlock_wire::Finding;
@@ -11,33 +12,50 @@ use wardlock_wire::Finding;
 pub struct ConnectionLimit {
     /// The maximum.
     pub max: usize,
-    /// The limit of open files, if that has reduced the maximum.
-    files: Option<usize>,
+    reduced_by: Option<Shortage>,
+}
+
+/// The reason why the maximum is lower than configured.
+#[derive(Clone, Copy, Debug)]
+enum Shortage {
+    /// The limit of open files.
+    Files(usize),
+    Memory,
 }
 
 impl ConnectionLimit {
-    /// The `configured` maximum, or as many connections as the limit of open files leaves.
+    /// The `configured` maximum, or as many connections as the limit of open files leaves. The default maximum also
+    /// follows the gateway's memory.
     pub fn new(configured: usize, beside: Beside) -> ConnectionLimit {
         let files = open_files::limit();
-        let max = configured.min(beside.leaves(files).max(CONNECTIONS_MIN));
-        if max == configured {
-            return ConnectionLimit { max, files: None };
+        let by_files = configured.min(beside.leaves(files).max(CONNECTIONS_MIN));
+        let by_memory = memory::connections().max(CONNECTIONS_MIN);
+        if configured == CONNECTIONS && by_memory < by_files {
+            tracing::info!("the gateway takes {by_memory} connections, not {configured}: it has no memory for more");
+            return ConnectionLimit { max: by_memory, reduced_by: Some(Shortage::Memory) };
+        }
+        if by_files > by_memory {
+            tracing::warn!("the gateway takes {by_files} connections, but has memory for only about {by_memory}");
+        }
+        if by_files == configured {
+            return ConnectionLimit { max: configured, reduced_by: None };
         }
         let message =
-            format!("the gateway takes {max} connections, not {configured}: the limit of open files is {files}");
+            format!("the gateway takes {by_files} connections, not {configured}: the limit of open files is {files}");
         match configured {
             CONNECTIONS => tracing::info!("{message}"),
             _ => tracing::warn!("{message}"),
         }
-        ConnectionLimit { max, files: Some(files) }
+        ConnectionLimit { max: by_files, reduced_by: Some(Shortage::Files(files)) }
     }
 
     /// The finding for a gateway that is full.
     pub fn reached(self) -> Finding {
-        let act = match self.files {
-            Some(files) => {
+        let act = match self.reduced_by {
+            Some(Shortage::Files(files)) => {
                 format!("raise the hard limit of {files} open files (ulimit -Hn, LimitNOFILE), or add routers")
             }
+            Some(Shortage::Memory) => "give the process more memory and restart it, or add routers".to_owned(),
             None => "raise http_connections (--http-connections), or add routers".to_owned(),
         };
         let what = format!("the gateway has reached its limit of {} connections", self.max);

@@ -5,7 +5,7 @@
 //! - `log.db`, one log for all groups with one writer ([`log`]);
 //! - `snapshots.redb`, one current snapshot for each group ([`snapshots`]), and the node's [`inventory`];
 //! - `identity` and `lock`, which name the directory's node and keep a second process out ([`identity`]);
-//! - `starts`, by which other nodes tell the directory from a copy of it ([`starts`]);
+//! - `starts`, `seen` and `copy`, by which nodes tell a directory from a copy of it ([`starts`]);
 //! - `running`, the times of the starts since the last clean shutdown ([`crashes`]);
 //! - `reserve`, preallocated space to start on a full disk ([`space`]).
 //!
@@ -14,7 +14,7 @@
 //! 2. Data that fails its checksum is never skipped: the node refuses to start, and the error names the place. The one
 //!    exception is the last commits before a crash ([`log`] has the reason).
 //! 3. A disk error is fatal. Nothing is repeated or acknowledged after it, because a page that failed to sync may be
-//!    lost although the next sync succeeds.
+//!    lost although the next sync succeeds. The next start writes such pages again (`page_cache`).
 //!
 //! Not done here: the host decides when to take a snapshot and when to purge the log. It must save a snapshot before it
 //! purges the log up to it.
@@ -32,6 +32,7 @@ pub(crate) mod crashes;
 pub mod identity;
 pub mod inventory;
 pub mod log;
+pub(crate) mod page_cache;
 pub mod policy;
 pub mod snapshots;
 pub mod space;
@@ -65,7 +66,9 @@ fn open_file<E: From<redb::Error>>(
     let open =
         |path: &Path, new: bool| OpenOptions::new().read(true).write(true).create_new(new).mode(0o600).open(path);
     if fs::metadata(&path).is_ok_and(|file| file.len() > 0) {
-        return open(&path, false).map_err(failed);
+        let file = open(&path, false).map_err(failed)?;
+        page_cache::write_back_file(&path, &file).map_err(failed)?;
+        return Ok(file);
     }
     let new = dir.join(format!("{name}.new"));
     match fs::remove_file(&new) {

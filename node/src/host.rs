@@ -16,9 +16,11 @@
 //! | [`policy`] | fetches and changes the policy of access control |
 //! | [`replicas`] | opens, closes and erases replicas, after [`founding`] has decided between bootstrap and join |
 //! | [`readiness`], [`health`], [`stale`], [`backup`] | answer probes, `wardlock doctor`, stale reads, and a backup's question about the cluster |
+//! | [`relay`] | passes calls on for callers that cannot reach a leader |
 //!
 //! [`dispatch`] hands each incoming call to its part. These tasks run beside the groups, and share no state of their own:
 //! - [`heartbeat`] sends the heartbeats of all groups at once.
+//! - [`conditions`] measures this node and its links, for the timeouts, the planner and `wardlock doctor`.
 //! - [`compaction`] takes snapshots, one at a time, and purges the logs.
 //! - [`budget`] works out how much each shard may grow, and trims histories.
 //! - [`report`] tells the placement group's nodes which groups this node leads.
@@ -33,6 +35,7 @@ mod backup;
 mod budget;
 mod cluster_version;
 mod compaction;
+mod conditions;
 mod context;
 pub(crate) mod delays;
 mod dispatch;
@@ -46,6 +49,7 @@ mod moves;
 mod placement;
 mod policy;
 mod readiness;
+mod relay;
 mod replicas;
 mod report;
 mod restrictions;
@@ -70,7 +74,7 @@ use wardlock_wire::Vitals;
 
 use self::{
     address_check::AddressCheck, context::Context, health::HealthReport, placement::PlacementLeader, policy::Policies,
-    readiness::Readiness, replicas::Replicas, stale::StaleReads, succession::Succession,
+    readiness::Readiness, relay::Relay, replicas::Replicas, stale::StaleReads, succession::Succession,
 };
 pub use self::{dispatch::HostService, founding::Start};
 use crate::{
@@ -140,6 +144,7 @@ pub struct Host {
     readiness: Arc<Readiness>,
     health: Arc<HealthReport>,
     stale: Arc<StaleReads>,
+    relay: Relay,
     large_answers: Arc<large_answers::LargeAnswers>,
     map_waits: Arc<Semaphore>,
 }
@@ -189,6 +194,7 @@ impl Host {
         let large_answers = Arc::<large_answers::LargeAnswers>::default();
         cx.spawn(Arc::clone(&large_answers).run());
         cx.spawn(heartbeat::run(cx.clone(), succession.clone()));
+        cx.spawn(conditions::run(cx.clone()));
         cx.spawn(compaction::run(cx.clone()));
         cx.spawn(budget::run(cx.clone()));
         cx.spawn(address_check::run(address.clone()));
@@ -199,6 +205,7 @@ impl Host {
         cx.spawn(policy::run(policies.clone()));
         let map_waits = Arc::new(Semaphore::new(MAP_WAITS));
         Ok(Arc::new(Host {
+            relay: Relay::new(cx.clone()),
             cx,
             succession,
             address,

@@ -38,11 +38,14 @@ pub mod internal {
 
     use futures_util::future::BoxFuture;
 
-    pub use crate::environment::{Environment, Executor, Job};
     use crate::{
         disk::log::LogWriter,
         host::{Host, HostError, Parts},
         memory,
+    };
+    pub use crate::{
+        disk::page_cache::{CachedFile, write_back},
+        environment::{Environment, Executor, Job},
     };
 
     /// Like [`Host::start`], in another environment than that of a real process.
@@ -72,6 +75,11 @@ pub mod internal {
     /// Sets the memory limit of a host's process and its budget, in bytes.
     pub fn set_memory(host: &Host, limit: Option<u64>, budget: Option<u64>) {
         host.set_memory(limit, budget);
+    }
+
+    /// Gives the gateway nearly all memory of a process that runs no node.
+    pub fn size_router() {
+        wardlock_router::memory::set(memory::limit() / 8 * 7);
     }
 
     /// The bytes that count towards a host's budget.

@@ -38,6 +38,11 @@ pub(crate) fn default_budget(limit: u64) -> u64 {
     (limit.saturating_sub(FIXED) / 4).max(limit / 16)
 }
 
+/// Gives a node's gateway half of the process's memory.
+pub(crate) fn size_gateway(limit: u64) {
+    wardlock_router::memory::set(limit / 2);
+}
+
 /// The memory of one node, in bytes.
 #[derive(Debug)]
 pub(crate) struct Memory {
@@ -81,10 +86,14 @@ impl Memory {
                 true => tracing::warn!("memory_budget_mib is {budget_mib}, too much for {limit_mib} MiB of memory"),
                 false => tracing::info!("the memory budget is {budget_mib} MiB, of a limit of {limit_mib} MiB"),
             }
-            while limit() == self.limit() {
+            let mut found = self.limit();
+            while found == self.limit() {
                 tokio::time::sleep(LIMIT_PERIOD).await;
+                // The kernel may take milliseconds for these files.
+                found = tokio::task::spawn_blocking(limit).await.unwrap_or(found);
             }
-            self.set(Some(limit()), budget);
+            self.set(Some(found), budget);
+            size_gateway(found);
         }
     }
 

@@ -174,6 +174,7 @@ impl Node {
             Arc::clone(&service) as _,
             LinkConfig::default(),
         )?);
+        let seen = endpoint.remember_starts(disk::starts::seen(&settings.data_dir));
         match disk::starts::record(&settings.data_dir, wardlock_link::random::any()) {
             Ok(starts) => endpoint.set_starts(starts),
             Err(error) => {
@@ -191,6 +192,7 @@ impl Node {
         client.raw().set_local_node(settings.node, settings.advertise_quic.clone());
         let stop = CancellationToken::new();
         let spawn = |task: BoxFuture<'static, ()>| drop(tokio::spawn(stop.clone().run_until_cancelled_owned(task)));
+        spawn(Box::pin(disk::starts::save_seen(settings.data_dir.clone(), seen)));
         let maps = watch::Sender::new(Arc::new(ShardMap::default()));
         let dir = Arc::new(Mutex::new(dir));
         spawn(Box::pin(note_level(Arc::downgrade(&dir), maps.subscribe())));
@@ -232,7 +234,9 @@ impl Node {
         })
         .await?;
         host.restrictions().cap_session_ttl(settings.max_session_ttl);
-        host.set_memory(Some(memory::limit()), settings.memory_budget);
+        let memory_limit = memory::limit();
+        host.set_memory(Some(memory_limit), settings.memory_budget);
+        memory::size_gateway(memory_limit);
         spawn(Box::pin(Arc::clone(host.memory()).follow_limit(settings.memory_budget)));
         host.load().set_background_percent(settings.keys.background_percent.unwrap_or(load::BACKGROUND_PERCENT));
         host.load().watch(load::this_thread());
@@ -345,8 +349,7 @@ impl Node {
     /// directory is marked as a copy by then.
     pub async fn refused_as_duplicate(&self) -> String {
         let why = self.endpoint.refused_as_duplicate().await;
-        disk::starts::mark_as_copy(self.dir.lock().unwrap_or_else(PoisonError::into_inner).path());
-        why
+        disk::starts::mark_as_copy(self.dir.lock().unwrap_or_else(PoisonError::into_inner).path(), &why)
     }
 
     /// The node's own client, to which no access rule applies.
@@ -381,7 +384,9 @@ impl Node {
         self.stop.cancel();
         // Copies of the directory lack this entry, so the peers refuse them while this node is down.
         let dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner).path().to_owned();
-        if let Ok(starts) = disk::starts::record(&dir, wardlock_link::random::any()) {
+        if disk::starts::check_not_marked(&dir).is_ok()
+            && let Ok(starts) = disk::starts::record(&dir, wardlock_link::random::any())
+        {
             self.endpoint.announce_starts(starts).await;
         }
         self.endpoint.close().await;
@@ -442,6 +447,8 @@ fn open_disk(settings: &Config) -> Result<Disk, StartError> {
     let path = &settings.data_dir;
     let name = || path.display().to_string();
     let mut dir = DataDir::claim(path, &settings.cluster, settings.node)?;
+    disk::starts::migrate_mark(path).map_err(|source| StartError::Io { what: name(), source })?;
+    disk::starts::check_not_marked(path).map_err(StartError::Join)?;
     let thresholds = Thresholds { low_bytes: settings.disk.low_mark_bytes, reserve_bytes: settings.disk.reserve_bytes };
     let space = SpaceWatch::start(path, thresholds)
         .map_err(|source| StartError::Io { what: format!("the free space of {}", name()), source })?;

@@ -8,6 +8,8 @@ mod catch_up;
 mod config;
 pub mod contacts;
 mod duty_cycle;
+mod election;
+mod election_timer;
 pub mod followers;
 mod handle;
 mod hibernation;
@@ -22,6 +24,7 @@ pub mod runtime;
 pub mod snapshot;
 pub mod store;
 mod throttle;
+pub(crate) mod timeouts;
 pub mod types;
 
 pub use self::{

@@ -48,6 +48,7 @@
 pub mod change;
 pub mod check;
 pub mod hash;
+mod health;
 pub mod ids;
 pub mod limits;
 pub mod machine;
@@ -73,5 +74,12 @@ pub use routes::*;
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::plan::version::{HeldBack, finalize};
+    pub use crate::{
+        health::{Condition, HealthRecord, Symptom, Thresholds, Trouble},
+        plan::{
+            constraints::{Constraints, plan_within},
+            version::{HeldBack, finalize},
+        },
+        progress::within::progress_within,
+    };
 }

@@ -8,15 +8,16 @@
 //! 1. [`Placement::apply`](crate::Placement::apply) accepts every logged step, if all are applied in order to the map
 //!    of the plan.
 //! 2. A transfer goes from the observed leader to a live node that has a replica of the group and is not known to be
-//!    unfit. Groups without an observed leader, and the placement group, do not move.
+//!    unfit or avoided. Groups without an observed leader do not move. The placement group only leaves an avoided node.
 //! 3. A plan moves a group at most once, so its transfers do not depend on each other.
 //! 4. Repeating *plan, execute* ends. Then no node leads two groups more than another one to which leadership could
 //!    move, through other nodes if necessary. If the replicas allow all live nodes to be within one, they are. A partly
-//!    executed plan adds no imbalance.
+//!    executed plan adds no imbalance. Avoided nodes do not count here: they lead only what no other node can.
 //!
 //! [`moves`] has the invariants for replicas. Not done here: founding, because it needs randomness.
 
 mod balance;
+pub(crate) mod constraints;
 pub(crate) mod members;
 pub(crate) mod moves;
 mod orders;
@@ -164,18 +165,7 @@ pub enum Step {
 /// when all nodes of the static list have registered or, after the timeout, when at least as many of them are alive as
 /// a shard has replicas. Afterwards it moves replicas and spreads the leaders, with a few steps in each plan.
 pub fn plan(map: &ShardMap, goal: &Goal, observed: &Observed) -> Vec<Step> {
-    if !map.is_founded() {
-        return Vec::new();
-    }
-    let mut changes = members::changes(map, goal, observed);
-    let has_shards = map.shards().next().is_some();
-    // These depend on the members, so they wait for the next plan.
-    if changes.is_empty() && has_shards {
-        changes = moves::changes(map, goal, observed);
-    } else if let Some(nodes) = hosts(map, goal, observed).filter(|_| changes.is_empty()) {
-        changes.push(Change::CreateShards { assignments: place::assignments(&nodes, goal.shards, goal.replicas) });
-    }
-    changes.into_iter().map(Step::Log).chain(transfers(map, observed)).collect()
+    constraints::plan_within(map, goal, observed, &constraints::Constraints::default())
 }
 
 /// The nodes for new shards, with their failure domains. `None` if it is too early.
@@ -189,20 +179,30 @@ fn hosts(map: &ShardMap, goal: &Goal, observed: &Observed) -> Option<Vec<(NodeId
     (observed.timeout_over && present.len() >= goal.replicas).then_some(present)
 }
 
-fn transfers(map: &ShardMap, observed: &Observed) -> Vec<Step> {
-    let active = observed.alive.iter().copied().filter(|node| map.state(*node) == NodeState::Active);
-    let mut leads = balance::Leads::new(active);
-    for (id, _, group) in map.shards() {
-        if let Some(leader) = observed.leaders.get(&id) {
-            // The leader of a group that moves chooses its successor itself.
-            let is_free = !map.roster.moves.contains_key(&id);
-            let able = |node: &NodeId| node == leader || is_free && !observed.unfit.contains(&(id, *node));
-            let intact = group.replicas.iter().filter(|replica| !map.roster.lost.contains_key(&replica.id));
-            let nodes: Vec<_> = intact.map(|replica| replica.node).filter(able).collect();
-            leads.add(id, *leader, &nodes);
+fn transfers(map: &ShardMap, observed: &Observed, avoided: &BTreeSet<NodeId>) -> Vec<Step> {
+    let may_lead = |node: &NodeId| map.state(*node) == NodeState::Active && !avoided.contains(node);
+    let mut leads = balance::Leads::new(observed.alive.iter().copied().filter(may_lead));
+    let mut misplaced = Vec::new();
+    for (&id, group) in &map.groups {
+        let Some(&leader) = observed.leaders.get(&id) else { continue };
+        // The leader of a group that moves chooses its successor itself.
+        let is_free = !map.roster.moves.contains_key(&id);
+        let able = |node: &NodeId| *node == leader || is_free && !observed.unfit.contains(&(id, *node));
+        let intact = group.replicas.iter().filter(|replica| !map.roster.lost.contains_key(&replica.id));
+        let nodes: Vec<_> = intact.map(|replica| replica.node).filter(able).collect();
+        if avoided.contains(&leader) {
+            misplaced.push((id, leader, nodes));
+        } else if id != PLACEMENT {
+            leads.add(id, leader, &nodes);
         }
     }
-    leads.balance(balance::TRANSFERS)
+    // The placement group goes last, because its transfer ends the plan.
+    misplaced.sort_by_key(|(id, ..)| *id == PLACEMENT);
+    let evacuate = |(group, from, nodes): (GroupId, NodeId, Vec<NodeId>)| {
+        Some(Step::Transfer { group, from, to: leads.add_to_emptiest(group, &nodes)? })
+    };
+    let evacuations: Vec<Step> = misplaced.into_iter().filter_map(evacuate).take(balance::EVACUATIONS).collect();
+    if evacuations.is_empty() { leads.balance(balance::TRANSFERS) } else { evacuations }
 }
 
 #[cfg(test)]

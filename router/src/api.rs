@@ -74,15 +74,21 @@ use self::{
 };
 use crate::{
     connections::{Connections, Regular},
+    memory::{
+        self,
+        slow_readers::{self, Unread},
+    },
     webhook::Targets,
 };
 
 /// The result of a handler.
 pub(crate) type CallResult = Result<Reply, Problem>;
 
-/// Maximum number of calls with configuration values in memory. A value takes up to 1 MiB, and a few times that while
-/// it is converted from or to JSON.
-const VALUES: usize = 64;
+/// The bounds of the number of calls with configuration values in memory.
+const VALUES_MIN: usize = 16;
+const VALUES_MAX: usize = 64;
+/// A value takes up to 1 MiB, and a few times that while it is converted from or to JSON.
+const VALUE_BYTES: usize = 3 << 20;
 
 /// The state of a gateway at its limit, for clients and probes.
 const FULL: &str = "the gateway has reached its limit of connections, and refuses waits and watches";
@@ -144,12 +150,13 @@ impl<B: Backend> Api<B> {
     /// The API of `backend`. It allows webhooks to `targets`.
     pub fn new(backend: B, info: GatewayInfo, targets: Targets) -> Api<B> {
         watch::start_metrics();
+        slow_readers::start_metrics();
         let shared = Shared {
             callers: Callers::default(),
             info,
             stopping: CancellationToken::new(),
             durations: Durations::default(),
-            values: Semaphore::new(VALUES),
+            values: Semaphore::new((memory::share() / VALUE_BYTES).clamp(VALUES_MIN, VALUES_MAX)),
             writes: WriteWindow::default(),
             reads: ReadWindows::default(),
             watches: Capacity::new(watch::WATCHES),
@@ -181,8 +188,12 @@ impl<B: Backend> Api<B> {
     /// Sets the limit of connections, and lets each have a watch.
     pub(crate) fn size_for(&self, connections: usize) -> Arc<Connections> {
         self.shared.connections.set_max(connections);
-        self.shared.watches.set_max(connections.max(watch::WATCHES));
+        self.shared.watches.set_max(connections.max(watch::WATCHES.min(memory::connections())));
         Arc::clone(&self.shared.connections)
+    }
+
+    pub(crate) fn unread(&self) -> &Arc<Unread> {
+        &self.shared.reads.unread
     }
 
     pub(crate) fn backend(&self) -> &B {

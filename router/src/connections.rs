@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::{
     api::capacity::{Capacity, Permit},
     findings::{self, Findings},
+    memory,
 };
 
 /// One in this many connections belongs to the reserve, up to [`RESERVE_MAX`].
@@ -67,6 +68,7 @@ impl Connections {
         let mut sockets = self.sockets();
         (sockets.open < sockets.max).then(|| {
             sockets.open += 1;
+            memory::connection_opened();
             self.show(&sockets);
             OpenSocket(Arc::clone(self))
         })
@@ -95,6 +97,7 @@ impl Drop for OpenSocket {
     fn drop(&mut self) {
         let mut sockets = self.0.sockets();
         sockets.open -= 1;
+        memory::connection_closed();
         self.0.show(&sockets);
     }
 }

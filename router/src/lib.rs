@@ -17,6 +17,8 @@ pub mod http;
 pub mod internal;
 pub mod link;
 mod logins;
+#[doc(hidden)]
+pub mod memory;
 pub mod open_files;
 pub mod redis;
 pub mod webhook;

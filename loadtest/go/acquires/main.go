@@ -1,5 +1,7 @@
 // Command acquires prints the p50 and the p99 of the time to acquire a free lock, in ms. The clients take turns at random
 // intervals, each with its own connection and name. The arguments are the URLs of the servers.
+//
+// With -outages it measures the service during a fault instead.
 package main
 
 import (
@@ -19,7 +21,10 @@ import (
 )
 
 // An acquirer takes its lock, and returns the function that releases it.
-type acquirer func() (release func() error)
+type acquirer func(context.Context) (release func() error, err error)
+
+// A dialer connects a client to some servers.
+type dialer func(ctx context.Context, urls []string, name string) acquirer
 
 func must(err error) {
 	if err != nil {
@@ -27,26 +32,36 @@ func must(err error) {
 	}
 }
 
-func dialWardlock(ctx context.Context, url, name string) acquirer {
-	client, err := wardlock.Dial(ctx, url)
+func dialWardlock(ctx context.Context, urls []string, name string) acquirer {
+	client, err := wardlock.Dial(ctx, urls...)
 	must(err)
-	return func() func() error {
+	return func(ctx context.Context) (func() error, error) {
 		lock, err := client.Lock(ctx, name)
-		must(err)
-		return lock.Unlock
+		if err != nil {
+			return nil, err
+		}
+		return lock.Unlock, nil
 	}
 }
 
-func dialEtcd(ctx context.Context, url, name string) acquirer {
-	client, err := etcd.New(etcd.Config{Endpoints: []string{url}, Context: ctx})
+func dialEtcd(ctx context.Context, urls []string, name string) acquirer {
+	client, err := etcd.New(etcd.Config{Endpoints: urls, Context: ctx})
 	must(err)
 	session, err := concurrency.NewSession(client)
 	must(err)
-	return func() func() error {
+	return func(ctx context.Context) (func() error, error) {
 		mutex := concurrency.NewMutex(session, name)
-		must(mutex.Lock(ctx))
-		return func() error { return mutex.Unlock(ctx) }
+		return func() error { return mutex.Unlock(ctx) }, mutex.Lock(ctx)
 	}
+}
+
+// pair acquires a lock and releases it.
+func (acquire acquirer) pair(ctx context.Context) error {
+	release, err := acquire(ctx)
+	if err != nil {
+		return err
+	}
+	return release()
 }
 
 func main() {
@@ -54,6 +69,7 @@ func main() {
 	clients := flag.Int("clients", 100, "number of clients")
 	rate := flag.Float64("rate", 300, "locks per second")
 	duration := flag.Duration("duration", 10*time.Second, "length of the run")
+	hasFault := flag.Bool("outages", false, "count failures until the standard input ends")
 	flag.Parse()
 	if flag.NArg() == 0 || *clients < 1 || *rate*duration.Seconds() < 1 {
 		log.Fatal("usage: acquires [OPTION]... URL...")
@@ -62,6 +78,10 @@ func main() {
 	if *isEtcd {
 		dial = dialEtcd
 	}
+	if *hasFault {
+		outages(dial, flag.Args(), *clients)
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), *duration+time.Minute)
 	defer cancel()
 
@@ -69,20 +89,20 @@ func main() {
 	var group sync.WaitGroup
 	for n := range *clients {
 		group.Go(func() {
-			acquire := dial(ctx, flag.Arg(n%flag.NArg()), fmt.Sprintf("acquires-%d", n))
-			must(acquire()())
+			acquire := dial(ctx, []string{flag.Arg(n % flag.NArg())}, fmt.Sprintf("acquires-%d", n))
+			must(acquire.pair(ctx))
 			idle <- acquire
 		})
 	}
 	group.Wait()
-	run(idle, *rate, int(*rate))
-	times := run(idle, *rate, int(*rate*duration.Seconds()))
+	run(ctx, idle, *rate, int(*rate))
+	times := run(ctx, idle, *rate, int(*rate*duration.Seconds()))
 	slices.Sort(times)
 	fmt.Println(times[len(times)/2].Seconds()*1000, times[len(times)*99/100].Seconds()*1000)
 }
 
 // run returns the time of each acquire, including the wait for an idle client.
-func run(idle chan acquirer, rate float64, count int) []time.Duration {
+func run(ctx context.Context, idle chan acquirer, rate float64, count int) []time.Duration {
 	times, due := make([]time.Duration, count), time.Now()
 	var group sync.WaitGroup
 	for n := range times {
@@ -91,7 +111,8 @@ func run(idle chan acquirer, rate float64, count int) []time.Duration {
 		began := time.Now()
 		group.Go(func() {
 			acquire := <-idle
-			release := acquire()
+			release, err := acquire(ctx)
+			must(err)
 			times[n] = time.Since(began)
 			must(release())
 			idle <- acquire

@@ -30,10 +30,10 @@ impl Delays {
     }
 }
 
-/// A vote takes a round trip and an fsync, and must arrive before the election times out.
+/// Under longer delays, calls do not finish within the clients' default timeouts.
 fn delay(text: &str) -> Result<Duration, String> {
-    let too_long = "the default election timeout allows at most 100ms; a number without a unit is in seconds";
-    Some(args::duration(text)?).filter(|delay| *delay <= Duration::from_millis(100)).ok_or_else(|| too_long.to_owned())
+    let too_long = "the maximum is 1s; a number without a unit is in seconds";
+    Some(args::duration(text)?).filter(|delay| *delay <= Duration::from_secs(1)).ok_or_else(|| too_long.to_owned())
 }
 
 /// The hardware that a scenario gives each node. [`Delays`] override it.

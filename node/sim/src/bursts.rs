@@ -53,11 +53,12 @@ pub(crate) fn limit_memory(cluster: &Cluster, node: NodeId, random: &mut StdRng)
     }
 }
 
-/// In a healthy cluster, a leak must stop at one node's budget, and service must return when it is closed.
+/// In a healthy cluster, a leak must stop at the nodes' budgets, and service must return when it is closed.
 pub(crate) async fn leak_and_recover(client: &Client, cluster: &Cluster, random: &mut StdRng) -> Verdict {
     let (node, host) = cluster.hosts().filter(|(_, host)| memory_used(host) > 0).choose(random).ok_or("no shards")?;
     let budget = memory_used(host) + ROOM;
-    set_memory(host, None, Some(budget));
+    // Otherwise the planner would move the shards to nodes with room.
+    cluster.hosts().for_each(|(_, host)| set_memory(host, None, Some(memory_used(host) + ROOM)));
     cluster.run_log.record(Event::MemoryLimited);
 
     let (mut sessions, mut errors) = (Vec::new(), Vec::new());

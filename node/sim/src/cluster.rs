@@ -187,6 +187,11 @@ impl Cluster {
                 let _ = failed.send(node);
             }
         });
+        for disk in &machine.disks {
+            if let Err(error) = internal::write_back(disk) {
+                return self.run_log.violation(format!("a disk of node {node} fails at the start: {error}"));
+            }
+        }
         let opened = SharedLog::open(machine.disks[0].clone(), Options::default(), on_fatal.clone());
         let (log, writer) = match opened {
             Ok(opened) => opened,

@@ -21,6 +21,7 @@ use std::{
 
 use bytes::Bytes;
 use redb::{BackendError, StorageBackend};
+use wardlock_node::internal::CachedFile;
 
 mod image;
 mod layers;
@@ -53,6 +54,8 @@ pub enum Failure {
     Io(Range<u64>),
     /// These mutations fail with `ENOSPC` if they write or extend the file. The first half of a write is done.
     Full(Range<u64>),
+    /// The syncs among these mutations fail with `EIO`, as on a thin volume whose pool is full.
+    Sync(Range<u64>),
     /// These reads fail with `EIO`.
     Read(Range<u64>),
 }
@@ -234,6 +237,7 @@ impl Inner {
         let is_broken = |failure: &Failure| match failure {
             Failure::Io(calls) => !matches!(call, Call::Read(..)) && calls.contains(&number),
             Failure::Read(calls) => matches!(call, Call::Read(..)) && calls.contains(&number),
+            Failure::Sync(calls) => *call == Call::Sync && calls.contains(&number),
             Failure::Full(_) => false,
         };
         if self.failures.iter().any(is_broken) {
@@ -289,6 +293,30 @@ impl StorageBackend for Disk {
 
     fn unlock_range(&self, _start: Bound<u64>, _end: Bound<u64>) -> Result<(), BackendError> {
         Ok(())
+    }
+}
+
+impl CachedFile for Disk {
+    fn size(&self) -> io::Result<u64> {
+        self.len()
+    }
+
+    fn read_cached(&self, at: u64, out: &mut [u8]) -> io::Result<()> {
+        self.read(at, out)
+    }
+
+    fn read_stored(&self, at: u64, out: &mut [u8]) -> io::Result<usize> {
+        let stored = self.survive(Survivors::Synced);
+        let length = stored.len().saturating_sub(at as usize).min(out.len());
+        Ok(if stored.read(at, &mut out[..length]) { length } else { 0 })
+    }
+
+    fn write_cached(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write(at, bytes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.sync_data()
     }
 }
 

@@ -246,6 +246,7 @@ impl Injector {
                 let from = disk.count();
                 disk.fail(match kind {
                     Kind::DiskFull => Failure::Full(from..u64::MAX),
+                    _ if from.is_multiple_of(2) => Failure::Sync(from..u64::MAX),
                     _ => Failure::Io(from..u64::MAX),
                 });
             }

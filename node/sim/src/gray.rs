@@ -8,8 +8,8 @@ use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use wardlock_client::{Client, Session};
-use wardlock_link::memory::MemoryNetwork;
-use wardlock_placement::{NodeId, hash_name};
+use wardlock_link::{internal::set_level, memory::MemoryNetwork};
+use wardlock_placement::{Level, NodeId, hash_name};
 
 use crate::{
     checks::Verdict,
@@ -99,6 +99,10 @@ impl Gray {
     pub(crate) async fn endure(&self, cluster: &mut Cluster, length: Duration, run_log: &RunLog, random: &mut StdRng) {
         let transport = cluster.network.attach_client(CLIENT);
         let client = environment::client(transport, cluster.seeds(), Arc::new(Drifting::new(0)));
+        // Earlier releases pass no calls on.
+        if self.faults.iter().any(|it| matches!(it, Fault::ClientBlocked { .. } | Fault::NodesBlocked { .. })) {
+            set_level(&cluster.network, NodeId(1), Level::LATEST);
+        }
         let mut cycles = Vec::new();
         for fault in &self.faults {
             run_log.count(fault.name(), 1);
@@ -128,7 +132,7 @@ impl Gray {
     async fn check_progress(&self, client: &Client, names: &[String], length: Duration, run_log: &RunLog) -> Verdict {
         let adapt = ADAPT.0 + ADAPT.1 * self.delay();
         let limit = PAIR.0 + PAIR.1 * self.delay();
-        let (session, ()) = join(timeout(adapt, first_use(client, names)), sleep(adapt)).await;
+        let (session, ()) = join(timeout(adapt, first_use(client, names, run_log)), sleep(adapt)).await;
         let session = session.map_err(|_| format!("a new session has not used every shard after {adapt:?}"))?;
         let until = Instant::now() + length;
         let work = async |name: &String| {
@@ -221,12 +225,16 @@ fn names(cluster: &Cluster) -> Vec<String> {
 }
 
 /// Opens a session with the default settings, and uses each name once. Any failure is retried.
-async fn first_use(client: &Client, names: &[String]) -> Session {
+async fn first_use(client: &Client, names: &[String], run_log: &RunLog) -> Session {
+    let attempt = async || {
+        let session = client.session("gray").open().await.map_err(|error| format!("no session opens: {error}"))?;
+        join_all(names.iter().map(|name| pair(&session, name))).await.into_iter().collect::<Verdict>()?;
+        Ok::<_, String>(session)
+    };
     loop {
-        if let Ok(session) = client.session("gray").open().await
-            && join_all(names.iter().map(|name| pair(&session, name))).await.iter().all(Result::is_ok)
-        {
-            return session;
+        match attempt().await {
+            Ok(session) => return session,
+            Err(why) => run_log.note(&format!("under gray failures, {why}")),
         }
         sleep(PAUSE).await;
     }

@@ -52,7 +52,8 @@ pub struct Keys {
     pub advertise_http: Option<String>,
 
     /// Maximum number of connections to the gateway, over all clients. Each needs a file descriptor and tens of
-    /// kilobytes of memory. A low hard limit on open files (`ulimit -Hn`) reduces it. [default: 50000]
+    /// kilobytes of memory. A low hard limit on open files (`ulimit -Hn`) reduces it, and little memory reduces
+    /// the default. [default: 50000]
     #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT")]
     pub http_connections: Option<usize>,
 
@@ -125,14 +126,14 @@ pub struct Keys {
     #[serde(deserialize_with = "duration::deserialize_milliseconds")]
     pub heartbeat_ms: Option<u64>,
 
-    /// Minimum election timeout; a bare number is milliseconds. Keep it well above the slowest fsync and round trip, or
-    /// healthy leaders get deposed. [default: 170]
+    /// Minimum election timeout; a bare number is milliseconds. The node adds the round trips and fsync times that it
+    /// measures. [default: 170]
     #[arg(long, env = "WARDLOCK_ELECTION_MIN_MS", value_name = "DURATION", value_parser = duration::milliseconds)]
     #[serde(deserialize_with = "duration::deserialize_milliseconds")]
     pub election_min_ms: Option<u64>,
 
     /// Maximum election timeout; a bare number is milliseconds. Followers also stay with a leader for this long after
-    /// its last heartbeat, so a failover takes up to twice as long. A wide gap to the minimum makes split votes rare.
+    /// its last heartbeat, so a failover takes about twice as long. A wide gap to the minimum makes split votes rare.
     /// The defaults suit one region; across regions, scale all three timings by the same factor. [default: 300]
     #[arg(long, env = "WARDLOCK_ELECTION_MAX_MS", value_name = "DURATION", value_parser = duration::milliseconds)]
     #[serde(deserialize_with = "duration::deserialize_milliseconds")]

@@ -22,7 +22,7 @@
 //! overlapped it. After any other damage, or after a clean stop, the log does not open.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     fs::File,
     path::Path,
     sync::{
@@ -33,9 +33,13 @@ use std::{
 };
 
 use redb::StorageBackend;
+use tokio::time::Instant;
 use wardlock_placement::GroupId;
 
-use self::queue::{Group, Queue};
+use self::{
+    queue::{Group, Queue},
+    timings::Timings,
+};
 use super::{OnFatal, locked};
 
 mod group;
@@ -47,6 +51,7 @@ mod queue;
 mod recover;
 pub(in crate::disk) mod row;
 mod state;
+pub(crate) mod timings;
 mod writer;
 
 pub use self::{group::GroupLog, journal::JournalError, recover::OpenError, row::DecodeError, writer::LogWriter};
@@ -120,8 +125,7 @@ struct Counters {
     resets: AtomicU64,
     rows: AtomicU64,
     row_bytes: AtomicU64,
-    /// The times of the journal's last syncs, newest first.
-    syncs: Mutex<VecDeque<Duration>>,
+    timings: Mutex<Timings>,
 }
 
 /// The log of a node. Clones share it. The writer writes the rest of the queue and ends after [`SharedLog::close`], or
@@ -212,8 +216,12 @@ impl SharedLog {
         }
     }
 
-    pub(crate) fn recent_syncs(&self) -> Vec<Duration> {
-        locked(&self.0.counters.syncs).iter().copied().collect()
+    pub(crate) fn sync_time(&self) -> Option<Duration> {
+        locked(&self.0.counters.timings).sync_time(Instant::now())
+    }
+
+    pub(crate) fn commit_time(&self) -> Duration {
+        locked(&self.0.counters.timings).commit_time(Instant::now())
     }
 
     /// Closes the log. The writer writes the rest of the queue, closes the file and ends.

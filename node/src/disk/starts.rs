@@ -1,33 +1,93 @@
-//! The file with the history of a data directory's [`Starts`].
+//! The files by which nodes tell a data directory from a copy of it.
+//!
+//! | file | content |
+//! |---|---|
+//! | `starts` | the history of this directory's [`Starts`] |
+//! | `seen` | the last history that each other node has shown |
+//! | `copy` | the reason why this directory counts as a copy. No node starts on it while the file exists |
 
-use std::{fs, io, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
 
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use wardlock_placement::NodeId;
 use wardlock_wire::Starts;
 
 use super::replace_file;
 
-const FILE: &str = "starts";
+const STARTS: &str = "starts";
+const SEEN: &str = "seen";
+const COPY: &str = "copy";
+
+type Seen = BTreeMap<NodeId, Starts>;
 
 /// Adds a start with the random id `id`, and returns the history once it is on disk. A missing or damaged file begins a
 /// new history.
 pub fn record(dir: &Path, id: u64) -> io::Result<Starts> {
-    let starts = Starts::after(read(dir), id);
-    write(dir, &starts)?;
+    let starts = Starts::after(read(dir, STARTS), id);
+    replace_file(dir, STARTS, &serde_json::to_vec(&starts)?)?;
     Ok(starts)
 }
 
-/// Clears the history of a directory that turns out to be a copy, so that every node that has seen the original refuses
-/// it from now on.
-pub(crate) fn mark_as_copy(dir: &Path) {
-    if let Some(Err(error)) = read(dir).map(|starts| write(dir, &starts.cleared())) {
-        tracing::warn!("the data directory cannot be marked as a copy, so do not start it again: {error}");
+pub(crate) fn seen(dir: &Path) -> Seen {
+    read(dir, SEEN).unwrap_or_default()
+}
+
+/// Saves each change of the starts that this node has seen.
+pub(crate) async fn save_seen(dir: PathBuf, mut seen: watch::Receiver<Seen>) {
+    while seen.changed().await.is_ok() {
+        let dir = dir.clone();
+        let latest = seen.borrow_and_update().clone();
+        let save = move || replace_file(&dir, SEEN, &serde_json::to_vec(&latest)?);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
+            tracing::warn!("the starts of other nodes cannot be saved, so an older copy of one may pass: {error}");
+        }
     }
 }
 
-fn read(dir: &Path) -> Option<Starts> {
-    serde_json::from_slice(&fs::read(dir.join(FILE)).ok()?).ok()
+/// Marks the directory as a copy. Returns the reason with the advice for the operator.
+pub(crate) fn mark_as_copy(dir: &Path, why: &str) -> String {
+    match replace_file(dir, COPY, format!("{why}\n").as_bytes()) {
+        Ok(()) => with_advice(dir, why),
+        Err(error) => {
+            format!("{why}. The data directory cannot be marked as a copy ({error}), so do not start it again")
+        }
+    }
 }
 
-fn write(dir: &Path, starts: &Starts) -> io::Result<()> {
-    replace_file(dir, FILE, &serde_json::to_vec(starts)?)
+/// Fails with the reason and the advice if the directory is marked as a copy.
+#[doc(hidden)]
+pub fn check_not_marked(dir: &Path) -> Result<(), String> {
+    match fs::read(dir.join(COPY)) {
+        Ok(why) => Err(with_advice(dir, String::from_utf8_lossy(&why).trim())),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(()),
+        Err(error) => Err(format!("{}: {error}", dir.join(COPY).display())),
+    }
+}
+
+/// Turns the mark of version 0.4.0 into a file that an operator can delete.
+pub(crate) fn migrate_mark(dir: &Path) -> io::Result<()> {
+    if read(dir, STARTS).as_ref().is_some_and(Starts::is_cleared) {
+        replace_file(dir, COPY, b"another process has run with this node's number\n")?;
+        fs::remove_file(dir.join(STARTS))?;
+    }
+    Ok(())
+}
+
+/// The refused directory may be the original, and the directories of a majority may be refused at the same time.
+fn with_advice(dir: &Path, why: &str) -> String {
+    format!(
+        "{why}. The data directory is marked as a copy, and does not start. Keep it until `wardlock doctor` shows a \
+         leader for every shard. If it is the original and the other process is stopped for good, delete {} and start \
+         again. Otherwise see \"A copy of a node\" in RUNBOOKS.md",
+        dir.join(COPY).display()
+    )
+}
+
+fn read<T: DeserializeOwned>(dir: &Path, file: &str) -> Option<T> {
+    serde_json::from_slice(&fs::read(dir.join(file)).ok()?).ok()
 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use tokio::sync::Notify;
+use wardlock_link::wakeups::Signal;
 use wardlock_wire::internal::is_urgent;
 use wardlock_wire::internal::{Op, Refusal};
 
@@ -19,7 +19,7 @@ const CAPACITY_BYTES: usize = 8 << 20;
 #[derive(Default)]
 pub struct Inbox {
     queue: Mutex<Arrivals>,
-    arrived: Notify,
+    arrived: Signal,
 }
 
 /// The arrivals since the last drain.
@@ -51,18 +51,15 @@ impl Inbox {
             return request.reply.answer(Err(Refusal::Overloaded));
         }
         queue.bytes += bytes;
-        let first = queue.is_empty();
         queue.requests.push(request);
         drop(queue);
-        if first {
-            self.arrived.notify_one();
-        }
+        self.arrived.raise();
     }
 
     /// Adds the end of a connection. Waiters that came by it become orphans.
     pub fn closed(&self, connection: u64) {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner).closed.push(connection);
-        self.arrived.notify_one();
+        self.arrived.raise();
     }
 
     /// Swaps the queue's content into `into`, which must be empty. The queue uses the allocations of `into` from then
@@ -76,7 +73,7 @@ impl Inbox {
     /// Resolves when something has arrived since the last drain.
     pub async fn arrived(&self) {
         loop {
-            self.arrived.notified().await;
+            self.arrived.wait().await;
             if !self.queue.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
                 return;
             }

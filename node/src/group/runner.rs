@@ -47,7 +47,7 @@ const PROPOSALS: usize = 64;
 const ROUNDS: usize = 64;
 /// No further round starts while this many reads are in flight.
 const READS: usize = 4_096;
-/// A proposal older than this means that the disk or the quorum hangs.
+/// On fast machines, a proposal older than this means that the disk or the quorum hangs.
 const STALLED: Duration = Duration::from_secs(1);
 /// How often a leader with waiters or watches checks that it still has a quorum.
 const QUORUM_CHECK: Duration = Duration::from_secs(1);
@@ -74,7 +74,7 @@ pub struct Runner {
     pub disk_low: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The newest shard map that this node knows.
     pub maps: watch::Receiver<Arc<ShardMap>>,
-    /// A leader that no majority has answered for this time refuses requests at once.
+    /// A leader that no majority has answered for this time, and for its own timeout, refuses requests at once.
     pub quorum_timeout: Duration,
     /// The shard's metrics.
     pub metrics: ShardMetrics,
@@ -87,7 +87,7 @@ pub struct Runner {
 }
 
 /// The earliest time at which a replica may take over. A leader that broke is replaced after a pause, because the
-/// reason (a transfer of the leadership, a lease that lapsed) has usually not passed yet.
+/// reason (a transfer of the leadership) has usually not passed yet.
 type NotBefore = Duration;
 
 enum Role {
@@ -246,6 +246,10 @@ impl Runner {
         }
     }
 
+    fn has_quorum(&self) -> bool {
+        self.group.raft.has_quorum(self.quorum_timeout.max(self.group.raft.timeouts().quorum()))
+    }
+
     fn take_effects(&mut self, state: &mut State) {
         self.replace_broken(state);
         self.establish(state);
@@ -267,7 +271,7 @@ impl Runner {
     async fn start(&mut self, state: &mut State, wave: Option<Wave>) {
         let Role::Leading(leader) = &mut state.role else { return };
         let now = self.clock.now();
-        let lost_quorum = !self.group.raft.has_quorum(self.quorum_timeout);
+        let lost_quorum = !self.has_quorum();
         match (state.lost_quorum, lost_quorum) {
             (false, true) => leader.refuse_waiting(now),
             (true, false) => leader.restart_grace(now),
@@ -277,7 +281,8 @@ impl Runner {
         if state.is_broken || lost_quorum || state.paused_for.is_some() {
             return;
         }
-        let stalled = state.proposals.first().is_some_and(|first| now.saturating_sub(first.began) > STALLED);
+        let oldest = state.proposals.first().map(|first| now.saturating_sub(first.began));
+        let stalled = oldest.is_some_and(|age| age > self.group.raft.timeouts().extend(STALLED));
         self.group.replica.machine(|machine| {
             leader.advance_backups(machine, now, self.clock.wall());
             leader.tick(machine, now, stalled);

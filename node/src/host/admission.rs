@@ -53,6 +53,8 @@ impl Context {
             }
             // No client finds a node without the map.
             Body::Access(_) | Body::Map { .. } => {}
+            // Its destination decides.
+            Body::Relay(..) => {}
             Body::Raft { .. }
             | Body::Report(_)
             | Body::Confirm(_)
@@ -62,6 +64,9 @@ impl Context {
             | Body::For(..)
             | Body::Finish(..)
             | Body::Memory(_)
+            | Body::Condition(_)
+            | Body::Relayed(..)
+            | Body::RelayClosed(_)
             | Body::PolicySync(_) => return Err(only_nodes()),
         }
         reply.set_audience(caller);

@@ -51,6 +51,14 @@ struct Known {
     shards: BTreeMap<GroupId, u64>,
 }
 
+impl Budgets {
+    /// The budgets of the nodes, and the sizes of the shards.
+    pub(super) fn reported(&self) -> (BTreeMap<NodeId, u64>, BTreeMap<GroupId, u64>) {
+        let known = locked(&self.known);
+        (known.budgets.clone(), known.shards.clone())
+    }
+}
+
 /// A node's budget, and the shards that the map gives it.
 #[derive(Clone, Copy)]
 pub(super) struct Use {

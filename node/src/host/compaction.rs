@@ -4,7 +4,8 @@
 //! 1. A group whose log has not grown gets no snapshot.
 //! 2. The groups share the memory for their logs, by the sizes of their snapshots. A group gets a snapshot when its
 //!    share is half full. Below the snapshot at most an eighth of the share stays, for followers that lag. If snapshots
-//!    are slower than the writes, [`Group::is_log_full`] stops those.
+//!    are slower than the writes, [`Group::is_log_full`] stops those. Such a group is overdue whatever its share is, and
+//!    keeps few entries for followers, so the stop ends.
 //! 3. A group whose snapshot fails or takes long is left out for a while, so that the others get theirs.
 //! 4. While no snapshot is overdue, there is one for each period. Groups under the same load are due at the same time,
 //!    and this spreads them.
@@ -27,7 +28,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 /// The memory for the logs of all groups, if their snapshots are small and if they are large.
 const NODE_BYTES_MIN: u64 = 32 << 20;
 const NODE_BYTES: u64 = 256 << 20;
-/// The smallest share of a group, however many groups there are. With less, a snapshot would cost more than its log.
+/// The smallest share of a group, if the memory allows it. With less, a snapshot would cost more than its log.
 const SHARE_MIN: u64 = 1 << 20;
 /// The largest share of a group, even if it is alone. When the node starts, it reads and applies all of that.
 const SHARE_MAX: u64 = 32 << 20;
@@ -64,10 +65,9 @@ pub(super) async fn run(cx: Arc<Context>) {
             let snapshots = cx.groups.iter().map(|group| group.replica.snapshot_bytes()).sum();
             let memory = NODE_BYTES.min(cx.memory.for_logs() / 2);
             let share = |group: &Group| share(memory, count, snapshots, group.replica.snapshot_bytes());
-            let long = cx.groups.iter().filter(|group| group.log.exceeds(KEPT, SHARE_MIN / 8));
+            let long = cx.groups.iter().filter(|group| group.log.exceeds(KEPT, SHARE_MIN / 8) || group.is_log_full());
             let groups: Vec<Group> = long.map(|group| group.clone()).collect();
-            let worth =
-                |group: &Group| (group.id, gain(group, share(group)).staggered(rank(group)).worth(share(group)));
+            let worth = |group: &Group| (group.id, worth(group, share(group)));
             left_out.retain(|id, until| *until > Instant::now() && !cx.group(*id).is_some_and(|it| it.is_log_full()));
             let next = choose(groups.iter().map(worth), &left_out);
             for group in &groups {
@@ -95,7 +95,8 @@ pub(super) async fn compact(cx: &Context, group: GroupId) -> bool {
 /// the last one. A longer log would save snapshots, but it stays in memory.
 fn share(memory: u64, groups: usize, all_snapshots: u64, snapshot: u64) -> u64 {
     let per_byte = (memory as f64 / all_snapshots as f64).min(1.5);
-    let least = (NODE_BYTES_MIN / groups.max(1) as u64).clamp(SHARE_MIN, SHARE_MAX);
+    let groups = groups.max(1) as u64;
+    let least = (NODE_BYTES_MIN / groups).max(SHARE_MIN.min(memory / groups)).min(SHARE_MAX);
     ((snapshot as f64 * per_byte) as u64).clamp(least, SHARE_MAX)
 }
 
@@ -117,6 +118,13 @@ impl Gain {
     fn worth(self, share: u64) -> u64 {
         (self.entries * 1000 / ENTRIES).max(self.bytes * 1000 / (share / 2))
     }
+}
+
+/// See [`Gain::worth`].
+fn worth(group: &Group, share: u64) -> u64 {
+    let gain = gain(group, share);
+    let worth = gain.staggered(rank(group)).worth(share);
+    if gain.entries > 0 && group.is_log_full() { worth + OVERDUE } else { worth }
 }
 
 fn gain(group: &Group, share: u64) -> Gain {
@@ -154,7 +162,8 @@ async fn snapshot(group: &Group) -> bool {
 
 /// Purges the entries that the snapshot covers, except those that followers may still need.
 async fn purge(group: &Group, share: u64) {
-    let surplus = group.log.surplus(covered(group), KEPT, share / 8);
+    let kept_bytes = if group.is_log_full() { SHARE_MIN } else { share / 8 };
+    let surplus = group.log.surplus(covered(group), KEPT, kept_bytes);
     let held = group.raft.followers().iter().filter_map(|follower| hold(group, follower, surplus, share)).min();
     if let Some(upto) = surplus {
         let upto = held.map_or(upto, |held| held.min(upto));
@@ -178,7 +187,8 @@ fn hold(group: &Group, voter: &Voter, surplus: Option<u64>, share: u64) -> Optio
     let matched = voter.matched.filter(|matched| Some(*matched) >= group.log.purged().map(|purged| purged.index));
     let sent = voter.sending.map(|snapshot| snapshot.last);
     let is_too_long = bytes > NODE_BYTES.max(HELD_SNAPSHOTS * group.replica.snapshot_bytes())
-        || bytes > share && group.log.node_bytes() > group.replica.memory.for_logs() * 3 / 4;
+        || bytes > share && group.log.node_bytes() > group.replica.memory.for_logs() * 3 / 4
+        || group.is_log_full();
     if is_too_long && sent.max(matched).is_some_and(|has| Some(has) < surplus) {
         let why = format!("it fell {} MiB behind the writes, which is more log than the leader can keep", bytes >> 20);
         follower.fails_to_catch_up(group.id, voter.node, why);
@@ -250,8 +260,9 @@ mod tests {
     #[test]
     fn the_shares_of_many_groups_stay_within_the_node() {
         let of_equal = |groups: u64| share(NODE_BYTES, groups as usize, groups << 30, 1 << 30);
-        assert_eq!((of_equal(4), of_equal(100_000)), (SHARE_MAX, SHARE_MIN));
-        for groups in [8, 17, 100, 256] {
+        assert_eq!((of_equal(4), of_equal(256)), (SHARE_MAX, SHARE_MIN));
+        assert_eq!(share(32 << 20, 256, 0, 0), SHARE_MIN / 8, "half of a budget of 64 MiB");
+        for groups in [8, 17, 100, 256, 1_024] {
             assert!(of_equal(groups) * groups <= NODE_BYTES, "{groups}");
         }
     }

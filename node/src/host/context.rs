@@ -12,12 +12,21 @@ use wardlock_placement::{GroupId, Level, NodeId, PLACEMENT, ReplicaId, ShardMap,
 use wardlock_router::findings::Findings;
 use wardlock_wire::internal::Refusal;
 
-use super::{Parts, Start, budget::Budgets, cluster_version::WantedLevels, restrictions::Restrictions};
-use crate::{access::Gate, environment::Environment, group::Group, memory::Memory, pacer::Pacer};
+use super::{
+    Parts, Start, budget::Budgets, cluster_version::WantedLevels, conditions::Conditions, restrictions::Restrictions,
+};
+use crate::{
+    access::Gate,
+    environment::Environment,
+    group::Group,
+    memory::Memory,
+    pacer::Pacer,
+    raft::{contacts::Contacts, timeouts::Timeouts},
+};
 
 /// A leader counts as gone after a silence of this many times the longest election timeout. So a failover that succeeds
 /// at once raises no alarm.
-pub(super) const LEADER_TIMEOUT: u32 = 3;
+const LEADER_TIMEOUT: u32 = 3;
 /// The maximum number of operators' calls in flight.
 const OPERATOR_CALLS: usize = 64;
 
@@ -32,6 +41,8 @@ pub(super) struct Context {
     pub(super) memory: Arc<Memory>,
     pub(super) pacer: Arc<Pacer>,
     pub(super) budgets: Budgets,
+    pub(super) conditions: Conditions,
+    pub(super) contacts: Contacts,
     pub(super) wanted_levels: WantedLevels,
     /// Notified when this node has something to report at once.
     pub(super) report_now: Notify,
@@ -50,6 +61,8 @@ impl Context {
             memory: Arc::default(),
             pacer: Arc::default(),
             budgets: Budgets::default(),
+            conditions: Conditions::new(&parts),
+            contacts: Contacts::default(),
             wanted_levels: WantedLevels::default(),
             report_now: Notify::new(),
             operator_calls: Arc::new(Semaphore::new(OPERATOR_CALLS)),
@@ -76,7 +89,16 @@ impl Context {
 
     /// The replica that leads a group now, as far as this node knows.
     pub(super) fn leader(&self, group: &Group) -> Option<ReplicaId> {
-        group.raft.leader(LEADER_TIMEOUT * self.parts.timing.election_max)
+        group.raft.leader(self.leader_timeout())
+    }
+
+    /// The silence after which a leader counts as gone.
+    pub(super) fn leader_timeout(&self) -> Duration {
+        (LEADER_TIMEOUT * self.parts.timing.election_max).max(self.timeouts().quorum())
+    }
+
+    pub(super) fn timeouts(&self) -> Timeouts {
+        Timeouts::new(self.parts.timing, self.contacts.latency())
     }
 
     /// The groups that this node leads.

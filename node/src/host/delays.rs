@@ -1,6 +1,6 @@
 //! Measures the round trips and fsync times of a node, for `wardlock doctor`.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -8,6 +8,7 @@ use wardlock_link::Replier;
 use wardlock_wire::internal::{Delays, Response};
 
 use super::{context::Context, health::probe};
+use crate::disk::log::timings::median;
 
 /// The number of round trips to each node.
 const PROBES: usize = 5;
@@ -29,10 +30,5 @@ async fn measure(cx: &Context) -> Delays {
         Some((node, median(times)?))
     });
     let round_trips = join_all(round_trips).await.into_iter().flatten().collect();
-    Delays { fsync: median(cx.parts.log.recent_syncs()), round_trips }
-}
-
-fn median(mut times: Vec<Duration>) -> Option<Duration> {
-    times.sort_unstable();
-    times.get(times.len() / 2).copied()
+    Delays { fsync: cx.parts.log.sync_time(), round_trips }
 }

@@ -16,7 +16,9 @@ use wardlock_wire::{
     raft::{Payload, RaftReply, RaftRequest},
 };
 
-use super::{Host, admission::only_nodes, budget, cluster_version, delays, heartbeat, large_answers::may_be_large};
+use super::{
+    Host, admission::only_nodes, budget, cluster_version, conditions, delays, heartbeat, large_answers::may_be_large,
+};
 use crate::{
     access::{
         Caller,
@@ -53,15 +55,21 @@ impl CallHandler for HostService {
 
     fn closed(&self, peer: &Peer) {
         let Some(host) = self.0.get() else { return };
-        host.health.routers.remove(peer);
-        // Followers get this, too: one may be about to lead, with requests of this connection in its inbox.
-        for group in host.cx.groups.iter().filter(|group| group.id != PLACEMENT) {
-            group.inbox.closed(peer.connection);
+        for caller in host.relay.closed(peer).iter().chain([peer]) {
+            host.closed(caller);
         }
     }
 }
 
 impl Host {
+    fn closed(&self, peer: &Peer) {
+        self.health.routers.remove(peer);
+        // Followers get this, too: one may be about to lead, with requests of this connection in its inbox.
+        for group in self.cx.groups.iter().filter(|group| group.id != PLACEMENT) {
+            group.inbox.closed(peer.connection);
+        }
+    }
+
     fn dispatch(&self, peer: &Peer, body: Body, mut reply: Replier) {
         let (credential, purpose, mut body) = match legacy::read_credential(body) {
             Body::For(credential, call) => (Some(credential), Purpose::Any, Body::from(*call)),
@@ -74,8 +82,8 @@ impl Host {
         {
             return reply.answer(answer);
         }
-        // The map says where the nodes are, and whether there is a policy.
-        let caller = if matches!(body, Body::Map { .. }) {
+        // The map says where the nodes are, and whether there is a policy. A relayed call is checked at its destination.
+        let caller = if matches!(body, Body::Map { .. } | Body::Relay(..)) {
             Ok(None)
         } else {
             self.cx.gate.caller_of(peer, credential.as_ref(), purpose)
@@ -92,6 +100,23 @@ impl Host {
                 if peer.node.is_none() =>
             {
                 reply.answer(Err(only_nodes()));
+            }
+            Body::Relayed(..) | Body::RelayClosed(_) if peer.node.is_none() => reply.answer(Err(only_nodes())),
+            Body::Relay(to, call) => self.relay.pass_on(peer, to, call, reply),
+            Body::Relayed(caller, call) => {
+                let caller = self.relay.caller(peer, *caller, &call);
+                reply.set_connection(caller.connection);
+                self.dispatch(&caller, call.into(), reply);
+            }
+            Body::RelayClosed(connection) => {
+                if let Some(caller) = self.relay.caller_left(peer, connection) {
+                    self.closed(&caller);
+                }
+                reply.answer(Ok(Response::Done));
+            }
+            Body::Condition(condition) => {
+                let taken = peer.node.map(|node| conditions::take_report(&self.cx, node, condition));
+                reply.answer(taken.map(|()| Response::Done).ok_or_else(only_nodes));
             }
             Body::PolicySync(request) => {
                 let update =

@@ -22,7 +22,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause between two questions.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long another node may take to answer.
-const ANSWER: Duration = Duration::from_secs(1);
+const ANSWER: Duration = Duration::from_secs(3);
 /// A longer wait is logged.
 const NEWSWORTHY: Duration = Duration::from_secs(5);
 

@@ -5,7 +5,7 @@ use std::{sync::PoisonError, time::Duration};
 use wardlock_machine::{Health, Machine, Usage};
 use wardlock_placement::{PLACEMENT, ShardMap};
 
-use super::{Host, context::LEADER_TIMEOUT};
+use super::Host;
 use crate::{
     group::{Group, leader::LeaderView},
     metrics::{self, Sample},
@@ -60,7 +60,7 @@ impl Host {
             sample.add("wardlock_raft_proposals_pending", &[shard], view.map_or(0, |view| view.proposals) as f64);
         }
 
-        let timeout = LEADER_TIMEOUT * self.cx.parts.timing.election_max;
+        let timeout = self.cx.leader_timeout();
         let voters = group.raft.voters();
         let others = voters.iter().filter(|voter| !voter.lost && voter.answered.is_some_and(|ago| ago < timeout));
         let present = if leads { 1 + others.count() } else { 0 };

@@ -16,7 +16,7 @@ use wardlock_wire::{
     internal::{Body, Refusal, Response},
 };
 
-use super::{budget, compaction, context::Context, readiness::Readiness};
+use super::{budget, compaction, conditions, context::Context, readiness::Readiness};
 use crate::access::{Caller, needs::ADMINISTER};
 
 /// How long another node may take to answer before its link counts as broken.
@@ -109,7 +109,13 @@ impl HealthReport {
             not_ready: self.readiness.not_ready(),
             unreachable,
             limits,
-            findings: [of_shards.collect(), self.cx.findings.collect(), Findings::process().collect()].concat(),
+            findings: [
+                of_shards.collect(),
+                conditions::findings(&self.cx),
+                self.cx.findings.collect(),
+                Findings::process().collect(),
+            ]
+            .concat(),
             routers: self.routers.all(self.cx.parts.clock.now()),
         }
     }
@@ -134,10 +140,11 @@ impl HealthReport {
 /// Makes the cheapest call that nodes of every level answer.
 pub(super) async fn probe(cx: &Context, node: NodeId) -> Result<(), String> {
     let call = Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 };
-    match tokio::time::timeout(PROBE_TIMEOUT, cx.parts.transport.send(node, Lane::Urgent, call)).await {
+    let timeout = cx.timeouts().extend(PROBE_TIMEOUT);
+    match tokio::time::timeout(timeout, cx.parts.transport.send(node, Lane::Urgent, call)).await {
         Ok(Ok(_) | Err(CallError::Refused(_))) => Ok(()),
         Ok(Err(CallError::NotSent(why))) => Err(why),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", PROBE_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("no answer within {} s", timeout.as_secs())),
     }
 }

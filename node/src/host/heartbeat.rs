@@ -14,7 +14,7 @@ use wardlock_wire::{
 };
 
 use super::{context::Context, succession::Succession};
-use crate::raft::{Beat, Raft};
+use crate::raft::{Beat, Raft, network::HEARTBEAT_TIMEOUT};
 
 /// The most groups in one message, far below the urgent lane's limit.
 const GROUPS: usize = 1_024;
@@ -51,8 +51,8 @@ fn beat(cx: &Arc<Context>, succession: &Succession, now: Instant) -> Vec<Raft> {
                     raft.set_election_timer(at);
                 });
             }
-            Beat::Leads { last, heartbeat } => {
-                ends.insert(group.id, last);
+            Beat::Leads { heartbeat, .. } => {
+                ends.insert(group.id, group.replica.applied_index());
                 awake.extend(heartbeat.then(|| group.raft.clone()));
             }
         }
@@ -68,8 +68,7 @@ fn beat(cx: &Arc<Context>, succession: &Succession, now: Instant) -> Vec<Raft> {
 
 async fn announce_idle(cx: Arc<Context>, node: NodeId, groups: Vec<IdleGroup>, sent: Instant) {
     let reply = cx.parts.transport.send(node, Lane::Urgent, Body::Hibernating(groups.clone()));
-    // A later answer would renew a lease that has ended.
-    let reply = tokio::time::timeout(cx.parts.timing.election_max, reply).await;
+    let reply = tokio::time::timeout(HEARTBEAT_TIMEOUT, reply).await;
     let Ok(Ok(Response::Hibernating(answers))) = reply else { return };
     for (idle, agrees) in groups.iter().zip(answers) {
         if let Some(group) = cx.groups.get(&idle.claim.group) {

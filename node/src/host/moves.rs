@@ -97,7 +97,7 @@ impl Mover {
         let is_fit = |id: ReplicaId| id == group.replica_id || fit.iter().any(|fit| fit.replica == id) && is_steady(id);
         let next = reshape(map, group.id, &present, is_fit)?;
         let step = async move {
-            match timeout(COMMIT, group.raft.change_members(next)).await {
+            match timeout(cx.timeouts().extend(COMMIT), group.raft.change_members(next)).await {
                 // The library publishes the commit in its next turn.
                 Ok(Ok(())) => sleep(Duration::from_millis(2)).await,
                 failed => {

@@ -17,11 +17,7 @@ use std::{
 
 use wardlock_placement::{GroupId, NodeState, ReplicaId, ShardMap};
 
-use super::{
-    address_check::AddressCheck,
-    context::{Context, LEADER_TIMEOUT},
-    replicas::Replicas,
-};
+use super::{address_check::AddressCheck, context::Context, replicas::Replicas};
 
 /// How far a ready replica may be behind its leader, beyond the time that a failover may take.
 const MAX_LAG: Duration = Duration::from_secs(5);
@@ -130,7 +126,7 @@ impl Readiness {
         let Some(group) = self.cx.group(id).filter(|group| group.replica_id == voter) else {
             return Some(Obstacle::Lost);
         };
-        let failover = LEADER_TIMEOUT * self.cx.parts.timing.election_max;
+        let failover = self.cx.timeouts().extend(self.cx.leader_timeout());
         let is_older = |max_age| group.raft.caught_up().is_none_or(|at| at.elapsed() >= max_age);
         match self.cx.leader(&group) {
             // There is no leader during an election, also during that of a transfer.

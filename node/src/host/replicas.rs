@@ -23,7 +23,7 @@ use crate::{
     group::{Group, Inbox, runner::Runner},
     hooks,
     metrics::{self, ShardMetrics},
-    raft::{self, Raft, contacts::Contacts, network::Network, snapshot::Traffic, store::Store},
+    raft::{self, Raft, network::Network, snapshot::Traffic, store::Store, timeouts::Timeouts},
 };
 
 /// How long the other replicas of a new group leave it to the first one to initialize the group.
@@ -40,8 +40,6 @@ pub(super) struct Replicas {
     workers: WorkerPool,
     pub(super) deliverers: Arc<hooks::Deliverers>,
     pub(super) traffic: Arc<Traffic>,
-    /// Results of the calls to other nodes, for the log.
-    pub(super) contacts: Contacts,
     /// The id of this node's disk, once the node has bootstrapped a cluster or found one.
     pub(super) disk: OnceLock<Disk>,
     /// The reason why a node with an empty disk has no cluster yet.
@@ -54,10 +52,12 @@ impl Replicas {
     /// Opens the placement group's replica, if this node has one, and follows the map from then on.
     pub(super) async fn start(cx: Arc<Context>, placement: Arc<PlacementLeader>) -> Result<Arc<Replicas>, HostError> {
         let parts = &cx.parts;
+        let (timing, contacts) = (parts.timing, cx.contacts.clone());
+        let quorum_timeout = move || Timeouts::new(timing, contacts.latency()).quorum();
         let replicas = Arc::new(Replicas {
             placement,
             config: Arc::new(raft::config(&parts.timing).map_err(HostError::Timing)?),
-            barrier: Arc::new(Barrier::new(Arc::clone(&parts.transport), parts.timing.election_max)),
+            barrier: Arc::new(Barrier::with_timeout(Arc::clone(&parts.transport), Box::new(quorum_timeout))),
             workers: WorkerPool::new(&parts.workers),
             deliverers: hooks::Deliverers::new(
                 parts.webhooks.clone(),
@@ -70,7 +70,6 @@ impl Replicas {
                 Arc::clone(&cx.pacer.load),
                 cx.environment.clone(),
             )),
-            contacts: Contacts::default(),
             disk: OnceLock::new(),
             awaited: watch::Sender::default(),
             followed: watch::Sender::default(),
@@ -138,7 +137,7 @@ impl Replicas {
             group: id,
             from: own,
             followers: Arc::default(),
-            contacts: self.contacts.clone(),
+            contacts: self.cx.contacts.clone(),
             traffic: Arc::clone(&self.traffic),
         };
         let (config, raft_log) = (Arc::clone(&self.config), log.clone());
@@ -196,7 +195,6 @@ impl Replicas {
             client: self.cx.parts.client.clone(),
             disk_low: Arc::clone(&self.cx.parts.disk_low),
             maps: self.cx.parts.maps.subscribe(),
-            // The library's own leader lease: it refuses proposals after this silence.
             quorum_timeout: self.cx.parts.timing.election_max,
             metrics: ShardMetrics::new(group.id),
             on_fatal: Arc::clone(&self.cx.parts.on_fatal),

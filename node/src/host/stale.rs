@@ -168,7 +168,8 @@ async fn prove(reads: Arc<StaleReads>, group: Group) {
 /// The time is taken before the request is sent.
 fn ask(reads: &StaleReads, group: &Group) -> ProofRequest {
     let (client, id, asked) = (reads.cx.parts.client.clone(), group.id, reads.cx.parts.clock.now());
-    async move { (asked, client.raw().read_index(id, PROOF_TIMEOUT).await) }.boxed()
+    let timeout = reads.cx.timeouts().extend(PROOF_TIMEOUT);
+    async move { (asked, client.raw().read_index(id, timeout).await) }.boxed()
 }
 
 fn freshness(group: &Group) -> MutexGuard<'_, Freshness<Replier>> {

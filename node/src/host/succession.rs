@@ -21,12 +21,13 @@ use wardlock_wire::internal::Refusal;
 use super::context::Context;
 use crate::{group::Group, raft::Voter};
 
-/// The successor must have answered a message that was sent at most this many heartbeats ago.
+/// The successor must have answered at most this many heartbeats ago.
 const ANSWERED: u32 = 2;
 /// How many heartbeats long an operator's choice may take to become fit.
 const TIMEOUT: u32 = 3;
 
-/// Where the logs of the groups that this node leads ended at its last two heartbeats.
+/// Where the committed logs of the groups that this node leads ended at its last two heartbeats. The entries behind that
+/// may be on their way for much longer, if all disks or links are slow.
 #[derive(Debug, Default)]
 struct Ends {
     last: BTreeMap<GroupId, u64>,
@@ -39,7 +40,7 @@ impl Ends {
         self.before = std::mem::replace(&mut self.last, ends);
     }
 
-    /// Where the log ended one to two heartbeats ago. `None`: this node did not lead the group then.
+    /// Where the committed log ended one to two heartbeats ago. `None`: this node did not lead the group then.
     fn ended(&self, group: GroupId) -> Option<u64> {
         self.before.get(&group).copied()
     }
@@ -73,7 +74,7 @@ impl fmt::Display for Unfit {
     }
 }
 
-/// Whether a voter can take over at once. `ended` is where the log ended a heartbeat ago. Returns the last entry that
+/// Whether a voter can take over at once. `ended` is where the committed log ended a heartbeat ago. Returns the last entry that
 /// the voter has.
 fn judge(voter: &Voter, ended: Option<u64>, heartbeat: Duration) -> Result<u64, Unfit> {
     let matched = voter.matched.unwrap_or(0);
@@ -110,7 +111,7 @@ impl Succession {
         Succession { cx, ends: Mutex::default(), draining: AtomicBool::new(false) }
     }
 
-    /// Notes where the logs of the groups that this node leads end at a heartbeat.
+    /// Notes where the committed logs of the groups that this node leads end at a heartbeat.
     pub(super) fn beat(&self, ends: BTreeMap<GroupId, u64>) {
         self.ends.lock().unwrap_or_else(PoisonError::into_inner).beat(ends);
     }

@@ -32,7 +32,7 @@ pub(super) async fn run(cx: Arc<Context>, replicas: Arc<Replicas>) {
     loop {
         timer.tick().await;
         let now = cx.parts.clock.now();
-        for (node, contact) in replicas.contacts.all() {
+        for (node, contact) in cx.contacts.all() {
             let (tally, why) = contact.take();
             let Some(line) = troubles.entry(node).or_default().update(now, tally) else { continue };
             match line {

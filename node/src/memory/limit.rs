@@ -1,6 +1,9 @@
 //! Finds out how much memory this process may use.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use rustix::process::{Resource, getrlimit};
 
@@ -8,47 +11,107 @@ use rustix::process::{Resource, getrlimit};
 pub(crate) fn limit() -> u64 {
     let machine = rustix::system::sysinfo();
     let ram = machine.totalram as u64 * u64::from(machine.mem_unit);
-    let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let of_cgroups = of_cgroups(&cgroups, |file| fs::read_to_string(file).ok());
-    [getrlimit(Resource::Data).current, getrlimit(Resource::As).current, of_cgroups]
+    [getrlimit(Resource::Data).current, getrlimit(Resource::As).current, of_files(|file| fs::read_to_string(file).ok())]
         .into_iter()
         .flatten()
         .fold(ram, u64::min)
 }
 
-/// The limit may be on any ancestor, such as a systemd slice. In a container, only the root's files may exist.
-fn of_cgroups(memberships: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let of_line = |line: &str| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let (root, files): (&str, &[&str]) = match controllers {
-            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
-            "memory" => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
-            _ => return None,
-        };
-        let groups = Path::new(path.trim_start_matches('/')).ancestors();
-        let files = groups.flat_map(|group| files.iter().map(move |file| Path::new(root).join(group).join(file)));
-        files.filter_map(|file| read(&file)?.trim().parse().ok()).min()
+fn of_files(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let text = |file: &Path| read(file).unwrap_or_default();
+    // LXC hides the container's cgroup, and shows its limit here.
+    let total = field(&text("/proc/meminfo".as_ref()), "MemTotal:").map(|kib| kib.saturating_mul(1_024));
+    let mounts = text("/proc/self/mountinfo".as_ref());
+    let memberships = text("/proc/self/cgroup".as_ref());
+    let of_cgroup = |dir: PathBuf| {
+        let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+        let own: [Option<u64>; 3] = files.map(|file| text(&dir.join(file)).trim().parse().ok());
+        // In version 1, this includes the ancestors that a container does not see, such as an ECS task.
+        let inherited = own[2].and_then(|_| field(&text(&dir.join("memory.stat")), "hierarchical_memory_limit"));
+        own.into_iter().chain([inherited]).flatten().min()
     };
-    memberships.lines().filter_map(of_line).min()
+    memberships.lines().flat_map(|line| cgroups(line, &mounts)).filter_map(of_cgroup).chain(total).min()
+}
+
+/// The number after `name` in a file with one name and value per line.
+fn field(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
+}
+
+/// The directories of the cgroup in a line of `/proc/self/cgroup`, and of its ancestors, such as a systemd slice.
+fn cgroups(membership: &str, mounts: &str) -> Vec<PathBuf> {
+    let Some((controllers, path)) = membership.split_once(':').and_then(|(_, rest)| rest.split_once(':')) else {
+        return Vec::new();
+    };
+    let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
+    let (kind, usual) = match controllers {
+        "" => ("cgroup2", "/sys/fs/cgroup"),
+        list if has_memory(list) => ("cgroup", "/sys/fs/cgroup/memory"),
+        _ => return Vec::new(),
+    };
+    let mounted = mounts.lines().filter_map(|line| {
+        let (mount, source) = line.split_once(" - ")?;
+        let source = Vec::from_iter(source.split(' '));
+        let is_ours = source.first() == Some(&kind) && (controllers.is_empty() || has_memory(source.get(2)?));
+        let mut places = mount.split(' ').skip(3);
+        Some((places.next()?, places.next()?)).filter(|_| is_ours)
+    });
+    let below = |(root, point): (&str, &str)| {
+        // A container's mount may begin at its own cgroup.
+        let relative = Path::new(path).strip_prefix(root).unwrap_or(Path::new(""));
+        Vec::from_iter(relative.ancestors().map(|group| Path::new(point).join(group)))
+    };
+    mounted.chain([("/", usual)]).flat_map(below).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const CGROUP: &str = "/proc/self/cgroup";
+    const MOUNTS: &str = "/proc/self/mountinfo";
+
+    fn limit(files: &[(&str, &str)]) -> Option<u64> {
+        of_files(|path| files.iter().find(|(file, _)| Path::new(file) == path).map(|file| file.1.to_owned()))
+    }
+
     #[test]
     fn the_lowest_limit_of_all_ancestors_counts() {
         let files = [
-            ("a.slice/b.service/memory.max", "max\n"),
-            ("a.slice/b.service/memory.high", "900\n"),
-            ("a.slice/memory.max", "700\n"),
-            ("memory/memory.limit_in_bytes", "500\n"),
+            (CGROUP, "0::/a.slice/b.service\n"),
+            ("/sys/fs/cgroup/a.slice/b.service/memory.max", "max\n"),
+            ("/sys/fs/cgroup/a.slice/b.service/memory.high", "900\n"),
+            ("/sys/fs/cgroup/a.slice/memory.max", "700\n"),
         ];
-        let read = |path: &Path| {
-            files.iter().find(|(file, _)| Path::new("/sys/fs/cgroup").join(file) == path).map(|file| file.1.to_owned())
-        };
-        assert_eq!(of_cgroups("0::/a.slice/b.service\n", read), Some(700));
-        assert_eq!(of_cgroups("4:memory:/docker/1f\n1:cpu:/a.slice\n0::/\n", read), Some(500));
-        assert_eq!(of_cgroups("0::/\n", read), None);
+        assert_eq!([2, 3, 4].map(|count| limit(&files[..count])), [None, Some(900), Some(700)]);
+    }
+
+    #[test]
+    fn a_container_on_cgroup_v1_has_its_own_limit_or_that_of_its_task() {
+        let files = [
+            (CGROUP, "4:hugetlb,memory:/ecs/task/1f\n1:cpu:/a.slice\n0::/\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            (
+                "/sys/fs/cgroup/memory/memory.stat",
+                "cache 7\nhierarchical_memory_limit 500\nhierarchical_memsw_limit 9\n",
+            ),
+        ];
+        assert_eq!([2, 3].map(|count| limit(&files[..count])), [Some(9_223_372_036_854_771_712), Some(500)]);
+    }
+
+    #[test]
+    fn a_cgroup_is_found_wherever_it_is_mounted() {
+        let files = [
+            (CGROUP, "4:memory:/docker/1f/app\n"),
+            (MOUNTS, "31 25 0:27 /docker/1f /cgroup/memory rw shared:9 - cgroup cgroup rw,memory\n"),
+            ("/cgroup/memory/app/memory.limit_in_bytes", "300\n"),
+        ];
+        assert_eq!(limit(&files), Some(300));
+    }
+
+    #[test]
+    fn lxc_shows_its_limit_as_the_total_memory() {
+        let files = [(CGROUP, "0::/\n"), ("/proc/meminfo", "MemTotal:        1048576 kB\nMemFree: 5 kB\n")];
+        assert_eq!(limit(&files), Some(1 << 30));
     }
 }

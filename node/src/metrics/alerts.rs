@@ -55,8 +55,7 @@ impl Alerts {
         rule("sessions-lost", "WardlockSessionsLost", has_lost_sessions, 0, what, why);
         let (what, why) = ("more than 1 % of the keep-alives come almost too late", "clients may lose their locks");
         rule("sessions-at-risk", "WardlockSessionsAtRisk", late > TOLERATED, 10, what, why);
-        let (what, why) =
-            ("more than 1 % of the fsyncs take over 50 ms", "writes are slow, and leaders may be deposed");
+        let (what, why) = ("more than 1 % of the fsyncs take over 50 ms", "writes and failovers are slow");
         rule("disk-slow", "WardlockDiskSlow", 1.0 - fsyncs > TOLERATED, 10, what, why);
         let (what, why) = ("more than 1 % of the commits take over 100 ms", "acquires and releases wait for them");
         rule("writes-slow", "WardlockWritesSlow", 1.0 - commits > TOLERATED, 10, what, why);

@@ -71,6 +71,11 @@ pub(super) fn describe() {
     describe_gauge!("wardlock_disk_low_bytes", "Free space below which this node refuses new data");
     describe_histogram!("wardlock_lock_wait_seconds", "Time in the queue of a lock, by outcome");
     describe_histogram!("wardlock_lock_hold_seconds", "Time for which a lock was held");
+    describe_counter!("wardlock_relayed_requests_total", "Requests passed on for callers that cannot reach the leader");
+    describe_counter!(
+        "wardlock_slow_readers_total",
+        "Connections closed to free memory because their clients did not read"
+    );
     describe_counter!("wardlock_deadlocks_total", "Waits that this node ended to resolve a deadlock");
     describe_counter!("wardlock_lock_grants_total", "Locks and elections granted by this node");
     describe_counter!("wardlock_lock_lost_total", "Grants that ended without a release, by reason");

@@ -56,8 +56,7 @@ pub(super) async fn rule_out_original(settings: &Config, map: &ShardMap) -> Resu
     let original = join_all(addresses.into_iter().map(|at| dial(at.as_str()))).await.into_iter().flatten().next();
     endpoint.close().await;
     let Some(at) = original else { return Ok(()) };
-    starts::mark_as_copy(&settings.data_dir);
-    Err(taken(settings, at))
+    Err(starts::mark_as_copy(&settings.data_dir, &format!("node {} runs already, at {at}", settings.node)))
 }
 
 /// Returns whether a seed has a cluster. A node that joins goes on without the silent seeds, which may start later. A
@@ -162,8 +161,5 @@ async fn check(endpoint: &Endpoint, settings: &Config, map: &ShardMap) -> Result
 }
 
 fn taken(settings: &Config, address: &str) -> String {
-    format!(
-        "node {} runs already, at {address}; another node needs its own number and an empty data directory",
-        settings.node
-    )
+    format!("node {} runs already, at {address}; another node needs its own number", settings.node)
 }

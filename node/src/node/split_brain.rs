@@ -31,7 +31,7 @@ use crate::{config::internal::Config, host::Host};
 /// The time between two checks. While all peers are connected members, a check sends nothing.
 const PERIOD: Duration = Duration::from_millis(250);
 /// How long a peer may take to send its map.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// The words with which a node of any release refuses the hello of another cluster's node.
 const REFUSALS: [&str; 3] = ["two different clusters", "the cluster was recovered", "clusters differ"];
 
@@ -131,13 +131,13 @@ impl Rules {
                     "no client is served, because {foreign} of the {} peers belong to other clusters",
                     self.peers.len()
                 ),
-                "keep the data of one cluster; stop all other nodes, and start them with empty data directories",
+                "keep the data of one cluster; stop all other nodes, move their data directories aside, and start them again",
             )
         } else if is_waiting {
             let awaited = if self.peers.len() > 1 { "a majority of `peers`" } else { "another node" };
             (
                 format!("the restored or recovered cluster serves no client until {awaited} has joined it"),
-                "start the other nodes with empty data directories; if they are permanently lost, remove them from \
+                "move the other nodes' data directories aside, and start them; if they are permanently lost, remove them from \
                  `peers` and `join`, and restart this node",
             )
         } else {
@@ -159,7 +159,7 @@ fn other_cluster(foreign: &BTreeSet<NodeId>) -> Option<Finding> {
     let what = format!("another cluster runs on {}", nodes.join(" and "));
     let why = "clients that connect there do not see this cluster's locks";
     let act = "restore or recover on one node only. Keep the cluster that serves, or if none does, the one with the \
-               newest data; stop all other nodes, and start them with empty data directories";
+               newest data; stop all other nodes, move their data directories aside, and start them again";
     (!nodes.is_empty()).then(|| Finding::new("other-cluster", what, why, act))
 }
 

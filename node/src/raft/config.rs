@@ -7,6 +7,11 @@ use crate::config::Timing;
 /// The library's settings, checked.
 pub type Config = openraft::Config;
 
+/// How long a successor may take to save the log before a transfer, and a voter to answer, in milliseconds.
+pub(super) const ELECTION_STEP_MS: u64 = 10_000;
+/// Ten years.
+const ENDLESS_MS: u64 = 10 * 365 * 24 * 3_600_000;
+
 /// The settings of every group of a node.
 ///
 /// # Errors
@@ -20,11 +25,8 @@ pub fn config(timing: &Timing) -> Result<Config, String> {
         election_timeout_max: ms(timing.election_max),
         // One timer of the node sends the heartbeats of all its groups.
         enable_heartbeat: false,
-        // The library would take a hibernation for a lost quorum, and hold back the heartbeat that ends it. So `liveness`
-        // has that rule.
+        // `liveness` has that rule.
         quorum_loss_probe_interval: None,
-        // Without it, a node that returns after a partition ends a healthy leadership.
-        enable_pre_vote: Some(true),
         // A leader that restarts has lost the state that it did not log: the sessions' deadlines and the clock.
         enable_leader_restore: Some(false),
         // The host takes snapshots, of one group after the other.
@@ -37,4 +39,23 @@ pub fn config(timing: &Timing) -> Result<Config, String> {
     }
     .validate()
     .map_err(|error| error.to_string())
+}
+
+/// Splits the settings into the timing, which [`election`](super::election) adapts, and those that the library runs with.
+///
+/// The library's lease is its longest election timeout. It refuses proposals when no quorum has answered a message that
+/// was sent within the lease, which on a slow network is always. No read relies on that lease, so it need never end.
+pub(super) fn split(config: &Config) -> (Timing, Config) {
+    let timing = Timing {
+        heartbeat: Duration::from_millis(config.heartbeat_interval),
+        election_min: Duration::from_millis(config.election_timeout_min),
+        election_max: Duration::from_millis(config.election_timeout_max),
+    };
+    let library = Config {
+        enable_elect: false,
+        election_timeout_min: ELECTION_STEP_MS.max(config.election_timeout_min),
+        election_timeout_max: ENDLESS_MS,
+        ..config.clone()
+    };
+    (timing, library)
 }

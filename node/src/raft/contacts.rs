@@ -1,5 +1,5 @@
-//! Counts the results of the replicas' calls to other nodes, for the log. The consensus library would log each failed
-//! call of each group.
+//! The knowledge about other nodes that all replicas share: the latency, and the results of their calls. These are
+//! counted for the log, because the consensus library would log each failed call of each group.
 
 use std::{
     collections::BTreeMap,
@@ -7,13 +7,24 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use wardlock_placement::NodeId;
 
+use super::timeouts::Latency;
+
 /// The counts for every node that was called. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Contacts(Arc<Mutex<BTreeMap<NodeId, Arc<Contact>>>>);
+pub struct Contacts(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    nodes: Mutex<BTreeMap<NodeId, Arc<Contact>>>,
+    /// The latency in microseconds. Each message of a leader reads it, on any thread.
+    round_trip: AtomicU64,
+    fsync: AtomicU64,
+}
 
 /// The counts for one node.
 #[derive(Debug, Default)]
@@ -35,12 +46,22 @@ pub struct Tally {
 impl Contacts {
     /// The counts for this node, which the calls of all groups share.
     pub fn with(&self, node: NodeId) -> Arc<Contact> {
-        Arc::clone(lock(&self.0).entry(node).or_default())
+        Arc::clone(lock(&self.0.nodes).entry(node).or_default())
     }
 
     /// The counts for all nodes.
     pub fn all(&self) -> BTreeMap<NodeId, Arc<Contact>> {
-        lock(&self.0).clone()
+        lock(&self.0.nodes).clone()
+    }
+
+    pub(crate) fn latency(&self) -> Latency {
+        let load = |micros: &AtomicU64| Duration::from_micros(micros.load(Relaxed));
+        Latency { round_trip: load(&self.0.round_trip), fsync: load(&self.0.fsync) }
+    }
+
+    pub(crate) fn set_latency(&self, Latency { round_trip, fsync }: Latency) {
+        self.0.round_trip.store(round_trip.as_micros() as u64, Relaxed);
+        self.0.fsync.store(fsync.as_micros() as u64, Relaxed);
     }
 }
 

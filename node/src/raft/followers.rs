@@ -9,7 +9,7 @@
 //! A leader's log only grows within its term, so an index is enough to name an entry here.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -17,6 +17,7 @@ use std::{
 use openraft::raft::{StreamAppendError, StreamAppendResult};
 use tokio::time::Instant;
 use wardlock_placement::{GroupId, NodeId, ReplicaId};
+use wardlock_wire::raft::Vote;
 
 use super::{throttle::Throttle, types::Types};
 
@@ -40,7 +41,10 @@ pub struct Follower {
     sending: Mutex<Option<Sending>>,
     pub(super) throttle: Throttle,
     lag: Mutex<Lag>,
-    excused: Mutex<Option<(u64, Instant)>>,
+    /// The term and the arrival of its last answer that accepted this leader.
+    answered: Mutex<Option<(u64, Instant)>>,
+    /// A higher vote from an answer that came too late for the library.
+    higher_vote: Mutex<Option<Vote>>,
 }
 
 /// How a replica that is behind is treated.
@@ -97,6 +101,20 @@ impl Followers {
         sending.filter(|sending| sending.at.elapsed() < ON_ITS_WAY)
     }
 
+    /// The latest time since which a majority of these voters has answered the leader `own` of this term.
+    pub(super) fn majority_answered(
+        &self,
+        voters: &BTreeSet<u64>,
+        own: u64,
+        term: u64,
+        now: Instant,
+    ) -> Option<Instant> {
+        let all = lock(&self.0);
+        let answered = |id: &u64| if *id == own { Some(now) } else { all.get(&ReplicaId(*id))?.answered(term) };
+        let times = || voters.iter().filter_map(answered);
+        times().filter(|at| 2 * times().filter(|other| other >= at).count() > voters.len()).max()
+    }
+
     /// Keeps the members, and the replicas to which the library holds a connection. Drops the others.
     pub fn retain(&self, is_member: impl Fn(ReplicaId) -> bool) {
         lock(&self.0).retain(|id, follower| is_member(*id) || Arc::strong_count(follower) > 1);
@@ -144,13 +162,23 @@ impl Follower {
         lock(&self.lag).append
     }
 
-    /// Lets the follower's answer to a node heartbeat stand for its answer to the next heartbeat of this term.
-    pub(super) fn excuse_heartbeat(&self, term: u64, until: Instant) {
-        *lock(&self.excused) = Some((term, until));
+    pub(super) fn note_answer(&self, term: u64, now: Instant) {
+        let mut answered = lock(&self.answered);
+        *answered = answered.max(Some((term, now)));
     }
 
-    pub(super) fn take_excuse(&self, term: u64) -> bool {
-        lock(&self.excused).take().is_some_and(|(of, until)| of == term && Instant::now() < until)
+    /// When its last answer to the leader of this term arrived.
+    pub(super) fn answered(&self, term: u64) -> Option<Instant> {
+        lock(&self.answered).filter(|(of, _)| *of == term).map(|(_, at)| at)
+    }
+
+    pub(super) fn keep_higher_vote(&self, vote: Vote) {
+        *lock(&self.higher_vote) = Some(vote);
+    }
+
+    /// The kept vote, if it is of a later term than this.
+    pub(super) fn take_higher_vote(&self, term: u64) -> Option<Vote> {
+        lock(&self.higher_vote).take().filter(|vote| vote.term > term)
     }
 
     pub(super) fn snapshot_refused(&self) {

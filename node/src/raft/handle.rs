@@ -12,17 +12,21 @@ use openraft::{
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
+use wardlock_link::random;
 use wardlock_machine::Term;
 use wardlock_placement::{NodeId, Replica, ReplicaId};
 
 use super::{
     Config,
+    config::split,
+    election_timer::ElectionTimer,
     followers::{Follower, Followers, Sending},
-    hibernation::{Liveness, acked},
+    hibernation::Liveness,
     network::Network,
     outcomes::Outcomes,
     snapshot::Traffic,
     store::Store,
+    timeouts::Timeouts,
     types::{ReplicaNode, StoredMembership, Types},
 };
 use crate::{config::Timing, disk::log::GroupLog};
@@ -37,6 +41,8 @@ pub struct Raft {
 /// The state that the node keeps beside the library's.
 pub(super) struct Shared {
     pub(super) timing: Timing,
+    pub(super) network: Network,
+    pub(super) log: GroupLog,
     pub(super) followers: Arc<Followers>,
     pub(super) traffic: Arc<Traffic>,
     pub(super) outcomes: Arc<Outcomes>,
@@ -93,7 +99,7 @@ pub struct Voter {
     pub replica: ReplicaId,
     /// The node that it lives on.
     pub node: NodeId,
-    /// How long ago the leader sent the last message that this voter has answered.
+    /// How long ago this voter's last answer arrived.
     pub answered: Option<Duration>,
     /// The last entry of the leader's log that this voter has.
     pub matched: Option<u64>,
@@ -118,23 +124,34 @@ impl Raft {
         let (followers, traffic) = (Arc::clone(&network.followers), Arc::clone(&network.traffic));
         let writers = store.writers();
         let outcomes = Arc::clone(&store.outcomes);
-        let [heartbeat, election_min, election_max] =
-            [config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max]
-                .map(Duration::from_millis);
-        let library =
-            openraft::Raft::new(own.0, config, network, log, store).await.map_err(|error| error.to_string())?;
+        let (timing, config) = split(&config);
+        let started = openraft::Raft::new(own.0, Arc::new(config), network.clone(), log.clone(), store);
+        let library = started.await.map_err(|error| error.to_string())?;
+        let first_timeout = random::within(timing.election_min..timing.election_max);
         let shared = Arc::new(Shared {
-            timing: Timing { heartbeat, election_min, election_max },
+            timing,
+            network,
+            log,
             followers,
             traffic,
             outcomes,
             writers,
-            liveness: Mutex::default(),
+            liveness: Mutex::new(Liveness::new(ElectionTimer::new(Instant::now() + first_timeout))),
             news: watch::Sender::new(()),
             metrics: library.metrics(),
             transfer: Mutex::default(),
         });
-        Ok(Raft { library, shared })
+        let raft = Raft { library, shared };
+        // The library shows the recovered membership after its first turn.
+        let _ = raft.library.is_initialized().await;
+        if is_only_voter(&raft.metrics()) {
+            raft.campaign_now();
+        }
+        Ok(raft)
+    }
+
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        Timeouts::new(self.shared.timing, self.shared.network.contacts.latency())
     }
 
     /// The library's state. The library waits while this is held.
@@ -150,9 +167,10 @@ impl Raft {
             Ok(false) => {
                 let members: BTreeMap<u64, ReplicaNode> =
                     replicas.iter().map(|replica| (replica.id.0, ReplicaNode(replica.node))).collect();
-                if let Err(error) = self.library.initialize(members).await {
+                match self.library.initialize(members).await {
+                    Ok(()) => self.campaign_now(),
                     // Another replica was faster.
-                    tracing::debug!("not initialized here: {error}");
+                    Err(error) => tracing::debug!("not initialized here: {error}"),
                 }
             }
             Err(error) => tracing::error!("a group stopped: {error}"),
@@ -190,12 +208,12 @@ impl Raft {
     pub fn leader(&self, timeout: Duration) -> Option<ReplicaId> {
         let metrics = self.metrics();
         let leader = metrics.current_leader?;
-        let is_there = if leader == metrics.id {
-            is_only_voter(&metrics) || self.quorum_heard(&metrics).is_some_and(|at| at.elapsed() < timeout)
+        let heard = if leader == metrics.id {
+            self.quorum_heard(&metrics, Instant::now())
         } else {
-            self.liveness().heard.is_some_and(|heard| heard.at.elapsed() < timeout)
+            self.liveness().timer.heard()
         };
-        is_there.then_some(ReplicaId(leader))
+        heard.is_some_and(|at| at.elapsed() < timeout).then_some(ReplicaId(leader))
     }
 
     /// Shows when [`Self::leader`] may have changed since this call.
@@ -208,13 +226,15 @@ impl Raft {
 
     /// Whether a majority has answered this leader within `timeout`.
     pub fn has_quorum(&self, timeout: Duration) -> bool {
-        let metrics = self.metrics();
-        is_only_voter(&metrics) || self.quorum_heard(&metrics).is_none_or(|at| at.elapsed() < timeout)
+        self.quorum_heard(&self.metrics(), Instant::now()).is_none_or(|at| at.elapsed() < timeout)
     }
 
-    /// When the last message was sent that a majority has answered.
-    fn quorum_heard(&self, metrics: &RaftMetrics<Types>) -> Option<Instant> {
-        acked(metrics).max(self.confirmed(metrics.current_term))
+    /// The latest time since which a majority has answered, in each half of a joint membership.
+    pub(super) fn quorum_heard(&self, metrics: &RaftMetrics<Types>, now: Instant) -> Option<Instant> {
+        let halves = metrics.membership_config.membership().get_joint_config().iter();
+        halves
+            .map(|voters| self.shared.followers.majority_answered(voters, metrics.id, metrics.current_term, now))
+            .min()?
     }
 
     /// The membership that is in effect here. It may be one behind the last that the log has.
@@ -258,9 +278,7 @@ impl Raft {
         let others = members.voter_ids().chain(members.non_write_voter_ids().filter(|_| with_learners));
         let others = others.filter(|id| *id != metrics.id);
         let voter = |id: u64| {
-            let awake = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.map(|at| at.into_inner().0));
-            let idle = self.liveness().leading(metrics.current_term).and_then(|leading| leading.agreed(ReplicaId(id)));
-            let answered = idle.max(awake).map(|at| at.elapsed());
+            let answered = self.follower(ReplicaId(id)).answered(metrics.current_term).map(|at| at.elapsed());
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.map(|log_id| log_id.index));
             let replica = ReplicaId(id);
             let node = members.get_node(&id)?.0;
@@ -290,11 +308,8 @@ impl Raft {
 
     /// Begins to hand the leadership to another replica. False: the group has stopped.
     pub async fn transfer_to(&self, replica: ReplicaId) -> bool {
-        let term = self.term();
-        if let Some(leading) = self.liveness().leading(term) {
-            leading.wake(Instant::now());
-        }
-        let transfer = Transfer { term: Term(term), to: replica, began: Instant::now() };
+        self.wake();
+        let transfer = Transfer { term: Term(self.term()), to: replica, began: Instant::now() };
         *self.shared.transfer.lock().unwrap_or_else(PoisonError::into_inner) = Some(transfer);
         self.library.trigger().transfer_leader(replica.0).await.is_ok()
     }

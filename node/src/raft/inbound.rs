@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use openraft::{
-    raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest},
+    raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest},
     storage::Snapshot,
 };
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ use wardlock_wire::{
 
 use super::{
     Raft,
-    liveness::{Acknowledged, BUSY_DISK, Heard},
+    liveness::{Acknowledged, BUSY_DISK},
     snapshot::SnapshotData,
     types::*,
 };
@@ -27,17 +27,6 @@ impl Raft {
     /// its place in the library's queue. Another order would still be safe, only slower, because the library refuses an
     /// append that does not follow its log.
     pub(crate) async fn handle_request(self, from: ReplicaId, request: RaftRequest) -> Result<Response, Refusal> {
-        let transfer_from = match request {
-            RaftRequest::Vote { vote, transfer: true, .. } => self.leader_before(vote.term),
-            _ => None,
-        };
-        if matches!(request, RaftRequest::Vote { .. } | RaftRequest::PreVote { .. })
-            && transfer_from.is_none()
-            && let Some(refusal) = self.refuse_vote(Instant::now())
-        {
-            return Ok(Response::Raft(refusal));
-        }
-        let library = &self.library;
         let reply = match request {
             RaftRequest::Append { vote, prev, commit, entries } => {
                 let entries = entries.into_iter().map(entry_from_wire).collect::<Result<Vec<_>, _>>();
@@ -50,7 +39,7 @@ impl Raft {
                 // Before the answer, which waits for the disk.
                 if vote.term >= self.term() {
                     let at = Instant::now();
-                    self.hear(Heard { at, timeout: None });
+                    self.hear(vote.term, at);
                     // A new leader does not know the commit index until it has committed an entry of its own.
                     if let Some(commit) = commit.filter(|commit| commit.term == vote.term) {
                         self.hear_commit(commit.index, at);
@@ -58,18 +47,14 @@ impl Raft {
                 }
                 self.append(vote, rpc).await?
             }
-            RaftRequest::Vote { vote, last, .. } => {
-                let mut rpc = VoteRequest::new(vote_from_wire(vote), last.map(pos_from_wire));
-                rpc.leadership_transfer_from = transfer_from;
-                voted(library.vote(rpc).await.map_err(stopped)?)
-            }
-            RaftRequest::PreVote { vote, last } => {
-                let rpc = VoteRequest::new(vote_from_wire(vote), last.map(pos_from_wire));
-                voted(library.pre_vote(rpc).await.map_err(stopped)?)
-            }
+            RaftRequest::Vote { vote, last, transfer } => self.answer_vote(vote, last, transfer).await?,
+            RaftRequest::PreVote { vote, last } => self.answer_pre_vote(vote, last),
             RaftRequest::Transfer { from, to, last } => {
+                if from.term == self.term() {
+                    self.liveness().timer.transfer(from.term, &self.timeouts(), self.draw_timeout(), Instant::now());
+                }
                 let rpc = TransferLeaderRequest::new(vote_from_wire(from), to.0, last.map(pos_from_wire));
-                match library.handle_transfer_leader(rpc).await.map_err(stopped)? {
+                match self.library.handle_transfer_leader(rpc).await.map_err(stopped)? {
                     Ok(()) => RaftReply::Transferring,
                     Err(why) => RaftReply::TransferRefused(why.to_string()),
                 }
@@ -85,14 +70,6 @@ impl Raft {
             }
         };
         Ok(Response::Raft(reply))
-    }
-
-    /// The vote of the leader that this replica follows or is, if its term is the one before `term`.
-    ///
-    /// A transfer overrides only the lease of the leader that began it. The wire does not name that leader, but its
-    /// successor campaigns in the next term, and a term has one leader.
-    fn leader_before(&self, term: u64) -> Option<Vote> {
-        Some(self.metrics().vote).filter(|own| own.committed && term.checked_sub(1) == Some(own.leader_id.term))
     }
 
     /// A follower with a busy disk answers heartbeats, so that the leader keeps its lease. One with a stuck disk does not,
@@ -143,16 +120,8 @@ impl Raft {
     }
 }
 
-fn voted(response: openraft::raft::VoteResponse<Types>) -> RaftReply {
-    RaftReply::Voted {
-        vote: vote_to_wire(&response.vote),
-        granted: response.vote_granted,
-        last: response.last_log_id.map(pos_to_wire),
-    }
-}
-
 /// The library answers with an error only when the group has stopped. The reason is in the node's log already.
-fn stopped(error: impl std::fmt::Display) -> Refusal {
+pub(super) fn stopped(error: impl std::fmt::Display) -> Refusal {
     tracing::debug!("a stopped group refuses a request: {error}");
     Refusal::Stopping
 }

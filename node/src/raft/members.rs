@@ -43,7 +43,7 @@ impl Raft {
             let is_learner = members.non_write_voter_ids().any(|learner| learner == *id);
             self.shared.followers.of(ReplicaId(*id)).throttle.set_learner(self.term(), is_learner);
         }
-        self.wake().await;
+        self.wake();
         let condition = [Precondition::LastMembershipLogId { last_membership_log_id }];
         let appended = self.library.append_membership(members, EntryPayload::Blank, condition).await;
         appended.map(drop).map_err(|error| error.to_string())

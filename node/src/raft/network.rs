@@ -3,7 +3,7 @@
 //! The replication stream of a replica uses the append lane, with several requests in flight that are answered in
 //! order. Appends without entries use it, too, because a new commit index must not overtake the entries before it.
 //! Heartbeats have a [`ReplicaClient`] of their own on the urgent lane, like votes and transfers. Snapshots use the
-//! bulk lane. This module opens no connection and starts no task: the requests of all groups to one node share its
+//! bulk lane. This module opens no connection: the requests of all groups to one node share its
 //! connection, and those that are ready together leave in one write.
 //!
 //! Each answer to an append is [judged](Followers) by the entries that the follower has acknowledged before.
@@ -19,7 +19,7 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, StreamAppendError, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -33,8 +33,9 @@ use wardlock_wire::{
 };
 
 use super::{
+    config::ELECTION_STEP_MS,
     contacts::{Contact, Contacts},
-    followers::{APPEND_TIMEOUT, Follower, Followers, Meaning},
+    followers::{Follower, Followers, Meaning},
     snapshot::{SnapshotData, Traffic},
     throttle::{payload_bytes, throttled},
     types::*,
@@ -50,8 +51,11 @@ const BYTES_IN_FLIGHT: usize = 4 << 20;
 /// busy group sends its next entries within that time, which saves half of all appends. When a group falls silent, its
 /// followers apply the last entries this much later.
 const COMMIT_LINGER: Duration = Duration::from_millis(20);
+/// How long the answer to a heartbeat still counts.
+pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes the connections of one replica.
+#[derive(Clone)]
 pub struct Network {
     /// The node's connections to the other nodes.
     pub transport: Arc<dyn Transport>,
@@ -82,6 +86,12 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 impl Network {
+    /// Sends a pre-vote. `None`: there is no answer.
+    pub(super) async fn pre_vote(&self, target: u64, node: NodeId, request: RaftRequest) -> Option<RaftReply> {
+        let client = self.client(target, node, Lane::Urgent);
+        client.call(Lane::Urgent, Duration::from_millis(ELECTION_STEP_MS), request).await.ok()
+    }
+
     fn client(&self, target: u64, node: NodeId, appends: Lane) -> ReplicaClient {
         ReplicaClient {
             transport: Arc::clone(&self.transport),
@@ -157,20 +167,57 @@ impl ReplicaClient {
             commit: rpc.leader_commit.map(pos_to_wire),
             entries: rpc.entries.iter().map(entry_to_wire).collect(),
         };
+        let term = rpc.vote.leader_id.term;
         if self.appends == Lane::Urgent {
-            let (term, prev) = (rpc.vote.leader_id.term, rpc.prev_log_id.map(|log_id| log_id.index));
-            if self.follower.take_excuse(term) && prev <= self.follower.acknowledged(term) {
-                return Ok(RaftReply::Appended);
-            }
-            // The library sends the next heartbeat only when this one has ended. A late one is not a failed call.
-            let reply = tokio::time::timeout(option.hard_ttl(), self.call(Lane::Urgent, APPEND_TIMEOUT, request)).await;
-            return reply.map_err(|elapsed| RPCError::Unreachable(Unreachable::new(&elapsed)))?;
+            return self.heartbeat(term, rpc.prev_log_id, request, option.hard_ttl()).await;
         }
         let too_slow = || RPCError::Unreachable(Unreachable::from_string("the log cannot be kept for it any longer"));
         let (began, timeout) = (Instant::now(), self.follower.begin_append().ok_or_else(too_slow)?);
         let reply = self.call(Lane::Append, timeout, request).await;
         self.follower.end_append(began.elapsed());
+        self.note_answer(term, &reply);
         reply
+    }
+
+    /// The library sends the next heartbeat only when this one has ended. So after `wait`, a task takes the answer.
+    async fn heartbeat(
+        &self,
+        term: u64,
+        prev: Option<LogId>,
+        request: RaftRequest,
+        wait: Duration,
+    ) -> Result<RaftReply, RPCError<Types>> {
+        if let Some(vote) = self.follower.take_higher_vote(term) {
+            return Ok(RaftReply::HigherVote(vote));
+        }
+        let client = self.clone();
+        let acknowledged = self.follower.acknowledged(term);
+        let mut call = Box::pin(async move {
+            let reply = client.call(Lane::Urgent, HEARTBEAT_TIMEOUT, request).await;
+            client.note_answer(term, &reply);
+            reply
+        });
+        let elapsed = match tokio::time::timeout(wait, &mut call).await {
+            Ok(reply) => return reply,
+            Err(elapsed) => elapsed,
+        };
+        let follower = Arc::clone(&self.follower);
+        tokio::spawn(async move {
+            match (call.await, prev) {
+                (Ok(RaftReply::HigherVote(vote)), _) => follower.keep_higher_vote(vote),
+                (Ok(RaftReply::Conflict), Some(prev)) => {
+                    follower.judge(term, acknowledged, &Err(StreamAppendError::Conflict(prev)));
+                }
+                _ => {}
+            }
+        });
+        Err(RPCError::Unreachable(Unreachable::new(&elapsed)))
+    }
+
+    fn note_answer(&self, term: u64, reply: &Result<RaftReply, RPCError<Types>>) {
+        if matches!(reply, Ok(RaftReply::Appended | RaftReply::AppendedTo(_))) {
+            self.follower.note_answer(term, Instant::now());
+        }
     }
 }
 
@@ -239,15 +286,6 @@ impl RaftNetworkV2<Types> for ReplicaClient {
         voted(self.call(Lane::Urgent, option.soft_ttl(), request).await?)
     }
 
-    async fn pre_vote(
-        &mut self,
-        rpc: VoteRequest<Types>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let request = RaftRequest::PreVote { vote: vote_to_wire(&rpc.vote), last: rpc.last_log_id.map(pos_to_wire) };
-        voted(self.call(Lane::Urgent, option.soft_ttl(), request).await?)
-    }
-
     async fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -299,8 +337,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
 
 /// Leaves out the appends without entries for which another one comes soon enough. That one follows the same or a later
 /// entry and has a newer commit index, so its answer counts for both. The library takes an answer for everything that
-/// it sent before, and counts its leader lease from when it handed an append over, which is no later than when the
-/// append is sent here.
+/// it sent before.
 fn merge_empty_appends<S>(input: S) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin,
@@ -408,7 +445,7 @@ mod tests {
         let stream = network.new_client(2, &ReplicaNode(NodeId(2))).await;
         let heartbeats = network.new_heartbeat_client(2, &ReplicaNode(NodeId(2))).await;
         for (client, entries) in [(&stream, vec![entry]), (&stream, vec![]), (&heartbeats, vec![])] {
-            assert!(client.append(append(entries), RPCOption::new(APPEND_TIMEOUT)).await.is_err());
+            assert!(client.append(append(entries), RPCOption::new(HEARTBEAT_TIMEOUT)).await.is_err());
         }
         assert_eq!(*lanes.0.lock().unwrap(), [Lane::Append, Lane::Append, Lane::Urgent]);
     }

@@ -25,7 +25,7 @@ impl Raft {
         batch: Batch,
         level: Level,
     ) -> impl Future<Output = Result<Vec<Outcome>, Refusal>> + Send + use<> {
-        self.wake_for_entry().await;
+        self.wake();
         let (responder, answer) = ProgressResponder::complete_only();
         let sent = match legacy::write_entry(batch, level) {
             Ok(bytes) => {
@@ -57,7 +57,7 @@ impl Raft {
     /// Proposes a change to the placement group, and returns whether it was accepted. `None`: the outcome is unknown,
     /// because this replica has lost the leadership or has stopped.
     pub async fn propose_change(&self, change: &Change) -> Option<Result<(), String>> {
-        self.wake().await;
+        self.wake();
         let (responder, answer) = ProgressResponder::complete_only();
         self.library.write(Proposal(change.encode().into())).responder(responder).await.ok()?;
         match answer.await.ok()?.ok()?.data {

@@ -8,6 +8,7 @@ mod identities;
 mod ownership;
 mod policy;
 mod quotas;
+mod relay;
 mod revocation;
 
 use std::{

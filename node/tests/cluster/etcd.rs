@@ -292,7 +292,12 @@ fn a_lease_outlasts_the_ttl_that_is_counted_from_a_slow_response() {
 
         assert_eq!(two.ok::<LeaseResponse>(KEEP_ALIVE, lease.clone()).await.ttl, 0);
         assert_eq!(two.ok::<LeaseResponse>(TIME_TO_LIVE, lease.clone()).await.ttl, -1);
-        for error in [two.error(TXN, mutex("a", lease.id, b"")).await, two.error(REVOKE, lease).await] {
+        let put = PutRequest { key: "a".into(), lease: lease.id, ..PutRequest::default() };
+        for error in [
+            two.error(TXN, mutex("a", lease.id, b"")).await,
+            two.error(PUT_KEY, put).await,
+            two.error(REVOKE, lease).await,
+        ] {
             assert_eq!(error, "5 etcdserver: requested lease not found");
         }
     });

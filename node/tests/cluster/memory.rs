@@ -9,6 +9,7 @@ use wardlock_node::internal::{memory_used, set_memory};
 use wardlock_placement::{Level, NodeId};
 use wardlock_wire::KeptAlive;
 
+use crate::members::settle;
 use crate::support::{Cluster, TIMEOUT, findings, heavy_acquire, holder_count, open_session, paused};
 
 const BUDGET: u64 = 1 << 20;
@@ -102,5 +103,52 @@ fn a_new_cluster_trims_its_history_while_a_node_is_down() {
             sleep(Duration::from_millis(500)).await;
         }
         assert!(memory_used(&cluster.hosts[&SMALL].0) < BUDGET);
+    });
+}
+
+#[test]
+fn a_small_node_gets_only_the_replicas_that_it_has_room_for() {
+    paused(async {
+        let mut cluster = Cluster { shards: 16, ..Cluster::unstarted(3) }.started().await;
+        cluster.hosts.values().for_each(|(host, _)| set_memory(host, None, Some(8 * BUDGET)));
+        let client = cluster.client().await;
+        let small = NodeId(4);
+        cluster.start_node(small).await;
+        set_memory(&cluster.hosts[&small].0, None, Some(BUDGET));
+        sleep(A_WHILE).await;
+        assert_eq!(settle(&cluster, &client).await.replicas_on(small).count(), 1);
+        // The values fill the large nodes to three quarters.
+        for n in 0..200 {
+            client.shards().write(put(n), TIMEOUT).await.unwrap();
+            sleep(Duration::from_millis(200)).await;
+        }
+        let version = settle(&cluster, &client).await.version;
+        sleep(20 * A_WHILE).await;
+        assert_eq!(cluster.hosts[&small].0.map().version, version, "replicas swing");
+    });
+}
+
+#[test]
+fn a_full_log_gets_its_snapshot_however_many_shards_there_are() {
+    paused(async {
+        let cluster = Cluster { shards: 256, ..Cluster::unstarted(1) }.started().await;
+        set_memory(&cluster.hosts[&NodeId(1)].0, None, Some(64 << 20));
+        let client = cluster.client().await;
+        let write = async |name: String| {
+            let Command::Configure(put) = put(0) else { unreachable!() };
+            let put = Configure { key: Key::config(Name::new(&name).unwrap()), ..put };
+            client.shards().write(Command::Configure(put), TIMEOUT).await.unwrap();
+            sleep(Duration::from_millis(5)).await;
+        };
+        // One shard has 12 MB, and the logs of the others stay just below the size for a snapshot.
+        for n in 0..400 {
+            write(format!("{{large}}/{n}")).await;
+        }
+        for n in 0..2_600 {
+            write(format!("small/{}", n % 650)).await;
+        }
+        for n in 0..300 {
+            write(format!("{{large}}/{n}")).await;
+        }
     });
 }

@@ -24,7 +24,7 @@ use wardlock_link::{
 };
 use wardlock_machine::{
     ClientInfo, Key, Metadata, Millis, Name, SessionId, WallMs,
-    internal::{Acquire, Answer, Command, Outcome, Query},
+    internal::{Acquire, Answer, Change, Command, Configure, Outcome, Query},
 };
 use wardlock_node::{
     clock::Clock,
@@ -35,7 +35,7 @@ use wardlock_node::{
     },
     host::{Host, HostService, Parts, Start},
 };
-use wardlock_placement::{Goal, GroupId, Level, NodeId, ShardMap};
+use wardlock_placement::{Goal, GroupId, Level, NodeId, ShardMap, hash_name};
 use wardlock_sim::environment;
 use wardlock_wire::{Lane, internal::Body, raft::RaftRequest};
 
@@ -160,6 +160,8 @@ pub struct Cluster {
     pub workers: Vec<Handle>,
     /// The time of each sync of a log.
     pub fsync: Duration,
+    pub timing: Timing,
+    pub shards: u32,
 }
 
 impl Cluster {
@@ -200,6 +202,8 @@ impl Cluster {
             on_fatal: log_support::never(),
             workers: Vec::new(),
             fsync: Duration::ZERO,
+            timing: TIMING,
+            shards: SHARDS,
         }
     }
 
@@ -235,10 +239,10 @@ impl Cluster {
         let parts = Parts {
             cluster: "test".to_owned(),
             node,
-            goal: Goal::new(SHARDS, self.replicas, nodes).expect("a goal").growing_to(self.aim),
+            goal: Goal::new(self.shards, self.replicas, nodes).expect("a goal").growing_to(self.aim),
             start: if node.0 > self.nodes { Start::Join } else { Start::Found },
             addresses: wardlock_placement::Node { quic: format!("node-{node}:1"), http: None, domain: None },
-            timing: TIMING,
+            timing: self.timing,
             clock: Arc::clone(&self.clock) as _,
             transport,
             client,
@@ -358,7 +362,16 @@ pub async fn findings(cluster: &Cluster, client: &Client) -> String {
         all.extend(client.admin().node_health(*node, TIMEOUT).await.unwrap().findings);
     }
     all.into_iter()
-        .filter(|it| it.code.starts_with("memory") || it.code == "catch-up-fails")
+        .filter(|it| it.code.starts_with("memory") || it.code.starts_with("node-") || it.code == "catch-up-fails")
         .map(|it| it.what)
         .collect()
+}
+
+/// A write that this shard logs, and that changes nothing.
+pub fn write_in(client: &Client, shard: GroupId) -> Command {
+    let map = client.raw().shard_map();
+    let mut names = (0..).map(|number| format!("none/{number}"));
+    let name = names.find(|name| map.owner(hash_name(&map.hash_key, name)) == Some(shard)).expect("a name");
+    let key = Key::config(Name::new(&name).expect("a name"));
+    Command::Configure(Configure { request: wardlock_link::random::any(), key, change: Change::Delete, expected: None })
 }

@@ -2,15 +2,23 @@
 
 use std::{sync::mpsc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::{FutureExt, future::join_all};
+use openraft::storage::RaftLogStorage;
 use tokio::{runtime::Handle, sync::oneshot, time::timeout};
 use wardlock_client::Client;
 use wardlock_machine::internal::{Command, Outcome, Query};
-use wardlock_node::threads::Workers;
+use wardlock_node::{
+    disk::log::{Options, SharedLog},
+    raft::types::Vote,
+    threads::Workers,
+};
 use wardlock_placement::{GroupId, NodeId};
 use wardlock_wire::internal::Op;
 
-use crate::support::{Cluster, SHARDS, acquire, key, open_session};
+use crate::{
+    log_support::{MemDisk, never},
+    support::{Cluster, SHARDS, acquire, key, open_session},
+};
 
 const AMPLE: Duration = Duration::from_secs(60);
 
@@ -41,9 +49,6 @@ async fn a_blocked_worker_stops_only_its_own_shards() {
     let cluster = start(1, &workers).await;
     let client = cluster.client().await;
     assert_eq!(SHARDS, 4);
-    // A blocked worker keeps its batch of wake-ups, which may have that of the shared log. So the shards write their
-    // first entries before any worker is blocked.
-    join_all((1..=4).map(|shard| read(&client, shard))).await;
     // The shards open in the order of their numbers, each on the worker that has the fewest.
     for (worker, (own, others)) in workers.handles().iter().zip([([1, 3], [2, 4]), ([2, 4], [1, 3])]) {
         let blocked = block(worker).await;
@@ -85,4 +90,29 @@ async fn tokens_rise_under_contention_and_across_a_restart() {
     for node in 1..=3 {
         cluster.stop_node(NodeId(node)).await;
     }
+}
+
+#[tokio::test]
+async fn a_worker_that_is_stuck_after_a_write_does_not_hold_up_the_log() {
+    let workers = Workers::start(1).unwrap();
+    let (log, writer) = SharedLog::open(MemDisk::default(), Options::default(), never()).unwrap();
+    let writer = writer.spawn_thread().unwrap();
+    let vote = Vote::new(1, 1);
+    let (release, released) = mpsc::channel::<()>();
+    let (begin, begun) = oneshot::channel();
+    let mut stuck = log.group(GroupId(1));
+    // The writer must be asleep, or it would find the votes without a wake-up.
+    log.group(GroupId(3)).save_vote(&vote).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    workers.handles()[0].spawn(async move {
+        let _ = stuck.save_vote(&vote).now_or_never();
+        begin.send(()).unwrap();
+        released.recv().unwrap_err();
+    });
+    begun.await.unwrap();
+    let saved = timeout(AMPLE, log.group(GroupId(2)).save_vote(&vote)).await;
+    drop(release);
+    saved.expect("the writer wakes").unwrap();
+    log.close();
+    writer.join().unwrap();
 }

@@ -18,6 +18,8 @@ use crate::ids::*;
 /// The most transfers in one plan. A longer chain is a plan of its own. Each transfer pauses its group for about one
 /// round trip.
 pub(super) const TRANSFERS: usize = 4;
+/// The most transfers in a plan that takes leaderships from an avoided node, where they are served badly anyway.
+pub(super) const EVACUATIONS: usize = 32;
 
 struct Led {
     leader: NodeId,
@@ -50,8 +52,16 @@ impl Leads {
         }
     }
 
+    /// Adds a group, led by the live one of its nodes that leads least. Returns that node.
+    pub(super) fn add_to_emptiest(&mut self, group: GroupId, nodes: &[NodeId]) -> Option<NodeId> {
+        let live = nodes.iter().copied().filter(|node| self.counts.contains_key(node));
+        let emptiest = live.min_by_key(|node| self.count(*node))?;
+        self.add(group, emptiest, nodes);
+        Some(emptiest)
+    }
+
     /// The number of groups that a node leads.
-    pub(super) fn count(&self, node: NodeId) -> usize {
+    fn count(&self, node: NodeId) -> usize {
         self.counts.get(&node).copied().unwrap_or(0)
     }
 

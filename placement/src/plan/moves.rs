@@ -5,13 +5,19 @@
 //! 2. A group gets fewer voters only because an operator has drained a node or lowered the aim.
 //! 3. A silent node is replaced only while no other node with replicas is silent. More than one suggests a fault of
 //!    the network, which copies would make worse.
-//! 4. A move for the balance lowers the number of pairs of a group's voters in one failure domain, or keeps it and
-//!    lowers the sum of the squares of the nodes' loads. So the moves end, and none is undone. Without domains the
+//! 4. A move for the balance lowers the number of pairs of a group's voters in one failure domain. Or it keeps that, and
+//!    lowers the memory that nodes use above [`CROWDED`]. Or it keeps both, and lowers the sum of the squares of the
+//!    nodes' loads. So the moves end, and none is undone. Without domains and with equal budgets that leave room, the
 //!    loads then differ by at most one.
+//! 5. The planner chooses no node whose memory budget a replica would exceed. It chooses an avoided node only for a
+//!    move that a group needs.
 
 use std::{cmp::Reverse, collections::BTreeMap, fmt, time::Duration};
 
-use super::{Goal, Observed};
+use super::{
+    Goal, Observed,
+    constraints::{Constraints, MemoryUse},
+};
 use crate::{change::*, ids::*, limits, map::*, roster::*};
 
 /// The most moves under way. Each costs a snapshot and a few entries.
@@ -21,6 +27,10 @@ const MOVES: usize = 4;
 const UNHURRIED_MOVES: usize = 2;
 /// The silence of a new replica's node after which its move is cancelled.
 const GIVE_UP: Duration = Duration::from_secs(10);
+/// A node gives up replicas if they fill more of its memory budget than this.
+const CROWDED: f64 = 0.7;
+/// Up to this fill, a node takes replicas for an even load. The gap keeps growing shards from moving back at once.
+const ROOMY: f64 = 0.5;
 
 /// The reason why a group cannot get the move that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +53,8 @@ impl fmt::Display for Obstacle {
             Obstacle::NoSpare(node) => {
                 write!(
                     f,
-                    "no other node can take the replica of node {node}: let a node join, or start an unreachable one"
+                    "no other node can take the replica of node {node}: let a node join, start an unreachable one, or give \
+                     a full one more memory"
                 )
             }
             Obstacle::SeveralSilent(node) => write!(
@@ -51,7 +62,9 @@ impl fmt::Display for Obstacle {
                 "node {node} is not replaced while other nodes are unreachable, too: start them, or use `wardlock cluster \
                  remove {node}`"
             ),
-            Obstacle::NoRoom => f.write_str("more replicas need more nodes that answer: start the unreachable ones"),
+            Obstacle::NoRoom => {
+                f.write_str("more replicas need more nodes that answer and have memory: start the unreachable ones")
+            }
             Obstacle::NoMajority => {
                 f.write_str("the replicas that would stay have no majority: start the unreachable nodes")
             }
@@ -63,7 +76,7 @@ impl fmt::Display for Obstacle {
 type Wish = (Vec<NodeId>, Vec<ReplicaId>);
 
 /// The next changes of the moves. At most one begins, because it changes the loads.
-pub(super) fn changes(map: &ShardMap, goal: &Goal, observed: &Observed) -> Vec<Change> {
+pub(super) fn changes(map: &ShardMap, goal: &Goal, observed: &Observed, constraints: &Constraints) -> Vec<Change> {
     let mut changes = Vec::new();
     for &(group, replica) in &observed.forgetful {
         let is_news = !map.roster.lost.contains_key(&replica) && map.replicas(group).any(|known| known.id == replica);
@@ -85,8 +98,8 @@ pub(super) fn changes(map: &ShardMap, goal: &Goal, observed: &Observed) -> Vec<C
             None => {}
         }
     }
-    if changes.is_empty() {
-        changes.extend(Survey::new(map, goal, observed).and_then(|survey| survey.next()));
+    if changes.is_empty() && !constraints.awaits_budget {
+        changes.extend(Survey::new(map, goal, observed, constraints).and_then(|survey| survey.next()));
     }
     changes
 }
@@ -96,6 +109,8 @@ pub(crate) struct Survey<'a> {
     map: &'a ShardMap,
     goal: &'a Goal,
     observed: &'a Observed,
+    constraints: &'a Constraints,
+    memory: MemoryUse<'a>,
     aim: usize,
     active: usize,
     /// The nodes that can take a replica now, each with its number of shards.
@@ -106,21 +121,30 @@ pub(crate) struct Survey<'a> {
 
 impl<'a> Survey<'a> {
     /// `None` if replicas cannot move yet.
-    pub(crate) fn new(map: &'a ShardMap, goal: &'a Goal, observed: &'a Observed) -> Option<Survey<'a>> {
+    pub(crate) fn new(
+        map: &'a ShardMap,
+        goal: &'a Goal,
+        observed: &'a Observed,
+        constraints: &'a Constraints,
+    ) -> Option<Survey<'a>> {
         let aim = map.roster.aim?.into();
         let is_admitted = |node: &NodeId| {
             observed.disks.get(node).is_some_and(|(_, disk)| map.roster.births.get(node) == Some(&disk.birth))
         };
         let mut loads: BTreeMap<NodeId, usize> = map.active().filter(is_admitted).map(|node| (node, 0)).collect();
+        let mut replicas = Vec::new();
         for (id, ..) in map.shards() {
             let moving = map.roster.moves.get(&id);
             for replica in map.replicas(id).filter(|old| moving.is_none_or(|moving| !moving.remove.contains(&old.id))) {
                 loads.entry(replica.node).and_modify(|load| *load += 1);
+                replicas.push((id, replica.node));
             }
         }
         let holds_shards = |node: &NodeId| map.replicas_on(*node).any(|(group, _)| group != PLACEMENT);
         let silent = map.active().filter(|node| !loads.contains_key(node)).filter(holds_shards).count();
-        Some(Survey { map, goal, observed, aim, active: map.active().count(), loads, silent })
+        let active = map.active().count();
+        let memory = MemoryUse::new(constraints, &replicas, active);
+        Some(Survey { map, goal, observed, constraints, memory, aim, active, loads, silent })
     }
 
     /// The groups without a move, the placement group last: its move may interrupt the planner.
@@ -165,10 +189,10 @@ impl<'a> Survey<'a> {
         let dead = voters.iter().find(|replica| self.is_dead(replica.node));
         let wish = match (leaving, dead) {
             _ if voters.len() > size => self.shrink(id, voters, size),
-            (Some(old), _) => self.replace(voters, old),
+            (Some(old), _) => self.replace(id, voters, old),
             (None, Some(old)) if self.silent > 1 => Err(Obstacle::SeveralSilent(old.node)),
-            (None, Some(old)) => self.replace(voters, old),
-            (None, None) if voters.len() < size => self.grow(voters, size),
+            (None, Some(old)) => self.replace(id, voters, old),
+            (None, None) if voters.len() < size => self.grow(id, voters, size),
             (None, None) => return Ok(None),
         };
         if self.observed.leaders.contains_key(&id) { wish.map(Some) } else { Err(Obstacle::NoLeader) }
@@ -201,7 +225,7 @@ impl<'a> Survey<'a> {
         if 2 * working > size { Ok((Vec::new(), remove)) } else { Err(Obstacle::NoMajority) }
     }
 
-    fn replace(&self, voters: &[Replica], old: &Replica) -> Result<Wish, Obstacle> {
+    fn replace(&self, id: GroupId, voters: &[Replica], old: &Replica) -> Result<Wish, Obstacle> {
         let others: Vec<NodeId> = nodes(voters).filter(|node| *node != old.node).collect();
         let is_free = |node: &NodeId| self.loads.contains_key(node) && !others.contains(node);
         let preferred = match self.map.state(old.node) {
@@ -209,14 +233,14 @@ impl<'a> Survey<'a> {
             // A node with a new disk gets its share back.
             _ => self.map.roster.lost.contains_key(&old.id).then_some(old.node),
         };
-        let spare = preferred.filter(is_free).or_else(|| self.spare(&others, Some(old.node)));
+        let spare = preferred.filter(is_free).or_else(|| self.spare(id, &others, |node| node != old.node));
         spare.map(|node| (vec![node], vec![old.id])).ok_or(Obstacle::NoSpare(old.node))
     }
 
-    fn grow(&self, voters: &[Replica], size: usize) -> Result<Wish, Obstacle> {
+    fn grow(&self, id: GroupId, voters: &[Replica], size: usize) -> Result<Wish, Obstacle> {
         let mut all: Vec<NodeId> = nodes(voters).collect();
         while all.len() < size
-            && let Some(spare) = self.spare(&all, None)
+            && let Some(spare) = self.spare(id, &all, |_| true)
         {
             all.push(spare);
         }
@@ -227,11 +251,18 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// The best node for a replica beside those on `others`.
-    fn spare(&self, others: &[NodeId], except: Option<NodeId>) -> Option<NodeId> {
-        let free = self.loads.iter().filter(|(node, _)| !others.contains(node) && Some(**node) != except);
-        let best = free.min_by_key(|(node, load)| (self.neighbours(**node, others.iter().copied()), **load));
-        best.map(|(node, _)| *node)
+    /// The best of the allowed nodes for a replica of the group beside those on `others` (invariant 5).
+    fn spare(&self, id: GroupId, others: &[NodeId], is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let fits = |node: &NodeId| !others.contains(node) && self.memory.with(*node, id).actual < 1.0;
+        let free = self.loads.keys().copied().filter(fits).filter(|node| is_allowed(*node));
+        free.min_by_key(|node| {
+            let is_tight = self.memory.with(*node, id).assumed > CROWDED;
+            (self.neighbours(*node, others.iter().copied()), self.is_avoided(*node), is_tight, self.loads[node])
+        })
+    }
+
+    fn is_avoided(&self, node: NodeId) -> bool {
+        self.constraints.avoided.contains(&node)
     }
 
     /// The number of other nodes among `all` in the failure domain of `node`.
@@ -258,15 +289,22 @@ impl<'a> Survey<'a> {
         let voters = |(id, group): (GroupId, &'a Group)| group.replicas.iter().map(move |old| (id, group, old));
         let gains = self.idle_groups().filter(may_move).flat_map(voters).filter_map(|(id, group, old)| {
             let (crowd, load) = (self.neighbours(old.node, nodes(&group.replicas)), *self.loads.get(&old.node)?);
-            if crowd == 0 && (id == PLACEMENT || load < least + 2) {
+            let is_crowded = id != PLACEMENT && self.memory.of(old.node).assumed > CROWDED;
+            if crowd == 0 && !is_crowded && (id == PLACEMENT || load < least + 2) {
                 return None;
             }
             let others: Vec<NodeId> = nodes(&group.replicas).filter(|node| *node != old.node).collect();
-            let to = self.spare(&others, Some(old.node))?;
-            let spread = crowd.checked_sub(self.neighbours(to, others.into_iter()))?;
+            let spread = |to: NodeId| crowd.checked_sub(self.neighbours(to, others.iter().copied()));
+            let limit = if is_crowded { CROWDED } else { self.memory.without(old.node, id).assumed.max(ROOMY) };
+            let has_room = |to: NodeId| match spread(to) {
+                Some(1..) => self.memory.with(to, id).actual <= CROWDED,
+                _ => self.memory.with(to, id).assumed <= limit,
+            };
+            let to = self.spare(id, &others, |to| to != old.node && !self.is_avoided(to) && has_room(to))?;
+            let spread = spread(to)?;
             let difference = if id == PLACEMENT { 0 } else { load.saturating_sub(self.loads[&to]) };
-            let gain = (spread, difference, !self.leads(id, old.node));
-            (spread > 0 || difference >= 2).then_some((gain, id, to, old.id))
+            let gain = (spread, is_crowded, difference, !self.leads(id, old.node));
+            (spread > 0 || is_crowded || difference >= 2).then_some((gain, id, to, old.id))
         });
         gains.max_by_key(|(gain, ..)| *gain).map(|(_, id, to, old)| (id, (vec![to], vec![old])))
     }

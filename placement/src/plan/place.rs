@@ -76,8 +76,7 @@ fn place(shard: usize, replicas: usize, hosts: &mut [Host], domains: &mut [Domai
 fn lead(nodes: impl Iterator<Item = NodeId>, mut placed: Vec<Vec<NodeId>>) -> Vec<Vec<NodeId>> {
     let mut leads = Leads::new(nodes);
     for (group, replicas) in (0..).map(GroupId).zip(&placed) {
-        let fewest = replicas.iter().min_by_key(|node| leads.count(**node));
-        leads.add(group, *fewest.expect("a goal has at least one replica"), replicas);
+        leads.add_to_emptiest(group, replicas).expect("a goal has at least one replica");
     }
     leads.settle();
     for (group, replicas) in (0..).map(GroupId).zip(&mut placed) {

@@ -323,3 +323,23 @@ proptest! {
         prop_assert!(spread(&lead) <= 1, "invariant 3: {:?}", lead);
     }
 }
+
+#[test]
+fn an_avoided_node_gives_up_its_leaderships_if_another_node_can_lead() {
+    let goal = goal(6, 3, 3);
+    let mut placement = founded(3);
+    let mut observed = Observed { alive: ids(1..=3), ..Observed::default() };
+    settle(&mut placement, &goal, &mut observed);
+    observed.leaders = (0..=6).map(|group| (GroupId(group), NodeId(1))).collect();
+    let transfers = |avoided: &[u32]| {
+        let constraints = constraints::Constraints { avoided: ids(avoided.iter().copied()), ..Default::default() };
+        let steps = constraints::plan_within(placement.map(), &goal, &observed, &constraints);
+        let target = |step| if let Step::Transfer { group, to, .. } = step { Some((group.0, to.0)) } else { None };
+        Vec::from_iter(steps.into_iter().filter_map(target))
+    };
+    let moved = transfers(&[1]);
+    assert_eq!(Vec::from_iter(moved.iter().map(|(group, _)| *group)), [1, 2, 3, 4, 5, 6, 0]);
+    assert_eq!([2, 3].map(|node| moved[..6].iter().filter(|(_, to)| *to == node).count()), [3, 3]);
+    assert!(transfers(&[2]).iter().all(|(_, to)| *to == 3));
+    assert_eq!(transfers(&[1, 2, 3]), []);
+}

@@ -135,6 +135,10 @@ pub(crate) fn send(
 }
 
 pub(crate) fn handle(handler: &(impl CallHandler + ?Sized), peer: &Peer, body: wire::Body, reply: Replier) {
+    // The caller then goes on as if it had asked no relay.
+    if matches!(body, wire::Body::Relay(..)) {
+        return reply.answer(Err(wire::Refusal::Unreachable));
+    }
     match body.into_released() {
         Ok(body) => handler.call(peer, body, reply),
         Err(refusal) => reply.send(Err(refusal)),

@@ -245,6 +245,12 @@ impl Replier {
         self.connection
     }
 
+    /// Attributes the call to another connection, because a node has relayed it.
+    #[doc(hidden)]
+    pub fn set_connection(&mut self, connection: u64) {
+        self.connection = connection;
+    }
+
     /// Sends the answer.
     #[doc(hidden)]
     pub fn answer(mut self, mut result: Result<Response, Refusal>) {
@@ -293,6 +299,14 @@ impl PendingReply {
     /// Creates the reply of a call that was sent.
     pub fn sent(waiting: pending::PendingCall) -> PendingReply {
         PendingReply(ReplyState::Reply(waiting))
+    }
+
+    /// Returns the error of a call that failed at once, and so was not sent.
+    pub fn failure(&self) -> Option<&CallError> {
+        match &self.0 {
+            ReplyState::Failed(error) => error.as_ref(),
+            ReplyState::Reply(_) => None,
+        }
     }
 
     /// Returns the answer, or `None` if there is none by the deadline. It can return 10 ms late, but is much cheaper

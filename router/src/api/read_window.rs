@@ -21,14 +21,19 @@ use tokio::{
 };
 
 use super::{Call, CallResult, Code, Problem, Reply, Route, handlers::locks::NO_FORECAST};
+use crate::memory::{
+    self,
+    slow_readers::{Charge, Unread},
+};
 
 /// An answer of up to this size is not charged.
 const SMALL_BYTES: usize = 64 << 10;
 /// The size of a window, and the most that one read takes of it.
 const WINDOW_BYTES: usize = 8 << 20;
 const READ_BYTES_MAX: usize = WINDOW_BYTES / 2;
-/// With this many bytes of unsent answers, large reads are delayed. With twice as many, they are refused.
-const UNSENT_BYTES: usize = 128 << 20;
+/// With this many unread bytes, or the gateway's share for them, large reads are delayed. With twice as many, they are
+/// refused.
+const UNREAD_BYTES: usize = 128 << 20;
 /// The longest such delay, and the interval at which it is checked. It must end, because the next answer may be small.
 const DELAY: Duration = Duration::from_secs(1);
 const DELAY_STEP: Duration = Duration::from_millis(10);
@@ -120,7 +125,7 @@ struct Reads {
 pub(super) struct ReadWindows {
     /// Stale reads have their own, because they go on while the others wait for a leader.
     reads: [[Reads; 2]; CLASSES.len()],
-    unsent: Arc<AtomicUsize>,
+    pub(super) unread: Arc<Unread>,
 }
 
 impl Default for ReadWindows {
@@ -132,7 +137,7 @@ impl Default for ReadWindows {
             recent: 0.into(),
             answered: 0.into(),
         };
-        ReadWindows { reads: CLASSES.map(|class| [reads(class, false), reads(class, true)]), unsent: Arc::default() }
+        ReadWindows { reads: CLASSES.map(|class| [reads(class, false), reads(class, true)]), unread: Arc::default() }
     }
 }
 
@@ -144,13 +149,13 @@ impl ReadWindows {
         };
         let reads = Class::of(route).map(|class| &self.reads[class as usize][usize::from(is_stale())]);
         let may_refuse = reads.is_some_and(|reads| reads.class != Class::Txn) || matches!(route, Route::Watch);
-        Read { unsent: &self.unsent, reads, may_refuse, room: None }
+        Read { unread: &self.unread, reads, may_refuse, room: None }
     }
 }
 
 /// A call on its way through the windows.
 pub(super) struct Read<'a> {
-    unsent: &'a Arc<AtomicUsize>,
+    unread: &'a Arc<Unread>,
     reads: Option<&'a Reads>,
     /// Whether the answer may be dropped, because the call can run again.
     may_refuse: bool,
@@ -163,15 +168,15 @@ impl Read<'_> {
     /// keep arriving, and the call's time starts again with each of those periods.
     pub(super) fn wait<'a>(&'a mut self, call: &'a mut Call<'_>) -> Option<BoxFuture<'a, Result<(), Problem>>> {
         let reads = self.reads.filter(|reads| reads.class != Class::Object || reads.is_large())?;
-        let (unsent, room, socket) = (self.unsent, &mut self.room, call.socket_windows);
+        let (unread, room, socket) = (self.unread, &mut self.room, call.socket_windows);
         let waiting = async move {
-            let (arrived, mut entered) = (call.began, pin!(reads.enter(socket, unsent)));
+            let (arrived, mut entered) = (call.began, pin!(reads.enter(socket, unread)));
             match timeout(SMALL_WAIT_MAX.min(call.left_to_begin()), &mut entered).await {
                 Ok(entered) => {
                     *room = Some(Box::new(entered));
                     return Ok(());
                 }
-                Err(_) if !reads.is_large() && unsent.load(Relaxed) == 0 => return Ok(()),
+                Err(_) if !reads.is_large() && unread.bytes() == 0 => return Ok(()),
                 Err(_) => {}
             }
             loop {
@@ -205,14 +210,13 @@ impl Read<'_> {
         if let Some(reads) = self.reads {
             reads.recent.store(bytes.max(reads.recent.load(Relaxed) / 2), Relaxed);
         }
-        if self.may_refuse && self.unsent.load(Relaxed) >= 2 * UNSENT_BYTES {
+        if self.may_refuse && self.unread.bytes() >= 2 * unread_limit() {
             return Err(overloaded());
         }
         if let Some(reads) = self.reads {
             reads.answered.fetch_add(1, Relaxed);
         }
-        self.unsent.fetch_add(bytes, Relaxed);
-        let unsent = Unsent { total: Arc::clone(self.unsent), bytes, _socket: self.room.and_then(|room| room.1) };
+        let unsent = Unsent { _charge: self.unread.charge(bytes), _socket: self.room.and_then(|room| room.1) };
         result.map(|reply| Reply { unsent: Some(Box::new(unsent)), ..reply })
     }
 }
@@ -225,7 +229,7 @@ impl Reads {
     async fn enter(
         &self,
         socket: Option<&SocketWindows>,
-        unsent: &AtomicUsize,
+        unread: &Unread,
     ) -> (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>) {
         let cost = || self.class.cost(self.recent.load(Relaxed));
         let of_socket = match socket {
@@ -237,7 +241,7 @@ impl Reads {
         };
         let delayed = async {
             let began = Instant::now();
-            while self.is_large() && unsent.load(Relaxed) >= UNSENT_BYTES && began.elapsed() < DELAY {
+            while self.is_large() && unread.bytes() >= unread_limit() && began.elapsed() < DELAY {
                 sleep(DELAY_STEP).await;
             }
             cost()
@@ -248,15 +252,12 @@ impl Reads {
 
 /// The charge for a large answer. A front keeps it until the answer is written.
 pub(crate) struct Unsent {
-    total: Arc<AtomicUsize>,
-    bytes: usize,
+    _charge: Charge,
     _socket: Option<OwnedSemaphorePermit>,
 }
 
-impl Drop for Unsent {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes, Relaxed);
-    }
+fn unread_limit() -> usize {
+    UNREAD_BYTES.min(memory::share())
 }
 
 fn overloaded() -> Problem {

@@ -26,7 +26,13 @@ use super::{
     grpc::{MESSAGE_BYTES, Outgoing},
     status::{Code, Status},
 };
-use crate::{api::Backend, connections::Regular, logins::Login, tls::PeerCertificate};
+use crate::{
+    api::Backend,
+    connections::Regular,
+    logins::Login,
+    memory::{self, slow_readers::Evictable},
+    tls::PeerCertificate,
+};
 
 /// Maximum number of calls in flight on a connection, and on one that has not authenticated.
 const CALLS: usize = 4_096;
@@ -34,7 +40,7 @@ const UNAUTHENTICATED_CALLS: usize = 64;
 /// Maximum size of the headers of a call.
 const HEADER_BYTES: u32 = BEARER_BYTES as u32 + (8 << 10);
 /// Maximum size of the unread requests of a connection.
-const WINDOW_BYTES: u32 = 1 << 20;
+const WINDOW_BYTES: usize = 1 << 20;
 /// Maximum memory for the frames that carry them. A client with 16,000 leases can send all its keep-alives at once.
 const FRAME_OVERHEAD_BYTES: usize = 4 << 20;
 /// The time that an idle client has to acknowledge a shutdown. Some libraries read only during a call.
@@ -101,10 +107,10 @@ impl<'a, B: Backend> Connection<'a, B> {
             // A program that cancels a context resets all of its calls at once.
             .max_pending_accept_reset_streams(CALLS)
             .max_header_list_size(HEADER_BYTES)
-            .initial_connection_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(memory::per_connection(WINDOW_BYTES) as u32)
             .data_frame_budget(FRAME_OVERHEAD_BYTES)
             .max_send_buffer_size(MESSAGE_BYTES)
-            .handshake(stream);
+            .handshake(Evictable::new(stream, self.server.api.unread(), 0));
         let login_time = self.server.config.header_timeout;
         let (mut login_over, mut stopping) = (pin!(sleep(login_time)), pin!(self.server.stopping.cancelled()));
         let mut http = timeout(login_time, handshake).await?.map_err(io::Error::other)?;

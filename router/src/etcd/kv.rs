@@ -70,6 +70,9 @@ impl<B: Backend> Locks<'_, B> {
                         return Ok(response);
                     }
                 }
+                (Some(RequestOp { put: Some(put), .. }), _) => {
+                    return Err(self.refuse_put("this change of the key", put).await);
+                }
                 _ => return Err(refuse("this change of the key", &request.compare[0].key)),
             }
         }

@@ -110,10 +110,16 @@ impl<B: Backend> Locks<'_, B> {
         Err(TIMED_OUT)
     }
 
-    pub(super) async fn lease_revoke(&self, request: IdRequest) -> Result<HeaderResponse, Status> {
-        let session = self.session(Lease::of(request.id).ok_or(NO_LEASE)?)?;
-        // The outcome of a close does not tell whether the session was open.
+    /// The session of a lease, or etcd's error if it has ended.
+    pub(super) async fn live_session(&self, lease: i64) -> Result<SessionId, Status> {
+        let session = self.session(Lease::of(lease).ok_or(NO_LEASE)?)?;
         self.silence(session).await?.ok_or(NO_LEASE)?;
+        Ok(session)
+    }
+
+    pub(super) async fn lease_revoke(&self, request: IdRequest) -> Result<HeaderResponse, Status> {
+        // The outcome of a close does not tell whether the session was open.
+        let session = self.live_session(request.id).await?;
         match self.api.backend().execute(Command::CloseSession { session }, TIMEOUT).await? {
             // Some libraries unlock in this way, and expect the lock to be free afterwards.
             Outcome::Closing => drop(self.api.wait_until_closed(session).await),

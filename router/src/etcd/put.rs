@@ -22,7 +22,9 @@ impl<B: Backend> Locks<'_, B> {
         let target = Target::Key(keys::text(&request.key)?.to_owned());
         for _ in 0..ATTEMPTS {
             let found = if request.lease != 0 || request.ignore_lease { self.find(&target).await?.entry } else { None };
-            let old = found.ok_or_else(|| refuse("a Put that creates a key or has no lease", &request.key))?;
+            let Some(old) = found else {
+                return Err(self.refuse_put("a Put that creates a key or has no lease", &request).await);
+            };
             if let Some(new) = self.overwrite(&old, &request).await? {
                 return Ok(PutResponse {
                     header: header(new.kv.mod_revision),
@@ -31,6 +33,16 @@ impl<B: Backend> Locks<'_, B> {
             }
         }
         Err(CONTENDED)
+    }
+
+    /// A key ends with its lease, and etcd names that cause first.
+    pub(super) async fn refuse_put(&self, what: &str, put: &PutRequest) -> Status {
+        if put.lease != 0
+            && let Err(status) = self.live_session(put.lease).await
+        {
+            return status;
+        }
+        refuse(what, &put.key)
     }
 
     /// Returns the changed key, or `None` if its grant had already ended.
@@ -43,9 +55,11 @@ impl<B: Backend> Locks<'_, B> {
         }
         let value = if put.ignore_value { &old.kv.value } else { &put.value };
         let lease = if put.ignore_lease { old.kv.lease } else { put.lease };
-        let Role::Holder(lock_id) = old.role else { return Err(refuse("a Put on a key that holds no lock", &put.key)) };
+        let Role::Holder(lock_id) = old.role else {
+            return Err(self.refuse_put("a Put on a key that holds no lock", put).await);
+        };
         if lease != old.kv.lease && old.kv.key != old.object.name.as_str() {
-            return Err(refuse("another lease for a key in a queue", &put.key));
+            return Err(self.refuse_put("another lease for a key in a queue", put).await);
         }
         if old.object.kind == Kind::Election {
             let mut new = old.clone();

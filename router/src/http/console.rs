@@ -45,6 +45,7 @@ use super::{
     server::{self, GatewayHandler, RequestHandler},
     socket::handshake::Accepted,
 };
+use crate::memory::slow_readers::Unread;
 use crate::{
     Client, Error,
     api::{Code, Problem, Reply, path::PREFIX},
@@ -161,6 +162,10 @@ struct ConsoleHandler {
 
 impl RequestHandler for Arc<ConsoleHandler> {
     const UNREAD: Duration = ApiHandler::UNREAD;
+
+    fn unread(&self) -> Arc<Unread> {
+        self.api.unread()
+    }
 
     fn answer(
         &self,

@@ -1,13 +1,51 @@
 //! Writes a reply as an HTTP response.
 
-use std::{convert::Infallible, future::ready};
+use std::{
+    convert::Infallible,
+    future::ready,
+    pin::Pin,
+    task::{Context, Poll},
+};
 
 use axum_core::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use hyper::body::{Frame, SizeHint};
 
 use crate::api::{Problem, Reply, media_type, read_window::Unsent, reply::Content};
+
+/// hyper copies each piece of a body into the connection's buffer, which never shrinks.
+const PIECE_BYTES: usize = 16 << 10;
+
+/// A body that is handed over in pieces.
+struct Pieces(Bytes);
+
+impl Iterator for Pieces {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        let length = self.0.len().min(PIECE_BYTES);
+        (length > 0).then(|| self.0.split_to(length))
+    }
+}
+
+impl hyper::body::Body for Pieces {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        Poll::Ready(self.next().map(|piece| Ok(Frame::data(piece))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.0.len() as u64)
+    }
+}
 
 /// Keeps a body charged until the connection has written or dropped it.
 struct LargeBody {
@@ -62,7 +100,7 @@ impl From<Reply> for Response {
             None => Bytes::from(body),
         };
         response.map(|()| match events {
-            None => Body::from(body),
+            None => Body::new(Pieces(body)),
             Some(rest) => Body::from_stream(stream::once(ready(body)).chain(rest).map(Ok::<_, Infallible>)),
         })
     }

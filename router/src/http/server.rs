@@ -9,7 +9,8 @@
 //!    included. The gateway limits the time for bodies.
 //! 3. There are at most [`ServerConfig::connections`]. Some are a reserve for calls that do not wait, so that waits,
 //!    streams and slow clients cannot shut out keep-alives, releases and probes: see `slots`.
-//! 4. A connection is closed if its client has read nothing of a response for a minute.
+//! 4. A connection is closed if its client has read nothing of a response for a minute, or for a second while
+//!    memory is short.
 //! 5. At shutdown it accepts no more connections, ends the event streams and the sockets, lets requests finish for
 //!    [`ServerConfig::drain`], then closes the rest.
 
@@ -60,6 +61,7 @@ use crate::{
             handshake::{Accepted, Upgradable},
         },
     },
+    memory::slow_readers::{Evictable, Unread},
     tls::{Fresh, Identity, PeerCertificate, TlsError, client_identity},
     webhook::Origin,
 };
@@ -67,6 +69,10 @@ use crate::{
 /// Maximum size of a request's head: the longest name with every byte escaped, and some headers. hyper allows 100
 /// headers; another number would cost an allocation for each request.
 const HEAD_BYTES: usize = 16 * 1024;
+
+/// The most that the kernel holds for a client beyond what is on its way. That memory counts toward a container's limit.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES: u32 = 64 << 10;
 
 /// The requested length of the queue of connections that are not accepted yet. `net.core.somaxconn` limits it.
 pub(crate) const BACKLOG: i32 = 65_535;
@@ -223,6 +229,11 @@ pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
         std::future::ready(())
     }
 
+    /// The memory for which slow clients are cut off.
+    fn unread(&self) -> Arc<Unread> {
+        Arc::default()
+    }
+
     /// Whether clients may connect without a certificate.
     fn takes_tokens(&self) -> impl Future<Output = bool> + Send;
 
@@ -272,6 +283,10 @@ impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
             }
             Accepted::Tunnel => Box::pin(socket::tunnel::serve(stream, early, api, budget)).await,
         }
+    }
+
+    fn unread(&self) -> Arc<Unread> {
+        Arc::clone(self.gateway.api().unread())
     }
 
     async fn takes_tokens(&self) -> bool {
@@ -396,6 +411,10 @@ async fn connection<A: RequestHandler>(
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "TCP_NODELAY");
     }
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES) {
+        tracing::debug!(%error, "TCP_NOTSENT_LOWAT");
+    }
     let visitor = |proof| Visitor { proof, address: Some(from.ip().to_canonical()) };
     let Some(tls) = tls else { return exchange(stream, visitor(Proof::Local), None, handler, terms).await };
     let handshake = async { tls.accept(stream, from, handler.takes_tokens().await).await };
@@ -419,7 +438,7 @@ where
 {
     let Terms { regular, draining, timer: read_timer } = terms;
     let (header_timeout, stall) = (read_timer.first, Arc::clone(&read_timer.stall));
-    let mut stream = TimeoutStream::new(stream);
+    let mut stream = TimeoutStream::new(Evictable::new(stream, &handler.unread(), 0));
     stream.set_write_timeout(Some(A::UNREAD));
     let stream = Measured(Box::pin(stream), Arc::clone(&stall));
     let (handler, visitor) = (&handler, &visitor);

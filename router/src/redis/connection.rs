@@ -27,7 +27,12 @@ use super::{
     resp::{self, COMMAND_BYTES, Oversized, ProtocolError, Reply},
     wakeups::Subscriptions,
 };
-use crate::{api::Backend, connections::Regular, logins::Login};
+use crate::{
+    api::Backend,
+    connections::Regular,
+    logins::Login,
+    memory::{self, slow_readers::Evictable},
+};
 
 /// This much input is read ahead of a full pipeline, in order to see the end of the connection behind it.
 const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -150,6 +155,7 @@ impl<'a, B: Backend> Connection<'a, B> {
         peer: Peer,
     ) -> io::Result<Option<Duration>> {
         let (mut reader, writer) = tokio::io::split(stream);
+        let writer = Evictable::new(writer, self.server.api.unread(), 2 * memory::per_connection(UNSENT_BYTES));
         let mut writer = Box::pin(TimeoutWriter::new(writer));
         writer.as_mut().set_timeout_pinned(Some(WRITE_TIMEOUT));
         let (has_ended, mut last_read) = (peer != Peer::Open, Instant::now());
@@ -166,8 +172,9 @@ impl<'a, B: Backend> Connection<'a, B> {
             if (has_ended || self.is_closing) && self.pipeline.is_empty() && !is_unsent {
                 return Ok(None);
             }
-            let reads =
-                !has_ended && input.len() < if self.pipeline.is_full() { READ_AHEAD_BYTES } else { COMMAND_BYTES };
+            let reads = !has_ended
+                && input.len()
+                    < if self.pipeline.is_full() { memory::per_connection(READ_AHEAD_BYTES) } else { COMMAND_BYTES };
             input.reserve(4_096);
             let (is_waiting, output) = (!self.pipeline.is_empty(), &mut self.output);
             // A message must not overtake the reply to its SUBSCRIBE.
@@ -196,7 +203,7 @@ impl<'a, B: Backend> Connection<'a, B> {
 
     /// Starts the complete commands in `input`, as far as there is room.
     async fn start_commands(&mut self, input: &mut BytesMut) {
-        while !self.is_closing && !self.pipeline.is_full() && self.output.len() < UNSENT_BYTES {
+        while !self.is_closing && !self.pipeline.is_full() && self.output.len() < memory::per_connection(UNSENT_BYTES) {
             if self.slot.is_none() && (self.credential.proof != Proof::Nothing || self.credential.bearer.is_some()) {
                 self.slot = self.server.slots.take();
                 if self.slot.is_none() {

@@ -59,6 +59,7 @@ impl CallHandler for Replicated {
                 self.shard.written.lock().unwrap().push((self.node, command.clone()));
                 reply.answer(Ok(Response::Outcome(self.apply(command))));
             }
+            Body::Relay(..) => reply.answer(Err(Refusal::Unreachable)),
             _ => reply.answer(Err(Refusal::Malformed("not in this test".into()))),
         }
     }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use tokio::{runtime::Builder, task::yield_now};
-use wardlock_router::link::wakeups::{batch_this_thread, batched};
+use wardlock_router::link::wakeups::{Signal, batch_this_thread, batched};
 
 #[derive(Default)]
 struct Counter(AtomicUsize);
@@ -76,4 +76,18 @@ fn a_runtime_that_shuts_down_loses_no_wake_up() {
     assert_eq!(count.get(), 1);
     remote.wake();
     assert_eq!(count.get(), 2);
+}
+
+#[tokio::test]
+async fn a_thread_that_holds_its_wake_up_back_does_not_delay_those_of_others() {
+    let (signal, counter) = (Signal::default(), Arc::new(Counter::default()));
+    let waker = Waker::from(Arc::clone(&counter));
+    let elsewhere = |action: &(dyn Fn() + Sync)| std::thread::scope(|scope| scope.spawn(action).join().unwrap());
+    elsewhere(&|| assert!(pin!(signal.wait()).poll(&mut Context::from_waker(&waker)).is_pending()));
+    batch_this_thread();
+    yield_now().await;
+    signal.raise();
+    assert_eq!(counter.get(), 0);
+    elsewhere(&|| (0..3).for_each(|_| signal.raise()));
+    assert_eq!(counter.get(), 1);
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use wardlock_placement::Lineage;
 
 pub use self::{
-    call::{Body, ClientCall, MemoryReport, Op, is_urgent, operation},
+    call::{Body, ClientCall, MemoryReport, Op, RelayCall, RelayedPeer, is_urgent, operation},
     level::log_level,
     reply::{Delays, Refusal, Response},
 };

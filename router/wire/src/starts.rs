@@ -35,11 +35,10 @@ impl Starts {
         self.first == seen.first && since.is_none_or(differs)
     }
 
-    /// Returns a history of the same directory that lacks all of its starts so far.
+    /// Returns whether version 0.4.0 has cleared the history, which was its mark for a copy. Its shutdown then added an id.
     #[doc(hidden)]
-    #[must_use]
-    pub fn cleared(&self) -> Starts {
-        Starts { first: self.first, count: 0, latest: Vec::new() }
+    pub fn is_cleared(&self) -> bool {
+        self.count <= 1 && self.latest.first() != Some(&self.first)
     }
 }
 
@@ -60,14 +59,10 @@ mod tests {
     }
 
     #[test]
-    fn a_cleared_history_lacks_every_earlier_start_but_none_of_another_directory() {
-        let restarted = Starts::after(Some(history([1, 2, 3]).cleared()), 7);
-        for copy in [restarted.clone(), Starts::after(Some(restarted), 8)] {
-            for seen in [history([1]), history([1, 2]), history([1, 2, 3]), history(1..=1_000)] {
-                assert!(copy.lacks(&seen), "{copy:?} and {seen:?}");
-            }
-            assert!(!copy.lacks(&history([9])), "{copy:?}");
-        }
+    fn only_a_cleared_history_is_taken_for_one() {
+        let cleared = Starts { first: 1, count: 0, latest: Vec::new() };
+        assert!(cleared.is_cleared() && Starts::after(Some(cleared), 7).is_cleared());
+        assert!(![history([1]), history([1, 2]), history(1..=1_000)].iter().any(Starts::is_cleared));
     }
 
     #[test]

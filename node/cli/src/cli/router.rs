@@ -149,6 +149,7 @@ pub(super) fn run(args: RouterArgs) -> Result<ExitCode, Failure> {
     log::set_format(args.log_format);
     log::start_for_server();
     open_files::raise();
+    wardlock_node::internal::size_router();
     let threads = args.http_threads.unwrap_or_else(|| threads::default_for_router(threads::cores()));
     runtime::block_on_threads(threads, serve(args))
 }

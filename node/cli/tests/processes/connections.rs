@@ -1,12 +1,12 @@
-//! A gateway at its limit of connections, and under a low limit of open files.
+//! A gateway at its limit of connections, and under low limits of open files and of memory.
 
 use std::{
-    io::Read,
+    io::{BufRead, BufReader, Read},
     net::TcpStream,
     process::{Child, Command, Stdio},
 };
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::{
     Dev, TIMEOUT, exchange, fleet::Fleet, free_port, http::begin, place, unwrapped, wait_until, wardlock,
@@ -154,5 +154,29 @@ fn nodes_and_routers_take_the_setting_and_report_that_they_are_full() {
         assert_eq!((status(http + 1, "/readyz"), status(http, "/livez")), (Some(503), Some(200)));
         doctor_says(port + 1, &format!("limit of {connections} connections"));
         running.push(process);
+    }
+}
+
+#[test]
+fn event_streams_that_nobody_reads_are_cut_off_and_can_resume() {
+    const STREAM: &str = "/api/v1/watch?prefix=big/";
+    let mut fleet = Fleet::of(1);
+    let (seed, http, port) = (fleet.address(1), fleet.address(8), fleet.base + 8);
+    let mut router = Command::new("sh");
+    router.env_clear().args(["-c", r#"ulimit -d 262144 && exec "$@""#, "sh"]).arg(wardlock().get_program());
+    router.args(["router", "--certs", "certs", "--seed", &seed, "--http", &http]).current_dir(fleet.dir.path());
+    fleet.nodes.insert(8, router.stderr(Stdio::null()).spawn().unwrap());
+    let token = fleet.http(8, "GET", "/watch?prefix=big/&wait=0", &Value::Null).text("next");
+    let _stalled = Vec::from_iter((0..400).map(|_| begin(port, "GET", STREAM, b"", &[]).unwrap()));
+    let value = json!({"value": "x".repeat(15_000)});
+    let mut written = 0;
+    wait_until("slow readers are cut off", TIMEOUT, || {
+        written += 1;
+        assert!(fleet.http(1, "PUT", &format!("/config/big/{written}"), &value).status < 300);
+        !exchange(port, "GET", "/metrics", b"", &[]).unwrap().body.contains("wardlock_slow_readers_total 0\n")
+    });
+    let mut resumed = BufReader::new(begin(port, "GET", STREAM, b"", &[("last-event-id", &token)]).unwrap()).lines();
+    for _ in 0..written {
+        resumed.by_ref().map(Result::unwrap).find(|line| line.contains("\"big/")).expect("every event");
     }
 }

@@ -60,7 +60,8 @@ fn a_copy_of_a_node_is_refused_and_ends_with_the_reason() {
     };
     // With the original's address in its configuration, the copy does not look there, and the members refuse it.
     let cloned = format!("--advertise-quic {original}");
-    for flags in ["--data-dir cold", &format!("--data-dir cold {cloned}"), &format!("--data-dir hot {cloned}")] {
+    fleet.copy("cold", "moved");
+    for flags in ["--data-dir moved", &format!("--data-dir cold {cloned}"), &format!("--data-dir hot {cloned}")] {
         let said = start(&fleet, flags);
         assert!(said.contains(&format!("node 3 runs already, at {original}")), "{flags}: {said}");
     }
@@ -71,8 +72,11 @@ fn a_copy_of_a_node_is_refused_and_ends_with_the_reason() {
     fleet.kill(3);
     for copy in ["cold", "hot"] {
         let said = start(&fleet, &format!("--data-dir {copy} {cloned}"));
-        assert!(said.contains("outdated copy") && said.contains("empty data directory"), "{copy}: {said}");
+        assert!(said.contains("marked as a copy") && !said.contains("empty"), "{copy}: {said}");
     }
+    fs::remove_file(fleet.dir.path().join("cold/copy")).unwrap();
+    let said = start(&fleet, &format!("--data-dir cold {cloned}"));
+    assert!(said.contains("outdated copy") && !said.contains("empty"), "{said}");
     fleet.start(3, &format!("{join} --data-dir d3"));
     fleet.wait_until_ready(3);
 
@@ -87,7 +91,7 @@ fn a_copy_of_a_node_is_refused_and_ends_with_the_reason() {
 }
 
 #[test]
-fn a_copy_that_was_refused_once_is_refused_by_a_member_that_has_not_met_it() {
+fn a_copy_that_was_refused_once_does_not_start() {
     let mut fleet = Fleet::of(3);
     let (join, other, original) = (format!("--join {}", fleet.address(1)), fleet.address(9), fleet.address(3));
     let start = |fleet: &Fleet, flags: &str| {
@@ -108,11 +112,46 @@ fn a_copy_that_was_refused_once_is_refused_by_a_member_that_has_not_met_it() {
     fleet.signal(1, Signal::STOP);
     for copy in ["refused", "moved"] {
         let said = start(&fleet, &format!("--data-dir {copy} {cloned}"));
-        assert!(said.contains("node 2 refuses") && said.contains("outdated copy"), "{copy}: {said}");
+        assert!(said.contains("marked as a copy"), "{copy}: {said}");
+        assert!(start(&fleet, &format!("--data-dir {copy} --check")).contains("marked as a copy"));
     }
     fleet.signal(1, Signal::CONT);
     fleet.start(3, &format!("{join} --data-dir d3"));
     fleet.wait_until_ready(3);
+}
+
+#[test]
+fn a_member_refuses_an_outdated_copy_after_its_own_restart() {
+    let mut fleet = Fleet::of(3);
+    let join = format!("--join {}", fleet.address(1));
+    fleet.kill(3);
+    fleet.copy("d3", "old");
+    let seen = |fleet: &Fleet| fs::read(fleet.dir.path().join("d1/seen")).ok();
+    let before = seen(&fleet);
+    fleet.start(3, &format!("{join} --data-dir d3"));
+    fleet.wait_until_ready(3);
+    wait_until("node 1 saves the new start", TIMEOUT, || seen(&fleet) != before);
+    (1..=3).for_each(|node| fleet.kill(node));
+    fleet.start(1, "--data-dir d1");
+    let said = fleet.fails(&format!("node --node 3 --certs certs --listen-quic {} --data-dir old", fleet.address(3)));
+    assert!(said.contains("node 1 refuses") && said.contains("outdated copy"), "{said}");
+}
+
+#[test]
+fn a_wrong_mark_of_either_release_can_be_taken_back() {
+    let mut fleet = Fleet::of(3);
+    let token = fleet.token(3, "held");
+    for (file, mark) in [("copy", "node 3 runs already"), ("starts", r#"{"first":1,"count":1,"latest":[2]}"#)] {
+        fleet.kill(3);
+        fs::write(fleet.dir.path().join("d3").join(file), mark).unwrap();
+        let said =
+            fleet.fails(&format!("node --node 3 --certs certs --listen-quic {} --data-dir d3", fleet.address(3)));
+        assert!(said.contains("delete d3/copy"), "{said}");
+        fs::remove_file(fleet.dir.path().join("d3/copy")).unwrap();
+        fleet.start(3, "--data-dir d3");
+        fleet.wait_until_ready(3);
+        assert_eq!(fleet.http(3, "GET", "/locks/held", &Value::Null).number("fencingToken"), token);
+    }
 }
 
 #[test]
@@ -126,6 +165,7 @@ fn a_copy_of_a_single_node_finds_the_original() {
     for flags in [String::new(), format!(" --advertise-quic {}", fleet.address(1))] {
         let said = fleet.fails(&(copy.clone() + &flags));
         assert!(said.contains("node 1 runs already"), "{flags}: {said}");
+        fs::remove_file(fleet.dir.path().join("copy/copy")).unwrap();
     }
 }
 

@@ -1,12 +1,23 @@
 //! Makes each call to the disk fail, for good or once. The log must stop, report that once, and acknowledge nothing
-//! afterwards. The next start must find everything that was acknowledged.
+//! afterwards. The next start must find everything that was acknowledged. So must the start after that, if the first
+//! has written more and the machine has rebooted.
 
 use std::{fmt, ops::Range};
+
+use futures_util::future::join;
+use openraft::storage::RaftLogStorage;
+use wardlock_node::{
+    disk::{log::SharedLog, snapshots::Snapshots},
+    internal::write_back,
+    raft::types::Vote,
+};
+use wardlock_placement::GroupId;
 
 use super::{
     find::{self, Found},
     record::{LOG, Plan, Recording, SNAPSHOTS, record, seed_of},
     walk::Loss,
+    work::GROUPS,
 };
 use crate::disk::{Disk, Failure, Survivors};
 
@@ -94,7 +105,7 @@ fn only(call: u64) -> Range<u64> {
 }
 
 /// The number of images that are checked after each failure.
-const STARTS: u64 = 4;
+const STARTS: u64 = 5;
 
 enum FailedIn {
     /// The workload ended before the failure.
@@ -126,10 +137,45 @@ fn check(recording: &Recording, seed: u64) -> Result<FailedIn, String> {
     let (log, snapshots) = (log.kill(), snapshots.kill());
     start([&log, &snapshots], recording, Survivors::All)?;
     start([&log, &snapshots], recording, Survivors::Synced)?;
-    for number in 0..STARTS - 2 {
+    for number in 0..STARTS - 3 {
         start([&log, &snapshots], recording, Survivors::Torn(seed ^ number))?;
     }
+    reboot_after_a_restart([&log, &snapshots], recording).map_err(|what| format!("after a restart: {what}"))?;
     Ok(failed)
+}
+
+/// The restarted process reads pages from the cache that the disk may lack.
+fn reboot_after_a_restart([log_disk, snapshot_disk]: [&Disk; 2], recording: &Recording) -> Result<(), String> {
+    let text = |error: &dyn fmt::Display| error.to_string();
+    // A new file has another name until it is complete.
+    if [log_disk, snapshot_disk].iter().any(|disk| disk.size() == 0) {
+        return Ok(());
+    }
+    for disk in [log_disk, snapshot_disk] {
+        write_back(disk).map_err(|error| text(&error))?;
+    }
+    let open =
+        |disk: Disk| SharedLog::open(disk, recording.plan.options(), find::never()).map_err(|error| text(&error));
+    let (log, writer) = open(log_disk.clone())?;
+    let snapshots = Snapshots::open(snapshot_disk.clone(), 1 << 20).map_err(|error| text(&error))?;
+    let seen = find::read(&log, &snapshots)?;
+    let group = GroupId(GROUPS as u32);
+    let vote = Vote::new(1, 1);
+    let save_vote = async {
+        let saved = log.group(group).save_vote(&vote).await;
+        let images = [log_disk, snapshot_disk].map(|disk| disk.survive(Survivors::Synced));
+        log.close();
+        saved.map(|()| images)
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(|error| text(&error))?;
+    let [log_image, snapshot_image] =
+        runtime.block_on(join(save_vote, writer.run())).0.map_err(|error| text(&error))?;
+    let (rebooted, _writer) = open(Disk::from(log_image))?;
+    let found = Found { log: find::read_log(&rebooted)?, snapshots: find::open_snapshots(&snapshot_image)? };
+    if found != seen || rebooted.group(group).vote() != Some(vote) {
+        return Err("the reboot has lost what the process had read or written".to_owned());
+    }
+    Ok(())
 }
 
 fn start(disks: [&Disk; 2], recording: &Recording, survivors: Survivors) -> Result<(), String> {

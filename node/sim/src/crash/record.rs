@@ -125,6 +125,7 @@ impl Run {
                 let grows = !matches!(call, Call::Len(len) if *len <= disk.size() as u64);
                 *at == file && grows && calls.contains(&disk.count())
             }
+            (Some((at, Failure::Sync(calls))), Call::Sync) => *at == file && calls.contains(&self.disks[file].count()),
             (Some((at, Failure::Read(calls))), Call::Read(..)) => {
                 *at == file && calls.contains(&self.disks[file].reads())
             }

@@ -79,6 +79,11 @@ impl GroupLog {
         locked(&self.group.state).vote
     }
 
+    /// The last entry, which may not be durable yet.
+    pub(crate) fn last(&self) -> Option<LogId> {
+        locked(&self.group.state).last()
+    }
+
     /// The last purged entry. The group's snapshot must cover it.
     pub fn purged(&self) -> Option<LogId> {
         locked(&self.group.state).purged

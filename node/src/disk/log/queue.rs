@@ -10,6 +10,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    thread::{self, ThreadId},
 };
 
 use openraft::storage::IOFlushed;
@@ -71,8 +72,8 @@ pub(super) struct Queued {
 #[derive(Default)]
 struct Inner {
     ops: Vec<Queued>,
-    /// The queue has an operation that needs a commit of its own.
-    urgent: bool,
+    /// The last thread that has queued an operation which needs a commit of its own.
+    urgent: Option<ThreadId>,
     closed: bool,
 }
 
@@ -114,14 +115,15 @@ impl Queue {
 
     /// Queues an operation. Fails once the log is closed.
     pub(super) fn push(self: &Arc<Self>, queued: Queued) -> io::Result<()> {
-        let urgent = !matches!(queued.op, Op::Committed);
+        let is_urgent = !matches!(queued.op, Op::Committed);
+        let thread = thread::current().id();
         let mut inner = locked(&self.inner);
         if inner.closed {
             return Err(closed());
         }
         inner.ops.push(queued);
-        let wake = urgent && !inner.urgent;
-        inner.urgent |= urgent;
+        // Each thread wakes the writer itself, because another one may be stuck in a long task before it does.
+        let wake = is_urgent && inner.urgent.replace(thread) != Some(thread);
         drop(inner);
         if wake && self.gathers {
             let queue = Arc::clone(self);
@@ -141,7 +143,7 @@ impl Queue {
             let notified = self.work.notified();
             {
                 let inner = locked(&self.inner);
-                if inner.urgent || inner.closed {
+                if inner.urgent.is_some() || inner.closed {
                     return !inner.ops.is_empty();
                 }
             }
@@ -156,7 +158,7 @@ impl Queue {
     /// Takes all operations. False: there were none.
     pub(super) fn drain_now(&self, batch: &mut Vec<Queued>) -> bool {
         let mut inner = locked(&self.inner);
-        inner.urgent = false;
+        inner.urgent = None;
         if batch.is_empty() {
             std::mem::swap(&mut inner.ops, batch);
         } else {

@@ -35,9 +35,6 @@ use crate::{
     raft::types,
 };
 
-/// The number of syncs whose times are kept.
-const RECENT_SYNCS: usize = 64;
-
 /// The reasons why a commit failed. It is not repeated.
 #[derive(Debug, thiserror::Error)]
 enum WriteError {
@@ -156,9 +153,6 @@ impl LogWriter {
         self.durable_row = self.durable_row.max(row);
         self.busy += took;
         self.confirm();
-        let mut syncs = locked(&self.counters.syncs);
-        syncs.truncate(RECENT_SYNCS - 1);
-        syncs.push_front(took);
     }
 
     /// Moves all that is left into the database.

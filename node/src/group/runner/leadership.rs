@@ -81,7 +81,7 @@ impl Runner {
         let Role::Establishing(term, _, not_before) = state.role else { return };
         let now = self.clock.now();
         let applied = self.group.replica.applied_term() == term.0;
-        if !applied || now < not_before || !self.group.raft.has_quorum(self.quorum_timeout) {
+        if !applied || now < not_before || !self.has_quorum() {
             return;
         }
         let leader = self.group.replica.machine(|machine| {

@@ -62,7 +62,7 @@ impl Runner {
         if !state.drained.requests.is_empty() || leader.backlog.bytes() > 0 {
             let map = Arc::clone(&self.maps.borrow());
             leader.level = map.roster.level;
-            let has_quorum = self.group.raft.has_quorum(self.quorum_timeout);
+            let has_quorum = self.has_quorum();
             let room = Room::of(&self.group, (self.disk_low)(), &state.reserved);
             self.group.replica.machine(|machine| {
                 let checks =

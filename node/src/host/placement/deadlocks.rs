@@ -59,8 +59,9 @@ impl PlacementLeader {
 
     async fn read_waits(&self, shards: BTreeSet<GroupId>) -> WaitSnapshot {
         let client = &self.cx.parts.client;
-        let reads =
-            shards.into_iter().map(|shard| async move { (shard, client.admin().shard_waiters(shard, TIMEOUT).await) });
+        let reads = shards.into_iter().map(|shard| async move {
+            (shard, client.admin().shard_waiters(shard, self.cx.timeouts().extend(TIMEOUT)).await)
+        });
         let mut seen = WaitSnapshot::default();
         for (shard, waits) in join_all(reads).await {
             // Without an answer the waits count as ended, so no request is refused because of them.
@@ -73,7 +74,15 @@ impl PlacementLeader {
         let Some(verdict) = found.verdict(seen) else { return };
         tracing::warn!(lock = %verdict.key.name, session = %verdict.session, "a deadlock is broken: {}", found.circle);
         // If this fails, the next reads find the deadlock again.
-        if self.cx.parts.client.shards().write(Command::BreakDeadlock(verdict), TIMEOUT).await.is_ok() {
+        if self
+            .cx
+            .parts
+            .client
+            .shards()
+            .write(Command::BreakDeadlock(verdict), self.cx.timeouts().extend(TIMEOUT))
+            .await
+            .is_ok()
+        {
             counter!("wardlock_deadlocks_total").increment(1);
         }
     }

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use wardlock_link::{LogThrottle, internal::CallError};
-use wardlock_placement::{Change, GroupId, HashKey, NodeId, ShardMap, Step, plan};
+use wardlock_placement::{Change, GroupId, HashKey, NodeId, ShardMap, Step, internal::plan_within};
 use wardlock_wire::{
     Lane,
     internal::{Body, Refusal},
@@ -22,6 +22,8 @@ const PERIOD: Duration = Duration::from_millis(500);
 const SETTLING: Duration = Duration::from_secs(2);
 /// How long a transfer may take until the new leader reports it.
 const TRANSFER: Duration = Duration::from_millis(500);
+/// How long a change may take to commit.
+const COMMIT: Duration = Duration::from_secs(5);
 /// How long a leader may take to decide about a transfer.
 const VERDICT: Duration = Duration::from_secs(1);
 /// How long a move of replicas holds the leaderships back. The next moves would undo their balance. A move that takes
@@ -103,14 +105,15 @@ pub(super) async fn run(leader: Arc<PlacementLeader>, group: Group) {
             pace.moved = Some(now);
         }
         let may_move = pace.may_move(now, oldest);
-        for step in plan(&map, &leader.cx.parts.goal, &observed) {
+        let constraints = leader.constraints(&map, &observed);
+        for step in plan_within(&map, &leader.cx.parts.goal, &observed, &constraints) {
             match step {
                 Step::Log(Change::BeginMove { .. }) if !pace.has_settled(now) => {}
                 Step::Log(step) => leader.log_change(&group, step, &refused).await,
                 Step::Transfer { .. } if !may_move => {}
                 Step::Transfer { group, from, to } => {
                     let answer = leader.cx.parts.transport.send(from, Lane::Urgent, Body::Transfer { group, to });
-                    let answer = tokio::time::timeout(VERDICT, answer).await;
+                    let answer = tokio::time::timeout(leader.cx.timeouts().extend(VERDICT), answer).await;
                     let now = leader.cx.parts.clock.now();
                     if let Ok(Err(CallError::Refused(Refusal::NotAllowed(why)))) = answer {
                         pace.unfit.insert((group, to), now);
@@ -120,7 +123,8 @@ pub(super) async fn run(leader: Arc<PlacementLeader>, group: Group) {
                         // The next steps may depend on this one.
                         break;
                     }
-                    pace.moved = Some(now);
+                    // On slow machines the election takes longer, too.
+                    pace.moved = Some(now + leader.cx.timeouts().election());
                     if !matches!(answer, Ok(Ok(_))) {
                         break;
                     }
@@ -157,7 +161,8 @@ impl PlacementLeader {
     /// Logs a change, and returns whether it was accepted. `None`: the leadership is lost or the quorum is slow.
     pub(in crate::host) async fn propose(&self, group: &Group, change: &Change) -> Option<Result<(), String>> {
         let before = self.cx.map().version;
-        let answer = tokio::time::timeout(Duration::from_secs(5), group.raft.propose_change(change)).await.ok()??;
+        let timeout = self.cx.timeouts().extend(COMMIT);
+        let answer = tokio::time::timeout(timeout, group.raft.propose_change(change)).await.ok()??;
         if answer.is_ok() && self.cx.map().version > before {
             tracing::info!("placement: {}", summary(change));
             self.plan_now.notify_one();

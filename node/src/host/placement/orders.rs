@@ -6,7 +6,9 @@ use std::sync::{Arc, PoisonError};
 
 use wardlock_link::Replier;
 use wardlock_placement::{
-    GroupId, Level, NodeId, Observed, Order, PLACEMENT, Progress, ShardMap, internal::finalize, obey,
+    GroupId, Level, NodeId, Observed, Order, PLACEMENT, Progress, ShardMap,
+    internal::{finalize, progress_within},
+    obey,
 };
 use wardlock_wire::internal::{Refusal, Response};
 
@@ -106,6 +108,6 @@ impl PlacementLeader {
             });
             (age.unwrap_or_default(), waits_for.unwrap_or_else(|| "a leader of the shard".to_owned()))
         };
-        Progress::of(map, &self.cx.parts.goal, observed, detail)
+        progress_within(map, &self.cx.parts.goal, observed, &self.constraints(map, observed), detail)
     }
 }

@@ -2,14 +2,14 @@
 
 use std::{sync::PoisonError, time::Duration};
 
-use wardlock_placement::{Disk, Level, Observed, ShardMap};
+use wardlock_placement::{Disk, Level, NodeId, Observed, ShardMap, internal::Constraints};
 use wardlock_wire::{
     Presence, Report, Stage,
     internal::{Refusal, Response},
 };
 
 use super::PlacementLeader;
-use crate::host::founding;
+use crate::host::{conditions, founding};
 
 /// How long a report is valid. After that the planner takes the node for silent.
 pub(super) const FRESH: Duration = Duration::from_millis(2_500);
@@ -91,5 +91,14 @@ impl PlacementLeader {
             observed.silent.insert(*node, now.saturating_sub(heard));
         }
         (observed, oldest)
+    }
+
+    /// The health and the memory of the nodes.
+    pub(super) fn constraints(&self, map: &ShardMap, observed: &Observed) -> Constraints {
+        let (budgets, sizes) = self.cx.budgets.reported();
+        let has_budget = |node: &NodeId| self.cx.parts.transport.level(*node) >= Some(Level::BUDGET);
+        let mut live = map.active().filter(|node| observed.alive.contains(node));
+        let awaits_budget = live.any(|node| has_budget(&node) && !budgets.contains_key(&node));
+        Constraints { avoided: conditions::avoided(&self.cx), budgets, sizes, awaits_budget }
     }
 }

@@ -55,7 +55,12 @@ async fn sync(policies: &Arc<Policies>, mut saved: u64, counted: &Counted) {
         }
         let used = present.as_ref().map(|present| counted.of(present.rules.policy.version)).unwrap_or_default();
         let (sent, request) = (clock.now(), Body::PolicySync(PolicySync { known: saved, used: used.clone() }));
-        let update = match timeout(TIMEOUT, policies.cx.parts.transport.send(asked, Lane::Client, request)).await {
+        let update = match timeout(
+            policies.cx.timeouts().extend(TIMEOUT),
+            policies.cx.parts.transport.send(asked, Lane::Client, request),
+        )
+        .await
+        {
             Ok(Ok(Response::PolicyUpdate(update))) => *update,
             _ => PolicyUpdate { newer: None, totals: None, leader: None },
         };
@@ -121,9 +126,8 @@ impl Policies {
     /// Answers another node's request, or this node's own.
     pub(in crate::host) fn answer_sync(&self, node: NodeId, request: PolicySync) -> PolicyUpdate {
         let group = self.cx.group(PLACEMENT);
-        let is_leader = group
-            .as_ref()
-            .is_some_and(|group| leads(group) && group.raft.has_quorum(self.cx.parts.timing.election_max));
+        let is_leader =
+            group.as_ref().is_some_and(|group| leads(group) && group.raft.has_quorum(self.cx.timeouts().quorum()));
         // After the look at the leadership, so that a leader's answer has every committed version.
         self.take_logged_policy();
         let (present, now) = (self.cx.gate.present(), self.cx.parts.clock.now());

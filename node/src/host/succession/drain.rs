@@ -16,7 +16,7 @@ use wardlock_wire::{
 };
 
 use super::Succession;
-use crate::{group::Group, hooks::Deliverers};
+use crate::{group::Group, hooks::Deliverers, host::conditions};
 
 /// How long a stopping node tries to hand its leaderships over.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ impl Succession {
     /// Whether a node accepts a leadership now: it answers and is not stopping.
     pub(in crate::host) async fn accepts_leadership(&self, node: NodeId) -> bool {
         let answer = self.cx.parts.transport.send(node, Lane::Urgent, Body::Status);
-        matches!(timeout(ANSWER, answer).await, Ok(Ok(Response::Status(_))))
+        matches!(timeout(self.cx.timeouts().extend(ANSWER), answer).await, Ok(Ok(Response::Status(_))))
     }
 
     /// Those of the nodes that accept a leadership now.
@@ -49,12 +49,13 @@ impl Succession {
     /// this node accepts none.
     pub(in crate::host) async fn hand_over(&self, deliverers: &Deliverers) {
         self.draining.store(true, Ordering::SeqCst);
+        conditions::announce_stop(&self.cx);
         for group in &self.cx.groups {
             group.raft.stop_campaigning();
         }
         // Before the leaderships go, because only a leader can log the progress.
         deliverers.close().await;
-        let until = Instant::now() + TIMEOUT;
+        let until = Instant::now() + self.cx.timeouts().extend(TIMEOUT);
         for round in 0_usize.. {
             let leading = self.cx.leading();
             if leading.is_empty() || Instant::now() >= until || !self.offer(&leading, round).await {
@@ -66,7 +67,7 @@ impl Succession {
                     sleep(CHECK).await;
                 }
             };
-            let _ = timeout(ROUND, handed).await;
+            let _ = timeout(self.cx.timeouts().extend(ROUND), handed).await;
         }
     }
 
@@ -75,9 +76,13 @@ impl Succession {
         let nodes: BTreeSet<NodeId> =
             leading.iter().flat_map(|group| group.raft.voters()).map(|voter| voter.node).collect();
         let takers = self.takers(nodes).await;
+        let healthy = &takers - &conditions::avoided(&self.cx);
         for group in leading {
+            let turn = round + group.id.0 as usize;
             // If no node is fit for the group now, one may be in the next round.
-            self.hand_to_fittest(group, &takers, round + group.id.0 as usize).await;
+            if !self.hand_to_fittest(group, &healthy, turn).await {
+                self.hand_to_fittest(group, &takers, turn).await;
+            }
         }
         !takers.is_empty()
     }

@@ -5,13 +5,17 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::{Declined, HashKey, Membership, Order, Placement, Progress, REPLACE_AFTER, Step, obey, plan, reshape};
+use crate::{
+    Declined, HashKey, Membership, Order, Placement, Progress, REPLACE_AFTER, Step, internal::plan_within, obey,
+    reshape,
+};
 
 /// A cluster in which each plan and each step of a leader succeeds.
 struct World {
     placement: Placement,
     goal: Goal,
     observed: Observed,
+    constraints: Constraints,
     logs: BTreeMap<GroupId, Membership>,
     /// Every map so far.
     maps: Vec<ShardMap>,
@@ -25,8 +29,15 @@ impl World {
         let (hash_key, list) = (HashKey([1; 16]), founders.iter().copied().collect());
         placement.apply(Change::FoundCluster { hash_key, incarnation: 1, placement: list }).unwrap();
         let goal = Goal::new(shards, nodes.min(3) as u8, founders).unwrap().growing_to(3);
-        let mut world =
-            World { placement, goal, observed: Observed::default(), logs: BTreeMap::new(), maps: Vec::new(), begun: 0 };
+        let mut world = World {
+            placement,
+            goal,
+            observed: Observed::default(),
+            constraints: Constraints::default(),
+            logs: BTreeMap::new(),
+            maps: Vec::new(),
+            begun: 0,
+        };
         (1..=nodes).for_each(|node| world.start(node, 1, None));
         world.settle();
         world
@@ -98,7 +109,7 @@ impl World {
     /// Logs the changes of one plan. Returns whether there were any.
     fn drive(&mut self) -> bool {
         let before = self.map().version;
-        for step in plan(self.map(), &self.goal, &self.observed) {
+        for step in plan_within(self.map(), &self.goal, &self.observed, &self.constraints) {
             let Step::Log(change) = step else { continue };
             self.begun += usize::from(matches!(change, Change::BeginMove { .. }));
             assert_eq!(self.placement.apply(change.clone()), Ok(()), "{change:?}");
@@ -334,5 +345,53 @@ fn a_repair_has_more_moves_at_a_time_than_a_drain() {
         world.lead(|maps| maps.last().unwrap());
         while world.drive() {}
         assert_eq!(world.map().roster.moves.len(), most);
+    }
+}
+
+fn budgets(budgets: &[u64]) -> BTreeMap<NodeId, u64> {
+    (1..).map(NodeId).zip(budgets.iter().copied()).collect()
+}
+
+#[test]
+fn a_small_founder_gives_up_replicas_and_gets_none_that_do_not_fit() {
+    let mut world = World::found(4, 16);
+    world.constraints.budgets = budgets(&[8_000, 8_000, 8_000, 1_000]);
+    world.settle();
+    assert_eq!(world.loads()[3], 2);
+    world.constraints.sizes = (1..=16).map(|shard| (GroupId(shard), 330)).collect();
+    world.stop(1, REPLACE_AFTER);
+    world.settle();
+    assert_eq!(world.loads()[3], 3, "a fourth would exceed its budget");
+}
+
+#[test]
+fn an_avoided_node_gets_only_the_replicas_that_no_other_can_take() {
+    let mut world = World::found(3, 4);
+    world.constraints.avoided.insert(NodeId(4));
+    world.start(4, 1, None);
+    world.settle();
+    assert_eq!(world.loads(), [4, 4, 4, 0]);
+    world.stop(1, REPLACE_AFTER);
+    world.settle();
+    assert_eq!(world.loads(), [0, 4, 4, 4]);
+}
+
+proptest! {
+    #[test]
+    fn the_moves_end_with_any_budgets_and_sizes(
+        nodes in prop::collection::vec((100..10_000_u64, prop::option::of(0..3_u32)), 4..8),
+        sizes in prop::collection::vec(0..1_500_u64, 12),
+    ) {
+        let mut world = World::found(3, 12);
+        world.constraints.budgets = budgets(&Vec::from_iter(nodes.iter().map(|(budget, _)| *budget)));
+        world.constraints.sizes = (1..).map(GroupId).zip(sizes).collect();
+        for (node, (_, domain)) in (1..).zip(&nodes) {
+            world.start(node, 1, *domain);
+        }
+        world.settle();
+        for (node, budget) in world.constraints.budgets.iter().skip(3) {
+            let bytes: u64 = world.map().replicas_on(*node).filter_map(|(id, _)| world.constraints.sizes.get(&id)).sum();
+            prop_assert!(bytes <= *budget, "invariant 5: node {node} has {bytes} bytes");
+        }
     }
 }

@@ -124,6 +124,7 @@ pub mod internal {
         error::text::{blocked_text, limit_text},
         routing::retry_budget::failing_fast,
         shards::Shards,
+        watch::backlog::set_watch_memory,
         watch::pattern_index::PatternIndex,
         work::record_run,
     };

@@ -34,7 +34,7 @@ use futures_util::{
 };
 use tokio::{
     sync::{Notify, watch},
-    time::timeout,
+    time::{Instant, timeout},
 };
 use wardlock_link::{Rejection, Transport, internal::PendingReply, log_queue, quic::DialError, random};
 use wardlock_placement::{MapVersion, NodeId, ShardMap};
@@ -139,6 +139,8 @@ pub(crate) struct Routing {
     home: OnceLock<(NodeId, String)>,
     /// The address that the dialer has for each node.
     peers: Mutex<BTreeMap<NodeId, String>>,
+    /// When the dialer got the addresses of the first map.
+    dialing_since: OnceLock<Instant>,
     seeds: Vec<String>,
     /// The node to ask for the next map; 0 if there is none.
     pub(crate) map_source: AtomicU32,
@@ -171,6 +173,7 @@ impl ShardRouter {
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
             home: OnceLock::new(),
             peers: Mutex::default(),
+            dialing_since: OnceLock::new(),
             seeds,
             map_source: AtomicU32::new(0),
             verified_source: AtomicU32::new(0),
@@ -213,6 +216,7 @@ impl ShardRouter {
             return;
         }
         let origin = WatchToken::of(&map);
+        self.dialing_since.get_or_init(Instant::now);
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         for (id, node) in &map.nodes {
             if self.has_old_addresses(&map) {

@@ -5,49 +5,41 @@
 //! gap ([`WatchError::Compacted`]) and goes on behind it. Another watch can continue from its [token](Watch::token).
 //!
 //! All watches of a client share one stream of long polls for each shard (`feed`). Each watch has its own bounded queue
-//! (`queue`), so a slow one delays no other.
+//! (`queue`), so a slow one delays no other. Together they stay within the memory for them (`backlog`).
 
+pub(crate) mod backlog;
 mod feed;
+mod page;
 pub(crate) mod pattern_index;
 mod queue;
 mod token;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::{
-    FutureExt, StreamExt,
-    future::{BoxFuture, try_join_all},
-    stream::FuturesUnordered,
-};
+use futures_util::future::try_join_all;
+use tokio::task::JoinSet;
 use wardlock_link::random;
 use wardlock_placement::{GroupId, hash_tag};
 use wardlock_protocol::internal::*;
-use wardlock_wire::internal::{Op, Response};
 
 pub(crate) use self::feed::Feeds;
 pub use self::token::{ParseTokenError, WatchToken};
 use self::{
     feed::Feed,
+    page::{Page, READING, Size, read_until_now},
     queue::{FeedMode, PartStatus, Queue},
 };
-use crate::{
-    Client, Error,
-    routing::{ShardRouter, request::ShardRequest, route_table::Target, unpack::unexpected},
-};
+use crate::{Client, Error, routing::route_table::Target};
 
 /// The default timeout of opening a watch.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout of one read of missed events.
-const READING: Duration = Duration::from_secs(5);
 /// The pause after a failed read.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The maximum number of events in one read.
-const PAGE: u32 = 256;
 
 /// An event, and the shard in which it happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -157,33 +149,40 @@ impl WatchBuilder {
         let asked = groups.iter().map(|group| {
             // No revision comes after this one, so the answer has only the current revision.
             let after = known.map_or(Revision(u64::MAX), |token| token.positions[group]);
-            ask(client.router(), *group, after, &patterns, timeout)
+            page::read(client.router(), *group, after, &patterns, Size::Speculative, timeout)
         });
         let mut parts = Vec::with_capacity(groups.len());
         let mut gap = since.is_some() && known.is_none();
         for (group, answer) in groups.iter().zip(try_join_all(asked).await?) {
-            let (position, page, upto) = match answer {
-                Ok(page) => (known.map_or(page.upto, |token| token.positions[group]), page.events, page.upto),
+            let (position, page) = match answer {
+                Ok(page) => (known.map_or(page.upto, |token| token.positions[group]), page),
                 Err(NoEvents::Ahead { .. }) if known.is_some() => {
                     return Err(WatchError::Token("it is ahead of the cluster"));
                 }
-                Err(NoEvents::Ahead { now }) => (now, Vec::new(), now),
+                Err(NoEvents::Ahead { now }) => (now, Page::empty(now)),
                 Err(NoEvents::Compacted { now, .. }) => {
                     gap = true;
-                    (now, Vec::new(), now)
+                    (now, Page::empty(now))
                 }
             };
-            let has_more = page.len() >= PAGE as usize;
-            let page = page.into();
-            parts.push(ShardPosition { group: *group, position, page, upto, reading: false, has_more, feed: None });
+            parts.push(ShardPosition { group: *group, position, page, reading: false, feed: None });
         }
         if gap {
             // With a gap, the events behind it are not delivered either.
-            let positions = parts.iter().map(|part| (part.group, part.upto)).collect();
+            let positions = parts.iter().map(|part| (part.group, part.page.upto)).collect();
             return Err(WatchError::Compacted { resume: WatchToken { positions, ..origin } });
         }
-        let (queue, reading) = (Arc::new(Queue::new(parts.len())), FuturesUnordered::new());
-        Ok(Watch { client, origin, patterns, queue, parts, reading, next_part: 0 })
+        Ok(Watch {
+            client,
+            origin,
+            patterns,
+            queue: Arc::new(Queue::new(parts.len())),
+            is_cut_short: parts.iter().any(|part| part.page.is_cut_short()),
+            parts,
+            reading: JoinSet::new(),
+            next_part: 0,
+            _counted: backlog::Counted::new(),
+        })
     }
 }
 
@@ -214,66 +213,6 @@ fn owner(routes: &crate::routing::route_table::RouteTable, pattern: &Pattern) ->
     routes.resolve(Target::Key(&key)).map(|(group, _)| group.id)
 }
 
-/// Reads up to [`PAGE`] events of a shard. A shorter page has all that there are, which the caches of a gateway's clients
-/// rely on for their age. So if a response may have ended at its limit of bytes, the rest is read, too.
-async fn ask(
-    router: &Arc<ShardRouter>,
-    group: GroupId,
-    after: Revision,
-    patterns: &Arc<[Pattern]>,
-    timeout: Duration,
-) -> Result<Result<EventPage, NoEvents>, Error> {
-    let mut page = EventPage { events: Vec::new(), upto: after };
-    loop {
-        let limit = PAGE.saturating_sub(page.events.len() as u32);
-        let query = Query::Events { after: page.upto, patterns: patterns.to_vec(), limit };
-        let read = match router.run(ShardRequest::op_for(group, Op::Read(query)), timeout).await?.response {
-            Response::Answer(Answer::Events(Ok(read))) => read,
-            // The events before a gap come first, and the next read reports it.
-            Response::Answer(Answer::Events(Err(gap))) => return Ok(if limit < PAGE { Ok(page) } else { Err(gap) }),
-            other => return Err(unexpected(&other)),
-        };
-        let may_be_cut = read.events.iter().map(bytes_with_value).sum::<usize>() > limits::ANSWER_BYTES / 2;
-        page.events.extend(read.events);
-        page.upto = read.upto;
-        if !may_be_cut || page.events.len() >= PAGE as usize {
-            return Ok(Ok(page));
-        }
-    }
-}
-
-fn bytes_with_value(event: &Event) -> usize {
-    match &event.what {
-        What::Configured { value: Some(value), .. } => event.bytes() + value.len(),
-        _ => event.bytes(),
-    }
-}
-
-/// Reads the events of one shard from a revision up to the current one. Returns `None` if there is a gap.
-async fn read_until_now(
-    router: &Arc<ShardRouter>,
-    group: GroupId,
-    mut after: Revision,
-    patterns: &Arc<[Pattern]>,
-) -> Result<Option<Vec<Event>>, Error> {
-    // A page does not say whether it is the last, so the end must be known in advance.
-    let Err(NoEvents::Ahead { now }) = ask(router, group, Revision(u64::MAX), patterns, READING).await? else {
-        return Ok(None);
-    };
-    if after > now {
-        return Ok(None);
-    }
-    let mut events = Vec::new();
-    while after < now {
-        let Ok(page) = ask(router, group, after, patterns, READING).await? else { return Ok(None) };
-        events.extend(page.events);
-        after = page.upto;
-    }
-    Ok(Some(events))
-}
-
-type Reading = BoxFuture<'static, (usize, Result<Result<EventPage, NoEvents>, Error>)>;
-
 /// An open watch. Dropping it ends it.
 pub struct Watch {
     client: Client,
@@ -282,10 +221,13 @@ pub struct Watch {
     patterns: Arc<[Pattern]>,
     queue: Arc<Queue>,
     parts: Vec<ShardPosition>,
-    /// Reads of missed events.
-    reading: FuturesUnordered<Reading>,
+    /// Reads of missed events. They are tasks, so that their pages are counted although nobody reads the watch.
+    reading: JoinSet<(usize, Result<Result<Page, NoEvents>, Error>)>,
     /// The part from which the next event is taken first, so that every shard gets its turn.
     next_part: usize,
+    /// Whether the opening has left out events for lack of memory.
+    pub(crate) is_cut_short: bool,
+    _counted: backlog::Counted,
 }
 
 /// The position of a watch in one shard.
@@ -293,13 +235,8 @@ struct ShardPosition {
     group: GroupId,
     /// Every event up to here has been delivered.
     position: Revision,
-    /// Events that were read and are not delivered yet.
-    page: VecDeque<Event>,
-    /// The revision up to which the page is complete.
-    upto: Revision,
+    page: Page,
     reading: bool,
-    /// Whether there may be more to read before the feed can take over.
-    has_more: bool,
     feed: Option<(Arc<Feed>, u64)>,
 }
 
@@ -328,7 +265,7 @@ impl Watch {
             }
             tokio::select! {
                 biased;
-                Some((part, read)) = self.reading.next() => self.read(part, read)?,
+                Some(Ok((part, read))) = self.reading.join_next() => self.read(part, read)?,
                 () = self.queue.wake.notified() => {}
                 _ = origins.changed() => {}
             }
@@ -338,8 +275,8 @@ impl Watch {
     /// Returns the position up to which every event has been delivered. A watch opened since this token delivers the
     /// next one.
     pub fn token(&mut self) -> WatchToken {
-        for part in self.parts.iter_mut().filter(|part| part.page.is_empty()) {
-            part.position = part.position.max(part.upto);
+        for part in self.parts.iter_mut().filter(|part| part.page.events.is_empty()) {
+            part.position = part.position.max(part.page.upto);
             if let (false, Some((feed, id))) = (part.reading, &part.feed)
                 && let Some(position) = feed.position(*id, part.position)
             {
@@ -363,11 +300,11 @@ impl Watch {
     /// Returns the next event of a part, if it is here. Otherwise makes sure that it will come.
     fn take_event(&mut self, number: usize) -> Option<WatchEvent> {
         let part = &mut self.parts[number];
-        if let Some(event) = part.page.pop_front() {
-            part.position = if part.page.is_empty() { part.upto } else { event.revision };
+        if let Some(event) = part.page.pop() {
+            part.position = if part.page.events.is_empty() { part.page.upto } else { event.revision };
             return Some(WatchEvent { shard: part.group, event: Arc::new(event) });
         }
-        part.position = part.position.max(part.upto);
+        part.position = part.position.max(part.page.upto);
         if part.reading {
             return None;
         }
@@ -400,9 +337,9 @@ impl Watch {
         let part = &mut self.parts[number];
         if let Some((feed, id)) = part.feed.take() {
             feed.detach(id);
-            part.has_more = true;
+            part.page.has_more = true;
         }
-        if part.has_more {
+        if part.page.has_more {
             return self.begin_reading(number);
         }
         let feed = self.client.inner.feeds.of(&self.origin, part.group);
@@ -411,13 +348,19 @@ impl Watch {
     }
 
     fn begin_reading(&mut self, number: usize) {
+        // While memory is short, a watch has one page at a time.
+        let size = match backlog::ration() {
+            None => Size::Speculative,
+            Some(_) if self.parts.iter().any(|part| part.reading || !part.page.events.is_empty()) => return,
+            Some(_) => Size::Needed,
+        };
         let part = &mut self.parts[number];
         part.reading = true;
         let (router, patterns) = (Arc::clone(self.client.router()), Arc::clone(&self.patterns));
         let (group, after) = (part.group, part.position);
         let reading = async move {
             loop {
-                match ask(&router, group, after, &patterns, READING).await {
+                match page::read(&router, group, after, &patterns, size, READING).await {
                     Err(error) if !error.is_access_error() => {
                         tokio::time::sleep(random::within(PAUSE / 2..=PAUSE)).await;
                     }
@@ -425,22 +368,21 @@ impl Watch {
                 }
             }
         };
-        self.reading.push(reading.boxed());
+        self.reading.spawn(reading);
     }
 
-    fn read(&mut self, number: usize, read: Result<Result<EventPage, NoEvents>, Error>) -> Result<(), WatchError> {
+    fn read(&mut self, number: usize, read: Result<Result<Page, NoEvents>, Error>) -> Result<(), WatchError> {
         let part = &mut self.parts[number];
         part.reading = false;
         let now = match read? {
             Ok(page) => {
-                part.has_more = page.events.len() >= PAGE as usize;
-                (part.page, part.upto) = (page.events.into(), page.upto);
+                part.page = page;
                 return Ok(());
             }
             Err(NoEvents::Compacted { now, .. } | NoEvents::Ahead { now }) => now,
         };
         // Events that the feed has delivered meanwhile are before `now`, or come behind the gap.
-        (part.position, part.upto, part.has_more) = (now, now, false);
+        (part.position, part.page) = (now, Page::empty(now));
         Err(WatchError::Compacted { resume: self.token() })
     }
 }

@@ -17,14 +17,14 @@ use crate::{
     Peer, log_queue,
     log_throttle::LogThrottle,
     race::{NEXT_ADDRESS_DELAY, first_success},
-    tls::{SEED_NAME, node_name},
+    tls::{Identity, SEED_NAME, node_name},
 };
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// How long the higher of two nodes waits for the lower one to dial.
 const DIAL_DELAY: Duration = Duration::from_millis(50);
-/// The timeout of most attempts. QUIC repeats an unanswered first packet at growing intervals, so a new attempt reaches
+/// How long most attempts wait for the TLS handshake. QUIC repeats an unanswered first packet at growing intervals, so a new attempt reaches
 /// a restarted peer sooner.
 const ATTEMPT: Duration = Duration::from_secs(1);
 /// Every fourth attempt has the whole handshake timeout, for slow networks and peers.
@@ -107,32 +107,51 @@ pub(super) async fn dial(
 ) -> Result<NodeId, DialError> {
     if shared.is_tunneled {
         let silent = || DialError::Unreachable(format!("{address} does not answer through the tunnel"));
-        let connecting = connect(shared, tunnel::address(node, address).ok_or_else(silent)?, node, mode);
-        return tokio::time::timeout(timeout, connecting).await.map_err(|_| silent())?;
+        let address = tunnel::address(node, address).ok_or_else(silent)?;
+        return connect(shared, address, node, timeout, mode).await.ok_or_else(silent)?;
     }
     // A probe is about this name, so the address of the node's last connection must not stand in for it.
     let resolved = shared.resolver.resolve(address, node.filter(|_| mode != Dial::Probe)).await;
     let resolved = resolved.map_err(|source| DialError::Resolve { address: address.to_owned(), source })?;
     let attempts = resolved.into_iter().map(|address| async move {
-        let connected = tokio::time::timeout(timeout, connect(shared, address, node, mode)).await;
-        connected.map_err(|_| DialError::Unreachable(format!("{address} does not answer")))?
+        let connected = connect(shared, address, node, timeout, mode).await;
+        connected.ok_or_else(|| DialError::Unreachable(format!("{address} does not answer")))?
     });
     // The addresses of one node take turns, because a second connection to it would replace the first.
     let delay = if node.is_some() { Duration::MAX } else { NEXT_ADDRESS_DELAY };
     first_success(attempts, delay, DialError::Unreachable(format!("{address} resolves to no usable address"))).await
 }
 
+/// `timeout` is for the TLS handshake. A peer that has completed it is alive, so the hellos get the full time. `None`: either
+/// has taken too long.
 async fn connect(
     shared: &Arc<Shared>,
     address: SocketAddr,
     node: Option<NodeId>,
+    timeout: Duration,
+    mode: Dial,
+) -> Option<Result<NodeId, DialError>> {
+    let handshake = async {
+        let name = node.map_or(SEED_NAME.to_owned(), node_name);
+        let (config, shown) = shared.dialing.get_with_identity().await;
+        let connecting = shared.quic.connect_with(config, address, &name);
+        Ok((connecting.map_err(|error| DialError::Unreachable(error.to_string()))?.await?, shown))
+    };
+    match tokio::time::timeout(timeout, handshake).await.ok()? {
+        Ok((quic, shown)) => {
+            tokio::time::timeout(shared.config.handshake_timeout, greet(shared, quic, shown, mode)).await.ok()
+        }
+        Err(error) => Some(Err(error)),
+    }
+}
+
+/// `shown` is the certificate with which this side has dialed.
+async fn greet(
+    shared: &Arc<Shared>,
+    quic: quinn::Connection,
+    shown: Identity,
     mode: Dial,
 ) -> Result<NodeId, DialError> {
-    let name = node.map_or(SEED_NAME.to_owned(), node_name);
-    let (config, shown) = shared.dialing.get_with_identity().await;
-    let connecting =
-        shared.quic.connect_with(config, address, &name).map_err(|error| DialError::Unreachable(error.to_string()))?;
-    let quic = connecting.await?;
     // Until the hello has arrived, any end of this attempt also closes the connection.
     let guard = CloseOnDrop(Some(quic.clone()));
     let certified = hello::certified(&quic)?.ok_or_else(|| DialError::Certificate("not a node's".into()))?;

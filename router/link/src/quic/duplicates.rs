@@ -6,9 +6,10 @@
 //!   clean shutdown counts as a start, so it outdates the copies that were made while the node ran.
 //! - Another process with its number still answers, on its connection or to a [probe](super::probe).
 //!
-//! The refused process learns the reason, and is to clear its starts and stop. From then on the first case applies to
-//! it, even at a node that has not met it. Otherwise a copy that a supervisor keeps restarting would get in when the
-//! original crashes. The starts that a node has seen are only in its memory.
+//! The refused process learns the reason, and is to mark its directory and stop. Otherwise a copy that a supervisor keeps
+//! restarting would get in when the original crashes. A node is also to keep the starts that it has seen on its disk.
+//!
+//! A refusal has no advice, because the refused process may be the original.
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +33,7 @@ pub(super) struct Duplicates {
     /// The reason why a peer has refused this process.
     pub(super) refusal: watch::Sender<Option<String>>,
     /// The starts that each node has named last.
-    seen: Mutex<BTreeMap<NodeId, Starts>>,
+    pub(super) seen: watch::Sender<BTreeMap<NodeId, Starts>>,
 }
 
 impl Duplicates {
@@ -45,8 +46,10 @@ impl Duplicates {
         if let Some(ConnectionError::ApplicationClosed(close)) = connection.close_reason()
             && close.error_code == VarInt::from_u32(CloseCode::Duplicate as u32)
         {
-            let why = format!("node {node} refuses this process: {}", String::from_utf8_lossy(&close.reason));
-            self.refusal.send_replace(Some(why));
+            let reason = String::from_utf8_lossy(&close.reason);
+            // Earlier releases go on with the advice to empty the directory.
+            let reason = reason.split("; ").flat_map(|clause| clause.split(". ")).next().unwrap_or_default();
+            self.refusal.send_replace(Some(format!("node {node} refuses this process: {reason}")));
         }
     }
 }
@@ -72,18 +75,18 @@ pub(super) async fn admit(
         }
     }
     let Some(starts) = starts else { return Ok(()) };
-    let mut seen = shared.duplicates.seen.lock().unwrap_or_else(PoisonError::into_inner);
-    if seen.get(&node).is_some_and(|seen| starts.lacks(seen)) {
-        let why = format!(
-            "its data directory is an outdated copy: node {node} has run on another copy since. Use that one, or if it \
-             is gone for good, start node {node} with an empty data directory"
-        );
+    let mut is_outdated = false;
+    shared.duplicates.seen.send_if_modified(|seen| {
+        is_outdated = seen.get(&node).is_some_and(|seen| starts.lacks(seen));
+        !is_outdated && seen.insert(node, starts.clone()) != Some(starts)
+    });
+    if is_outdated {
+        let why = format!("its data directory is an outdated copy: node {node} has run on another copy since");
         return Err(Unacceptable(CloseCode::Duplicate, why));
     }
-    seen.insert(node, starts);
     Ok(())
 }
 
 pub(super) fn runs_already(node: NodeId, at: SocketAddr) -> String {
-    format!("node {node} runs already, at {at}; another node needs its own number and an empty data directory")
+    format!("node {node} runs already, at {at}")
 }

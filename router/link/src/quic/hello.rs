@@ -180,12 +180,12 @@ pub(super) fn admit(
     }
     let why = match lineage {
         Some(other) if other.founding != own.founding => format!(
-            "the data of node {node} and of its peer come from two different clusters of the same name: give the \
-             stranger an empty data directory"
+            "the data of node {node} and of its peer come from two different clusters of the same name: keep both, \
+             and run `wardlock doctor` to see which cluster serves"
         ),
         Some(other) if other.incarnation != own.incarnation => format!(
-            "the cluster was recovered: node {node} has incarnation {}, its peer {}; give the node with the lower one \
-             an empty data directory",
+            "the cluster was recovered: node {node} has incarnation {}, its peer {}; if the recovered cluster is the \
+             one to keep, move the data directory of the node with the lower one aside",
             other.incarnation, own.incarnation
         ),
         _ => return Ok(()),

@@ -18,7 +18,6 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::Notify;
 use wardlock_placement::Level;
 use wardlock_wire::{
     Lane, frame,
@@ -30,7 +29,7 @@ use super::{
     code::{self, CloseCode},
     peer_timeout::PeerTimeout,
 };
-use crate::log_throttle::LogThrottle;
+use crate::{log_throttle::LogThrottle, wakeups::Signal};
 
 /// A buffer larger than this is freed once it is written.
 const KEEP_BYTES: usize = 256 << 10;
@@ -72,7 +71,7 @@ pub(super) struct Outgoing {
     call_bytes: usize,
     connection: quinn::Connection,
     queue: Mutex<Queue>,
-    wake: Notify,
+    wake: Signal,
 }
 
 struct Queue {
@@ -118,8 +117,8 @@ impl Outgoing {
             bytes.extend_from_slice(&[lane as u8]);
         }
         let queue = Mutex::new(Queue { bytes, frames: 0, writing: 0, taken: Instant::now(), state: LaneState::Open });
-        let wake = Notify::new();
-        wake.notify_one();
+        let wake = Signal::default();
+        wake.raise();
         Outgoing { lane, level, call_bytes, connection, queue, wake }
     }
 
@@ -141,7 +140,7 @@ impl Outgoing {
             queue.state = LaneState::Finishing;
         }
         drop(queue);
-        self.wake.notify_one();
+        self.wake.raise();
     }
 
     /// Drops the queue, because the connection has ended.
@@ -150,7 +149,7 @@ impl Outgoing {
         queue.state = LaneState::Closed;
         queue.bytes = BytesMut::new();
         drop(queue);
-        self.wake.notify_one();
+        self.wake.raise();
     }
 
     fn push(
@@ -175,8 +174,7 @@ impl Outgoing {
         }
         queue.frames += 1;
         drop(queue);
-        // `Notify` keeps one permit at most, so the writer wakes once for the whole batch.
-        self.wake.notify_one();
+        self.wake.raise();
         Ok(())
     }
 
@@ -242,7 +240,7 @@ impl ReplySink for Outgoing {
 pub(super) async fn write(outgoing: Arc<Outgoing>, mut stream: quinn::SendStream, timeout: Option<Arc<PeerTimeout>>) {
     let mut gathers = false;
     loop {
-        outgoing.wake.notified().await;
+        outgoing.wake.wait().await;
         if gathers {
             tokio::task::yield_now().await;
         }

@@ -1,7 +1,7 @@
 //! Detects a peer that does not acknowledge anything: it was killed, is frozen, or is unreachable.
 //!
 //! The QUIC stack of a live peer acknowledges packets within about 25 ms, however busy its application is. If packets
-//! that need an acknowledgement were sent and nothing has arrived for [`PEER_TIMEOUT`], the peer counts as dead: the
+//! that need an acknowledgement were sent and nothing has arrived for [`PEER_TIMEOUT`] and two round trips, the peer counts as dead: the
 //! connection is closed, its calls are lost, and their callers try another replica long before the idle timeout. A peer
 //! that only stalled is dialed again.
 //!
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// How long a peer can owe an acknowledgement. This is longer than the stalls of a busy host and shorter than an
 /// election.
-const PEER_TIMEOUT: Duration = Duration::from_millis(400);
+const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time between two checks while the peer answers.
 const FIRST_CHECK: Duration = Duration::from_millis(200);
 /// The time between two checks after that. It is short, so that they notice a stall of this process.
@@ -49,7 +49,8 @@ impl PeerTimeout {
             // These two frames need an acknowledgement, and the others are sent along with them. The counters also show
             // keep-alives and retransmissions, which no writer notes.
             let sent = stats.frame_tx.stream + stats.frame_tx.ping;
-            next = self.monitor().check(due, Instant::now(), sent, stats.udp_rx.datagrams);
+            let timeout = PEER_TIMEOUT + 2 * stats.path.rtt;
+            next = self.monitor().check(due, Instant::now(), sent, stats.udp_rx.datagrams, timeout);
         }
     }
 
@@ -75,7 +76,7 @@ impl AckMonitor {
     }
 
     /// Takes the counters at the check that was `due`. Returns when the next one is, or `None` if the peer counts as dead.
-    fn check(&mut self, due: Instant, now: Instant, sent: u64, received: u64) -> Option<Instant> {
+    fn check(&mut self, due: Instant, now: Instant, sent: u64, received: u64, timeout: Duration) -> Option<Instant> {
         self.owed_since = match self.owed_since {
             _ if received > self.received => None,
             // This process was stalled, and not the peer.
@@ -85,7 +86,7 @@ impl AckMonitor {
         };
         (self.sent, self.received) = (sent, received.max(self.received));
         let Some(since) = self.owed_since else { return Some(now + FIRST_CHECK) };
-        let end = since + PEER_TIMEOUT;
+        let end = since + timeout;
         (now < end).then(|| (now + NEXT_CHECK).clamp(since + FIRST_CHECK, end))
     }
 }
@@ -93,6 +94,8 @@ impl AckMonitor {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const TIMEOUT: Duration = Duration::from_millis(400);
 
     /// The events of one millisecond.
     #[derive(Default)]
@@ -117,7 +120,7 @@ mod tests {
             sent += u64::from(writes || pings);
             if now >= due && !stalls {
                 checks += 1;
-                let Some(next) = monitor.check(due, now, sent, received) else { return (Some(ms), checks) };
+                let Some(next) = monitor.check(due, now, sent, received, TIMEOUT) else { return (Some(ms), checks) };
                 due = next;
             }
         }

@@ -39,7 +39,7 @@ pub(crate) const WATCHES: usize = 10_000;
 /// Maximum number of events in one chunk.
 const CHUNK_EVENTS: usize = 64;
 /// The sizes from which a chunk of a stream and a page take no further event.
-const CHUNK_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 const PAGE_BYTES: usize = 1 << 20;
 /// The longest token that is parsed.
 pub(crate) const TOKEN_BYTES: usize = 1 << 16;
@@ -234,6 +234,10 @@ async fn poll(mut events: impl EventSource, wait: Duration, limit: usize) -> Cal
         bytes += postcard::experimental::serialized_size(&watched.event).unwrap_or_default();
         page.push(watched);
         next = events.token();
+    }
+    // Clients take a short page for all that there is.
+    if page.len() < limit && bytes < PAGE_BYTES && events.is_cut_short() {
+        return Err(Code::Overloaded.because("the gateway has no memory for these events now; retry later"));
     }
     page.iter().for_each(|watched| record_lag(watched.event.at));
     let events = page.iter().map(EventDoc::from).collect();

@@ -13,7 +13,9 @@ use std::sync::{
 use metrics::Gauge;
 use tokio::sync::Semaphore;
 
-/// The limit of all sockets together.
+use crate::memory;
+
+/// The limit of all sockets together. Like the others, it is lower if the gateway has little [`memory`].
 const GATEWAY_BYTES: usize = 512 << 20;
 /// The limit of one socket.
 const SOCKET_BYTES: usize = 64 << 20;
@@ -27,6 +29,7 @@ const ARRIVING_BYTES: usize = 256 << 20;
 /// The memory that the sockets of a listener share.
 pub(crate) struct Budget {
     used: AtomicUsize,
+    limit: usize,
     ratio: Gauge,
     /// One permit for each byte of a large message that is arriving.
     pub(super) arriving: Arc<Semaphore>,
@@ -35,7 +38,8 @@ pub(crate) struct Budget {
 impl Budget {
     pub(crate) fn new() -> Arc<Budget> {
         let ratio = metrics::gauge!("wardlock_limit_used_ratio", "limit" => "socket_memory");
-        Arc::new(Budget { used: 0.into(), ratio, arriving: Arc::new(Semaphore::new(ARRIVING_BYTES)) })
+        let arriving = Arc::new(Semaphore::new(ARRIVING_BYTES.min(memory::share())));
+        Arc::new(Budget { used: 0.into(), limit: GATEWAY_BYTES.min(memory::share()), ratio, arriving })
     }
 }
 
@@ -69,8 +73,8 @@ impl Account {
     /// Charges the bytes if they are within the limits.
     pub(super) fn charge(&mut self, bytes: usize) -> Option<Charge> {
         let own = self.total.bytes + bytes;
-        let fits = own <= SOCKET_BYTES && self.budget.used.load(Relaxed) + bytes <= GATEWAY_BYTES;
-        (fits || own <= ALLOWANCE_BYTES).then(|| self.add(Charge { bytes, overdraft: 0 }))
+        let fits = own <= SOCKET_BYTES && self.budget.used.load(Relaxed) + bytes <= self.budget.limit;
+        (fits || own <= memory::per_connection(ALLOWANCE_BYTES)).then(|| self.add(Charge { bytes, overdraft: 0 }))
     }
 
     /// Charges the bytes, beyond the limits if necessary.
@@ -88,11 +92,11 @@ impl Account {
         self.total.bytes -= charge.bytes;
         self.total.overdraft -= charge.overdraft;
         let used = self.budget.used.fetch_sub(charge.bytes, Relaxed) - charge.bytes;
-        self.budget.ratio.set((used as f64 / GATEWAY_BYTES as f64).min(1.0));
+        self.budget.ratio.set((used as f64 / self.budget.limit as f64).min(1.0));
     }
 
     pub(super) fn is_overdrawn(&self) -> bool {
-        self.total.overdraft >= OVERDRAFT_BYTES
+        self.total.overdraft > 0 && self.total.overdraft >= memory::per_connection(OVERDRAFT_BYTES)
     }
 }
 

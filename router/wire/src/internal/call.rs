@@ -1,11 +1,11 @@
 //! The requests.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use wardlock_placement::{GroupId, Level, MapVersion, NodeId, Order, ReplicaId};
+use wardlock_placement::{GroupId, Level, MapVersion, NodeId, Order, ReplicaId, internal::Condition};
 use wardlock_protocol::{
-    Change, RangeEpoch, SessionId,
+    Change, Name, RangeEpoch, SessionId,
     internal::{Command, Query},
 };
 
@@ -90,6 +90,14 @@ pub enum Body {
     Delays,
     /// Asks the placement leader to raise the cluster version to the latest that it knows, which ends rollback.
     Finalize,
+    /// A node's measurements of itself, to each other node, about every second.
+    Condition(Condition),
+    /// Asks a node to pass a call on to this one, which the sender cannot reach.
+    Relay(NodeId, RelayCall),
+    /// A call that a node passes on, with its caller. Only nodes send it, and it is not passed on again.
+    Relayed(Box<RelayedPeer>, RelayCall),
+    /// The connection with this number, whose calls the sender has passed on, has ended. Only nodes send it.
+    RelayClosed(u64),
 }
 
 /// An operation on a shard.
@@ -157,6 +165,55 @@ pub enum ClientCall {
     Finalize,
 }
 
+/// A call on its way through another node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum RelayCall {
+    /// The caller's own call.
+    Own(Box<ClientCall>),
+    /// [`Body::For`].
+    For(Arc<Credential>, Box<ClientCall>),
+    /// [`Body::Finish`].
+    Finish(Arc<Credential>, Box<ClientCall>),
+}
+
+/// The caller of a relayed call, as its connection to the relaying node shows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelayedPeer {
+    /// The number of that connection on the relaying node.
+    pub connection: u64,
+    /// The node in its certificate, if it is a node.
+    pub node: Option<NodeId>,
+    /// A client's identity or the reason why it has none, and its address.
+    pub client: Option<(Result<Name, String>, Option<IpAddr>)>,
+}
+
+impl RelayCall {
+    /// `None` if this is no call of a client.
+    pub fn of(body: Body) -> Option<RelayCall> {
+        match body {
+            Body::For(credential, call) => Some(RelayCall::For(credential, call)),
+            Body::Finish(credential, call) => Some(RelayCall::Finish(credential, call)),
+            body => body.into_client_call().ok().map(RelayCall::Own),
+        }
+    }
+
+    /// The call itself.
+    pub fn call(&self) -> &ClientCall {
+        let (RelayCall::Own(call) | RelayCall::For(_, call) | RelayCall::Finish(_, call)) = self;
+        call
+    }
+}
+
+impl From<RelayCall> for Body {
+    fn from(call: RelayCall) -> Body {
+        match call {
+            RelayCall::Own(call) => Body::from(*call),
+            RelayCall::For(credential, call) => Body::For(credential, call),
+            RelayCall::Finish(credential, call) => Body::Finish(credential, call),
+        }
+    }
+}
+
 /// A node's memory budget and the sizes of its shards, from which each node works out how much the shards may grow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryReport {
@@ -189,6 +246,14 @@ impl From<ClientCall> for Body {
 impl Body {
     /// This call for the caller with this credential. Calls that have no caller stay as they are.
     pub fn on_behalf_of(self, credential: &Arc<Credential>) -> Body {
+        match self.into_client_call() {
+            Ok(call) => Body::For(credential.clone(), call),
+            Err(body) => body,
+        }
+    }
+
+    #[allow(clippy::result_large_err, reason = "it hands the argument back")]
+    fn into_client_call(self) -> Result<Box<ClientCall>, Body> {
         let call = match self {
             Body::Shard { group, epoch, timeout_ms, op } => ClientCall::Shard(group, epoch, timeout_ms, op),
             Body::Transfer { group, to } => ClientCall::Transfer(group, to),
@@ -210,9 +275,13 @@ impl Body {
             | Body::Memory(_)
             | Body::Findings(_)
             | Body::DialBack(_)
-            | Body::PolicySync(_) => return self,
+            | Body::Condition(_)
+            | Body::Relay(..)
+            | Body::Relayed(..)
+            | Body::RelayClosed(_)
+            | Body::PolicySync(_) => return Err(self),
         };
-        Body::For(credential.clone(), Box::new(call))
+        Ok(Box::new(call))
     }
 }
 
@@ -240,12 +309,14 @@ pub fn is_urgent(op: &Op) -> bool {
 
 /// The operation of a call to a shard, for whichever caller.
 pub fn operation(body: &Body) -> Option<&Op> {
-    match body {
-        Body::Shard { op, .. } => Some(op),
-        Body::For(_, call) | Body::Finish(_, call) => match &**call {
-            ClientCall::Shard(.., op) => Some(op),
-            _ => None,
-        },
+    let call = match body {
+        Body::Shard { op, .. } => return Some(op),
+        Body::For(_, call) | Body::Finish(_, call) => call,
+        Body::Relay(_, relayed) | Body::Relayed(_, relayed) => relayed.call(),
+        _ => return None,
+    };
+    match call {
+        ClientCall::Shard(.., op) => Some(op),
         _ => None,
     }
 }

@@ -244,6 +244,7 @@ pub(crate) fn write_refusal(refusal: Refusal, level: Level) -> Refusal {
         }
         Refusal::OverQuota(_) if !has_access => Refusal::Overloaded,
         Refusal::PolicyUnconfirmed if !has_access => Refusal::NoQuorum,
+        Refusal::Unreachable => Refusal::NoQuorum,
         Refusal::NotLeader { .. }
         | Refusal::NoQuorum
         | Refusal::StaleEpoch { .. }

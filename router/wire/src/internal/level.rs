@@ -32,7 +32,8 @@ impl Body {
             Body::PolicySync(_) => Level::ACCESS,
             Body::Health | Body::Findings(_) | Body::DialBack(_) | Body::Delays => Level::HEALTH,
             Body::Memory(_) => Level::BUDGET,
-            Body::Finalize => Level::EXTENSIBLE,
+            Body::Finalize | Body::Condition(_) | Body::RelayClosed(_) => Level::EXTENSIBLE,
+            Body::Relay(_, relayed) | Body::Relayed(_, relayed) => relayed.call().level().max(Level::EXTENSIBLE),
         }
     }
 }

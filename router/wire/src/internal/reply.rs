@@ -40,7 +40,7 @@ pub enum Response {
     Map(Option<ShardMap>),
     /// To [`Body::Status`].
     Status(Status),
-    /// To [`Body::Report`], [`Body::Presence`], [`Body::Transfer`], [`Body::Findings`] and [`Body::Memory`].
+    /// To [`Body::Report`], [`Body::Presence`], [`Body::Transfer`], [`Body::Findings`], and the other notices.
     Done,
     /// To [`Body::Confirm`], one for each claim, in order.
     Confirmed(Vec<Standing>),
@@ -188,4 +188,7 @@ pub enum Refusal {
         /// The memory of the replica's node.
         memory_mib: u64,
     },
+    /// A call was not passed on, because the node does not reach its destination either.
+    #[error("no other node reaches it either")]
+    Unreachable,
 }

@@ -181,6 +181,11 @@ fn leaderships(observed: &Observations, diagnosis: &mut Diagnosis) {
     if leads <= fair + fair / 2 + 1 {
         return diagnosis.fine.push(of_answering(observed, "leaders are balanced"));
     }
+    // The planner keeps leaderships away from a node in trouble on purpose.
+    let mut known = diagnosis.findings.iter().chain(&diagnosis.notes);
+    if known.any(|finding| reported::NODE_HEALTH.contains(&finding.code.as_str())) {
+        return;
+    }
     diagnosis.wrong(
         "leaders-bunched",
         format!("node {node} leads {leads} of {led} groups"),

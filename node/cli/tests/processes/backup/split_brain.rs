@@ -29,7 +29,7 @@ fn assert_refuses(fleet: &Fleet, node: u16) {
     let opened = exchange(fleet.base + node, "POST", "/api/v1/sessions", br#"{"clientId":"c"}"#, &headers).unwrap();
     assert!(matches!(opened.status, 503 | 504), "{opened:?}");
     let ready = exchange(fleet.base + node, "GET", "/readyz", b"", &[]).unwrap();
-    assert!(ready.status == 503 && ready.body.contains("empty data directories"), "{ready:?}");
+    assert!(ready.status == 503 && ready.body.contains("data directories aside"), "{ready:?}");
 }
 
 /// Starts the new clusters in `new1` to `new3`, and repairs that as the finding says.

@@ -95,6 +95,8 @@ impl Fleet {
         let child = self
             .command(words)
             .envs(SLOW_RAFT)
+            // Machines with four cores run workers by default, so every other node does here.
+            .envs(node.is_multiple_of(2).then_some(("WARDLOCK_THREADS", "2")))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)

@@ -16,7 +16,6 @@ use std::{
 use futures_util::future::join_all;
 use redb::StorageBackend;
 use tokio::{sync::watch, time::Instant};
-use wardlock_link::wakeups::batched;
 
 use super::{
     super::{journal::MAX_UNSYNCED, queue::Queue},
@@ -87,10 +86,10 @@ impl LogWriter {
         let named = || thread::Builder::new().name("wardlock-log".into());
         let files = std::mem::take(&mut self.sync_files);
         named().spawn(move || {
-            let Some((first, others)) = files.split_first() else { return runtime.block_on(batched(self.run())) };
+            let Some((first, others)) = files.split_first() else { return runtime.block_on(self.run()) };
             let pipeline = Pipeline::new(self, files.len());
             let work = |worker, file: &File| {
-                runtime.handle().block_on(batched(pipeline.work(worker, file)));
+                runtime.handle().block_on(pipeline.work(worker, file));
             };
             thread::scope(|scope| {
                 for (worker, file) in (1..).zip(others) {
@@ -128,12 +127,15 @@ impl Pipeline {
         let fsync = metrics::histogram!("wardlock_log_fsync_duration_seconds");
         let batch_entries = metrics::histogram!("wardlock_log_batch_entries");
         let (queue, mut depth) = (locked(&self.writer).queue.clone(), self.depth.subscribe());
+        let counters = Arc::clone(&locked(&self.writer).counters);
         while depth.wait_for(|depth| worker < *depth).await.is_ok() && queue.wait().await {
             // Groups that are about to append get a turn first. On a shared thread this makes the batch larger.
             tokio::task::yield_now().await;
             let started = Instant::now();
+            locked(&counters.timings).begin_commit(worker, started);
             device.before_commit(&queue).await;
             let committed = self.commit(device).await;
+            locked(&counters.timings).end_commit(worker, matches!(committed, Ok(Some(_))), Instant::now());
             if let Ok(Some(entries)) = committed {
                 fsync.record(started.elapsed().as_secs_f64());
                 batch_entries.record(entries as f64);
@@ -154,8 +156,9 @@ impl Pipeline {
             device.sync().await.map_err(WriteError::Journal)?;
             let (took, mut writer) = (began.elapsed(), locked(&self.writer));
             writer.synced(row, took);
+            locked(&writer.counters.timings).synced(took, began + took);
             // A busy CPU or a queue at the disk lengthens some syncs, and overlapping would help with neither.
-            let shortest = locked(&writer.counters.syncs).iter().min().copied().unwrap_or_default();
+            let shortest = locked(&writer.counters.timings).shortest_sync(began + took);
             let depth = (shortest.div_duration_f64(SYNC_INTERVAL) as usize).clamp(1, self.workers);
             writer.flushes_concurrently = depth > 1;
             self.depth.send_if_modified(|known| std::mem::replace(known, depth) < depth);

@@ -56,6 +56,12 @@ pub trait EventSource: Send + 'static {
 
     /// The token after the last event that was returned.
     fn token(&mut self) -> WatchToken;
+
+    /// Whether events that existed at the opening are not ready at once, for lack of memory.
+    #[doc(hidden)]
+    fn is_cut_short(&self) -> bool {
+        false
+    }
 }
 
 impl EventSource for Watch {
@@ -65,5 +71,9 @@ impl EventSource for Watch {
 
     fn token(&mut self) -> WatchToken {
         Watch::token(self)
+    }
+
+    fn is_cut_short(&self) -> bool {
+        self.is_cut_short
     }
 }

@@ -5,6 +5,7 @@
 //! | answer | next |
 //! |---|---|
 //! | not the leader, with a hint | the hinted node, at once |
+//! | no connection | the same node through another one, at once |
 //! | no leader, no quorum, stopping, not sent, no answer | the next replica, after a short pause |
 //! | a newer map exists | fetch that map, then send again |
 //! | overloaded | the leader, after a backoff and within the [budget](super::retry_budget) |
@@ -43,7 +44,7 @@ use wardlock_link::{
 use wardlock_placement::{GroupId, MapVersion, NodeId};
 use wardlock_wire::{
     Lane,
-    internal::{Body, Refusal, Response},
+    internal::{Body, Refusal, RelayCall, Response},
 };
 
 use super::{
@@ -66,6 +67,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The first and the longest backoff of a new write after "overloaded". Without a budget, other calls get the longest.
 const OVERLOAD_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// A new client waits this long for its own connections before it calls through other nodes.
+const FIRST_DIAL: Duration = Duration::from_millis(200);
 /// The granularity of timers, with a margin.
 const TICK: Duration = Duration::from_millis(12);
 
@@ -78,6 +81,8 @@ struct Attempt {
     until: Instant,
     sent: Option<BootTime>,
     reply: PendingReply,
+    /// The reason why the call was not sent directly, if it goes through another node.
+    detour: Option<Box<CallError>>,
 }
 
 impl Attempt {
@@ -87,7 +92,10 @@ impl Attempt {
         if let (Some(Ok(_)), Some(group)) = (&answered, self.routes.group(self.group)) {
             group.set_leader(self.node);
         }
-        Poll::Ready(answered)
+        match (answered, self.detour.take()) {
+            (Some(Err(CallError::Refused(Refusal::Unreachable))), Some(not_sent)) => Poll::Ready(Some(Err(*not_sent))),
+            (answered, _) => Poll::Ready(answered),
+        }
     }
 }
 
@@ -202,8 +210,33 @@ impl ShardRouter {
         // It must not queue behind a flood of other calls.
         let lane = if request.is_keep_alive() { Lane::Urgent } else { Lane::Client };
         let body = request.address(group, epoch, deadline.saturating_duration_since(began));
-        let reply = self.dialer.send_borrowed(node, lane, body);
-        Some(Attempt { routes, group, node, began, until, sent, reply })
+        let mut reply = self.dialer.send_borrowed(node, lane, body);
+        let mut detour = None;
+        if let Some(error @ CallError::NotSent(_)) = reply.failure()
+            && let Some(relayed) = self.relay(&routes, node, lane, body)
+        {
+            detour = Some(Box::new(error.clone()));
+            reply = relayed;
+        }
+        Some(Attempt { routes, group, node, began, until, sent, reply, detour })
+    }
+
+    /// Sends a call through a random other node, if there is no connection to `to`.
+    fn relay(&self, routes: &RouteTable, to: NodeId, lane: Lane, body: &Body) -> Option<PendingReply> {
+        if self.dialing_since.get()?.elapsed() < FIRST_DIAL {
+            return None;
+        }
+        // A full queue is no broken link, and a node that has rejected this client must not get its calls anyway.
+        if self.dialer.connected().contains(&to) || self.dialer.rejection(to).is_some() {
+            return None;
+        }
+        let body = Body::Relay(to, RelayCall::of(body.clone())?);
+        let home = self.home.get().map(|(node, _)| node);
+        let mut others = Vec::from_iter(routes.map().nodes.keys().filter(|node| **node != to && Some(*node) != home));
+        let first = random::within(0..others.len().max(1));
+        others.rotate_left(first);
+        let mut replies = others.into_iter().map(|node| self.dialer.send_borrowed(*node, lane, &body));
+        replies.find(|reply| reply.failure().is_none())
     }
 
     /// A closed client still cancels, releases and ends its sessions.
@@ -393,7 +426,9 @@ impl RetryState {
             Refusal::TooStale => (Error::TooStale, RetryAction::Other),
             // The node already waited for the transaction, or will wait now.
             refusal @ Refusal::Locked => (Error::unavailable(refusal.to_string()), RetryAction::Hint(node)),
-            refusal @ Refusal::PolicyUnconfirmed => (Error::unavailable(refusal.to_string()), RetryAction::Other),
+            refusal @ (Refusal::PolicyUnconfirmed | Refusal::Unreachable) => {
+                (Error::unavailable(refusal.to_string()), RetryAction::Other)
+            }
             refusal @ (Refusal::DiskFull
             | Refusal::NotAllowed(_)
             | Refusal::Malformed(_)

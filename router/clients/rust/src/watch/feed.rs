@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use wardlock_link::random;
 use wardlock_placement::GroupId;
 use wardlock_protocol::{
-    Event, EventPage, NoEvents, Pattern, Revision,
+    EventPage, NoEvents, Pattern, Revision,
     internal::{Answer, Query},
     limits,
 };
@@ -26,7 +26,7 @@ use wardlock_wire::internal::{Op, Response};
 
 use super::{
     WatchToken,
-    queue::{FeedMode, Queue},
+    queue::{FeedMode, Queue, SharedEvent},
 };
 use crate::{
     routing::{
@@ -178,7 +178,7 @@ impl Feed {
     async fn deliver(&self, page: EventPage) {
         let mut delivered = 0;
         for event in page.events {
-            delivered += self.lock().deliver(&Arc::new(event));
+            delivered += self.lock().deliver(&SharedEvent::new(event));
             if delivered >= DELIVERIES {
                 delivered = 0;
                 tokio::task::yield_now().await;
@@ -223,7 +223,8 @@ impl FeedState {
     }
 
     /// Delivers an event to all matching watches, and returns their number.
-    fn deliver(&mut self, event: &Arc<Event>) -> usize {
+    fn deliver(&mut self, shared: &Arc<SharedEvent>) -> usize {
+        let event = &shared.event;
         let ids: Vec<u64> = self.by_pattern.matching(&event.key).collect();
         for id in &ids {
             let Some(entry) = self.watches.get_mut(id).filter(|entry| entry.live) else { continue };
@@ -231,7 +232,7 @@ impl FeedState {
                 continue;
             }
             entry.last = event.revision;
-            if !entry.queue.push(entry.part, event, self.position) {
+            if !entry.queue.push(entry.part, shared, self.position) {
                 self.remove(*id);
             }
         }

@@ -8,9 +8,26 @@ use std::{
 use tokio::sync::Notify;
 use wardlock_protocol::{Event, Revision};
 
+use super::backlog::{self, Charge};
+
 /// The most events in the queue. A watch beyond that is disconnected from its feeds, and reads the rest from the shards
 /// when it gets there.
 const EVENTS: usize = 512;
+
+/// An event that several queues share, and that counts once.
+#[derive(Debug)]
+pub(super) struct SharedEvent {
+    pub(super) event: Arc<Event>,
+    charge: Charge,
+}
+
+impl SharedEvent {
+    pub(super) fn new(event: Event) -> Arc<SharedEvent> {
+        let mut charge = Charge::default();
+        charge.add(backlog::bytes_with_value(&event));
+        Arc::new(SharedEvent { event: Arc::new(event), charge })
+    }
+}
 
 /// The events that feeds have delivered and the watch has not taken yet.
 #[derive(Debug)]
@@ -22,12 +39,13 @@ pub(super) struct Queue {
 #[derive(Debug)]
 pub(super) struct Parts {
     count: usize,
+    bytes: usize,
     parts: Vec<Part>,
 }
 
 #[derive(Debug)]
 struct Part {
-    events: VecDeque<Arc<Event>>,
+    events: VecDeque<Arc<SharedEvent>>,
     mode: FeedMode,
     /// The queue has every event after this revision.
     from: Revision,
@@ -62,7 +80,7 @@ impl Queue {
     pub(super) fn new(parts: usize) -> Queue {
         let (from, upto) = (Revision(0), Revision(0));
         let part = || Part { events: VecDeque::new(), mode: FeedMode::Detached, from, upto };
-        let parts = Parts { count: 0, parts: (0..parts).map(|_| part()).collect() };
+        let parts = Parts { count: 0, bytes: 0, parts: (0..parts).map(|_| part()).collect() };
         Queue { parts: Mutex::new(parts), wake: Notify::new() }
     }
 
@@ -72,11 +90,12 @@ impl Queue {
 
     /// Adds an event. If the queue is full, disconnects the part and returns false. Every event before this one, up to
     /// `before`, has been delivered.
-    pub(super) fn push(&self, part: usize, event: &Arc<Event>, before: Revision) -> bool {
+    pub(super) fn push(&self, part: usize, event: &Arc<SharedEvent>, before: Revision) -> bool {
         let mut parts = self.lock();
-        let fits = parts.count < EVENTS;
+        let fits = parts.count < EVENTS && backlog::ration().is_none_or(|ration| parts.bytes <= ration);
         if fits {
             parts.count += 1;
+            parts.bytes += event.charge.bytes();
             parts.parts[part].events.push_back(Arc::clone(event));
         } else {
             (parts.parts[part].mode, parts.parts[part].upto) = (FeedMode::Detached, before);
@@ -112,8 +131,9 @@ impl Parts {
     }
 
     pub(super) fn pop(&mut self, part: usize) -> Option<Arc<Event>> {
-        let event = self.parts[part].events.pop_front()?;
+        let shared = self.parts[part].events.pop_front()?;
         self.count -= 1;
-        Some(event)
+        self.bytes -= shared.charge.bytes();
+        Some(Arc::clone(&shared.event))
     }
 }

@@ -8,7 +8,9 @@ use wardlock_wire::Finding;
 use crate::cli::doctor::diagnosis::{Diagnosis, Observations, list, nodes_named};
 
 /// The codes of findings that need no action now.
-const NOTES: [&str; 1] = ["old-ca-in-use"];
+const NOTES: [&str; 2] = ["old-ca-in-use", "node-recovering"];
+/// The codes of the placement leader's findings about other nodes. They name their node themselves.
+pub(super) const NODE_HEALTH: [&str; 3] = ["node-slow", "node-unstable", "node-recovering"];
 
 pub(super) fn findings(Observations { survey, .. }: &Observations, diagnosis: &mut Diagnosis) {
     let mut of_nodes: BTreeMap<&Finding, BTreeSet<NodeId>> = BTreeMap::new();
@@ -31,7 +33,10 @@ pub(super) fn findings(Observations { survey, .. }: &Observations, diagnosis: &m
     }
     let of_nodes = of_nodes.into_iter().map(|(finding, nodes)| (nodes_named(&nodes), finding));
     for (who, finding) in of_nodes.chain(of_routers.into_iter().map(|((name, ..), found)| (name.clone(), found))) {
-        let finding = Finding { what: format!("{who}: {}", finding.what), ..finding.clone() };
+        let finding = match NODE_HEALTH.contains(&finding.code.as_str()) && !who.starts_with("router") {
+            true => finding.clone(),
+            false => Finding { what: format!("{who}: {}", finding.what), ..finding.clone() },
+        };
         match NOTES.contains(&finding.code.as_str()) {
             true => diagnosis.notes.push(finding),
             false => diagnosis.findings.push(finding),

@@ -1,0 +1,196 @@
+//! Measures this node, exchanges the results with the other nodes, and keeps the [`HealthRecord`] of all.
+//!
+//! The timeouts of the replicas follow the latency that is found here. The planner and `wardlock doctor` read the record.
+
+mod findings;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep_until};
+use wardlock_link::{internal::CallError, random};
+use wardlock_placement::{
+    Level, MapVersion, NodeId,
+    internal::{Condition, HealthRecord, Thresholds},
+};
+use wardlock_wire::{Lane, internal::Body};
+
+pub(super) use self::findings::findings;
+use super::{Parts, context::Context};
+use crate::{disk::locked, raft::timeouts::Latency};
+
+/// How often a node reports.
+const PERIOD: Duration = Duration::from_secs(1);
+/// The bounds of a sleep whose late end shows a stall. It is random, because a CPU quota has a fixed period.
+const NAP_MIN: Duration = Duration::from_millis(50);
+const NAP_MAX: Duration = Duration::from_millis(150);
+/// The number of round trips that are kept for each node.
+const ROUND_TRIPS: usize = 8;
+/// How long a round trip may take, and how long those of a silent node count.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// The knowledge about all nodes.
+pub(super) struct Conditions(Mutex<Known>);
+
+struct Known {
+    record: HealthRecord,
+    own: Condition,
+    links: BTreeMap<NodeId, Link>,
+    was_cut_off: bool,
+}
+
+#[derive(Default)]
+struct Link {
+    /// The newest first.
+    round_trips: VecDeque<Duration>,
+    answered: Option<Instant>,
+    /// Whether the last report had no answer.
+    has_failed: bool,
+    is_waiting: bool,
+}
+
+impl Link {
+    fn is_fresh(&self) -> bool {
+        self.answered.is_some_and(|at| at.elapsed() < SILENCE)
+    }
+
+    /// The second longest round trip, so that a single pause of either node does not lengthen the timeouts.
+    fn usual_maximum(&self) -> Option<Duration> {
+        let mut times = Vec::from_iter(self.round_trips.iter().copied());
+        times.sort_unstable();
+        times.get(times.len().saturating_sub(2)).copied()
+    }
+}
+
+impl Known {
+    /// The last round trip within which this node had a majority of the nodes that answer.
+    fn majority_round_trip(&self) -> Duration {
+        let last = self.links.values().filter(|link| link.is_fresh()).filter_map(|link| link.round_trips.front());
+        let mut times = Vec::from_iter(last.copied());
+        times.sort_unstable();
+        times.get(times.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+    }
+
+    fn latency(&self, now: Duration) -> Latency {
+        let round_trip = self.links.values().filter(|link| link.is_fresh()).filter_map(Link::usual_maximum).max();
+        Latency { round_trip: round_trip.unwrap_or_default(), fsync: self.record.longest_fsync(now) }
+    }
+}
+
+impl Conditions {
+    pub(super) fn new(parts: &Parts) -> Conditions {
+        // Operators of slow machines raise the heartbeat, and the thresholds with it.
+        let heartbeat = parts.timing.heartbeat;
+        let thresholds = Thresholds { stall: heartbeat / 3, latency: heartbeat * 2 / 3, hold: parts.goal.rest };
+        Conditions(Mutex::new(Known {
+            record: HealthRecord::new(thresholds),
+            own: Condition { epoch: random::any(), ..Condition::default() },
+            links: BTreeMap::new(),
+            was_cut_off: false,
+        }))
+    }
+}
+
+/// The nodes that should lead nothing.
+pub(super) fn avoided(cx: &Context) -> BTreeSet<NodeId> {
+    let troubles = locked(&cx.conditions.0).record.troubles(cx.parts.clock.now());
+    troubles.into_iter().filter(|(_, trouble)| trouble.is_avoided).map(|(node, _)| node).collect()
+}
+
+/// Takes the report of a node.
+pub(super) fn take_report(cx: &Context, node: NodeId, condition: Condition) {
+    let now = cx.parts.clock.now();
+    let mut known = locked(&cx.conditions.0);
+    known.record.note(node, condition, now);
+    cx.contacts.set_latency(known.latency(now));
+}
+
+/// Tells the other nodes that the next start of this one is no sign of trouble.
+pub(super) fn announce_stop(cx: &Context) {
+    let mut known = locked(&cx.conditions.0);
+    known.own.is_stopping = true;
+    for node in known.links.keys() {
+        drop(cx.parts.transport.send(*node, Lane::Urgent, report(cx, *node, known.own)));
+    }
+}
+
+/// Measures and reports until the host stops.
+pub(super) async fn run(cx: Arc<Context>) {
+    let mut stall = Duration::ZERO;
+    loop {
+        let mut peers = cx.placement_nodes();
+        peers.extend(cx.map().nodes.keys());
+        peers.remove(&cx.parts.node);
+        let condition = measure(&cx, &peers, stall);
+        take_report(&cx, cx.parts.node, condition);
+        for node in peers {
+            if !std::mem::replace(&mut locked(&cx.conditions.0).links.entry(node).or_default().is_waiting, true) {
+                cx.spawn(send(Arc::clone(&cx), node, condition));
+            }
+        }
+        stall = longest_stall().await;
+    }
+}
+
+/// Watches the thread for one period.
+async fn longest_stall() -> Duration {
+    let end = Instant::now() + PERIOD;
+    let mut longest = Duration::ZERO;
+    while Instant::now() < end {
+        let due = end.min(Instant::now() + random::within(NAP_MIN..NAP_MAX));
+        sleep_until(due).await;
+        longest = longest.max(due.elapsed());
+    }
+    longest
+}
+
+fn measure(cx: &Context, peers: &BTreeSet<NodeId>, stall: Duration) -> Condition {
+    let has_lost_quorum = cx.groups.iter().any(|group| group.raft.has_lost_quorum());
+    let mut known = locked(&cx.conditions.0);
+    known.record.retain(|node| node == cx.parts.node || peers.contains(&node));
+    known.links.retain(|node, _| peers.contains(node));
+    let has_lost_peers = !known.links.is_empty() && known.links.values().all(|link| link.has_failed);
+    let is_cut_off = has_lost_quorum || has_lost_peers;
+    let was_cut_off = std::mem::replace(&mut known.was_cut_off, is_cut_off);
+    if !was_cut_off && (is_cut_off || stall > cx.timeouts().lease()) {
+        known.own.epoch = random::any();
+    }
+    known.own = Condition {
+        stall,
+        fsync: cx.parts.log.commit_time(),
+        round_trip: known.majority_round_trip(),
+        is_disk_low: (cx.parts.disk_low)(),
+        ..known.own
+    };
+    known.own
+}
+
+/// A node of an earlier release gets a call that only measures the round trip.
+fn report(cx: &Context, node: NodeId, condition: Condition) -> Body {
+    match cx.parts.transport.level(node) >= Some(Level::EXTENSIBLE) {
+        true => Body::Condition(condition),
+        false => Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 },
+    }
+}
+
+async fn send(cx: Arc<Context>, node: NodeId, condition: Condition) {
+    let sent = Instant::now();
+    let reply = cx.parts.transport.send(node, Lane::Urgent, report(&cx, node, condition));
+    let was_sent = reply.failure().is_none();
+    let answer = tokio::time::timeout(SILENCE, reply).await;
+    let mut known = locked(&cx.conditions.0);
+    let link = known.links.entry(node).or_default();
+    link.is_waiting = false;
+    let is_answered = was_sent && matches!(answer, Ok(Ok(_) | Err(CallError::Refused(_))));
+    // A node that has never answered is still starting.
+    link.has_failed = !is_answered && link.answered.is_some();
+    if is_answered {
+        link.round_trips.truncate(if link.is_fresh() { ROUND_TRIPS - 1 } else { 0 });
+        link.round_trips.push_front(sent.elapsed());
+        link.answered = Some(Instant::now());
+        cx.contacts.set_latency(known.latency(cx.parts.clock.now()));
+    }
+}

@@ -1,0 +1,123 @@
+//! Reads the events that a watch has missed from a shard.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use wardlock_placement::GroupId;
+use wardlock_protocol::internal::*;
+use wardlock_wire::internal::{Op, Response};
+
+use super::backlog::{self, Charge, bytes_with_value};
+use crate::{
+    Error,
+    routing::{ShardRouter, request::ShardRequest, unpack::unexpected},
+};
+
+/// The timeout of one read of missed events.
+pub(super) const READING: Duration = Duration::from_secs(5);
+/// The maximum number of events in one read.
+const EVENTS: usize = 256;
+
+/// Events that were read and are not delivered yet.
+pub(super) struct Page {
+    pub(super) events: VecDeque<Event>,
+    /// The revision up to which the page is complete.
+    pub(super) upto: Revision,
+    /// Whether there may be more to read.
+    pub(super) has_more: bool,
+    charge: Charge,
+}
+
+impl Page {
+    pub(super) fn empty(upto: Revision) -> Page {
+        Page { events: VecDeque::new(), upto, has_more: false, charge: Charge::default() }
+    }
+
+    /// Whether it has fewer events than it would have with enough memory.
+    pub(super) fn is_cut_short(&self) -> bool {
+        self.has_more && self.events.len() < EVENTS
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Event> {
+        let event = self.events.pop_front()?;
+        if self.events.is_empty() {
+            self.events = VecDeque::new();
+            self.charge = Charge::default();
+        }
+        Some(event)
+    }
+}
+
+/// The size of a page.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Size {
+    /// As large as memory allows. If that becomes short during the read, the page may be empty.
+    Speculative,
+    /// The same, but with at least one event if there is any.
+    Needed,
+}
+
+/// Reads up to [`EVENTS`] events of a shard. Unless it is cut short, a shorter page has all that there are, which the
+/// caches of a gateway's clients rely on for their age. So if a response may have ended at its limit of bytes, the rest
+/// is read, too.
+pub(super) async fn read(
+    router: &Arc<ShardRouter>,
+    group: GroupId,
+    after: Revision,
+    patterns: &Arc<[Pattern]>,
+    size: Size,
+    timeout: Duration,
+) -> Result<Result<Page, NoEvents>, Error> {
+    let mut page = Page::empty(after);
+    loop {
+        let most = backlog::ration().map_or(EVENTS, |bytes| (bytes / limits::EVENT_VALUE_BYTES).clamp(1, EVENTS));
+        page.has_more = page.events.len() >= most;
+        if page.has_more {
+            return Ok(Ok(page));
+        }
+        let limit = most - page.events.len();
+        let query = Query::Events { after: page.upto, patterns: patterns.to_vec(), limit: limit as u32 };
+        let read = match router.run(ShardRequest::op_for(group, Op::Read(query)), timeout).await?.response {
+            Response::Answer(Answer::Events(Ok(read))) => read,
+            // The events before a gap come first, and the next read reports it.
+            Response::Answer(Answer::Events(Err(_))) if !page.events.is_empty() => return Ok(Ok(page)),
+            Response::Answer(Answer::Events(Err(gap))) => return Ok(Err(gap)),
+            other => return Err(unexpected(&other)),
+        };
+        if size == Size::Speculative && !read.events.is_empty() && backlog::ration().is_some() {
+            page.has_more = true;
+            return Ok(Ok(page));
+        }
+        let bytes = read.events.iter().map(bytes_with_value).sum();
+        page.has_more = read.events.len() >= limit;
+        page.charge.add(bytes);
+        page.events.extend(read.events);
+        page.upto = read.upto;
+        if page.has_more || bytes <= limits::ANSWER_BYTES / 2 {
+            return Ok(Ok(page));
+        }
+    }
+}
+
+/// Reads the events of one shard from a revision up to the current one. Returns `None` if there is a gap.
+pub(super) async fn read_until_now(
+    router: &Arc<ShardRouter>,
+    group: GroupId,
+    mut after: Revision,
+    patterns: &Arc<[Pattern]>,
+) -> Result<Option<Vec<Event>>, Error> {
+    let read_after = |after| read(router, group, after, patterns, Size::Needed, READING);
+    // A page does not say whether it is the last, so the end must be known in advance.
+    let Err(NoEvents::Ahead { now }) = read_after(Revision(u64::MAX)).await? else {
+        return Ok(None);
+    };
+    if after > now {
+        return Ok(None);
+    }
+    let mut events = Vec::new();
+    while after < now {
+        let Ok(page) = read_after(after).await? else { return Ok(None) };
+        events.extend(page.events);
+        after = page.upto;
+    }
+    Ok(Some(events))
+}
