@@ -26,6 +26,8 @@ const CLIENT: u64 = 1 << 21;
 const ADAPT: (Duration, u32) = (Duration::from_secs(5), 20);
 /// The same for one acquire with its release, afterwards. The fixed part has room for a failover.
 const PAIR: (Duration, u32) = (Duration::from_secs(2), 8);
+/// The same for the session's TTL, whose fixed part is the default.
+const TTL: (Duration, u32) = (Duration::from_secs(10), 10);
 /// The pause between two acquires of one lock.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -132,7 +134,8 @@ impl Gray {
     async fn check_progress(&self, client: &Client, names: &[String], length: Duration, run_log: &RunLog) -> Verdict {
         let adapt = ADAPT.0 + ADAPT.1 * self.delay();
         let limit = PAIR.0 + PAIR.1 * self.delay();
-        let (session, ()) = join(timeout(adapt, first_use(client, names, run_log)), sleep(adapt)).await;
+        let ttl = TTL.0 + TTL.1 * self.delay();
+        let (session, ()) = join(timeout(adapt, first_use(client, names, ttl, run_log)), sleep(adapt)).await;
         let session = session.map_err(|_| format!("a new session has not used every shard after {adapt:?}"))?;
         let until = Instant::now() + length;
         let work = async |name: &String| {
@@ -224,10 +227,11 @@ fn names(cluster: &Cluster) -> Vec<String> {
     map.shards().filter_map(|(shard, ..)| name_in(shard)).collect()
 }
 
-/// Opens a session with the default settings, and uses each name once. Any failure is retried.
-async fn first_use(client: &Client, names: &[String], run_log: &RunLog) -> Session {
+/// Opens a session, and uses each name once. Any failure is retried.
+async fn first_use(client: &Client, names: &[String], ttl: Duration, run_log: &RunLog) -> Session {
     let attempt = async || {
-        let session = client.session("gray").open().await.map_err(|error| format!("no session opens: {error}"))?;
+        let session =
+            client.session("gray").ttl(ttl).open().await.map_err(|error| format!("no session opens: {error}"))?;
         join_all(names.iter().map(|name| pair(&session, name))).await.into_iter().collect::<Verdict>()?;
         Ok::<_, String>(session)
     };
@@ -240,7 +244,13 @@ async fn first_use(client: &Client, names: &[String], run_log: &RunLog) -> Sessi
     }
 }
 
+/// The callers have the time limits.
 async fn pair(session: &Session, name: &str) -> Verdict {
-    let guard = session.lock(name).acquire().await.map_err(|error| format!("{name} is not acquired: {error}"))?;
+    let guard = session
+        .lock(name)
+        .timeout(Duration::from_secs(60))
+        .acquire()
+        .await
+        .map_err(|error| format!("{name} is not acquired: {error}"))?;
     guard.release().await.map_err(|error| format!("{name} is not released: {error}"))
 }

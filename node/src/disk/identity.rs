@@ -72,8 +72,8 @@ pub enum ClaimError {
     /// Its log is gone.
     #[error(
         "{} was used by node {node} of cluster {cluster:?}, but its log is missing or empty: the node must not start \
-         without its votes. Move the directory aside: the node then gets new replicas from the others, if a majority of \
-         them has its data. If a restore or a recovery into it was interrupted, run that again instead",
+         without its votes. Move the directory aside: the node then gets new replicas from the others, if a majority \
+         of them has its data. If a restore or a recovery into it was interrupted, run that again instead",
         path.display()
     )]
     LogMissing {

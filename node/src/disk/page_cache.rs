@@ -1,9 +1,9 @@
 //! Makes a file on the disk equal to what a process reads from it.
 //!
 //! After a failed fsync, Linux keeps the pages in its cache and marks them as clean. The next process reads and trusts
-//! them, but no later fsync writes them, so the file is corrupt after the next reboot (Rebello et al., "Can Applications
-//! Recover from fsync Failures?", USENIX ATC 2020). A process cannot know whether that has happened. So each start
-//! compares the cache with the disk, and writes the pages that differ again.
+//! them, but no later fsync writes them, so the file is corrupt after the next reboot (Rebello et al., "Can
+//! Applications Recover from fsync Failures?", USENIX ATC 2020). A process cannot know whether that has happened. So
+//! each start compares the cache with the disk, and writes the pages that differ again.
 
 use std::{
     fs::File,

@@ -4,8 +4,8 @@
 //! 1. A group whose log has not grown gets no snapshot.
 //! 2. The groups share the memory for their logs, by the sizes of their snapshots. A group gets a snapshot when its
 //!    share is half full. Below the snapshot at most an eighth of the share stays, for followers that lag. If snapshots
-//!    are slower than the writes, [`Group::is_log_full`] stops those. Such a group is overdue whatever its share is, and
-//!    keeps few entries for followers, so the stop ends.
+//!    are slower than the writes, [`Group::is_log_full`] stops those. Such a group is overdue whatever its share is,
+//!    and keeps few entries for followers, so the stop ends.
 //! 3. A group whose snapshot fails or takes long is left out for a while, so that the others get theirs.
 //! 4. While no snapshot is overdue, there is one for each period. Groups under the same load are due at the same time,
 //!    and this spreads them.

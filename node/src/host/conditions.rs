@@ -1,6 +1,7 @@
 //! Measures this node, exchanges the results with the other nodes, and keeps the [`HealthRecord`] of all.
 //!
-//! The timeouts of the replicas follow the latency that is found here. The planner and `wardlock doctor` read the record.
+//! The timeouts of the replicas follow the latency that is found here. The planner and `wardlock doctor` read the
+//! record.
 
 mod findings;
 

@@ -82,7 +82,8 @@ impl Host {
         {
             return reply.answer(answer);
         }
-        // The map says where the nodes are, and whether there is a policy. A relayed call is checked at its destination.
+        // The map says where the nodes are, and whether there is a policy. A relayed call is checked at its
+        // destination.
         let caller = if matches!(body, Body::Map { .. } | Body::Relay(..)) {
             Ok(None)
         } else {

@@ -64,7 +64,8 @@ impl Relay {
     pub(super) fn pass_on(&self, peer: &Peer, to: NodeId, call: RelayCall, reply: Replier) {
         let (timeout, calls) = match call.call() {
             ClientCall::Shard(group, _, timeout_ms, op) => {
-                // A call to a leader that has just died would wait for the end of its connection, and miss the next leader.
+                // A call to a leader that has just died would wait for the end of its connection, and miss the next
+                // leader.
                 let leads = |group: Group| {
                     group.raft.leader(self.cx.timeouts().lease()).and_then(|it| group.raft.node_of(it)) == Some(to)
                 };

@@ -26,8 +26,8 @@ const ANSWERED: u32 = 2;
 /// How many heartbeats long an operator's choice may take to become fit.
 const TIMEOUT: u32 = 3;
 
-/// Where the committed logs of the groups that this node leads ended at its last two heartbeats. The entries behind that
-/// may be on their way for much longer, if all disks or links are slow.
+/// Where the committed logs of the groups that this node leads ended at its last two heartbeats. The entries behind
+/// that may be on their way for much longer, if all disks or links are slow.
 #[derive(Debug, Default)]
 struct Ends {
     last: BTreeMap<GroupId, u64>,
@@ -74,8 +74,8 @@ impl fmt::Display for Unfit {
     }
 }
 
-/// Whether a voter can take over at once. `ended` is where the committed log ended a heartbeat ago. Returns the last entry that
-/// the voter has.
+/// Whether a voter can take over at once. `ended` is where the committed log ended a heartbeat ago. Returns the last
+/// entry that the voter has.
 fn judge(voter: &Voter, ended: Option<u64>, heartbeat: Duration) -> Result<u64, Unfit> {
     let matched = voter.matched.unwrap_or(0);
     match ended {

@@ -131,14 +131,15 @@ impl Rules {
                     "no client is served, because {foreign} of the {} peers belong to other clusters",
                     self.peers.len()
                 ),
-                "keep the data of one cluster; stop all other nodes, move their data directories aside, and start them again",
+                "keep the data of one cluster; stop all other nodes, move their data directories aside, and start \
+                 them again",
             )
         } else if is_waiting {
             let awaited = if self.peers.len() > 1 { "a majority of `peers`" } else { "another node" };
             (
                 format!("the restored or recovered cluster serves no client until {awaited} has joined it"),
-                "move the other nodes' data directories aside, and start them; if they are permanently lost, remove them from \
-                 `peers` and `join`, and restart this node",
+                "move the other nodes' data directories aside, and start them; if they are permanently lost, remove \
+                 them from `peers` and `join`, and restart this node",
             )
         } else {
             return None;

@@ -41,7 +41,8 @@ pub fn config(timing: &Timing) -> Result<Config, String> {
     .map_err(|error| error.to_string())
 }
 
-/// Splits the settings into the timing, which [`election`](super::election) adapts, and those that the library runs with.
+/// Splits the settings into the timing, which [`election`](super::election) adapts, and those that the library runs
+/// with.
 ///
 /// The library's lease is its longest election timeout. It refuses proposals when no quorum has answered a message that
 /// was sent within the lease, which on a slow network is always. No read relies on that lease, so it need never end.

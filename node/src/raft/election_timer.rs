@@ -1,14 +1,14 @@
 //! Decides when a replica that does not lead campaigns, and when it refuses to vote.
 //!
-//! A campaign begins with a pre-vote, which changes no term. So a replica that is cut off cannot depose a leader when it
-//! returns (Ongaro, "Consensus: Bridging Theory and Practice", section 9.6).
+//! A campaign begins with a pre-vote, which changes no term. So a replica that is cut off cannot depose a leader when
+//! it returns (Ongaro, "Consensus: Bridging Theory and Practice", section 9.6).
 //!
 //! # Invariants
 //! 1. The answers to a pre-vote count however late they are, until a leader is heard or another campaign goes ahead.
 //! 2. A replica that takes part in an election gives it time, and twice as much after each one without a result.
 //! 3. Of two replicas whose pre-votes cross, only one goes on, so that they do not split the vote.
-//! 4. A replica defers to another one's pre-vote, and excuses a pause of its own, only once for each silence. So neither
-//!    can keep it from campaigning.
+//! 4. A replica defers to another one's pre-vote, and excuses a pause of its own, only once for each silence. So
+//!    neither can keep it from campaigning.
 
 use std::time::Duration;
 

@@ -72,8 +72,8 @@ impl Raft {
         Ok(Response::Raft(reply))
     }
 
-    /// A follower with a busy disk answers heartbeats, so that the leader keeps its lease. One with a stuck disk does not,
-    /// so that the leader notices when it can commit nothing.
+    /// A follower with a busy disk answers heartbeats, so that the leader keeps its quorum. One with a stuck disk does
+    /// not, so that the leader notices when it can commit nothing.
     async fn append(&self, vote: wire::Vote, rpc: AppendEntriesRequest<Types>) -> Result<RaftReply, Refusal> {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id).map(|log_id| log_id.index);
         let is_heartbeat = rpc.entries.is_empty();

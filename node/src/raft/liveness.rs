@@ -1,7 +1,8 @@
 //! Decides when a leader sends heartbeats, and when its group hibernates.
 //!
 //! A group whose log has not grown for twice the longest election timeout *hibernates*: the consensus library sends
-//! nothing and runs no timer for it. Instead one message for each pair of nodes names all such groups, at each heartbeat.
+//! nothing and runs no timer for it. Instead one message for each pair of nodes names all such groups, at each
+//! heartbeat.
 //!
 //! # Invariants
 //! 1. A group hibernates only if every replica has the whole log. It wakes for a proposal or a transfer, if a follower

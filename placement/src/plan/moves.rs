@@ -5,10 +5,10 @@
 //! 2. A group gets fewer voters only because an operator has drained a node or lowered the aim.
 //! 3. A silent node is replaced only while no other node with replicas is silent. More than one suggests a fault of
 //!    the network, which copies would make worse.
-//! 4. A move for the balance lowers the number of pairs of a group's voters in one failure domain. Or it keeps that, and
-//!    lowers the memory that nodes use above [`CROWDED`]. Or it keeps both, and lowers the sum of the squares of the
-//!    nodes' loads. So the moves end, and none is undone. Without domains and with equal budgets that leave room, the
-//!    loads then differ by at most one.
+//! 4. A move for the balance lowers the number of pairs of a group's voters in one failure domain. Or it keeps that,
+//!    and lowers the memory that nodes use above [`CROWDED`]. Or it keeps both, and lowers the sum of the squares of
+//!    the nodes' loads. So the moves end, and none is undone. Without domains and with equal budgets that leave room,
+//!    the loads then differ by at most one.
 //! 5. The planner chooses no node whose memory budget a replica would exceed. It chooses an avoided node only for a
 //!    move that a group needs.
 
@@ -53,8 +53,8 @@ impl fmt::Display for Obstacle {
             Obstacle::NoSpare(node) => {
                 write!(
                     f,
-                    "no other node can take the replica of node {node}: let a node join, start an unreachable one, or give \
-                     a full one more memory"
+                    "no other node can take the replica of node {node}: let a node join, start an unreachable one, or \
+                     give a full one more memory"
                 )
             }
             Obstacle::SeveralSilent(node) => write!(

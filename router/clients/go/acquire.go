@@ -64,7 +64,7 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 	}
 	began := time.Now()
 	defer func() {
-		c.observer.emit(ClientEvent{Type: EventWaited, Name: a.keys[0].name, Duration: time.Since(began), Acquired: err == nil})
+		c.observer.emitFor(ctx, ClientEvent{Type: EventWaited, Name: a.keys[0].name, Duration: time.Since(began), Acquired: err == nil})
 	}()
 	if _, hasDeadline := ctx.Deadline(); !a.waits && !hasDeadline {
 		var cancel context.CancelFunc

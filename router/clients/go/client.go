@@ -46,6 +46,9 @@ type Dialer struct {
 	// panic is ignored, and while 4,096 events are queued, new ones are dropped. So stop work by a guard's context,
 	// not by an event.
 	OnEvent func(ClientEvent)
+	// OnEventContext is like OnEvent. For an event with a Name, the context has the values of the one with which the
+	// guard was acquired, such as the caller's span. It is never cancelled.
+	OnEventContext func(context.Context, ClientEvent)
 }
 
 // A Client is a connection to a cluster. It is safe for concurrent use.
@@ -81,7 +84,7 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	if err := checkTTL(d.TTL); err != nil {
 		return nil, err
 	}
-	observer := &observer{hook: d.OnEvent, logger: d.Logger}
+	observer := &observer{hook: d.OnEvent, contextHook: d.OnEventContext, logger: d.Logger}
 	link, err := newLink(d, observer, addresses)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package wardlock
 
 import (
+	"context"
 	"log/slog"
 	"sync"
 	"time"
@@ -16,6 +17,7 @@ const (
 	EventJeopardy  ClientEventType = "jeopardy"  // Name: a guard has entered jeopardy
 	EventLost      ClientEventType = "lost"      // Name, Reason: a guard is lost
 	EventWaited    ClientEventType = "waited"    // Name, Duration, Acquired: an acquire or a campaign has returned
+	EventReleased  ClientEventType = "released"  // Name, Duration: a guard is released after it was held for this long
 )
 
 // A ClientEvent is something that has happened in the client. See [Dialer.OnEvent].
@@ -34,13 +36,20 @@ type ClientEvent struct {
 // mutex held.
 type observer struct {
 	hook          func(ClientEvent)
+	contextHook   func(context.Context, ClientEvent)
 	logger        *slog.Logger
 	events, lines callbackQueue
 }
 
-func (o *observer) emit(event ClientEvent) {
+// emit reports an event that belongs to no single call.
+func (o *observer) emit(event ClientEvent) { o.emitFor(context.Background(), event) }
+
+func (o *observer) emitFor(ctx context.Context, event ClientEvent) {
 	if o.hook != nil {
 		o.events.add(func() { o.hook(event) })
+	}
+	if o.contextHook != nil {
+		o.events.add(func() { o.contextHook(context.WithoutCancel(ctx), event) })
 	}
 }
 

@@ -32,6 +32,7 @@ type guard struct {
 	session   *Session
 	claim     *claim
 	lockDelay time.Duration
+	acquired  time.Time
 	giveBack  func(context.Context) error // releases the grants in the cluster
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
@@ -56,6 +57,7 @@ type grant struct {
 func (g *guard) adopt(ctx context.Context, s *Session, c *claim, leaseEnd time.Time) error {
 	g.session, g.claim, g.changing = s, c, make(chan struct{}, 1)
 	g.ctx, g.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	g.acquired = time.Now()
 	c.granted()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +65,7 @@ func (g *guard) adopt(ctx context.Context, s *Session, c *claim, leaseEnd time.T
 	if s.guards[g] = struct{}{}; s.ctx.Err() != nil {
 		g.loseLocked("its session ended before the grant arrived", nil)
 	} else if s.inJeopardy {
-		s.client.observer.emit(ClientEvent{Type: EventJeopardy, Name: c.keys[0].name})
+		s.client.observer.emitFor(g.ctx, ClientEvent{Type: EventJeopardy, Name: c.keys[0].name})
 	}
 	if g.setLeaseLocked(leaseEnd); g.ctx.Err() != nil && s.client.ctx.Err() != nil {
 		return closedError()
@@ -153,7 +155,7 @@ func (g *guard) loseLocked(reason string, cause error) {
 		return
 	}
 	g.endLocked(g.lostError(reason, cause))
-	g.session.client.observer.emit(ClientEvent{Type: EventLost, Name: g.claim.keys[0].name, Reason: reason})
+	g.session.client.observer.emitFor(g.ctx, ClientEvent{Type: EventLost, Name: g.claim.keys[0].name, Reason: reason})
 	// The cluster may still count the guard as held. It is released after the lock delay, which a release would cut
 	// short.
 	go func() {
@@ -201,6 +203,8 @@ func (g *guard) release(ctx context.Context) error {
 	ended := context.Cause(g.ctx)
 	if ended == nil {
 		g.endLocked(errReleased)
+		released := ClientEvent{Type: EventReleased, Name: g.claim.keys[0].name, Duration: time.Since(g.acquired)}
+		g.session.client.observer.emitFor(g.ctx, released)
 	}
 	g.session.mu.Unlock()
 	if ended == error(errReleased) {

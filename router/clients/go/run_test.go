@@ -162,6 +162,25 @@ func TestAHookSeesEveryKindOfEventEvenIfItPanics(t *testing.T) {
 	}
 }
 
+func TestAHookSeesTheContextOfTheAcquireAndTheTimeHeld(t *testing.T) {
+	t.Parallel()
+	type spanKey struct{}
+	const held = 50 * time.Millisecond
+	seen := make(chan wardlock.ClientEvent, 2)
+	client := connect(t, wardlock.Dialer{OnEventContext: func(ctx context.Context, e wardlock.ClientEvent) {
+		if ctx.Value(spanKey{}) == "span" && ctx.Err() == nil {
+			seen <- e
+		}
+	}})
+	lock := must(client.Lock(context.WithValue(ctx, spanKey{}, "span"), t.Name()))
+	time.Sleep(held)
+	is(t, errors.Join(lock.Unlock(), lock.Unlock()))
+	waited, released := receive(t, seen), receive(t, seen)
+	if waited.Type != wardlock.EventWaited || released.Type != wardlock.EventReleased || released.Duration < held {
+		t.Errorf("the hook has seen %+v and %+v", waited, released)
+	}
+}
+
 func TestAHookMayBlockAndUseTheClient(t *testing.T) {
 	t.Parallel()
 	handOver, result := make(chan *wardlock.Client), make(chan error)

@@ -213,7 +213,7 @@ func (s *Session) checkLocked() {
 		s.inJeopardy = inJeopardy
 		for g := range s.guards {
 			if g.notifyLocked(); inJeopardy {
-				s.client.observer.emit(ClientEvent{Type: EventJeopardy, Name: g.claim.keys[0].name})
+				s.client.observer.emitFor(g.ctx, ClientEvent{Type: EventJeopardy, Name: g.claim.keys[0].name})
 			}
 		}
 	}

@@ -80,8 +80,8 @@ pub fn batched<F: Future>(future: F) -> impl Future<Output = F::Output> {
 
 /// Wakes one task on behalf of many threads, each with its own batch.
 ///
-/// With tokio's `Notify` only the first thread would get the waker. If a long task then held up that thread's batch, the
-/// work of all other threads would wait, too.
+/// With tokio's `Notify` only the first thread would get the waker. If a long task then held up that thread's batch,
+/// the work of all other threads would wait, too.
 #[doc(hidden)]
 #[derive(Default)]
 pub struct Signal(Mutex<SignalState>);

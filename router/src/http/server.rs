@@ -70,7 +70,8 @@ use crate::{
 /// headers; another number would cost an allocation for each request.
 const HEAD_BYTES: usize = 16 * 1024;
 
-/// The most that the kernel holds for a client beyond what is on its way. That memory counts toward a container's limit.
+/// The most that the kernel holds for a client beyond what is on its way. That memory counts toward a container's
+/// limit.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES: u32 = 64 << 10;
 

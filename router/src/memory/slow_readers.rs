@@ -1,8 +1,8 @@
 //! Cuts off clients that do not read, when their buffers take too much of the gateway's memory.
 //!
-//! A connection counts with the size of its buffers while a write waits for its client. Above the limit, those that have
-//! waited for [`STALLED`] end. Above twice the limit, so does each that begins to wait. No client loses anything: an event
-//! stream resumes from its last id, and sessions outlive their connections.
+//! A connection counts with the size of its buffers while a write waits for its client. Above the limit, those that
+//! have waited for [`STALLED`] end. Above twice the limit, so does each that begins to wait. No client loses anything:
+//! an event stream resumes from its last id, and sessions outlive their connections.
 
 use std::{
     io,

@@ -35,7 +35,8 @@ impl Starts {
         self.first == seen.first && since.is_none_or(differs)
     }
 
-    /// Returns whether version 0.4.0 has cleared the history, which was its mark for a copy. Its shutdown then added an id.
+    /// Returns whether version 0.4.0 has cleared the history, which was its mark for a copy. Its shutdown then added an
+    /// id.
     #[doc(hidden)]
     pub fn is_cleared(&self) -> bool {
         self.count <= 1 && self.latest.first() != Some(&self.first)

@@ -390,7 +390,8 @@ proptest! {
         }
         world.settle();
         for (node, budget) in world.constraints.budgets.iter().skip(3) {
-            let bytes: u64 = world.map().replicas_on(*node).filter_map(|(id, _)| world.constraints.sizes.get(&id)).sum();
+            let sizes = world.map().replicas_on(*node).filter_map(|(id, _)| world.constraints.sizes.get(&id));
+            let bytes: u64 = sizes.sum();
             prop_assert!(bytes <= *budget, "invariant 5: node {node} has {bytes} bytes");
         }
     }

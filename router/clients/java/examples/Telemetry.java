@@ -17,11 +17,16 @@ final class Telemetry {
     /** The names of locks are no attributes, because there can be any number of them. */
     static Consumer<ClientEvent> metrics(Meter meter) {
         var waits = meter.histogramBuilder("wardlock.client.wait").setUnit("s").build();
+        var holds = meter.histogramBuilder("wardlock.client.hold").setUnit("s").build();
         var events = meter.counterBuilder("wardlock.client.events").build();
         return event -> {
             var attributes = Attributes.builder();
             if (event instanceof ClientEvent.Waited waited) {
                 waits.record(waited.duration().toNanos() / 1e9, attributes.put("acquired", waited.acquired()).build());
+                return;
+            }
+            if (event instanceof ClientEvent.Released released) {
+                holds.record(released.duration().toNanos() / 1e9);
                 return;
             }
             if (event instanceof ClientEvent.Retry retry) {

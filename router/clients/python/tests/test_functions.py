@@ -1,6 +1,7 @@
 """Decorators, `run`, `lead`, events, `lose`, and clients that nobody closes."""
 
 import asyncio
+import contextvars
 import gc
 import inspect
 import logging
@@ -121,6 +122,25 @@ def test_a_hook_can_use_the_client_and_raise(wardlock_url: str, name: str) -> No
         testing.lose(lock)
         expected = [("connected", wardlock_url, False), ("waited", name, True), ("waited", name, False)]
         assert [seen.get(timeout=PATIENCE) for _ in range(4)] == [*expected, ("lost", name, False)]
+
+
+def test_a_hook_sees_the_context_of_each_acquire_and_the_time_held(wardlock_url: str, name: str) -> None:
+    span, seen = contextvars.ContextVar("span", default="none"), queue.SimpleQueue()
+
+    async def work(own: str) -> None:
+        span.set(own)
+        async with client.lock(f"{name}/{own}"):
+            await asyncio.sleep(0.05)
+
+    async def main() -> None:
+        await asyncio.gather(*map(work, "abc"))
+
+    with Client(wardlock_url, ttl=600, on_event=lambda event: seen.put((event, span.get()))) as client:
+        asyncio.run(main())
+        events = [seen.get(timeout=PATIENCE) for _ in range(7)]
+    expected = {(kind, f"{name}/{own}", own) for kind in ("waited", "released") for own in "abc"}
+    assert {(event.kind, event.name, own) for event, own in events} == {("connected", "", "none"), *expected}
+    assert all(event.duration >= 0.04 for event, _ in events if event.kind == "released")
 
 
 def test_a_loss_is_reported_while_the_log_and_the_hook_are_stalled(

@@ -176,7 +176,10 @@ app.worker_main(["worker", "--pool={pool}", "--concurrency=2", "--without-mingle
 
 
 def test_example_telemetry(python: Python) -> None:
-    report = json.loads("".join(output(python(EXAMPLES / "telemetry.py"))))
+    lines = output(python(EXAMPLES / "telemetry.py"))
+    *spans, report = json.loads("[" + "".join(lines).replace("}{", "},{") + "]")
+    (parent,) = (span["context"]["span_id"] for span in spans if span["name"] == "report")
+    assert {span["name"] for span in spans if span["parent_id"] == parent} == {"wardlock waited", "wardlock released"}
     metrics = report["resource_metrics"][0]["scope_metrics"][0]["metrics"]
     points = [point["attributes"] for metric in metrics for point in metric["data"]["data_points"]]
     assert {"kind": "connected", "code": ""} in points

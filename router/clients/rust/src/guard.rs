@@ -26,6 +26,7 @@ use crate::{
         liveness::{Liveness, SessionState},
         request_ids::OpenRequest,
     },
+    telemetry::Hold,
 };
 
 /// The timeout of renewing and of releasing.
@@ -43,6 +44,8 @@ pub struct Guard {
     released: bool,
     /// Keeps other acquires of this name out of the session, if that belongs to the client's pool.
     claim: Option<Arc<Claim>>,
+    /// `None` once the owner has let go.
+    hold: Option<Hold>,
 }
 
 /// The time until which a guard is valid. Shared with the futures that wait for its end.
@@ -92,7 +95,17 @@ impl Guard {
             Validity { clock, liveness: session.liveness().clone(), lease_end: watch::Sender::new(lease_end), ended };
         let validity = Arc::new(validity);
         session.liveness().grants.insert(key.clone(), grant.lock_id, &validity);
-        Guard { session, key, grant, validity, renewing: tokio::sync::Mutex::default(), released: false, claim }
+        let hold = Some(Hold::begin(key.name.as_str(), grant.lock_id.token));
+        Guard { session, key, grant, validity, renewing: tokio::sync::Mutex::default(), released: false, claim, hold }
+    }
+
+    /// Ends the guard for its owner. That comes before its end in the cluster.
+    fn let_go(&mut self) {
+        let is_lost = self.hold.is_some() && !self.is_held();
+        self.validity.ended.cancel();
+        if let Some(hold) = self.hold.take() {
+            hold.end(is_lost);
+        }
     }
 
     /// Returns the fencing token. Send it with every write that this lock protects; the resource must refuse a token
@@ -262,7 +275,7 @@ impl Guard {
 
     /// Releases the lock. [`LockError::Expired`] means that it was already lost.
     pub async fn release(mut self) -> Result<(), LockError> {
-        self.validity.ended.cancel();
+        self.let_go();
         let open = self.session.requests().begin();
         let command = Command::Release { request: open.id(), key: self.key.clone(), lock_id: self.lock_id() };
         // If this fails or is dropped before the answer, dropping `self` releases again in the background.
@@ -303,7 +316,7 @@ impl Drop for PendingConvert<'_> {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.validity.ended.cancel();
+        self.let_go();
         self.session.liveness().grants.remove(self.lock_id());
         if !self.released {
             let (requests, key, claim) = (self.session.requests().clone(), self.key.clone(), self.claim.take());

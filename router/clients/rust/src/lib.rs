@@ -30,7 +30,8 @@
 //! | send single commands, as a gateway does | [`Client::raw`] |
 //!
 //! Calls need a tokio runtime. The connections and keep-alives run on a background thread, so a program that blocks its
-//! runtime keeps its locks. The feature `metrics` records the margin of keep-alives through the `metrics` crate.
+//! runtime keeps its locks. Waits and holds are `tracing` spans. The feature `metrics` records their times, and the
+//! margin of keep-alives, through the `metrics` crate.
 //!
 //! # Guarantees
 //!
@@ -67,6 +68,7 @@ mod routing;
 mod services;
 mod session;
 mod shards;
+mod telemetry;
 pub mod testing;
 #[cfg(test)]
 mod tests;

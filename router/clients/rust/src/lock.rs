@@ -19,6 +19,7 @@ use crate::{
     pool::{Claim, PooledAcquire},
     routing::{request::FOREVER, retry::GIVE_UP},
     session::{cleanup::CleanupJob, request_ids::OpenRequest},
+    telemetry::Wait,
 };
 
 /// The pause before the client asks again about a request that still queues.
@@ -174,11 +175,13 @@ impl<'a> Lock<'a> {
     /// queue or releases the grant in the background.
     pub async fn acquire(self) -> Result<Guard, LockError> {
         let owner = self.owner;
+        let wait = Wait::begin(self.name);
         let result = match owner {
             Owner::Session(session) => self.acquire_in(session, None).await,
             // Boxed, so that the future does not hold a second copy of the request.
             Owner::Pool(client) => Box::pin(self.acquire_in_pool(client)).await,
         };
+        wait.end(result.is_ok());
         result.map_err(|error| owner.client().router().closing.explain(error))
     }
 

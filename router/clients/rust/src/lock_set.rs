@@ -24,6 +24,7 @@ use crate::{
     guard::Guard,
     lock::{LockError, Owner, check_pooled, default_timeout, to_millis},
     pool::{Claim, PooledAcquire},
+    telemetry::Wait,
 };
 
 /// A [`LockError`] with the name of its lock. After a failed [`LockSet::acquire`], none of the set's locks is held.
@@ -169,10 +170,12 @@ impl<'a> LockSet<'a> {
     pub async fn acquire(self) -> Result<Guards, SetError> {
         let members = self.sorted_members()?;
         let timeout = self.timeout.unwrap_or(default_timeout(self.wait));
+        let wait = Wait::begin(members.first().map_or("", |first| first.key.name.as_str()));
         let result = match self.owner {
             Owner::Session(session) => self.acquire_in(session, None, members, self.wait, timeout).await,
             Owner::Pool(client) => Box::pin(self.acquire_in_pool(client, members, timeout)).await,
         };
+        wait.end(result.is_ok());
         result.map_err(|error| SetError { why: self.owner.client().router().closing.explain(error.why), ..error })
     }
 

@@ -8,7 +8,9 @@
 //! to a node, also after a lost connection, asks for the map of any version. The client follows the new cluster when no
 //! node of the old one answers.
 
+mod answer_time;
 pub(crate) mod credentials;
+mod detour;
 mod leader_reach;
 pub(crate) mod request;
 pub(crate) mod retry;
@@ -139,8 +141,8 @@ pub(crate) struct Routing {
     home: OnceLock<(NodeId, String)>,
     /// The address that the dialer has for each node.
     peers: Mutex<BTreeMap<NodeId, String>>,
-    /// When the dialer got the addresses of the first map.
-    dialing_since: OnceLock<Instant>,
+    relays: detour::Relays,
+    answer_time: answer_time::AnswerTime,
     seeds: Vec<String>,
     /// The node to ask for the next map; 0 if there is none.
     pub(crate) map_source: AtomicU32,
@@ -173,7 +175,8 @@ impl ShardRouter {
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
             home: OnceLock::new(),
             peers: Mutex::default(),
-            dialing_since: OnceLock::new(),
+            relays: detour::Relays::new(),
+            answer_time: answer_time::AnswerTime::default(),
             seeds,
             map_source: AtomicU32::new(0),
             verified_source: AtomicU32::new(0),
@@ -216,7 +219,7 @@ impl ShardRouter {
             return;
         }
         let origin = WatchToken::of(&map);
-        self.dialing_since.get_or_init(Instant::now);
+        self.relays.dialing_since.get_or_init(Instant::now);
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         for (id, node) in &map.nodes {
             if self.has_old_addresses(&map) {

@@ -12,5 +12,6 @@ mod runtimes;
 mod services;
 mod sessions;
 mod set_retries;
+mod telemetry;
 mod time_limits;
 mod watches;

@@ -222,7 +222,7 @@ pub struct Watch {
     queue: Arc<Queue>,
     parts: Vec<ShardPosition>,
     /// Reads of missed events. They are tasks, so that their pages are counted although nobody reads the watch.
-    reading: JoinSet<(usize, Result<Result<Page, NoEvents>, Error>)>,
+    reading: JoinSet<(usize, page::Read)>,
     /// The part from which the next event is taken first, so that every shard gets its turn.
     next_part: usize,
     /// Whether the opening has left out events for lack of memory.
@@ -371,7 +371,7 @@ impl Watch {
         self.reading.spawn(reading);
     }
 
-    fn read(&mut self, number: usize, read: Result<Result<Page, NoEvents>, Error>) -> Result<(), WatchError> {
+    fn read(&mut self, number: usize, read: page::Read) -> Result<(), WatchError> {
         let part = &mut self.parts[number];
         part.reading = false;
         let now = match read? {

@@ -1,5 +1,6 @@
 import { within } from "./abort.js";
 import { findError, hasCode, WardlockError } from "./errors.js";
+import { captureContext } from "./events.js";
 import { type Guard, PERSISTENT } from "./guard.js";
 import type { Demand, Pool, Slot } from "./pool.js";
 import { checkDuration, duration, now } from "./time.js";
@@ -84,7 +85,8 @@ export async function acquire<Grant, G extends Guard>(
     // If the time has run out for a reason on the caller's side, that reason is the error.
     throw findError(error.cause, "tls", "no-socket", "unauthenticated", "credential-expired", "access-denied") ?? error;
   } finally {
-    pool.transport.report?.({ kind: "waited", name: claim.name, duration: now() - start, acquired: Boolean(guard) });
+    const acquired = Boolean(guard);
+    pool.transport.report?.({ kind: "waited", name: claim.name, duration: now() - start, acquired }, captureContext());
   }
 }
 

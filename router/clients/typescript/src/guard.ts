@@ -1,5 +1,7 @@
+import type { AsyncResource } from "node:async_hooks";
 import { EventEmitter } from "node:events";
 import { hasCode, ignore, WardlockError } from "./errors.js";
+import { type ClientEvent, captureContext } from "./events.js";
 import type { Slot } from "./pool.js";
 import type { Fence, LiveSession } from "./session.js";
 import { clearTimeout, now, POLL_INTERVAL, setTimeout } from "./time.js";
@@ -33,6 +35,9 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   readonly #slot: Slot;
   readonly #name: string;
   readonly #description: string;
+  readonly #acquiredAt = now();
+  /** The context of the acquire, if the client has a hook. */
+  readonly #context: AsyncResource | undefined;
   #leaseEnd = Number.POSITIVE_INFINITY;
   #timer: NodeJS.Timeout | undefined;
   #lostBecause: string | undefined;
@@ -49,6 +54,7 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
     this.#slot = slot;
     this.#name = name;
     this.#description = description;
+    this.#context = this.session.transport.report && captureContext();
     this.session.attach(this);
   }
 
@@ -87,6 +93,7 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
     if (this.#released) return;
     this.#released = true;
     const wasLost = this.state === "lost";
+    if (!wasLost) this.#report({ kind: "released", name: this.#name, duration: now() - this.#acquiredAt });
     this.stop("it was released");
     const wasHeld = await new Promise<boolean>((resolve) => {
       const timer = setTimeout(resolve, GIVE_UP, true);
@@ -141,7 +148,7 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   /** @internal A listener runs outside the client's own code, so that it cannot disturb it by throwing. */
   announce(event: "jeopardy" | "recovered"): void {
     queueMicrotask(() => this.emit(event));
-    if (event === "jeopardy") this.session.transport.report?.({ kind: event, name: this.#name });
+    if (event === "jeopardy") this.#report({ kind: event, name: this.#name });
   }
 
   /** @internal */
@@ -213,7 +220,11 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
 
   #noteLoss(reason: string): void {
     this.#interrupted = true;
-    this.session.transport.report?.({ kind: "lost", name: this.#name, reason });
+    this.#report({ kind: "lost", name: this.#name, reason });
+  }
+
+  #report(event: ClientEvent): void {
+    this.session.transport.report?.(event, this.#context);
   }
 
   #error(because = this.#lostBecause): WardlockError {

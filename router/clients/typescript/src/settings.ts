@@ -3,7 +3,7 @@ import { hostname } from "node:os";
 import { join } from "node:path";
 import type { SecureContextOptions } from "node:tls";
 import { messageOf, WardlockError } from "./errors.js";
-import { type ClientEvent, queueEvents } from "./events.js";
+import { type ClientEvent, queueEvents, type Report } from "./events.js";
 import { checkOptions } from "./options.js";
 import { checkDuration } from "./time.js";
 
@@ -43,7 +43,7 @@ export class Settings {
   readonly gateways: readonly URL[];
   readonly clientId: string;
   readonly ttl: number;
-  readonly report: ((event: ClientEvent) => void) | undefined;
+  readonly report: Report | undefined;
   readonly #options: ClientOptions;
 
   constructor(addresses: string | readonly string[] | undefined, options: ClientOptions) {

@@ -18,7 +18,12 @@ interface Run {
   ended: boolean;
 }
 
-const current = new AsyncLocalStorage<Run>();
+const current = new AsyncLocalStorage<Run | undefined>();
+
+/** @internal Runs `callback` as if no guarded callback had started it, so that a `close` in it still waits for those. */
+export function outsideWork<T>(callback: () => T): T {
+  return current.getStore() ? current.run(undefined, callback) : callback();
+}
 
 function runsOfCaller(): Run[] {
   const run = current.getStore();

@@ -1,6 +1,7 @@
 // How a program learns of a loss, and what must not cause one.
 
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { after, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type ClientEvent, type ClientOptions, findError, hasCode, type Lock, Wardlock, WardlockError } from "wardlock";
@@ -33,6 +34,22 @@ test("hasCode finds a loss in the errors that wrap it", async (t) => {
   cycle.cause = cycle;
   const unknown = new WardlockError("outcome-unknown", "", { cause: new WardlockError("unavailable", "") });
   for (const each of [error, cycle, unknown, null, "text"]) assert(!hasCode(each, "unavailable"));
+});
+
+test("a hook sees the context of each acquire, and the time held", async (t) => {
+  const span = new AsyncLocalStorage<string>();
+  const seen = new Set<string>();
+  const onEvent = (event: ClientEvent) => {
+    const isShort = event.kind === "released" && event.duration < 40;
+    seen.add(`${event.kind} ${"name" in event ? event.name : "-"} ${span.getStore()}${isShort ? " too short" : ""}`);
+  };
+  const { locks } = connect(t, { onEvent });
+  const names = ["span/a", "span/b", "span/c"];
+  const hold = (name: string) => locks.request(name, () => sleep(50));
+  await Promise.all(names.map((name) => span.run(name, hold, name)));
+  await eventually(() => seen.size >= 7);
+  const expected = names.flatMap((name) => [`waited ${name} ${name}`, `released ${name} ${name}`]);
+  assert.deepEqual(seen, new Set(["connected - undefined", ...expected]));
 });
 
 test("lose ends each kind of guard in the cluster, and only losses are events", async (t) => {

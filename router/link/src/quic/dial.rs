@@ -24,8 +24,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// How long the higher of two nodes waits for the lower one to dial.
 const DIAL_DELAY: Duration = Duration::from_millis(50);
-/// How long most attempts wait for the TLS handshake. QUIC repeats an unanswered first packet at growing intervals, so a new attempt reaches
-/// a restarted peer sooner.
+/// How long most attempts wait for the TLS handshake. QUIC repeats an unanswered first packet at growing intervals, so
+/// a new attempt reaches a restarted peer sooner.
 const ATTEMPT: Duration = Duration::from_secs(1);
 /// Every fourth attempt has the whole handshake timeout, for slow networks and peers.
 const LONG_ATTEMPT_EVERY: u32 = 4;
@@ -122,8 +122,8 @@ pub(super) async fn dial(
     first_success(attempts, delay, DialError::Unreachable(format!("{address} resolves to no usable address"))).await
 }
 
-/// `timeout` is for the TLS handshake. A peer that has completed it is alive, so the hellos get the full time. `None`: either
-/// has taken too long.
+/// `timeout` is for the TLS handshake. A peer that has completed it is alive, so the hellos get the full time. `None`:
+/// either has taken too long.
 async fn connect(
     shared: &Arc<Shared>,
     address: SocketAddr,

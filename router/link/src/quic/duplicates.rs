@@ -6,8 +6,9 @@
 //!   clean shutdown counts as a start, so it outdates the copies that were made while the node ran.
 //! - Another process with its number still answers, on its connection or to a [probe](super::probe).
 //!
-//! The refused process learns the reason, and is to mark its directory and stop. Otherwise a copy that a supervisor keeps
-//! restarting would get in when the original crashes. A node is also to keep the starts that it has seen on its disk.
+//! The refused process learns the reason, and is to mark its directory and stop. Otherwise a copy that a supervisor
+//! keeps restarting would get in when the original crashes. A node is also to keep the starts that it has seen on its
+//! disk.
 //!
 //! A refusal has no advice, because the refused process may be the original.
 

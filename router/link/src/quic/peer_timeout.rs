@@ -1,9 +1,9 @@
 //! Detects a peer that does not acknowledge anything: it was killed, is frozen, or is unreachable.
 //!
 //! The QUIC stack of a live peer acknowledges packets within about 25 ms, however busy its application is. If packets
-//! that need an acknowledgement were sent and nothing has arrived for [`PEER_TIMEOUT`] and two round trips, the peer counts as dead: the
-//! connection is closed, its calls are lost, and their callers try another replica long before the idle timeout. A peer
-//! that only stalled is dialed again.
+//! that need an acknowledgement were sent and nothing has arrived for [`PEER_TIMEOUT`] and two round trips, the peer
+//! counts as dead: the connection is closed, its calls are lost, and their callers try another replica long before the
+//! idle timeout. A peer that only stalled is dialed again.
 //!
 //! A writer notes when it sends, so the timeout is exact although the checks are rare: one read of the connection's
 //! counters every [`FIRST_CHECK`] for each connected node. Accepted clients are not monitored.

@@ -145,7 +145,8 @@ class Request(Generic[G]):
             return guard
         finally:
             if runner.hook:
-                runner.emit(ClientEvent("waited", self._label, duration=now() - start, acquired=guard is not None))
+                waited = ClientEvent("waited", self._label, duration=now() - start, acquired=guard is not None)
+                runner.emit(waited, caller.get().context)
 
     def _warn_of_nesting(self, runner: Runner) -> None:
         for name in self._names:

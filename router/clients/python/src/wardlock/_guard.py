@@ -173,7 +173,7 @@ class Guard(Resource):
         self._notify()
         if self._label and self._loss != RELEASED and not self._loss_reported:
             self._loss_reported = True
-            self._runner.emit(ClientEvent("lost", self._label, reason=self._loss))
+            self._runner.emit(ClientEvent("lost", self._label, reason=self._loss), self._owner.context)
 
     def _notify(self) -> None:
         for listener in self._listeners.copy():
@@ -207,6 +207,9 @@ class Guard(Resource):
         vars(self).pop("release", None)  # That of `mark_releases` is a reference cycle.
         if self._runner.closed:
             return None
+        if self._runner.hook and self._label and not self.lost:
+            released = ClientEvent("released", self._label, duration=now() - self._acquired)
+            self._runner.emit(released, self._owner.context)
         self._lose(RELEASED)
         if self not in self._session.guards:
             return None

@@ -18,18 +18,21 @@ MAX_QUEUED = 4096
 class ClientEvent:
     """Something that has happened in a client, for its `on_event` hook. Ignore kinds that you do not know.
 
+    The hook gets an event with a `name` in a copy of the context of its acquire, so it sees the caller's current span.
+
     Attributes:
-        kind: What has happened. `waited` ends each acquire, also one that has failed.
-        name: For `jeopardy`, `lost` and `waited`: the lock, the election, `SERVICE/INSTANCE`, or the locks of a set
-            with commas between them.
+        kind: What has happened. `waited` ends each acquire, also one that has failed. `released` means that you have
+            given up a guard that was still held.
+        name: For `jeopardy`, `lost`, `waited` and `released`: the lock, the election, `SERVICE/INSTANCE`, or the locks
+            of a set with commas between them.
         address: For `connected`: the gateway.
         code: For `retry`: the error code of the call or the connection that is tried again.
         reason: For `lost`: why.
-        duration: For `waited`: the seconds that the acquire took.
+        duration: For `waited`: the seconds that the acquire took. For `released`: those for which the guard was held.
         acquired: For `waited`: whether it has succeeded.
     """
 
-    kind: Literal["connected", "retry", "jeopardy", "lost", "waited"]
+    kind: Literal["connected", "retry", "jeopardy", "lost", "waited", "released"]
     name: str = ""
     address: str = ""
     code: str = ""

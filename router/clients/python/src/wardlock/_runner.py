@@ -19,6 +19,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
+from contextvars import Context, copy_context
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
@@ -162,11 +163,11 @@ class Runner:
 
         self._logs.post(write)
 
-    def emit(self, event: ClientEvent) -> None:
+    def emit(self, event: ClientEvent, context: Context | None = None) -> None:
         if hook := self.hook:
             if event.kind == "lost":
                 self._last_loss = event
-            self._events.post(lambda: self._deliver(hook, event))
+            self._events.post(lambda: (context or Context()).copy().run(self._deliver, hook, event))
 
     def outside(self, callback: Callback) -> None:
         """Run a callback that may block: at once, unless this is an I/O thread."""
@@ -186,6 +187,7 @@ class Runner:
         self.loop.stop()
 
     def _deliver(self, hook: Hook, event: ClientEvent) -> None:
+        inside.set(())  # The hook is no part of the caller's guarded function, which `close` must still wait for.
         has_room = wait_for_room(prints=True, give_up=lambda: self._last_loss is not self._delivered_loss)
         if event.kind == "lost":
             self._delivered_loss = event
@@ -273,7 +275,7 @@ class _Job(Generic[T]):
     def __init__(
         self, runner: Runner, work: Callable[[], Coroutine[Any, Any, T]], notify: Callback, task: int | None = None
     ) -> None:
-        self._caller = Caller(threading.get_ident(), task, inside.get())
+        self._caller = Caller(threading.get_ident(), task, inside.get(), copy_context() if runner.hook else None)
         self._runner, self._work, self._notify = runner, work, notify
         self.submitted = self.done = False
         self.task: asyncio.Task[None] | None = None

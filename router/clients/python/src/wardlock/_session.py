@@ -215,7 +215,7 @@ class LiveSession:
             for guard in self.guards:
                 if not guard.lost:
                     guard._notify()
-                    self.link.runner.emit(ClientEvent("jeopardy", guard._label))
+                    self.link.runner.emit(ClientEvent("jeopardy", guard._label), guard._owner.context)
 
     async def _keep_alive(self) -> None:
         held = [guard for guard in self.guards if guard._acquired <= self._last_keep_alive]

@@ -2,7 +2,7 @@
 
 import contextlib
 from collections.abc import Iterator
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
@@ -20,6 +20,8 @@ class Caller(NamedTuple):
     """The id of its task, or `None` if it blocks the thread."""
     guards: "tuple[Guard, ...]" = ()
     """The guards of the functions that it is inside of."""
+    context: Context | None = None
+    """A copy of its context variables, if the client has a hook."""
 
     def holds_up(self, guard: "Guard") -> bool:
         """Return whether the code under `guard` cannot go on while this caller waits."""

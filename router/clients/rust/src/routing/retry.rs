@@ -44,11 +44,12 @@ use wardlock_link::{
 use wardlock_placement::{GroupId, MapVersion, NodeId};
 use wardlock_wire::{
     Lane,
-    internal::{Body, Refusal, RelayCall, Response},
+    internal::{Body, Refusal, Response},
 };
 
 use super::{
     ShardRouter,
+    detour::Detour,
     leader_reach::LeaderReach,
     request::{FOREVER, ShardReply, ShardRequest},
     route_table::{GroupRoute, RouteTable},
@@ -67,8 +68,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The first and the longest backoff of a new write after "overloaded". Without a budget, other calls get the longest.
 const OVERLOAD_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
-/// A new client waits this long for its own connections before it calls through other nodes.
-const FIRST_DIAL: Duration = Duration::from_millis(200);
 /// The granularity of timers, with a margin.
 const TICK: Duration = Duration::from_millis(12);
 
@@ -81,8 +80,7 @@ struct Attempt {
     until: Instant,
     sent: Option<BootTime>,
     reply: PendingReply,
-    /// The reason why the call was not sent directly, if it goes through another node.
-    detour: Option<Box<CallError>>,
+    detour: Option<Box<Detour>>,
 }
 
 impl Attempt {
@@ -92,10 +90,7 @@ impl Attempt {
         if let (Some(Ok(_)), Some(group)) = (&answered, self.routes.group(self.group)) {
             group.set_leader(self.node);
         }
-        match (answered, self.detour.take()) {
-            (Some(Err(CallError::Refused(Refusal::Unreachable))), Some(not_sent)) => Poll::Ready(Some(Err(*not_sent))),
-            (answered, _) => Poll::Ready(answered),
-        }
+        Poll::Ready(answered)
     }
 }
 
@@ -145,7 +140,7 @@ impl Future for CallFuture<'_> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let CallFuture { router, timeout, request, first_attempt, retries } = &mut *self;
         if let Some(sending) = request {
-            let answer_timeout = sending.answer_timeout(*timeout);
+            let answer_timeout = router.answer_time.extend(sending.answer_timeout(*timeout));
             let (deadline, answered) = match first_attempt {
                 Some(attempt) => (attempt.began + (*timeout).min(FOREVER), ready!(attempt.poll(context))),
                 None => {
@@ -203,40 +198,19 @@ impl ShardRouter {
         let routes = self.routes();
         let (group, epoch) = request.target().and_then(|target| routes.resolve(target))?;
         let node = node.or_else(|| group.leader()).or_else(|| group.replicas.first().copied())?;
-        let until = deadline.min(began + request.server_wait() + answer_timeout);
         let group = group.id;
         // Only keep-alives need the time, because the session's TTL counts from it.
         let sent = request.is_keep_alive().then(|| self.clock.now());
         // It must not queue behind a flood of other calls.
         let lane = if request.is_keep_alive() { Lane::Urgent } else { Lane::Client };
         let body = request.address(group, epoch, deadline.saturating_duration_since(began));
-        let mut reply = self.dialer.send_borrowed(node, lane, body);
-        let mut detour = None;
-        if let Some(error @ CallError::NotSent(_)) = reply.failure()
-            && let Some(relayed) = self.relay(&routes, node, lane, body)
-        {
-            detour = Some(Box::new(error.clone()));
-            reply = relayed;
-        }
+        let direct = self.dialer.send_borrowed(node, lane, body);
+        let (detour, reply, hops) = match self.detour(&direct, routes.map(), node, lane, body) {
+            Some((detour, reply)) => (Some(detour), reply, 2),
+            None => (None, direct, 1),
+        };
+        let until = deadline.min(began + request.server_wait() + hops * answer_timeout);
         Some(Attempt { routes, group, node, began, until, sent, reply, detour })
-    }
-
-    /// Sends a call through a random other node, if there is no connection to `to`.
-    fn relay(&self, routes: &RouteTable, to: NodeId, lane: Lane, body: &Body) -> Option<PendingReply> {
-        if self.dialing_since.get()?.elapsed() < FIRST_DIAL {
-            return None;
-        }
-        // A full queue is no broken link, and a node that has rejected this client must not get its calls anyway.
-        if self.dialer.connected().contains(&to) || self.dialer.rejection(to).is_some() {
-            return None;
-        }
-        let body = Body::Relay(to, RelayCall::of(body.clone())?);
-        let home = self.home.get().map(|(node, _)| node);
-        let mut others = Vec::from_iter(routes.map().nodes.keys().filter(|node| **node != to && Some(*node) != home));
-        let first = random::within(0..others.len().max(1));
-        others.rotate_left(first);
-        let mut replies = others.into_iter().map(|node| self.dialer.send_borrowed(*node, lane, &body));
-        replies.find(|reply| reply.failure().is_none())
     }
 
     /// A closed client still cancels, releases and ends its sessions.
@@ -257,6 +231,7 @@ impl ShardRouter {
             let pause_max = if request.is_keep_alive() { 5 * PAUSE_MAX } else { PAUSE_MAX };
             let mut call = RetryState::new(deadline, pause_max, "no shard map yet");
             let mut next_node = None;
+            let mut timed_out_at = None;
             loop {
                 if last_attempt.is_none() {
                     self.credentials.refresh(request.body_mut());
@@ -285,7 +260,21 @@ impl ShardRouter {
                         }
                     },
                 };
-                let Attempt { routes, node, began, sent, .. } = attempt;
+                let Attempt { routes, node, began, sent, detour, .. } = attempt;
+                let answered = match (answered, detour) {
+                    (Some(Err(CallError::Refused(Refusal::Unreachable))), Some(detour)) => {
+                        self.relays.failed(&detour);
+                        Some(Err(detour.not_sent))
+                    }
+                    (None, Some(detour)) => {
+                        self.relays.failed(&detour);
+                        None
+                    }
+                    (answered, _) => answered,
+                };
+                if timed_out_at == Some(node) && matches!(answered, Some(Ok(_))) {
+                    self.answer_time.was_late(answer_timeout, Instant::now());
+                }
                 if !request.server_wait().is_zero() && began.elapsed() > answer_timeout {
                     // The node accepted the call and held it, so earlier trouble is over.
                     (call.unserved_since, call.renewals) = (None, 0);
@@ -308,6 +297,7 @@ impl ShardRouter {
                     None => {
                         // Retries must not overload a cluster that is merely slow.
                         answer_timeout *= 2;
+                        timed_out_at = timed_out_at.or(Some(node));
                         call.after_lost_answer(&request, "the node does not answer")?
                     }
                 };
@@ -476,6 +466,7 @@ impl RetryState {
         if matches!(next, RetryAction::Hint(_)) {
             return Ok(());
         }
+        tracing::debug!(error = %self.last, "retrying a call");
         let pause = random::within(self.pause / 2..=self.pause);
         self.pause = (self.pause * 2).min(self.pause_max);
         // An attempt so close to the deadline could only make the outcome unknown. Timers fire up to a tick late.

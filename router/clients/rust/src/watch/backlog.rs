@@ -1,7 +1,7 @@
 //! The memory for the events that the watches of this process have not delivered.
 //!
-//! Half of it goes to whichever watch needs it. Once that is used, each watch is held to an equal part of the other half.
-//! So watches that nobody reads cannot exhaust the memory, and the others go on with smaller reads.
+//! Half of it goes to whichever watch needs it. Once that is used, each watch is held to an equal part of the other
+//! half. So watches that nobody reads cannot exhaust the memory, and the others go on with smaller reads.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 

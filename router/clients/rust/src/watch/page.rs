@@ -17,6 +17,9 @@ pub(super) const READING: Duration = Duration::from_secs(5);
 /// The maximum number of events in one read.
 const EVENTS: usize = 256;
 
+/// A page, a gap, or a failure.
+pub(super) type Read = Result<Result<Page, NoEvents>, Error>;
+
 /// Events that were read and are not delivered yet.
 pub(super) struct Page {
     pub(super) events: VecDeque<Event>,
@@ -32,7 +35,7 @@ impl Page {
         Page { events: VecDeque::new(), upto, has_more: false, charge: Charge::default() }
     }
 
-    /// Whether it has fewer events than it would have with enough memory.
+    /// Whether it has fewer events than it would have with enough memory and time.
     pub(super) fn is_cut_short(&self) -> bool {
         self.has_more && self.events.len() < EVENTS
     }
@@ -66,7 +69,7 @@ pub(super) async fn read(
     patterns: &Arc<[Pattern]>,
     size: Size,
     timeout: Duration,
-) -> Result<Result<Page, NoEvents>, Error> {
+) -> Read {
     let mut page = Page::empty(after);
     loop {
         let most = backlog::ration().map_or(EVENTS, |bytes| (bytes / limits::EVENT_VALUE_BYTES).clamp(1, EVENTS));
@@ -76,7 +79,13 @@ pub(super) async fn read(
         }
         let limit = most - page.events.len();
         let query = Query::Events { after: page.upto, patterns: patterns.to_vec(), limit: limit as u32 };
-        let read = match router.run(ShardRequest::op_for(group, Op::Read(query)), timeout).await?.response {
+        let response = match router.run(ShardRequest::op_for(group, Op::Read(query)), timeout).await {
+            Ok(reply) => reply.response,
+            // Many watches that catch up at once would otherwise read the same beginnings again and again.
+            Err(Error::Overloaded) if !page.events.is_empty() => return Ok(Ok(Page { has_more: true, ..page })),
+            Err(error) => return Err(error),
+        };
+        let read = match response {
             Response::Answer(Answer::Events(Ok(read))) => read,
             // The events before a gap come first, and the next read reports it.
             Response::Answer(Answer::Events(Err(_))) if !page.events.is_empty() => return Ok(Ok(page)),

@@ -5,6 +5,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
+import java.util.function.UnaryOperator;
 
 /**
  * The way of a claim: it gets a session from the pool, sends its request, and ends with a guard or with an error. It
@@ -29,6 +30,7 @@ final class Acquisition<G extends Guard> {
 
     private final Pool pool;
     private final Executor delivery;
+    private final UnaryOperator<Runnable> context;
     private final Moment waitEnd;
     private final Moment deadline;
     private final Loop.Alarm alarm;
@@ -43,6 +45,7 @@ final class Acquisition<G extends Guard> {
         this.pool = pool;
         this.claim = claim;
         this.delivery = delivery;
+        this.context = pool.loop.reporter.captureContext();
         this.keys = claim.keys();
         this.waitEnd = began.plus(claim.options().maxWait());
         var limit = claim.options().maxWait().isZero() ? TRY_TIMEOUT : RESPONSE_TIMEOUT;
@@ -133,7 +136,7 @@ final class Acquisition<G extends Guard> {
             call.result.cancel(false);
         }
         if (claim.kind() != Kind.SERVICE) {
-            pool.loop.reporter.emit(() -> new ClientEvent.Waited(
+            pool.loop.reporter.emit(context, () -> new ClientEvent.Waited(
                     claim.name(), Duration.ofNanos(System.nanoTime() - began.nanos()), acquired));
         }
     }
@@ -191,7 +194,7 @@ final class Acquisition<G extends Guard> {
     private void onGranted(Pool.Turn turn, Call sent, JsonObject response) {
         G guard;
         try {
-            guard = claim.guard().apply(new Claim.Won(claim, turn.session(), response, sent.firstSent));
+            guard = claim.guard().apply(new Claim.Won(claim, turn.session(), response, sent.firstSent, context));
         } catch (RuntimeException e) {
             onFailed(turn, sent, WardlockException.from(e));
             return;

@@ -97,7 +97,7 @@ public final class Cache<T> implements AutoCloseable {
     private void load() {
         var started = Moment.now();
         var query = source.listQuery() + "prefix=" + Json.escape(prefix) + "&";
-        var list = Futures.await(client.list(query, source.items()));
+        var list = Futures.await(Pages.readAll(client, query, source.items()));
         var items = Json.list(list, source.items(), item -> item);
         var loaded = new ConcurrentSkipListMap<String, T>();
         if (source.kind() == Kind.LOCK) {

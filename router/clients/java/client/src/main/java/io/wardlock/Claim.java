@@ -5,6 +5,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.function.Function;
+import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 
 /**
@@ -22,7 +23,8 @@ record Claim<G extends Guard>(
     }
 
     /** A claim that the cluster has granted to {@code session}, in response to a call first sent at {@code sent}. */
-    record Won(Claim<?> claim, LiveSession session, JsonObject response, Moment sent) {
+    record Won(Claim<?> claim, LiveSession session, JsonObject response, Moment sent,
+            UnaryOperator<Runnable> context) {
         /** Returns the end of the lease (rule 1). */
         Moment leaseEnd() {
             var waited = Duration.ofMillis(Json.number(response, "waitedMs"));

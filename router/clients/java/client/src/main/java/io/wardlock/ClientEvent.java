@@ -51,4 +51,13 @@ public interface ClientEvent {
      */
     record Waited(String name, Duration duration, boolean acquired) implements ClientEvent {
     }
+
+    /**
+     * A guard that was still held is released.
+     *
+     * @param name the name of its lock, election or instance
+     * @param duration the time for which it was held
+     */
+    record Released(String name, Duration duration) implements ClientEvent {
+    }
 }

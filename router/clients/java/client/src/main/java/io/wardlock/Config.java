@@ -37,7 +37,7 @@ public final class Config {
 
     /** Returns the paths under a prefix that have a value, in order. */
     public List<String> paths(String prefix) {
-        var all = Futures.await(client.list("/config?prefix=" + Json.escape(prefix) + "&", "configs"));
+        var all = Futures.await(Pages.readAll(client, "/config?prefix=" + Json.escape(prefix) + "&", "configs"));
         return Json.list(all, "configs", entry -> Json.string(entry, "path"));
     }
 

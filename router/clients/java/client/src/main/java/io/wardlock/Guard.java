@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.BiConsumer;
 import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 
 /**
@@ -34,6 +35,8 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     final Claim<?> claim;
     final Lifetime life;
 
+    private final UnaryOperator<Runnable> context;
+    private final long acquiredAt = System.nanoTime();
     private final Object monitor = new Object();
     private final List<LossListener> listeners = new ArrayList<>();
     private LockLostException reportedLoss;
@@ -54,6 +57,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         session = won.session();
         alarm = session.loop.alarm(this::tick);
         claim = won.claim();
+        context = won.context();
         lease = claim.options().lease().orElse(Duration.ZERO);
         life = new Lifetime(won.leaseEnd(), "its lease has expired");
     }
@@ -203,7 +207,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     final void onJeopardy() {
         if (isHeld()) {
             reportJeopardy();
-            session.loop.reporter.emit(() -> new ClientEvent.Jeopardy(claim.name()));
+            session.loop.reporter.emit(context, () -> new ClientEvent.Jeopardy(claim.name()));
         }
     }
 
@@ -257,7 +261,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
             listeners.forEach(listener -> session.loop.workers().execute(() -> listener.onLoss(loss)));
         }
         reportJeopardy();
-        session.loop.reporter.emit(() -> new ClientEvent.Lost(claim.name(), lossReason()));
+        session.loop.reporter.emit(context, () -> new ClientEvent.Lost(claim.name(), lossReason()));
     }
 
     /** Notes that the cluster may count {@code newLease} from now on, which can be shorter than the old one. */
@@ -343,6 +347,10 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         synchronized (monitor) {
             if (release == null) {
                 lossBeforeRelease = lossReason();
+                if (lossBeforeRelease == null) {
+                    var held = Duration.ofNanos(System.nanoTime() - acquiredAt);
+                    session.loop.reporter.emit(context, () -> new ClientEvent.Released(claim.name(), held));
+                }
                 var released = new CompletableFuture<Void>();
                 release = released;
                 session.loop.execute(() -> finishRelease(released));
@@ -363,7 +371,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
             if (error != null && error.is("expired")) {
                 var reason = "it had ended before its release";
                 released.completeExceptionally(lostBecause(reason));
-                session.loop.reporter.emit(() -> new ClientEvent.Lost(claim.name(), reason));
+                session.loop.reporter.emit(context, () -> new ClientEvent.Lost(claim.name(), reason));
             } else {
                 released.complete(null);
             }

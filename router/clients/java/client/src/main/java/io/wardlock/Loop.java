@@ -13,6 +13,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiConsumer;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 
 /**
  * The thread that owns a client's state: its connection, its open calls and its sessions. It never blocks, and never
@@ -44,8 +46,8 @@ final class Loop implements Executor {
     private long alarmsSet;
     private long clockOffset = clockOffset();
 
-    Loop(Consumer<ClientEvent> listener) {
-        reporter = new Reporter(workers, listener);
+    Loop(Consumer<ClientEvent> listener, Supplier<UnaryOperator<Runnable>> contexts) {
+        reporter = new Reporter(workers, listener, contexts);
         executor.setRemoveOnCancelPolicy(true);
     }
 

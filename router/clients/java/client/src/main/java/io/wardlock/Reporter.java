@@ -7,6 +7,7 @@ import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 
 /** Feeds the log and the event listener. Either may block or throw, so each has a thread and a bounded queue. */
 final class Reporter {
@@ -15,12 +16,14 @@ final class Reporter {
     private final Executor logs;
     private final Executor events;
     private final Consumer<ClientEvent> listener;
+    private final Supplier<UnaryOperator<Runnable>> contexts;
 
     /** Creates a reporter. The listener may be null. */
-    Reporter(Workers workers, Consumer<ClientEvent> listener) {
+    Reporter(Workers workers, Consumer<ClientEvent> listener, Supplier<UnaryOperator<Runnable>> contexts) {
         this.logs = workers.adopt("wardlock-log", queue());
         this.events = workers.adopt("wardlock-events", queue());
         this.listener = listener;
+        this.contexts = contexts;
     }
 
     /** Logs a message. The cause may be null. */
@@ -34,12 +37,21 @@ final class Reporter {
         });
     }
 
+    /** Returns what runs the listener in the context of the current thread. */
+    UnaryOperator<Runnable> captureContext() {
+        return listener == null ? UnaryOperator.identity() : contexts.get();
+    }
+
     void emit(Supplier<ClientEvent> source) {
+        emit(UnaryOperator.identity(), source);
+    }
+
+    void emit(UnaryOperator<Runnable> context, Supplier<ClientEvent> source) {
         if (listener != null) {
             var event = source.get();
             events.execute(() -> {
                 try {
-                    listener.accept(event);
+                    context.apply(() -> listener.accept(event)).run();
                 } catch (RuntimeException | Error e) {
                     log(Level.WARNING, "the event listener failed on " + event, e);
                 }

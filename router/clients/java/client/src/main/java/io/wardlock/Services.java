@@ -34,6 +34,6 @@ public final class Services {
     }
 
     private CompletableFuture<JsonObject> read(String service) {
-        return client.list("/services/" + Json.escape(service) + "?", "instances");
+        return Pages.readAll(client, "/services/" + Json.escape(service) + "?", "instances");
     }
 }

@@ -18,6 +18,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 
@@ -52,7 +53,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
     private Wardlock(Builder builder) {
         clientId = builder.clientId != null ? builder.clientId : defaultClientId();
         timeout = builder.timeout;
-        loop = new Loop(builder.listener);
+        loop = new Loop(builder.listener, builder.contexts);
         transport = new Transport(loop, new Dialer(loop, builder.addresses(), builder.tls, builder.token));
         rawCalls = new RawCalls(loop, transport);
         pool = new Pool(loop, transport, timeout, Json.object("clientId", clientId), builder.sessionTtl, false);
@@ -223,26 +224,6 @@ public final class Wardlock extends Locker implements AutoCloseable {
         return Futures.await(read(path, absent));
     }
 
-    /**
-     * Reads all pages of a list, and returns the first one with the items of all.
-     *
-     * @param query the path, up to and including a {@code ?} or {@code &}
-     */
-    CompletableFuture<JsonObject> list(String query, String items) {
-        var first = query + "limit=1000";
-        return read(first).thenCompose(page -> readOn(first, items, page, Json.string(page, "next")));
-    }
-
-    private CompletableFuture<JsonObject> readOn(String query, String items, JsonObject all, String next) {
-        if (next == null) {
-            return CompletableFuture.completedFuture(all);
-        }
-        return read(query + "&after=" + Json.escape(next)).thenCompose(page -> {
-            all.getAsJsonArray(items).addAll(page.getAsJsonArray(items));
-            return readOn(query, items, all, Json.string(page, "next"));
-        });
-    }
-
     private Session openSession(Duration ttl, boolean serial) {
         transport.dialer.checkCaller();
         var fields = Json.object("clientId", clientId, "serial", serial);
@@ -310,6 +291,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
         private Supplier<SSLContext> tls = () -> null;
         private Supplier<String> token = () -> null;
         private Consumer<ClientEvent> listener;
+        private Supplier<UnaryOperator<Runnable>> contexts = UnaryOperator::identity;
         private String clientId;
         private Duration sessionTtl = Duration.ofSeconds(10);
         private Duration timeout = Duration.ofSeconds(30);
@@ -401,6 +383,17 @@ public final class Wardlock extends Locker implements AutoCloseable {
          */
         public Builder onEvent(Consumer<ClientEvent> newListener) {
             listener = Objects.requireNonNull(newListener, "listener");
+            return this;
+        }
+
+        /**
+         * Lets the listener see the caller's context, such as its current span, for each event that has a name. With
+         * OpenTelemetry, pass {@code () -> Context.current()::wrap}.
+         *
+         * @param capture runs on the caller's thread at each acquire, and returns what wraps the listener's calls
+         */
+        public Builder eventContext(Supplier<UnaryOperator<Runnable>> capture) {
+            contexts = Objects.requireNonNull(capture, "capture");
             return this;
         }
 

@@ -28,6 +28,30 @@ class WorkTest extends ClusterTest {
     }
 
     @Test
+    void aListenerSeesTheContextOfTheAcquireAndTheTimeHeld() throws Exception {
+        var span = new ThreadLocal<String>();
+        var seen = new LinkedBlockingQueue<ClientEvent>();
+        var builder = builder(CLUSTER.address()).eventContext(() -> {
+            var captured = span.get();
+            return listener -> () -> {
+                span.set(captured);
+                listener.run();
+                span.remove();
+            };
+        });
+        try (var traced = builder.onEvent(event -> {
+            if ("span".equals(span.get())) {
+                seen.add(event);
+            }
+        }).build()) {
+            span.set("span");
+            traced.runWithLock(name, lock -> Thread.sleep(50));
+            assertInstanceOf(ClientEvent.Waited.class, seen.take());
+            assertTrue(assertInstanceOf(ClientEvent.Released.class, seen.take()).duration().toMillis() >= 50);
+        }
+    }
+
+    @Test
     void aReturnedFutureKeepsTheLock() {
         var rest = new CompletableFuture<String>();
         var result = client.withLock(name, lock -> rest);

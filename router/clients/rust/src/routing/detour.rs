@@ -1,0 +1,81 @@
+//! Sends calls through another node, if their destination cannot be reached.
+
+use std::{
+    sync::{
+        OnceLock,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::time::Instant;
+use wardlock_link::{
+    internal::{CallError, PendingReply},
+    random,
+};
+use wardlock_placement::{NodeId, ShardMap};
+use wardlock_wire::{
+    Lane,
+    internal::{Body, RelayCall},
+};
+
+use super::Routing;
+
+/// A new client waits this long for its own connections before it calls through other nodes.
+const FIRST_DIAL: Duration = Duration::from_millis(200);
+
+/// A client's choice among the nodes that can pass its calls on.
+pub(super) struct Relays {
+    /// When the dialer got the addresses of the first map.
+    pub(super) dialing_since: OnceLock<Instant>,
+    /// Selects the node. It changes only after a failure, and starts at random, so that clients spread over the nodes.
+    turn: AtomicUsize,
+}
+
+/// The way of one call through another node.
+pub(super) struct Detour {
+    /// The reason why it was not sent directly.
+    pub(super) not_sent: CallError,
+    turn: usize,
+}
+
+impl Relays {
+    pub(super) fn new() -> Relays {
+        Relays { dialing_since: OnceLock::new(), turn: AtomicUsize::new(random::any::<u16>().into()) }
+    }
+
+    /// Lets the next calls try another node, unless a concurrent failure has done that.
+    pub(super) fn failed(&self, detour: &Detour) {
+        let _ = self.turn.compare_exchange(detour.turn, detour.turn.wrapping_add(1), Relaxed, Relaxed);
+    }
+}
+
+impl Routing {
+    /// Sends a call through another node, if its `direct` attempt has found no connection to `to`.
+    pub(super) fn detour(
+        &self,
+        direct: &PendingReply,
+        map: &ShardMap,
+        to: NodeId,
+        lane: Lane,
+        body: &Body,
+    ) -> Option<(Box<Detour>, PendingReply)> {
+        let not_sent = direct.failure().filter(|error| matches!(error, CallError::NotSent(_)))?;
+        if self.relays.dialing_since.get()?.elapsed() < FIRST_DIAL {
+            return None;
+        }
+        // A full queue is no broken link, and a node that has rejected this client must not get its calls anyway.
+        if self.dialer.connected().contains(&to) || self.dialer.rejection(to).is_some() {
+            return None;
+        }
+        let body = Body::Relay(to, RelayCall::of(body.clone())?);
+        let home = self.home.get().map(|(node, _)| node);
+        let turn = self.relays.turn.load(Relaxed);
+        let mut others = Vec::from_iter(map.nodes.keys().filter(|node| **node != to && Some(*node) != home));
+        let first = turn.checked_rem(others.len())?;
+        others.rotate_left(first);
+        let mut replies = others.into_iter().map(|node| self.dialer.send_borrowed(*node, lane, &body));
+        let reply = replies.find(|reply| reply.failure().is_none())?;
+        Some((Box::new(Detour { not_sent: not_sent.clone(), turn }), reply))
+    }
+}
