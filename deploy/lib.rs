@@ -9,6 +9,7 @@ pub const MONITORING: &[(&str, &str)] = files![
     "prometheus/prometheus.yml",
     "prometheus/recording.yml",
     "prometheus/alerts.yml",
+    "prometheus/probes.yml",
     "grafana/provisioning/dashboards/wardlock.yml",
     "grafana/provisioning/datasources/wardlock.yml",
     "grafana/dashboards/overview.json",

@@ -135,17 +135,41 @@ tests:
       - {eval_time: 30m, expr: *fired, exp_samples: []}
       - {eval_time: 32m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockDiskSlow"}', value: 1}]}
 
-  - name: slow commits rise from 0.5 to 5 %
+  - name: an fsync hangs
     interval: 15s
     input_series:
       - *up
-      - series: 'wardlock_commit_duration_seconds_bucket{job="wardlock", cluster="c", instance="n1", le="0.1"}'
-        values: 0+995x80 80550+950x80
-      - series: 'wardlock_commit_duration_seconds_count{job="wardlock", cluster="c", instance="n1"}'
-        values: 0+1000x161
+      - series: 'wardlock_node_delay_seconds{job="wardlock", cluster="c", instance="n1", what="fsync"}'
+        values: 0x39 15+15x60
     promql_expr_test:
-      - {eval_time: 30m, expr: *fired, exp_samples: []}
-      - {eval_time: 32m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockWritesSlow"}', value: 1}]}
+      - {eval_time: 10m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 11m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockDiskSlow"}', value: 1}]}
+
+  - name: slow requests rise from 0.5 to 50 %
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_request_latency_seconds_bucket{job="wardlock", cluster="c", instance="n1", le="0.01"}'
+        values: 0+995x80 80100+500x80
+      - series: 'wardlock_request_latency_seconds_bucket{job="wardlock", cluster="c", instance="n1", le="0.1"}'
+        values: 0+1000x161
+      - series: 'wardlock_request_latency_seconds_count{job="wardlock", cluster="c", instance="n1"}'
+        values: 0+1000x161
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+1000x161
+      - series: 'wardlock_node_delay_seconds{job="wardlock", cluster="c", instance="n1", what="fsync"}'
+        values: 0.04x161
+    promql_expr_test:
+      - {eval_time: 24m, expr: *fired, exp_samples: []}
+      - {eval_time: 30m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRequestsSlow"}', value: 1}]}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: WardlockRequestsSlow
+        exp_alerts:
+          - exp_labels: {cluster: c, severity: page}
+            exp_annotations:
+              summary: Slow requests use the error budget of c 50.0 times too fast; the longest delay is the fsync of n1, 40ms
+              runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrequestsslow
 
   - name: late keep-alives rise from 0.5 to 5 %
     interval: 15s
@@ -316,19 +340,162 @@ tests:
       - {eval_time: 10m, expr: *fired, exp_samples: []}
       - {eval_time: 11m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockQueueStands"}', value: 1}]}
 
-  - name: one failover, later lasting errors
+  - name: one failover and many mistakes of callers, later lasting refusals
     interval: 15s
     input_series:
       - *up
-      - series: 'wardlock_request_duration_seconds_count{job="wardlock", cluster="c", instance="n1", op="acquire", code="200"}'
-        values: 0+100x120
-      - series: 'wardlock_request_duration_seconds_count{job="wardlock", cluster="c", instance="n1", op="acquire", code="503"}'
-        values: 0x39 90x39 95+5x40
-      - series: 'wardlock_request_duration_seconds_count{job="wardlock", cluster="c", instance="n1", op="readyz", code="503"}'
-        values: 0+100x120
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+1000x160
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="client_error"}'
+        values: 0+500x160
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
+        values: 0x39 100x121
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="refused"}'
+        values: 0x79 100+100x80
     promql_expr_test:
-      - {eval_time: 24m, expr: *fired, exp_samples: []}
-      - {eval_time: 27m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockHttpFails"}', value: 1}]}
+      - {eval_time: 23m, expr: *fired, exp_samples: []}
+      - {eval_time: 27m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRequestsFail"}', value: 1}]}
+
+  - name: a permanent 99.1 %, scraped once a minute
+    interval: 1m
+    input_series:
+      - series: 'up{job="wardlock", cluster="c", instance="n1"}'
+        values: 1x60
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+991x60
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
+        values: 0+9x60
+    promql_expr_test:
+      - {eval_time: 3m, expr: *fired, exp_samples: []}
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRequestsFail"}', value: 1}]}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: WardlockRequestsFail
+        exp_alerts:
+          - exp_labels: {cluster: c, severity: page}
+            exp_annotations:
+              summary: Failed and refused requests use the error budget of c 9.0 times too fast; most are failed on n1, over quic
+              runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrequestsfail
+
+  - name: a permanent 99.8 %
+    interval: 1m
+    input_series:
+      - series: 'up{job="wardlock", cluster="c", instance="n1"}'
+        values: 1x70
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+998x70
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
+        values: 0+2x70
+    promql_expr_test:
+      - {eval_time: 1h, expr: *fired, exp_samples: []}
+      - {eval_time: 65m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRequestsFail"}', value: 1}]}
+
+  - name: a permanent 99.95 %
+    interval: 1m
+    input_series:
+      - series: 'up{job="wardlock", cluster="c", instance="n1"}'
+        values: 1x130
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+9995x130
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
+        values: 0+5x130
+    promql_expr_test:
+      - {eval_time: 2h, expr: *fired, exp_samples: []}
+
+  - name: the majority is lost for 15 minutes, and nothing else pages after the repair
+    interval: 15s
+    input_series:
+      - series: 'up{job="wardlock", cluster="c", instance="n1"}'
+        values: 1x400
+      - series: 'wardlock_server_has_leader{job="wardlock", cluster="c", instance="n1", shard="1"}'
+        values: 1x39 0x59 1x300
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+1000x39 39000x59 40000+1000x300
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
+        values: 0x39 1000+1000x59 60000x300
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: []}
+      - {eval_time: 100m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockShardsDown"}', value: 1}]}
+
+  - name: a holder hangs while its waiters time out and retry
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_blocking_hold_seconds{job="wardlock", cluster="c", instance="n1", shard="1", lock="jobs/7", holder="worker-3"}'
+        values: _x4 60+15x30 stale _x2 585+15x20
+      - series: 'wardlock_oldest_seconds{job="wardlock", cluster="c", instance="n1", what="waiter"}'
+        values: 20x60
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: []}
+      - {eval_time: 11m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockQueueStands"}', value: 1}]}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: WardlockQueueStands
+        exp_alerts:
+          - exp_labels: {cluster: c, lock: jobs/7, holder: worker-3, severity: page}
+            exp_annotations:
+              summary: '"worker-3" has held the lock "jobs/7" in c for 11m 15s'
+              runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockqueuestands
+
+  - name: a long holder has a waiter for a minute
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_blocking_hold_seconds{job="wardlock", cluster="c", instance="n1", shard="1", lock="a", holder="b"}'
+        values: _x20 9000+15x4 stale
+    promql_expr_test:
+      - {eval_time: 30m, expr: *fired, exp_samples: []}
+
+  - name: one client sends 90 % of the acquires
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+1500x80
+      - series: 'wardlock_dominant_client_acquire_rate{job="wardlock", cluster="c", instance="n1", client="greedy"}'
+        values: 90x80
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: []}
+      - {eval_time: 16m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockClientDominates"}', value: 1}]}
+
+  - name: a dead node leaves service discovery
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_member_up{job="wardlock", cluster="c", instance="n1", node="2"}'
+        values: 1x39 0x60
+    promql_expr_test:
+      - {eval_time: 11m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockNodeDown"}', value: 1}]}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: WardlockNodeDown
+        exp_alerts:
+          - exp_labels: {cluster: c, node: "2", severity: warn}
+            exp_annotations:
+              summary: Node 2 of c does not answer
+              node: "2"
+              runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodedown
+
+  - name: one of two clusters leaves service discovery
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'up{job="wardlock", cluster="d", instance="n1"}'
+        values: 1x39 stale
+    promql_expr_test:
+      - {eval_time: 11m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockNotScraped"}', value: 1}]}
+
+  - name: the clients cannot reach the gateways
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'probe_success{job="wardlock-probe", cluster="c", instance="https://w"}'
+        values: 1x19 0 1x18 0x20
+    promql_expr_test:
+      - {eval_time: 11m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockProbeFails"}', value: 1}]}
 
   - name: a webhook gives up
     interval: 15s
@@ -395,11 +562,11 @@ tests:
     interval: 15s
     input_series:
       - *up
-      - series: 'wardlock_commit_duration_seconds_bucket{job="wardlock", cluster="c", instance="n1", le="0.1"}'
+      - series: 'wardlock_request_latency_seconds_bucket{job="wardlock", cluster="c", instance="n1", le="0.01"}'
         values: 7x170
-      - series: 'wardlock_commit_duration_seconds_count{job="wardlock", cluster="c", instance="n1"}'
-        values: 9x170
-      - series: 'wardlock_request_duration_seconds_count{job="wardlock", cluster="c", instance="n1", op="lock", code="503"}'
-        values: 9x170
+      - series: 'wardlock_request_latency_seconds_count{job="wardlock", cluster="c", instance="n1"}'
+        values: 99x170
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
+        values: 99x170
     promql_expr_test:
       - {eval_time: 40m, expr: *fired, exp_samples: []}

@@ -111,7 +111,11 @@ impl Group {
 
     /// The same for another thread. Entries are applied between the steps.
     pub fn usage_blocking(&self) -> Option<Usage> {
-        let mut scan = UsageScan::default();
-        std::iter::from_fn(|| self.replica.machine(|machine| machine.scan_usage(&mut scan))).flatten().next()
+        self.scan_blocking(&mut UsageScan::default())
+    }
+
+    /// The same with a scan that the caller reads afterwards.
+    pub(crate) fn scan_blocking(&self, scan: &mut UsageScan) -> Option<Usage> {
+        std::iter::from_fn(|| self.replica.machine(|machine| machine.scan_usage(scan))).flatten().next()
     }
 }

@@ -37,7 +37,8 @@ mod cluster_version;
 mod compaction;
 mod conditions;
 mod context;
-pub(crate) mod delays;
+pub(crate) mod culprits;
+mod delays;
 mod dispatch;
 mod founding;
 mod gauges;
@@ -172,6 +173,12 @@ impl Host {
     /// Starts the placement group's replica, if this node has one, and each replica that the shard map gives this node.
     pub async fn start(parts: Parts) -> Result<Arc<Host>, HostError> {
         Host::start_in(parts, Environment::default()).await
+    }
+
+    /// The nodes to which this one would give no leadership now.
+    #[doc(hidden)]
+    pub fn avoided_nodes(&self) -> BTreeSet<NodeId> {
+        conditions::avoided(&self.cx)
     }
 
     pub(crate) fn start_in(parts: Parts, environment: Environment) -> BoxFuture<'static, Result<Arc<Host>, HostError>> {

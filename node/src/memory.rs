@@ -19,7 +19,7 @@ use std::{
 };
 
 use wardlock_placement::{GroupId, NodeId};
-use wardlock_wire::internal::Refusal;
+use wardlock_wire::internal::{BUDGET_REACHED, Refusal};
 
 pub(crate) use self::limit::limit;
 use crate::disk::locked;
@@ -127,8 +127,8 @@ impl Ceiling {
     /// Released clients treat a quota as they treat a full disk, and show its text.
     pub(crate) fn refusal(self) -> Refusal {
         Refusal::OverQuota(format!(
-            "node {} has reached its memory budget of {} MiB, so new locks, sessions and values are refused until some \
-             are released or deleted; `wardlock doctor` shows what uses the memory",
+            "node {} {BUDGET_REACHED} of {} MiB, so new locks, sessions and values are refused until some are released \
+             or deleted; `wardlock doctor` shows what uses the memory",
             self.node,
             self.budget >> 20
         ))
@@ -173,5 +173,19 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wardlock_wire::internal::RequestOutcome;
+
+    use super::*;
+
+    #[test]
+    fn a_full_budget_is_not_the_callers_fault_as_a_quota_is() {
+        let ceiling = Ceiling { bytes: 1, node: NodeId(1), budget: 1 };
+        assert_eq!(ceiling.refusal().request_outcome(), Some(RequestOutcome::Refused));
+        assert_eq!(Refusal::OverQuota("9 locks".to_owned()).request_outcome(), Some(RequestOutcome::ClientError));
     }
 }

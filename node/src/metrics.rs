@@ -1,11 +1,12 @@
 //! The metrics that a node exports. Their names and labels are public: deploy/MONITORING.md lists them.
 //!
-//! No label has the name of a lock, session or client, because their number is not bounded.
+//! The number of locks and clients is not bounded, so a label names one only while it is the culprit of an alert.
 //!
 //! [`events`] are counted when they happen. Gauges are read when a server asks for them ([`sample`]), so they cost
 //! nothing between two scrapes.
 
 mod alerts;
+mod clients;
 mod events;
 mod help;
 mod process;
@@ -19,10 +20,14 @@ use std::{
 use metrics::gauge;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
+use wardlock_link::requests;
 use wardlock_router::findings::Findings;
 
-pub(crate) use self::events::{snapshot_paused, snapshot_saved};
 use self::sample::Sources;
+pub(crate) use self::{
+    clients::BusiestClients,
+    events::{snapshot_paused, snapshot_saved},
+};
 pub use self::{
     events::{ShardMetrics, StaleMetrics, applied, leader_changes, start_at_zero},
     sample::{Sample, Source},
@@ -61,8 +66,8 @@ impl Exporter {
 
     /// All metrics in the text format of Prometheus.
     pub fn render(&self) -> String {
-        self.sources.set_gauges();
-        self.recorded.render() + &process::render(self.started)
+        let transient = self.sources.set_gauges();
+        self.recorded.render() + &transient + &requests::render() + &process::render(self.started)
     }
 }
 
@@ -97,7 +102,8 @@ fn upkeep() {
     loop {
         std::thread::sleep(UPKEEP);
         exporter.recorded.run_upkeep();
-        let mut found = alerts.evaluate(began.elapsed(), &exporter.recorded.render(), &|| exporter.render());
+        let counters = exporter.recorded.render() + &requests::render();
+        let mut found = alerts.evaluate(began.elapsed(), &counters, &|| exporter.render());
         found.extend(alerts::open_files(&process::render(exporter.started)));
         findings.send_replace(found);
     }

@@ -34,6 +34,7 @@ mod entry;
 pub(crate) mod handlers;
 pub(crate) mod input;
 mod json;
+pub(crate) mod measure;
 pub(crate) mod media_type;
 pub mod openapi;
 pub(crate) mod outcome;
@@ -63,6 +64,7 @@ pub use self::{
 pub(crate) use self::{
     callers::Caller,
     entry::{Answer, Op},
+    measure::Origin,
 };
 use self::{
     callers::{Acting, Callers},

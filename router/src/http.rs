@@ -23,6 +23,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Request, header, request::Parts};
 use hyper::body::Body;
 use tokio::time::Instant;
+use wardlock_link::requests::Protocol;
 use wardlock_wire::access::Proof;
 
 #[doc(hidden)]
@@ -96,7 +97,8 @@ impl<B: Backend> Gateway<B> {
             credential.bearer = None;
         }
         let mut is_authenticated = false;
-        let served = self.0.serve(credential, Op::of(&route, Instant::now()), |caller| {
+        let origin = api::Origin { protocol: Protocol::Http, client: Some(visitor), headers: Some(&head.headers) };
+        let served = self.0.serve(credential, Op::of(&route, origin, Instant::now()), |caller| {
             is_authenticated = true;
             run(caller, route, sites, visitor, &head, Some(body))
         });
@@ -123,7 +125,7 @@ impl<B: Backend> Gateway<B> {
 
     /// Refuses a request whose call is not known.
     fn refuse(&self, problem: Problem) -> Response {
-        self.0.refuse(problem).into()
+        self.0.refuse(Protocol::Http, problem).into()
     }
 }
 
@@ -147,6 +149,7 @@ async fn run<B: Backend>(
     mut unread: Option<impl Body<Data = Bytes>>,
 ) -> Result<Reply, Problem> {
     let mut call = Call::new(head.uri.query().unwrap_or_default(), &[]).with_headers(&head.headers);
+    call.client = Some(visitor);
     call.is_remote = visitor.proof != Proof::Local;
     call.in_reserve = head.extensions.get::<server::InReserve>().is_some();
     call.is_handshake = matches!(route, Route::Socket | Route::Tunnel) && handshake::is_valid(head);

@@ -12,6 +12,10 @@ from servers import DEPLOY, Cluster, query, request, until
 
 # Five rows of three.
 MAX_PANELS = 15
+# A healthy cluster has no series of these metrics. alerts.py has a fault for each.
+IN_TROUBLE = {"wardlock_blocking_hold_seconds", "wardlock_dominant_client_acquire_rate"}
+# Queries that show a series only during an incident, or with a probe or a backup schedule.
+MAY_BE_EMPTY = "|".join([*IN_TROUBLE, "ALERTS", "probe_success", "backup_last", '"stall"', r"^topk.*\) > 0\)$"])
 # Takes the place of Grafana, which Debian does not have: it serves the provisioning folder that it is given.
 GRAFANA = f"""#!/bin/sh
 exec {sys.executable} -m http.server -b "$GF_SERVER_HTTP_ADDR" -d "$GF_PATHS_PROVISIONING" "$GF_SERVER_HTTP_PORT"
@@ -82,14 +86,15 @@ def check(program, folder, programs, manual):
 
         def has_numbers(expression, legend):
             found = query(prometheus, re.sub(r"\$\w+", lambda name: values[name[0]], expression))
-            return found and all(math.isfinite(value) and set(legend) <= set(labels) for labels, value in found)
+            is_shown = found or re.search(MAY_BE_EMPTY, expression)
+            return is_shown and all(math.isfinite(value) and set(legend) <= set(labels) for labels, value in found)
 
         asked = list(queries())
         for place, expression, legend in asked:
             until(f"{place} has numbers: {expression}", lambda: has_numbers(expression, legend), 30)
         served = {name for at in (*cluster.probes, cluster.gateway)
                   for name in re.findall(r"# TYPE (\w+)", request(f"http://{at}/metrics")[1])}
-        assert served == manual, f"the manual and the cluster differ in {served ^ manual}"
+        assert served == manual - IN_TROUBLE, f"the manual and the cluster differ in {served ^ manual}"
         print(f"{len(asked)} queries of the dashboards return numbers; {len(served)} metrics are served")
 
         cluster.dev.kill()

@@ -10,8 +10,22 @@ from servers import request, until
 FAULTS = []
 
 
-def fault(*alerts, nodes=1):
-    return lambda make: FAULTS.append((make, nodes, {f"Wardlock{name}" for name in alerts}))
+def fault(*alerts, nodes=1, culprit=None):
+    """The first alert must contain the text `culprit`."""
+
+    def register(make):
+        make.culprit = culprit
+        FAULTS.append((make, nodes, {f"Wardlock{name}" for name in alerts}))
+
+    return register
+
+
+def preload(cluster, source):
+    """The environment for a node that uses this C code."""
+    library = cluster.libraries / f"{cluster.folder.name}.so"
+    command = ["cc", "-shared", "-fPIC", "-x", "c", "-o", library, "-"]
+    subprocess.run(command, input=f"#include <unistd.h>\n{source}", text=True, check=True)
+    return {"LD_PRELOAD": str(library)}
 
 
 @fault(nodes=3)
@@ -21,14 +35,44 @@ def rolling_restart(cluster):
         time.sleep(4)
 
 
-@fault("NodeDown", nodes=3)
+@fault("NodeDown", nodes=3, culprit="node=3;")
 def killed(cluster):
     cluster.stop(3)
     yield
     cluster.start(3)
 
 
-@fault("NodeDown", nodes=3)
+@fault("NodeDown", nodes=3, culprit="node=3;")
+def undiscovered_node(cluster):
+    cluster.discovered.pop()
+    cluster.discover()
+    cluster.stop(3)
+    yield
+    cluster.start(3)
+
+
+@fault("NotScraped")
+def undiscovered_cluster(cluster):
+    cluster.discovered = []
+    cluster.discover()
+    yield
+    cluster.discovered = cluster.probes
+    cluster.discover()
+
+
+@fault("ProbeFails")
+def wrong_load_balancer(cluster):
+    path = "/api/v1/locks?prefix=probe/&limit=1"
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        cluster.probed = [cluster.url + path, f"http://127.0.0.1:{unused.getsockname()[1]}{path}"]
+        cluster.discover()
+        yield
+    cluster.probed.pop()
+    cluster.discover()
+
+
+@fault("NodeDown", nodes=3, culprit="node=2;")
 def paused(cluster):
     cluster.pause(cluster.pids[2])
     yield
@@ -43,10 +87,14 @@ def lost_disk(cluster):
     cluster.start(3)
 
 
-@fault("ShardsDown", "NodeDown", "HttpFails", nodes=3)
+@fault("ShardsDown", "NodeDown", nodes=3)
 def lost_majority(cluster):
+    """The failed requests page neither during the outage nor after the repair."""
     cluster.stop(2)
     cluster.stop(3)
+    yield
+    cluster.start(2)
+    cluster.start(3)
 
 
 @fault("NodeCutOff", "ReplicaMissing", "ReplicaBehind", nodes=3)
@@ -76,12 +124,21 @@ def paused_router(cluster):
     cluster.resume()
 
 
-@fault("DiskSlow", "WritesSlow")
+@fault("DiskSlow", "RequestsSlow", culprit="fsync")
 def slow_disk(cluster):
-    source = "#include <unistd.h>\nint fdatasync(int file) { usleep(110000); return fsync(file); }"
-    library = cluster.libraries / "slow.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-x", "c", "-o", library, "-"], input=source, text=True, check=True)
-    cluster.restart(1, environment={"LD_PRELOAD": str(library)})
+    cluster.restart(1, environment=preload(cluster, "int fdatasync(int file) { usleep(110000); return fsync(file); }"))
+
+
+@fault("DiskSlow", "ReplicaBehind", "ReplicaMissing", nodes=3, culprit="node=3;")
+def hanging_disk(cluster):
+    flag = cluster.folder / "hangs"
+    source = f'int fdatasync(int file) {{ while (!access("{flag}", F_OK)) usleep(10000); return fsync(file); }}'
+    cluster.restart(3, environment=preload(cluster, source))
+    flag.touch()
+    try:
+        yield
+    finally:
+        flag.unlink()
 
 
 @fault("DiskFull")
@@ -89,15 +146,23 @@ def little_space(cluster):
     cluster.restart(1, "--disk-low-mark-mib", str(shutil.disk_usage(cluster.folder).free // 3 >> 20))
 
 
-@fault("MemoryFull")
+@fault("MemoryFull", "RequestsFail", culprit="node=1;")
 def leaked_memory(cluster):
     cluster.restart(1, "--memory-budget-mib", "8")
-    session = cluster.session()
-    for first in range(0, 1_280, 64):
-        locks = [{"lockName": f"n{first + n}"} for n in range(64)]
-        cluster.call("/locks:acquire", {"sessionId": session, "locks": locks, "metadata": {"trace": "x" * 3_800}})
+    session = cluster.fill_memory()
     yield
     cluster.command("session", "close", session)
+
+
+@fault("ClientDominates", culprit="client=greedy;")
+def greedy_client(cluster):
+    def acquire_often(client, pause):
+        session = cluster.call("/sessions", {"clientId": client, "ttl": 600})["sessionId"]
+        item = {"method": "POST", "path": "/locks/wanted/acquire", "body": {"sessionId": session}}
+        cluster.repeat(pause, lambda _: cluster.call("/batch", {"requests": [item] * (50 if client == "greedy" else 1)}))
+
+    for client in ("modest-1", "modest-2", "greedy"):
+        acquire_often(client, 0.2)
 
 
 @fault("BackupOld")
@@ -173,10 +238,12 @@ def late_clients(cluster):
     cluster.repeat(0, late)
 
 
-@fault("QueueStands")
+@fault("QueueStands", culprit="lock=stuck;")
 def stuck_holder(cluster):
+    """No waiter grows old."""
     cluster.call("/locks/stuck/acquire", {"sessionId": cluster.session()})
-    cluster.repeat(600, lambda _: cluster.call("/locks/stuck/acquire", {"sessionId": cluster.session(), "wait": 110}))
+    worker = cluster.session()
+    cluster.repeat(0.1, lambda _: cluster.call("/locks/stuck/acquire", {"sessionId": worker, "wait": 3}))
     yield
     cluster.command("lock", "break", "stuck", "--reason", "the holder hangs")
 

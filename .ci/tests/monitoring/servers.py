@@ -21,9 +21,10 @@ HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 def until(what, holds, seconds=90):
     end = time.monotonic() + seconds
-    while not holds():
+    while not (result := holds()):
         assert time.monotonic() < end, f"not within {seconds} s: {what}"
         time.sleep(0.25)
+    return result
 
 
 def request(url, body=None, method=None, headers=None):
@@ -43,6 +44,26 @@ def query(prometheus, expression):
     status, text = request(f"{prometheus}/api/v1/query?{urllib.parse.urlencode({'query': expression})}")
     assert status == 200, f"{expression}: {text}"
     return [(series["metric"], float(series["value"][1])) for series in json.loads(text)["data"]["result"]]
+
+
+@contextlib.contextmanager
+def prometheus(url, folder, edit):
+    """Runs a Prometheus with the files of `deploy`, as `edit` returns them."""
+    for name in ("prometheus.yml", "recording.yml", "alerts.yml"):
+        (folder / name).write_text(edit((DEPLOY / "prometheus" / name).read_text()))
+    command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--log.level=error"]
+    with subprocess.Popen([*command, f"--web.listen-address={url.removeprefix('http://')}"], cwd=folder) as server:
+        try:
+            until("Prometheus is ready", lambda: request(f"{url}/-/ready")[0] == 200)
+            yield
+        finally:
+            server.kill()
+
+
+def set_targets(file, targets, **labels):
+    groups = [{"labels": {"cluster": name, **labels}, "targets": at} for name, at in targets]
+    file.with_suffix(".new").write_text(json.dumps(groups))
+    file.with_suffix(".new").replace(file)
 
 
 class Cluster:
@@ -117,6 +138,16 @@ class Cluster:
 
     def session(self, ttl=600):
         return self.call("/sessions", {"clientId": "test", "ttl": ttl})["sessionId"]
+
+    def fill_memory(self):
+        """Takes locks until a budget of 8 MiB refuses them, and returns their session."""
+        session = self.session()
+        for first in range(0, 4_000, 16):
+            locks = [{"lockName": f"n{first + n}"} for n in range(16)]
+            body = {"sessionId": session, "locks": locks, "metadata": {"trace": "x" * 3_800}}
+            if request(f"{self.url}/api/v1/locks:acquire", body)[0] == 429:
+                return session
+        raise AssertionError("the memory budget is not reached")
 
     def repeat(self, pause, action):
         """Calls `action` with a rising number until the cluster ends. Calls may fail, since there are faults."""

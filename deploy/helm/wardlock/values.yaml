@@ -151,6 +151,10 @@ monitoring:
   rules: false
   # Labels by which your Prometheus selects them, such as {release: kube-prometheus-stack}.
   labels: {}
+  # The objectives of the alerts and the overview. The latency is the edge of a bucket.
+  availability: 0.999
+  latencySeconds: 0.01
+  latencyShare: 0.99
   # A ConfigMap for Grafana's sidecar, and its labels.
   dashboards: false
   dashboardLabels: {grafana_dashboard: "1"}

@@ -233,7 +233,9 @@ impl Directory {
 /// # Errors
 /// A message about the cause.
 pub fn run(args: &DevArgs, doctor: Doctor) -> Result<ExitCode, Failure> {
-    if !args.processes || std::env::var_os("WARDLOCK_LOG").is_some() {
+    if args.observe {
+        log::start("error,openraft=off,wardlock_link::requests=warn");
+    } else if !args.processes || std::env::var_os("WARDLOCK_LOG").is_some() {
         log_quietly();
     }
     open_files::raise();

@@ -129,6 +129,7 @@ pub mod internal {
         machine::{
             memory::{MemoryUsers, added_memory, client_id, history_bytes, memory_bytes, name_prefix},
             restore_from,
+            usage::longest_blocking,
         },
         *,
     };

@@ -42,7 +42,7 @@ mod tick;
 mod trail;
 mod trees;
 mod txns;
-mod usage;
+pub(crate) mod usage;
 mod view;
 mod waits;
 

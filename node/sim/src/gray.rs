@@ -83,11 +83,16 @@ impl Gray {
     pub(crate) fn delay(&self) -> Duration {
         let delays = self.faults.iter().map(|fault| match *fault {
             Fault::SlowDisk { fsync, .. } => fsync,
+            Fault::SlowLink { round_trip, .. } if self.needs_relay() => 2 * round_trip,
             Fault::SlowLink { round_trip, .. } => round_trip,
             Fault::Intermittent { off, .. } => off / 2,
             Fault::ClientBlocked { .. } | Fault::NodesBlocked { .. } | Fault::Dead { .. } => Duration::ZERO,
         });
         delays.sum()
+    }
+
+    fn needs_relay(&self) -> bool {
+        self.faults.iter().any(|it| matches!(it, Fault::ClientBlocked { .. } | Fault::NodesBlocked { .. }))
     }
 
     /// Starts the faults that come before the bootstrap.
@@ -101,8 +106,8 @@ impl Gray {
     pub(crate) async fn endure(&self, cluster: &mut Cluster, length: Duration, run_log: &RunLog, random: &mut StdRng) {
         let transport = cluster.network.attach_client(CLIENT);
         let client = environment::client(transport, cluster.seeds(), Arc::new(Drifting::new(0)));
-        // Earlier releases pass no calls on.
-        if self.faults.iter().any(|it| matches!(it, Fault::ClientBlocked { .. } | Fault::NodesBlocked { .. })) {
+        // Earlier releases pass no calls on, and keep giving leaderships to a node that comes and goes.
+        if self.needs_relay() || self.faults.iter().any(|it| matches!(it, Fault::Intermittent { .. })) {
             set_level(&cluster.network, NodeId(1), Level::LATEST);
         }
         let mut cycles = Vec::new();

@@ -39,6 +39,8 @@ const HEALTHY_WITHIN: Duration = Duration::from_secs(30);
 const CALM: Duration = Duration::from_secs(8);
 /// How long the balancing of leaders may take.
 const SPREAD: Duration = Duration::from_secs(15);
+/// How long a node that has crashed repeatedly may get no leaderships and replicas.
+const AVOIDED: Duration = Duration::from_secs(125);
 /// How long leases of silent clients may last: the longest TTL, lease and lock-delay, a second TTL if the leader is
 /// new, and the time to inform the shards.
 const SILENCE: Duration = Duration::from_secs(30);
@@ -192,6 +194,7 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     run_log.record(Event::Healthy);
     sleep(CALM).await;
     phase.send_replace(Phase::Still);
+    comes_true_within(AVOIDED, || cluster.hosts().all(|(_, host)| host.avoided_nodes().is_empty())).await;
     sleep(SPREAD).await;
     let mut end = FinalState::default();
     if !becomes_healthy(&cluster, true).await {

@@ -259,6 +259,20 @@ impl Leader {
         self.logged = now;
     }
 
+    /// Notes where the time of an entry went, for the log lines of its slow requests.
+    pub(crate) fn note_commit(&mut self, recipients: &mut [Recipient], disk: Duration, replication: Duration) {
+        for recipient in recipients {
+            let reply = match recipient {
+                Recipient::Reply(reply) | Recipient::Cleared(_, _, reply) => Some(reply),
+                Recipient::Waiter(session, request) => self.waiters.reply(*session, *request),
+                _ => None,
+            };
+            if let Some(reply) = reply {
+                reply.committed(disk, replication);
+            }
+        }
+    }
+
     /// Sends the outcomes of an applied entry, one for each recipient, in order.
     pub(crate) fn send_outcomes(&mut self, recipients: Vec<Recipient>, outcomes: Vec<Outcome>) {
         assert_eq!(recipients.len(), outcomes.len(), "every command of a batch has one outcome");

@@ -55,6 +55,8 @@ const QUORUM_CHECK: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(100);
 /// The resolution of the runtime's timers.
 const TIMER_GRAIN: Duration = Duration::from_millis(1);
+/// An entry or a round that is faster explains no slow request, so its requests do not get its time.
+const BRIEF: Duration = Duration::from_millis(10);
 /// The pause after a failed call to another shard.
 const SHARD_CALL_PAUSE: Duration = Duration::from_millis(500);
 
@@ -101,7 +103,8 @@ enum Role {
 enum Event {
     /// The number of a proposal, and since when its first command has waited.
     Proposed(u64, Duration, Vec<Recipient>, Result<Vec<Outcome>, Refusal>),
-    Round(Vec<PendingRead>, Result<(), Refusal>),
+    /// The start of a round.
+    Round(Duration, Vec<PendingRead>, Result<(), Refusal>),
     /// The other tasks of the node have had a turn, so deferred work goes on.
     Turn,
     /// Large writes may go on.
@@ -362,7 +365,8 @@ impl Runner {
             log: self.group.log.clone(),
         };
         let (confirmed, number) = (self.barrier.confirm(question), state.leader);
-        state.running.push(Box::pin(confirmed.map(move |confirmed| (number, Event::Round(reads, confirmed)))));
+        let began = self.clock.now();
+        state.running.push(Box::pin(confirmed.map(move |confirmed| (number, Event::Round(began, reads, confirmed)))));
     }
 
     fn start_shard_calls(&mut self, state: &mut State) {
@@ -387,10 +391,16 @@ impl Runner {
             _ => return,
         };
         match event {
-            Event::Proposed(proposal, since, recipients, result) => {
-                for done in state.proposals.extract_if(.., |other| other.number == proposal).filter(|_| result.is_ok())
-                {
-                    leader.window.committed(done.bytes, self.clock.now().saturating_sub(done.began));
+            Event::Proposed(proposal, since, mut recipients, result) => {
+                for done in state.proposals.extract_if(.., |other| other.number == proposal) {
+                    let took = self.clock.now().saturating_sub(done.began);
+                    if result.is_ok() {
+                        leader.window.committed(done.bytes, took);
+                    }
+                    if took > BRIEF {
+                        let disk = self.group.log.disk_time(took);
+                        leader.note_commit(&mut recipients, disk, took - disk);
+                    }
                 }
                 match result {
                     Ok(outcomes) => {
@@ -406,13 +416,18 @@ impl Runner {
                     }
                 }
             }
-            Event::Round(reads, result) => {
+            Event::Round(began, mut reads, result) => {
+                let now = self.clock.now();
+                let took = now.saturating_sub(began);
+                if took > BRIEF {
+                    reads.iter_mut().for_each(|read| read.confirmed_after(took));
+                }
                 state.rounds -= 1;
                 state.reads -= reads.len();
                 match result {
                     Ok(()) => {
                         // The index is read before the state, which then has at least that entry.
-                        let (applied, now) = (self.group.replica.applied_index(), self.clock.now());
+                        let applied = self.group.replica.applied_index();
                         self.group.replica.machine(|machine| leader.serve_round(machine, applied, reads, now));
                     }
                     Err(refusal) => {

@@ -83,6 +83,11 @@ impl Waiters {
         self.orphans.push(Reverse((now + GRACE, id)));
     }
 
+    /// The way back to the client of a request, unless it is an orphan.
+    pub(crate) fn reply(&mut self, session: SessionId, request: RequestId) -> Option<&mut Replier> {
+        self.waiting.get_mut(&repeated(session, request))?.reply.as_mut()
+    }
+
     /// Sends the outcome of the proposal, unless the request has queued.
     pub(crate) fn send_outcome(&mut self, session: SessionId, request: RequestId, outcome: Outcome) {
         let id = repeated(session, request);

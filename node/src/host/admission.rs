@@ -47,6 +47,8 @@ impl Context {
             Body::Status | Body::Clients | Body::Members(None) | Body::Health | Body::Findings(_) | Body::Delays => {
                 caller.authorize(&READ_CLUSTER)?;
             }
+            // It shows the client ids of all sessions.
+            Body::BusiestClients => caller.authorize_quietly(&ADMINISTER)?,
             // A change of the policy gets its line in the audit where it is made.
             Body::Access(call) if !matches!(**call, AccessCall::Introduce | AccessCall::Rights) => {
                 caller.authorize_quietly(&ADMINISTER)?

@@ -21,7 +21,7 @@ use wardlock_wire::{Lane, internal::Body};
 
 pub(super) use self::findings::findings;
 use super::{Parts, context::Context};
-use crate::{disk::locked, raft::timeouts::Latency};
+use crate::{disk::locked, metrics::Sample, raft::timeouts::Latency};
 
 /// How often a node reports.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -56,6 +56,12 @@ struct Link {
 impl Link {
     fn is_fresh(&self) -> bool {
         self.answered.is_some_and(|at| at.elapsed() < SILENCE)
+    }
+
+    /// Whether the last round trip has exceeded the shortest recent one by more than `limit`.
+    fn has_stalled(&self, limit: Duration) -> bool {
+        let (last, shortest) = (self.round_trips.front(), self.round_trips.iter().min());
+        last.zip(shortest).is_some_and(|(last, shortest)| *last > *shortest + limit)
     }
 
     /// The second longest round trip, so that a single pause of either node does not lengthen the timeouts.
@@ -99,6 +105,20 @@ impl Conditions {
 pub(super) fn avoided(cx: &Context) -> BTreeSet<NodeId> {
     let troubles = locked(&cx.conditions.0).record.troubles(cx.parts.clock.now());
     troubles.into_iter().filter(|(_, trouble)| trouble.is_avoided).map(|(node, _)| node).collect()
+}
+
+/// Adds this node's delays, and whether the other members answer it.
+pub(super) fn sample(cx: &Context, sample: &mut Sample) {
+    let map = cx.map();
+    let known = locked(&cx.conditions.0);
+    let Condition { stall, round_trip, .. } = known.own;
+    for (what, delay) in [("fsync", cx.parts.log.commit_time()), ("round_trip", round_trip), ("stall", stall)] {
+        sample.max("wardlock_node_delay_seconds", &[("what", what)], delay.as_secs_f64());
+    }
+    for node in map.nodes.keys() {
+        let is_up = *node == cx.parts.node || known.links.get(node).is_some_and(Link::is_fresh);
+        sample.max("wardlock_member_up", &[("node", &node.to_string())], is_up.into());
+    }
 }
 
 /// Takes the report of a node.
@@ -153,7 +173,9 @@ fn measure(cx: &Context, peers: &BTreeSet<NodeId>, stall: Duration) -> Condition
     let mut known = locked(&cx.conditions.0);
     known.record.retain(|node| node == cx.parts.node || peers.contains(&node));
     known.links.retain(|node, _| peers.contains(node));
-    let has_lost_peers = !known.links.is_empty() && known.links.values().all(|link| link.has_failed);
+    // A follower whose network fails for a second loses no quorum, and all its reports are answered in the end.
+    let is_lost = |link: &Link| link.has_failed || link.has_stalled(cx.parts.timing.election_max);
+    let has_lost_peers = !known.links.is_empty() && known.links.values().all(is_lost);
     let is_cut_off = has_lost_quorum || has_lost_peers;
     let was_cut_off = std::mem::replace(&mut known.was_cut_off, is_cut_off);
     if !was_cut_off && (is_cut_off || stall > cx.timeouts().lease()) {

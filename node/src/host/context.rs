@@ -20,6 +20,7 @@ use crate::{
     environment::Environment,
     group::Group,
     memory::Memory,
+    metrics::BusiestClients,
     pacer::Pacer,
     raft::{contacts::Contacts, timeouts::Timeouts},
 };
@@ -42,6 +43,7 @@ pub(super) struct Context {
     pub(super) pacer: Arc<Pacer>,
     pub(super) budgets: Budgets,
     pub(super) conditions: Conditions,
+    pub(super) clients: Arc<BusiestClients>,
     pub(super) contacts: Contacts,
     pub(super) wanted_levels: WantedLevels,
     /// Notified when this node has something to report at once.
@@ -62,6 +64,7 @@ impl Context {
             pacer: Arc::default(),
             budgets: Budgets::default(),
             conditions: Conditions::new(&parts),
+            clients: Arc::default(),
             contacts: Contacts::default(),
             wanted_levels: WantedLevels::default(),
             report_now: Notify::new(),

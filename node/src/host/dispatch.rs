@@ -17,7 +17,8 @@ use wardlock_wire::{
 };
 
 use super::{
-    Host, admission::only_nodes, budget, cluster_version, conditions, delays, heartbeat, large_answers::may_be_large,
+    Host, admission::only_nodes, budget, cluster_version, conditions, culprits, delays, heartbeat,
+    large_answers::may_be_large,
 };
 use crate::{
     access::{
@@ -94,6 +95,7 @@ impl Host {
         {
             return reply.answer(Err(refusal));
         }
+        culprits::count_caller(&self.cx, &body, peer, credential.as_deref(), &reply);
         match body {
             Body::Shard { group: PLACEMENT, op: Op::Backup(BackupCall::Describe), .. } => reply.answer(self.describe()),
             Body::Shard { group, timeout_ms, op, .. } => self.shard(group, timeout_ms, op, reply),
@@ -186,6 +188,9 @@ impl Host {
             Body::Clients => reply.answer(Ok(Response::Clients(self.cx.parts.transport.clients()))),
             Body::Health => self.health.answer(reply),
             Body::Delays => delays::answer(&self.cx, reply),
+            Body::BusiestClients => {
+                reply.answer(Ok(Response::BusiestClients(self.cx.clients.rates(self.cx.parts.clock.now()))));
+            }
             Body::Memory(report) => {
                 let taken = peer.node.map(|node| budget::take_report(&self.cx, node, report));
                 reply.answer(taken.map(|()| Response::Done).ok_or_else(only_nodes));

@@ -2,10 +2,10 @@
 
 use std::{sync::PoisonError, time::Duration};
 
-use wardlock_machine::{Health, Machine, Usage};
+use wardlock_machine::{Health, Machine, Usage, UsageScan};
 use wardlock_placement::{PLACEMENT, ShardMap};
 
-use super::Host;
+use super::{Host, conditions, culprits};
 use crate::{
     group::{Group, leader::LeaderView},
     metrics::{self, Sample},
@@ -29,14 +29,22 @@ impl Host {
         sample.min("wardlock_access_policy_version", &[], version as f64);
         sample.min("wardlock_access_mode", &[], f64::from(mode as u8));
         self.placement.sample_moves(sample, now);
+        conditions::sample(&self.cx, sample);
+        culprits::sample_clients(&self.cx, sample);
         let groups: Vec<Group> = self.cx.groups.iter().map(|group| group.clone()).collect();
         for group in groups {
             let view = *group.leader_view.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut scan = UsageScan::default();
             // A leader without a majority does not count, or its shard would count twice once there is another.
             if self.sample_replica(sample, &group, view, &map)
-                && let Some(usage) = group.usage_blocking()
+                && let Some(usage) = group.scan_blocking(&mut scan)
             {
-                group.replica.machine(|machine| sample_shard(sample, machine, usage, view, now));
+                group.replica.machine(|machine| {
+                    sample_shard(sample, machine, usage, view, now);
+                    if let Some(view) = view {
+                        culprits::sample_blocking(&self.cx, sample, group.id, view, machine, &scan);
+                    }
+                });
             }
         }
     }
@@ -62,6 +70,12 @@ impl Host {
 
         let timeout = self.cx.leader_timeout();
         let voters = group.raft.voters();
+        for voter in voters.iter().filter(|_| leads) {
+            // Until a voter has answered this leader, it counts as lacking the whole log.
+            let matched = voter.matched.or(group.log.purged().map(|id| id.index)).unwrap_or(0);
+            let lag = applied.saturating_sub(matched);
+            sample.add("wardlock_member_lag_entries", &[("node", &voter.node.to_string())], lag as f64);
+        }
         let others = voters.iter().filter(|voter| !voter.lost && voter.answered.is_some_and(|ago| ago < timeout));
         let present = if leads { 1 + others.count() } else { 0 };
         let wanted = map.groups.get(&group.id).map_or(0, |group| group.replicas.len());

@@ -196,7 +196,7 @@ impl Replicas {
             disk_low: Arc::clone(&self.cx.parts.disk_low),
             maps: self.cx.parts.maps.subscribe(),
             quorum_timeout: self.cx.parts.timing.election_max,
-            metrics: ShardMetrics::new(group.id),
+            metrics: ShardMetrics::new(group.id).with_clients(Arc::clone(&self.cx.clients)),
             on_fatal: Arc::clone(&self.cx.parts.on_fatal),
             hooks,
             gate: Arc::clone(&self.cx.gate),

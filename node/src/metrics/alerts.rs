@@ -12,8 +12,10 @@ use std::{
 use wardlock_router::findings::{self, Finding};
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// The share of slow or failed events above which an alert fires.
+/// The share of slow events above which an alert fires.
 const TOLERATED: f64 = 0.01;
+/// The share of failed requests that pages with the default objective.
+const TOLERATED_FAILURES: f64 = 0.006;
 
 /// The recent increases of the counters, and the rules that hold.
 #[derive(Default)]
@@ -58,9 +60,9 @@ impl Alerts {
         let (what, why) = ("more than 1 % of the fsyncs take over 50 ms", "writes and failovers are slow");
         rule("disk-slow", "WardlockDiskSlow", 1.0 - fsyncs > TOLERATED, 10, what, why);
         let (what, why) = ("more than 1 % of the commits take over 100 ms", "acquires and releases wait for them");
-        rule("writes-slow", "WardlockWritesSlow", 1.0 - commits > TOLERATED, 10, what, why);
-        let (what, why) = ("more than 1 % of the gateway's requests fail", "clients get errors, or must retry");
-        rule("requests-fail", "WardlockHttpFails", failed > TOLERATED, 5, what, why);
+        rule("writes-slow", "WardlockRequestsSlow", 1.0 - commits > TOLERATED, 10, what, why);
+        let (what, why) = ("more than 0.6 % of the requests fail or are refused", "clients get errors");
+        rule("requests-fail", "WardlockRequestsFail", failed > TOLERATED_FAILURES, 5, what, why);
         let (what, why) = ("credentials keep being refused", "a client cannot use the cluster");
         rule("credentials-refused", "WardlockUnauthenticated", refused > 0.0, 10, what, why);
         let (what, why) = ("webhook deliveries became dead letters within the last hour", "targets have missed events");
@@ -94,12 +96,9 @@ impl Alerts {
     }
 
     fn failed_requests(&mut self, text: &str) -> f64 {
-        let is_probe = |labels: &str| ["\"livez\"", "\"readyz\"", "\"metrics\""].iter().any(|op| labels.contains(op));
-        let (mut failed, mut all) = (0.0, 0.0);
-        for (labels, count) in series(text, "wardlock_request_duration_seconds_count").filter(|(of, _)| !is_probe(of)) {
-            failed += if labels.contains("code=\"5") { count } else { 0.0 };
-            all += count;
-        }
+        let requests = |label| sum(text, "wardlock_requests_total", label);
+        let failed = requests("\"refused\"") + requests("\"failed\"");
+        let all = requests("");
         self.increase("failed", failed, 2) / self.increase("requests", all, 2)
     }
 
@@ -174,10 +173,8 @@ mod tests {
             let (bucket, count) = (format!("{name}_bucket{{le=\"{edge}\"}}"), format!("{name}_count"));
             assert_eq!(rates.map(|rate| firing(code, &[(&bucket, rate), (&count, 1_000)])), [None, Some((11, 24))]);
         }
-        let failing = |op| {
-            firing("requests-fail", &[(&format!("request_duration_seconds_count{{op=\"{op}\",code=\"503\"}}"), 1)])
-        };
-        assert_eq!(["readyz", "acquire"].map(failing), [None, Some((6, 21))]);
+        let failing = |outcome| firing("requests-fail", &[(&format!("requests_total{{outcome=\"{outcome}\"}}"), 1)]);
+        assert_eq!(["client_error", "refused", "failed"].map(failing), [None, Some((6, 21)), Some((6, 21))]);
         let is_near = |open| open_files(&format!("process_open_fds {open}\nprocess_max_fds 100")).is_some();
         assert_eq!([79, 81].map(is_near), [false, true]);
     }

@@ -1,14 +1,16 @@
 //! Counters and histograms. Their handles are made once, so that an event costs an atomic operation.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use metrics::{Counter, Histogram, counter, gauge, histogram};
 use wardlock_machine::{
-    EndReason, FailedMember, Grant, Kind, MemberFailure, Millis, Stamp,
-    internal::{Effects, Outcome},
+    EndReason, FailedMember, Grant, Kind, Machine, MemberFailure, Millis, Stamp,
+    internal::{Command, Effects, Outcome, client_id},
 };
 use wardlock_placement::GroupId;
+use wardlock_wire::internal::Op;
 
+use super::BusiestClients;
 use crate::group::freshness::{ProvenAge, TooStale};
 
 /// Starts the metrics of a node's rare events at zero. Prometheus sees no increase in a series that begins with 1.
@@ -68,6 +70,7 @@ pub struct ShardMetrics {
     fences: [(bool, Counter); 2],
     lost: [(EndReason, Counter); 5],
     ended: [(EndReason, Counter); 2],
+    clients: Arc<BusiestClients>,
 }
 
 impl ShardMetrics {
@@ -97,7 +100,26 @@ impl ShardMetrics {
             holds: histogram!("wardlock_lock_hold_seconds"),
             lost: lost.map(|why| (why, counter!("wardlock_lock_lost_total", "reason" => why.name()))),
             ended: ended.map(|why| (why, counter!("wardlock_session_expired_total", "reason" => why.name()))),
+            clients: Arc::default(),
         }
+    }
+
+    /// Counts clients together with the node's other shards.
+    pub(crate) fn with_clients(self, clients: Arc<BusiestClients>) -> ShardMetrics {
+        ShardMetrics { clients, ..self }
+    }
+
+    /// Counts the command of a session for its client id. The host counts the other requests, by their callers.
+    pub(crate) fn count_client(&self, machine: &Machine, op: &Op, now: Duration) {
+        let Op::Write(command) = op else { return };
+        let Some((kind, session)) = op.request_kind().zip(command.session()) else { return };
+        self.clients.count(kind, || {
+            let client = match command {
+                Command::OpenSession { holder, .. } | Command::OpenOwnedSession { holder, .. } => &holder.client_id,
+                _ => client_id(machine, session)?,
+            };
+            Some((client.to_owned(), now))
+        });
     }
 
     /// Counts the begin or end of a leadership here.

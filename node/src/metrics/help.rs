@@ -2,7 +2,19 @@
 
 use metrics::{describe_counter, describe_gauge, describe_histogram};
 
+/// The gauges whose series disappear when their subject does.
+pub(super) const TRANSIENT: [(&str, &str); 4] = [
+    ("wardlock_member_up", "1 if this node hears from the member"),
+    ("wardlock_member_lag_entries", "Log entries that the member lacks, in the shards that this node leads"),
+    ("wardlock_blocking_hold_seconds", "Age of a shard's oldest grant with waiters, once it exceeds a minute"),
+    ("wardlock_dominant_client_acquire_rate", "Acquires per second of a client that sends most of them here"),
+];
+
 pub(super) fn describe() {
+    describe_gauge!(
+        "wardlock_node_delay_seconds",
+        "This node's present fsync time, round trip to a majority, and stall"
+    );
     describe_gauge!("wardlock_build_info", "Always 1; the label is the version of this binary");
     describe_gauge!("wardlock_node_info", "1, with the number of this node");
     describe_gauge!("wardlock_server_is_leader", "1 if this node leads the shard and a majority answers it");

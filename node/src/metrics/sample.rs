@@ -9,8 +9,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use metrics::{Label, gauge};
+use metrics::{Label, describe_gauge, gauge, with_local_recorder};
+use metrics_exporter_prometheus::PrometheusBuilder;
 use wardlock_link::tls::Identity;
+
+use super::help;
 
 /// For how long a sample serves further scrapes. A shard applies nothing while it is read, and the listener for probes
 /// answers every caller.
@@ -73,6 +76,8 @@ pub(super) struct Sources(Mutex<Registered>);
 struct Registered {
     sources: Vec<Weak<Read>>,
     read_at: Option<Instant>,
+    /// The text of the last sample's [transient](help::TRANSIENT) gauges.
+    transient: String,
 }
 
 impl Sources {
@@ -84,16 +89,27 @@ impl Sources {
         source
     }
 
-    pub(super) fn set_gauges(&self) {
+    /// Reads the sources and sets the gauges. Returns the text of those whose series come and go, because the process's
+    /// recorder would keep every series for ever.
+    pub(super) fn set_gauges(&self) -> String {
         let mut registered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if registered.read_at.is_some_and(|at| at.elapsed() < FRESH) {
-            return;
+            return registered.transient.clone();
         }
         let mut sample = Sample::default();
         registered.sources.iter().filter_map(Weak::upgrade).for_each(|read| read(&mut sample));
+        let recorder = PrometheusBuilder::new().build_recorder();
         for ((name, labels), value) in sample.0 {
-            gauge!(name, labels).set(value);
+            match help::TRANSIENT.iter().find(|(known, _)| *known == name) {
+                None => gauge!(name, labels).set(value),
+                Some(&(_, help)) => with_local_recorder(&recorder, || {
+                    describe_gauge!(name, help);
+                    gauge!(name, labels).set(value);
+                }),
+            }
         }
         registered.read_at = Some(Instant::now());
+        registered.transient = recorder.handle().render();
+        registered.transient.clone()
     }
 }

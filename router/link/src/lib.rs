@@ -28,6 +28,8 @@ pub mod quic;
 #[doc(hidden)]
 pub mod race;
 pub mod random;
+#[doc(hidden)]
+pub mod requests;
 mod sockets;
 pub mod tls;
 mod transport;

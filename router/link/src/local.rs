@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
 use wardlock_placement::NodeId;
-use wardlock_wire::internal::{Body, Refusal, Response};
+use wardlock_wire::internal::{Body, LeaderTiming, Refusal, Response};
 
-use crate::{CallHandler, Peer, Replier, ReplySink, internal::PendingReply, pending::Pending};
+use crate::{CallHandler, Peer, Replier, ReplySink, internal::PendingReply, pending::Pending, requests::Stopwatch};
 
 /// The connection number of all calls of a process to itself.
 const CONNECTION: u64 = 0;
@@ -17,12 +18,17 @@ pub(super) fn call(service: &dyn CallHandler, own: &Arc<Pending>, me: NodeId, bo
         Err(error) => return PendingReply::failed(error),
     };
     let peer = Peer { node: Some(me), connection: CONNECTION, client: None };
-    service.handle(&peer, body, Replier::new(own.clone(), waiting.id(), CONNECTION));
+    let stopwatch = Stopwatch::start(&body, None, Instant::now());
+    service.handle(&peer, body, Replier::new(own.clone(), waiting.id(), CONNECTION).timed(stopwatch));
     PendingReply::sent(waiting)
 }
 
 impl ReplySink for Pending {
     crate::internal::released_methods!(ReplySink);
+
+    fn explain(&self, id: u64, timing: LeaderTiming) {
+        self.set_timing(id, timing);
+    }
 
     fn deliver(&self, id: u64, result: Result<Response, Refusal>) {
         self.settle(id, result.map_err(Into::into));

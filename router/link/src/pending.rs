@@ -30,9 +30,11 @@ use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
 };
+use wardlock_wire::internal::LeaderTiming;
 
 use crate::{
     internal::{CallError, CallResult},
+    requests::trace,
     wakeups::TaskWaker,
 };
 
@@ -77,6 +79,8 @@ struct Table {
 struct Slot {
     turn: u64,
     state: SlotState,
+    /// Only a slow call has this.
+    timing: Option<Box<LeaderTiming>>,
 }
 
 #[derive(Default)]
@@ -104,6 +108,7 @@ impl Table {
     fn leave(&mut self, id: u64) -> SlotState {
         let Some(slot) = self.slot(id) else { return SlotState::Free };
         slot.turn += 1;
+        slot.timing = None;
         let left = mem::take(&mut slot.state);
         self.free.push((id as usize % CALLS) as u32);
         left
@@ -155,6 +160,13 @@ impl Pending {
         }
     }
 
+    /// Keeps the timing of a call for its reply, which follows.
+    pub(crate) fn set_timing(&self, id: u64, timing: LeaderTiming) {
+        if let Some(slot) = self.lock().slot(id) {
+            slot.timing = Some(Box::new(timing));
+        }
+    }
+
     /// Refuses new calls. Those that wait go on.
     pub(crate) fn retire(&self) {
         let _table = self.lock();
@@ -192,6 +204,9 @@ impl Pending {
         let mut table = self.lock();
         let Some(slot) = table.slot(id) else { return Poll::Ready(Some(Err(CallError::Lost))) };
         let SlotState::Waiting { waker, until } = &mut slot.state else {
+            if let Some(timing) = &slot.timing {
+                trace::leader_was_slow(**timing);
+            }
             let left = table.leave(id);
             drop(table);
             return Poll::Ready(match left {

@@ -55,7 +55,7 @@ use tokio_util::task::TaskTracker;
 use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_wire::{
     ClientCertificate, Hello, Lane, Starts, VERSION,
-    internal::{Body, Refusal},
+    internal::{Body, FinishedRequest, Message, Refusal},
 };
 
 use crate::{
@@ -362,6 +362,21 @@ impl Drop for Endpoint {
     }
 }
 
+impl Endpoint {
+    fn send_call(&self, to: NodeId, lane: Lane, body: &Body, is_measured: bool) -> PendingReply {
+        if self.0.hello.node == Some(to) {
+            return local::call(&*self.0.service, &self.0.own, to, body.clone());
+        }
+        match self.0.table.current(to) {
+            Some(connection) => connection.call(lane, body, is_measured),
+            None => PendingReply::failed(CallError::NotSent(match self.0.dial_errors().get(&to) {
+                Some(error) => format!("no connection to node {to}: {error}"),
+                None => format!("no connection to node {to}"),
+            })),
+        }
+    }
+}
+
 impl Transport for Endpoint {
     crate::internal::released_methods!(Transport);
 
@@ -373,15 +388,17 @@ impl Transport for Endpoint {
     }
 
     fn send_borrowed(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
-        if self.0.hello.node == Some(to) {
-            return local::call(&*self.0.service, &self.0.own, to, body.clone());
-        }
-        match self.0.table.current(to) {
-            Some(connection) => connection.call(lane, body),
-            None => PendingReply::failed(CallError::NotSent(match self.0.dial_errors().get(&to) {
-                Some(error) => format!("no connection to node {to}: {error}"),
-                None => format!("no connection to node {to}"),
-            })),
+        self.send_call(to, lane, body, false)
+    }
+
+    fn send_measured(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
+        self.send_call(to, lane, body, true)
+    }
+
+    fn report(&self, to: NodeId, request: FinishedRequest) {
+        let retried = Message::Retried(Box::new(request));
+        if !self.0.table.current(to).is_some_and(|connection| connection.report(&retried)) {
+            self.0.table.connections().iter().any(|connection| connection.report(&retried));
         }
     }
 

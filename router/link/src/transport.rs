@@ -11,6 +11,7 @@ use std::{
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
@@ -19,10 +20,10 @@ use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_protocol::Name;
 use wardlock_wire::{
     ClientCertificate, Lane,
-    internal::{Body, Refusal, Response},
+    internal::{Body, FinishedRequest, LeaderTiming, Refusal, Response},
 };
 
-use crate::{compat, pending};
+use crate::{compat, pending, requests::Stopwatch};
 
 /// The result of a call.
 pub type CallResult = Result<Response, CallError>;
@@ -73,6 +74,16 @@ pub trait Transport: Send + Sync + 'static {
     fn send_borrowed(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
         self.send(to, lane, body.clone())
     }
+
+    /// Like [`Transport::send_borrowed`], for a request that this side [measures](crate::requests).
+    #[doc(hidden)]
+    fn send_measured(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
+        self.send_borrowed(to, lane, body)
+    }
+
+    /// Gives such a request to a node to count, preferably to this one.
+    #[doc(hidden)]
+    fn report(&self, _: NodeId, _: FinishedRequest) {}
 
     /// Returns the certificates of the connected clients, those that expire first at the front, as many as fit into an
     /// answer.
@@ -136,6 +147,13 @@ impl PartialEq for ClientPeer {
 
 impl Eq for ClientPeer {}
 
+impl fmt::Display for ClientPeer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.identity.as_ref().map_or("unnamed", Name::as_str))?;
+        self.address.map_or(Ok(()), |address| write!(f, " at {address}"))
+    }
+}
+
 impl fmt::Debug for ClientPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} at {:?}", self.identity, self.address)
@@ -183,6 +201,10 @@ pub trait ReplySink: Send + Sync + 'static {
         self.reply(id, result.map(Response::into_released).map_err(Refusal::into_released));
     }
 
+    /// Tells the caller where the time of a slow call went, just before its reply.
+    #[doc(hidden)]
+    fn explain(&self, _id: u64, _: LeaderTiming) {}
+
     /// Whether the receiver is so far behind that it should get no further large reply.
     fn is_congested(&self) -> bool {
         false
@@ -211,12 +233,26 @@ pub struct Replier {
     connection: u64,
     audience: Option<Arc<dyn Audience>>,
     pacer: Option<Arc<dyn ReplyPacer>>,
+    stopwatch: Option<Stopwatch>,
 }
 
 impl Replier {
     /// Creates the obligation to answer the call `id` of `connection` through `sink`.
     pub fn new(sink: Arc<dyn ReplySink>, id: u64, connection: u64) -> Replier {
-        Replier { sink: Some(sink), id, connection, audience: None, pacer: None }
+        Replier { sink: Some(sink), id, connection, audience: None, pacer: None, stopwatch: None }
+    }
+
+    pub(crate) fn timed(mut self, stopwatch: Option<Stopwatch>) -> Replier {
+        self.stopwatch = stopwatch;
+        self
+    }
+
+    /// Notes the time that the call's log entry or read round has taken.
+    #[doc(hidden)]
+    pub fn committed(&mut self, disk: Duration, replication: Duration) {
+        if let Some(stopwatch) = &mut self.stopwatch {
+            stopwatch.committed(disk, replication);
+        }
     }
 
     /// Sets the caller, by whose rights the answer is made.
@@ -261,6 +297,9 @@ impl Replier {
             (Some(pacer), Ok(response)) => pacer.pace(self, response),
             (_, result) => {
                 if let Some(sink) = self.sink.take() {
+                    if let Some(timing) = self.stopwatch.take().and_then(|it| it.stop(result.as_ref())) {
+                        sink.explain(self.id, timing);
+                    }
                     sink.deliver(self.id, result);
                 }
             }

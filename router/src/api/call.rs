@@ -1,11 +1,12 @@
 //! A call without its route: its input, its timeout, and the request ids that make its retries safe.
 
-use std::{hash::Hasher, io, sync::LazyLock, time::Duration};
+use std::{fmt::Display, hash::Hasher, io, sync::LazyLock, time::Duration};
 
 use http::HeaderMap;
 use serde::Serialize;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use tokio::time::Instant;
+use wardlock_link::requests::Protocol;
 use wardlock_protocol::{
     KEY_RECORD, Key, Millis, Name, RequestId, SessionId,
     internal::{Command, Outcome},
@@ -13,7 +14,7 @@ use wardlock_protocol::{
 };
 
 use super::{
-    Api, Backend, Code, FULL, Problem, input, outcome,
+    Api, Backend, Code, FULL, Origin, Problem, input, outcome,
     read_window::SocketWindows,
     types::{self, Optional},
 };
@@ -49,6 +50,8 @@ pub struct Call<'a> {
     seq: Option<(u64, u64)>,
     /// The caller's own part of the key, so that one identity's keys never meet another's.
     pub(super) key_space: Option<u128>,
+    /// The client, for the log.
+    pub(crate) client: Option<&'a (dyn Display + Sync)>,
     /// Whether the client may be on another machine.
     pub(crate) is_remote: bool,
     /// Whether the connection is in the listener's reserve, where no call may wait.
@@ -78,6 +81,7 @@ impl<'a> Call<'a> {
             key: None,
             seq: None,
             key_space: None,
+            client: None,
             is_remote: false,
             in_reserve: false,
             is_handshake: false,
@@ -118,6 +122,11 @@ impl<'a> Call<'a> {
             self = self.with_timeout(Duration::from_millis(timeout.0));
         }
         self.headers.get("idempotency-key").map_or(Ok(self), |key| self.with_key(key.as_bytes()))
+    }
+
+    pub(super) fn origin(&self) -> Origin<'a> {
+        let protocol = if self.on_socket { Protocol::Socket } else { Protocol::Http };
+        Origin { protocol, client: self.client, headers: Some(self.headers) }
     }
 
     pub(super) fn with_body(self, body: &'a [u8]) -> Call<'a> {

@@ -4,6 +4,8 @@
 
 use std::{
     borrow::Cow,
+    fmt,
+    pin::pin,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -14,7 +16,12 @@ use wardlock_wire::{
     policy::AccessMode,
 };
 
-use super::{Api, Backend, Call, Op, Problem, Reply, Route, call::TIMEOUT, entry::has_body};
+use super::{
+    Api, Backend, Call, Problem, Reply, Route,
+    call::TIMEOUT,
+    entry::has_body,
+    measure::{self, Measured},
+};
 use crate::{Error, random};
 
 /// Maximum number of credentials whose backends are kept.
@@ -66,11 +73,13 @@ impl<B: Backend> Caller<B> {
         if self.credential.proof == Proof::Nothing
             && let Err(error) = self.acting.check_token().await
         {
-            return self.gateway.refuse(error.into());
+            return self.gateway.refuse(call.origin().protocol, error.into());
         }
         call.is_remote = self.credential.proof != Proof::Local;
-        let op = Op::of(&route, call.began);
-        self.gateway.counted(op, self.acting.run(route, call, has_body).await).unwrap_or_else(Reply::from)
+        let (label, began) = (route.op(), call.began);
+        let mut measured = Measured::begin(call.origin(), route.request_kind(), began);
+        let result = measured.run(pin!(self.acting.run(route, call, has_body))).await;
+        self.gateway.counted(label, began, &mut measured, result).unwrap_or_else(Reply::from)
     }
 
     /// Whether the caller's bearer token has expired or was revoked.
@@ -79,6 +88,12 @@ impl<B: Backend> Caller<B> {
             Proof::Nothing => self.acting.check_token().await.is_err_and(|error| error.is_access_error()),
             _ => self.credential.bearer.is_some() && self.acting.check_credential().await.is_err(),
         }
+    }
+}
+
+impl<B> fmt::Display for Caller<B> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        measure::write_client(f, &self.credential.proof, self.credential.address)
     }
 }
 

@@ -4,36 +4,56 @@
 //! behalf, and counts it. These steps are private to the API, so a front cannot leave one out. A request is either a
 //! call of the table ([`Api::run`]), or the front's own sequence of reads and writes, as a Redis command is.
 
-use std::{borrow::Cow, future::ready};
+use std::{borrow::Cow, future::ready, pin::pin};
 
 use bytes::Bytes;
 use http::StatusCode;
 use tokio::{sync::SemaphorePermit, time::Instant};
-use wardlock_wire::access::{Credential, Proof};
+use wardlock_link::requests::Protocol;
+use wardlock_wire::{
+    access::{Credential, Proof},
+    internal::{RequestKind, RequestOutcome},
+};
 
-use super::{Api, Backend, Call, CallResult, Problem, Reply, Route, openapi, overloaded};
+use super::{
+    Api, Backend, Call, CallResult, Origin, Problem, Reply, Route,
+    measure::{self, Measured},
+    openapi, overloaded,
+};
 
 /// The `op` label of a request that is refused before its call or its caller is known.
 const NO_OP: &str = "none";
 
 /// A request as the metrics and the audit log see it.
 #[derive(Clone, Copy)]
-pub(crate) struct Op {
+pub(crate) struct Op<'a> {
     label: &'static str,
     arrived: Instant,
+    origin: Origin<'a>,
+    kind: Option<RequestKind>,
     is_in_table: bool,
     is_audited: bool,
 }
 
-impl Op {
+impl<'a> Op<'a> {
     /// A call of the table.
-    pub(crate) fn of(route: &Route, arrived: Instant) -> Op {
-        Op { label: route.op(), arrived, is_in_table: true, is_audited: route.is_audited() }
+    pub(crate) fn of(route: &Route, origin: Origin<'a>, arrived: Instant) -> Op<'a> {
+        let (label, kind) = (route.op(), route.request_kind());
+        Op { label, arrived, origin, kind, is_in_table: true, is_audited: route.is_audited() }
     }
 
-    /// A front's own request, with its `op` label.
-    pub(crate) fn named(label: &'static str, arrived: Instant) -> Op {
-        Op { label, arrived, is_in_table: false, is_audited: false }
+    /// A client's request in the front's own terms, with its `op` label.
+    pub(crate) fn named(label: &'static str, kind: RequestKind, origin: Origin<'a>, arrived: Instant) -> Op<'a> {
+        Op { label, arrived, origin, kind: Some(kind), is_in_table: false, is_audited: false }
+    }
+
+    /// A request that no client waits for as such: a view of the console, or a front's own read.
+    pub(crate) fn internal(label: &'static str) -> Op<'a> {
+        Op { label, arrived: Instant::now(), origin: Origin::HTTP, kind: None, is_in_table: false, is_audited: false }
+    }
+
+    pub(super) fn measure(&self) -> Measured<'a> {
+        Measured::begin(self.origin, self.kind, self.arrived)
     }
 }
 
@@ -43,11 +63,20 @@ pub(crate) trait Answer {
     fn status(&self) -> StatusCode {
         StatusCode::OK
     }
+
+    /// Its outcome for the client.
+    fn outcome(&self) -> RequestOutcome {
+        RequestOutcome::Served
+    }
 }
 
 impl Answer for Reply {
     fn status(&self) -> StatusCode {
         self.status
+    }
+
+    fn outcome(&self) -> RequestOutcome {
+        self.problem().map_or(RequestOutcome::Served, Problem::request_outcome)
     }
 }
 
@@ -58,7 +87,7 @@ impl<B: Backend> Api<B> {
     /// [`path::route`](super::path::route) finds the route for a method and a path.
     pub async fn call(&self, credential: Credential, route: Route, mut call: Call<'_>) -> Reply {
         call.is_remote = credential.proof != Proof::Local;
-        let op = Op::of(&route, call.began);
+        let op = Op::of(&route, call.origin(), call.began);
         let served = self.serve(credential, op, |caller| async move { caller.run(route, &mut call, has_body).await });
         served.await.unwrap_or_else(Reply::from)
     }
@@ -67,17 +96,19 @@ impl<B: Backend> Api<B> {
     pub(crate) async fn serve<'a, T: Answer, F: Future<Output = Result<T, Problem>>>(
         &'a self,
         mut credential: Credential,
-        op: Op,
+        op: Op<'_>,
         request: impl FnOnce(Cow<'a, Api<B>>) -> F,
     ) -> Result<T, Problem> {
         // In other calls the address would keep the clients of one identity from sharing a backend.
         credential.address = credential.address.filter(|_| op.is_audited);
-        let request = match self.caller(credential).await {
-            Ok(caller) => request(caller),
-            Err(problem) if op.is_in_table => return self.counted(Op { label: NO_OP, ..op }, Err(problem)),
-            Err(problem) => return self.counted(op, Err(problem)),
+        let mut measured = op.measure();
+        let caller = match self.caller(credential).await {
+            Ok(caller) => caller,
+            Err(problem) if op.is_in_table => return self.counted(NO_OP, op.arrived, &mut measured, Err(problem)),
+            Err(problem) => return self.counted(op.label, op.arrived, &mut measured, Err(problem)),
         };
-        self.counted(op, request.await)
+        let result = measured.run(pin!(request(caller))).await;
+        self.counted(op.label, op.arrived, &mut measured, result)
     }
 
     /// Runs a call of the table for the caller for whom this value acts. If the call takes a body, `read_body` gets its
@@ -107,7 +138,8 @@ impl<B: Backend> Api<B> {
     }
 
     /// Refuses a request whose call is not known.
-    pub(crate) fn refuse(&self, problem: Problem) -> Reply {
+    pub(crate) fn refuse(&self, protocol: Protocol, problem: Problem) -> Reply {
+        measure::count_rejected(protocol, problem.request_outcome());
         self.count_without_call(problem.status());
         problem.into()
     }
@@ -117,10 +149,19 @@ impl<B: Backend> Api<B> {
         self.shared.durations.record(NO_OP, status, std::time::Duration::ZERO);
     }
 
-    pub(super) fn counted<T: Answer>(&self, op: Op, result: Result<T, Problem>) -> Result<T, Problem> {
-        let (label, status) = (op.label, result.as_ref().map_or_else(Problem::status, T::status));
+    /// Counts a request that has ended, with `label` as its `op`.
+    pub(super) fn counted<T: Answer>(
+        &self,
+        label: &'static str,
+        arrived: Instant,
+        measured: &mut Measured<'_>,
+        result: Result<T, Problem>,
+    ) -> Result<T, Problem> {
+        let status = result.as_ref().map_or_else(Problem::status, T::status);
         debug_assert!(openapi::allows(label, status.as_u16()), "{label} answers {status}, which is not in its spec");
-        self.shared.durations.record(label, status, op.arrived.elapsed());
+        let now = Instant::now();
+        self.shared.durations.record(label, status, now - arrived);
+        measured.end(result.as_ref().map_or_else(Problem::request_outcome, T::outcome), now);
         result
     }
 

@@ -1,6 +1,6 @@
 //! Answers a DNS query.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, pin::pin};
 
 use hickory_proto::{
     op::{Edns, Message, OpCode, ResponseCode},
@@ -10,13 +10,19 @@ use hickory_proto::{
     },
 };
 use metrics::counter;
+use tokio::time::Instant;
+use wardlock_link::requests::Protocol;
+use wardlock_wire::internal::{RequestKind, RequestOutcome};
 
 use super::{
     Directory, InstanceRecord,
     question::{self, ParsedQuery, Question},
     zone::{NameKind, Zone, is_protocol},
 };
-use crate::Error;
+use crate::{
+    Error,
+    api::{Origin, measure::Measured},
+};
 
 /// The most bytes of an answer over UDP, whatever the client accepts: packets of this size are not fragmented.
 pub const UDP_BYTES: usize = 1_232;
@@ -55,8 +61,11 @@ pub async fn answer<D: Directory>(zone: &Zone, directory: &D, bytes: &[u8], over
         }
         ParsedQuery::Question(question) => question,
     };
-    let records = look_up(zone, directory, &question).await;
+    let origin = Origin { protocol: Protocol::Dns, client: None, headers: None };
+    let mut measured = Measured::begin(origin, Some(RequestKind::Read), Instant::now());
+    let records = measured.run(pin!(look_up(zone, directory, &question))).await;
     let message = write(zone, &question, records);
+    measured.end(outcome(message.metadata.response_code), Instant::now());
     count(type_name(question.query.query_type()), code_name(message.metadata.response_code));
     let most = match (over, question.payload) {
         (Over::Tcp, _) => TCP_BYTES,
@@ -231,6 +240,14 @@ pub(super) fn start_metrics() {
         for code in [ResponseCode::NoError, ResponseCode::NXDomain, ResponseCode::ServFail, ResponseCode::Refused] {
             counter!("wardlock_dns_queries_total", "type" => type_name(kind), "code" => code_name(code)).increment(0);
         }
+    }
+}
+
+fn outcome(code: ResponseCode) -> RequestOutcome {
+    match code {
+        ResponseCode::NoError | ResponseCode::NXDomain => RequestOutcome::Served,
+        ResponseCode::ServFail => RequestOutcome::Failed,
+        _ => RequestOutcome::ClientError,
     }
 }
 

@@ -15,9 +15,11 @@ use http::{
 };
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
+use wardlock_link::requests::Protocol;
 use wardlock_protocol::Secret;
 use wardlock_wire::{
     access::{BEARER_BYTES, Credential, Proof},
+    internal::RequestKind,
     policy::AccessMode,
 };
 
@@ -31,7 +33,7 @@ use super::{
     status::{AUTH_FAILED, AUTH_OFF, Code, DEADLINE, GONE, INVALID_TOKEN, NO_QUORUM, STOPPING, Status, unsupported},
     watch,
 };
-use crate::api::{Backend, Op};
+use crate::api::{Backend, Op, Origin};
 
 /// The time that a call waits for the first shard map of a new gateway, because Go's client does not retry a write.
 const MAP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -51,6 +53,7 @@ pub(super) struct Call<'a, B> {
     pub(super) requires_leader: bool,
     deadline: Option<Instant>,
     credential: Credential,
+    headers: &'a HeaderMap,
 }
 
 /// The `op` label and the handler of a method with one request and one response.
@@ -82,6 +85,17 @@ fn unary<'a, B: Backend>(path: &str) -> Option<(&'static str, Handler<'a, B>)> {
     }
 }
 
+/// The kind of the request with this `op` label. Of the transactions that are served, nearly all are acquires.
+fn kind_of(op: &str) -> RequestKind {
+    match op {
+        "etcd_txn" | "etcd_lock" | "etcd_campaign" => RequestKind::Acquire,
+        "etcd_range" | "etcd_lease_ttl" | "etcd_leader" => RequestKind::Read,
+        "etcd_keep_alive" => RequestKind::KeepAlive,
+        "etcd_watch" | "etcd_observe" | "etcd_status" | "etcd_alarm" | "etcd_other" => RequestKind::Other,
+        _ => RequestKind::Write,
+    }
+}
+
 /// Runs a call to its end.
 pub(super) async fn answer<'a, B: Backend>(
     connection: &'a Connection<'a, B>,
@@ -98,7 +112,14 @@ pub(super) async fn answer<'a, B: Backend>(
         let credential = Credential { bearer: bearer(&head.headers)?, ..Credential::of(connection.proof.clone()) };
         let requires_leader = head.headers.get("hasleader").is_some_and(|value| value == "true");
         let deadline = time_limit(&head.headers).and_then(|limit| Instant::now().checked_add(limit));
-        let call = Call { connection, requires_leader, deadline, gone: CancellationToken::new(), credential };
+        let call = Call {
+            connection,
+            requires_leader,
+            deadline,
+            gone: CancellationToken::new(),
+            credential,
+            headers: &head.headers,
+        };
         let result = call.run(head.uri.path(), Incoming::new(body), &mut outgoing).await;
         result.map_err(|status| if requires_leader && status.lacks_leader() { NO_QUORUM } else { status })
     };
@@ -127,7 +148,9 @@ impl<'a, B: Backend> Call<'a, B> {
     ) -> Result<T, Status> {
         let Connection { server, address, .. } = self.connection;
         let arrived = Instant::now();
-        let served = server.api.serve(self.credential.clone(), Op::named(op, arrived), |api| async move {
+        let origin = Origin { protocol: Protocol::Etcd, client: Some(address), headers: Some(self.headers) };
+        let op = Op::named(op, kind_of(op), origin, arrived);
+        let served = server.api.serve(self.credential.clone(), op, |api| async move {
             while !api.backend().map().is_founded() && arrived.elapsed() < MAP_TIMEOUT {
                 sleep(MAP_POLL).await;
             }

@@ -4,10 +4,11 @@ use std::{borrow::Cow, fmt::Display};
 
 use http::StatusCode;
 use wardlock_protocol::internal::Outcome;
+use wardlock_wire::internal::RequestOutcome;
 
 use crate::{
     Error,
-    api::{Answer, Problem, outcome},
+    api::{Answer, Problem, measure, outcome},
 };
 
 /// A gRPC status code.
@@ -129,6 +130,18 @@ impl<T> Answer for Result<T, Status> {
             Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
             Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+
+    fn outcome(&self) -> RequestOutcome {
+        match self {
+            Ok(_) => RequestOutcome::Served,
+            Err(status) if status.code == Code::Cancelled => RequestOutcome::ClientError,
+            // The message of a converted problem begins with its code.
+            Err(status) => {
+                let (code, detail) = status.message.split_once(':').unwrap_or_default();
+                measure::outcome(self.status(), code, detail)
+            }
         }
     }
 }

@@ -19,7 +19,7 @@ use wardlock_wire::access::Credential;
 
 use crate::{
     api::{
-        Backend, Op, Route,
+        Backend, Op, Origin, Route,
         path::{self, Unroutable},
     },
     connections::Connections,
@@ -66,13 +66,14 @@ impl<B: Backend> RequestHandler for Probes<B> {
             Ok(route) => route,
             Err(why) => return self.0.refuse(why.into()),
         };
-        let served = self.0.api().serve(Credential::default(), Op::of(&route, Instant::now()), |api| async move {
-            match route {
-                Route::Livez => api.liveness(),
-                Route::Readyz => api.readiness(),
-                _ => Ok(api.metrics()),
-            }
-        });
+        let served =
+            self.0.api().serve(Credential::default(), Op::of(&route, Origin::HTTP, Instant::now()), |api| async move {
+                match route {
+                    Route::Livez => api.liveness(),
+                    Route::Readyz => api.readiness(),
+                    _ => Ok(api.metrics()),
+                }
+            });
         respond(served.await)
     }
 

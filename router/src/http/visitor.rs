@@ -1,10 +1,12 @@
 //! The client of a connection, and the credential of each of its requests.
 
-use std::net::IpAddr;
+use std::{fmt, net::IpAddr};
 
 use http::{HeaderMap, header};
 use wardlock_protocol::Secret;
 use wardlock_wire::access::{BEARER_BYTES, Credential, Proof};
+
+use crate::api::measure;
 
 /// The client of one connection.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +19,12 @@ impl Visitor {
     /// The credential of a request with these headers.
     pub(super) fn credential(&self, headers: &HeaderMap) -> Credential {
         Credential { proof: self.proof.clone(), bearer: bearer(headers), address: self.address }
+    }
+}
+
+impl fmt::Display for Visitor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        measure::write_client(f, &self.proof, self.address)
     }
 }
 

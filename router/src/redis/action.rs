@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use wardlock_protocol::{Millis, Name};
+use wardlock_wire::internal::RequestKind;
 
 use super::{redisson::Call, resp::Reply, set::Overwrite};
 
@@ -101,15 +102,19 @@ impl Action {
         matches!(self, Action::Acquire(..) | Action::AcquireOrRenew(..) | Action::Redisson(Call::Lock { .. }))
     }
 
-    /// The label `op` in the metrics.
-    pub(super) fn op(&self) -> &'static str {
+    /// The label `op` and the kind in the metrics.
+    pub(super) fn op(&self) -> (&'static str, RequestKind) {
         match self {
-            Action::Acquire(..) | Action::AcquireOrRenew(..) | Action::Redisson(Call::Lock { .. }) => "redis_acquire",
-            Action::Release(_) | Action::Redisson(Call::Unlock { .. }) => "redis_release",
+            Action::Acquire(..) | Action::AcquireOrRenew(..) | Action::Redisson(Call::Lock { .. }) => {
+                ("redis_acquire", RequestKind::Acquire)
+            }
+            Action::Release(_) | Action::Redisson(Call::Unlock { .. }) => ("redis_release", RequestKind::Write),
             Action::Renew(..)
             | Action::Overwrite(_)
             | Action::Extend { .. }
-            | Action::Redisson(Call::Renew { .. } | Call::RenewEach { .. } | Call::Expire { .. }) => "redis_renew",
+            | Action::Redisson(Call::Renew { .. } | Call::RenewEach { .. } | Call::Expire { .. }) => {
+                ("redis_renew", RequestKind::Write)
+            }
             Action::Get
             | Action::Exists(_)
             | Action::IsFree
@@ -117,7 +122,7 @@ impl Action {
             | Action::TtlIfEqual(..)
             | Action::GetWithTtl
             | Action::Redisson(Call::HoldCount { .. })
-            | Action::Token(_) => "redis_read",
+            | Action::Token(_) => ("redis_read", RequestKind::Read),
         }
     }
 }

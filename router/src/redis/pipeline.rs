@@ -14,8 +14,9 @@ use http::StatusCode;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wardlock_client::internal::failing_fast;
+use wardlock_link::requests::Protocol;
 use wardlock_protocol::{Key, Name};
-use wardlock_wire::access::Credential;
+use wardlock_wire::{access::Credential, internal::RequestOutcome};
 
 use super::{
     Server,
@@ -26,7 +27,7 @@ use super::{
     wakeups::Pop,
 };
 use crate::{
-    api::{Answer, Backend, Code, Op, Problem, call::TIMEOUT},
+    api::{Answer, Backend, Code, Op, Origin, Problem, call::TIMEOUT, measure},
     random,
 };
 
@@ -100,7 +101,10 @@ impl<'a, B: Backend> Pipeline<'a, B> {
         let (server, given_up, arrived) = (self.server, self.given_up.clone(), Instant::now());
         let run = async move {
             let _finished = turn.await;
-            let (command, client, op) = (&command, &*sender.client, Op::named(command.action.op(), arrived));
+            let (command, client) = (&command, &*sender.client);
+            let origin = Origin { protocol: Protocol::Redis, client: Some(&sender.client), headers: None };
+            let (label, kind) = command.action.op();
+            let op = Op::named(label, kind, origin, arrived);
             let served = server.api.serve(sender.credential.clone(), op, |caller| async move {
                 if arrived.elapsed() > QUEUE_TIMEOUT {
                     return Err(
@@ -146,6 +150,7 @@ impl<'a, B: Backend> Pipeline<'a, B> {
 
     /// Answers a command on these keys that does not run.
     pub(super) fn refuse(&mut self, keys: Vec<Name>, subject: Subject, sender: Sender, reply: Reply) {
+        measure::count_rejected(Protocol::Redis, RequestOutcome::ClientError);
         let (server, (turn, _)) = (self.server, self.take_turn(&keys, false));
         let run = async move {
             let _finished = turn.await;
@@ -183,7 +188,7 @@ async fn report_if_held<B: Backend>(
     sender: &Sender,
     reply: &Reply,
 ) {
-    let op = Op::named("redis_read", Instant::now());
+    let op = Op::internal("redis_read");
     let held = server.api.serve(sender.credential.clone(), op, |caller| async move {
         let locks = join_all(keys.iter().map(|key| caller.object(Key::lock(key.clone()), LOOKUP_TIMEOUT))).await;
         let held = locks.iter().position(|lock| matches!(lock, Ok(Some(lock)) if !lock.holders.is_empty()));
@@ -196,7 +201,12 @@ async fn report_if_held<B: Backend>(
     }
 }
 
-impl Answer for Reply {}
+impl Answer for Reply {
+    fn outcome(&self) -> RequestOutcome {
+        if matches!(self, Reply::Error(_)) { RequestOutcome::ClientError } else { RequestOutcome::Served }
+    }
+}
+
 impl Answer for Option<Name> {}
 
 /// The error for a refusal of the API. Some clients retry after `TRYAGAIN`, so it is used only if that is safe.

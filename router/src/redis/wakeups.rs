@@ -10,7 +10,7 @@ use futures_util::{
     FutureExt, StreamExt,
     stream::{self, BoxStream},
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use wardlock_protocol::{Key, Kind, Name, Object, Pattern, internal::Query};
 use wardlock_wire::access::Credential;
 
@@ -60,8 +60,7 @@ impl<B: Backend> Waiter<'_, B> {
 
     /// Whether the lock is free and has no history.
     async fn is_unused(&mut self) -> bool {
-        let (query, op) =
-            (Query::Trail { key: Key::lock(self.key.clone()), limit: 0 }, Op::named("redis_read", Instant::now()));
+        let (query, op) = (Query::Trail { key: Key::lock(self.key.clone()), limit: 0 }, Op::internal("redis_read"));
         let read = self.api.serve(self.credential.clone(), op, |caller| async move {
             let answer = caller.backend().query(query, TIMEOUT).await?;
             Ok(IsFree(
@@ -73,7 +72,7 @@ impl<B: Backend> Waiter<'_, B> {
 
     /// Opens the watch before the read, so that no release falls between them. Without a watch, it polls.
     async fn read(&mut self) -> Result<IsFree, Problem> {
-        let (watch, key, op) = (&mut self.watch, &self.key, Op::named("redis_read", Instant::now()));
+        let (watch, key, op) = (&mut self.watch, &self.key, Op::internal("redis_read"));
         let read = self.api.serve(self.credential.clone(), op, |caller| async move {
             if watch.is_none()
                 && let Ok(slot) = caller.watch_slot()

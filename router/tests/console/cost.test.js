@@ -13,7 +13,7 @@ const LOCKS = 100_000;
  * @type {Record<string, number[]>}
  */
 const INTERVALS = {
-  console: [1, 5, 5],
+  console: [1, 5, 5, 5],
   cluster: [10],
   nodes: [1],
   shards: [1],

@@ -25,6 +25,8 @@ use crate::{
 const HEAD: usize = 4;
 /// The number of [`Message::Call`]. Postcard writes a variant as its number, then its fields.
 pub(crate) const CALL: u32 = 1;
+/// The number of [`Message::MeasuredCall`].
+const MEASURED_CALL: u32 = 5;
 
 impl Lane {
     /// The longest message on this lane, in bytes. The sum over all lanes is the most memory that a peer can fill on
@@ -121,6 +123,12 @@ pub fn write(message: &Message, limit: usize, buffer: &mut BytesMut) -> Result<(
 #[doc(hidden)]
 pub fn write_call(id: u64, body: &Body, limit: usize, buffer: &mut BytesMut) -> Result<(), FrameError> {
     append(&(CALL, id, body), limit, buffer)
+}
+
+/// The same for a [`Message::MeasuredCall`].
+#[doc(hidden)]
+pub fn write_measured_call(id: u64, body: &Body, limit: usize, buffer: &mut BytesMut) -> Result<(), FrameError> {
+    append(&(MEASURED_CALL, id, body), limit, buffer)
 }
 
 pub(crate) fn append(message: &impl Serialize, limit: usize, buffer: &mut BytesMut) -> Result<(), FrameError> {
@@ -241,6 +249,9 @@ mod tests {
                 let (mut whole, mut parts) = (BytesMut::new(), BytesMut::new());
                 write(&message, LIMIT, &mut whole).unwrap();
                 write_call(*id, body, LIMIT, &mut parts).unwrap();
+                prop_assert_eq!(&whole, &parts);
+                write(&Message::MeasuredCall { id: *id, body: body.clone() }, LIMIT, &mut whole).unwrap();
+                write_measured_call(*id, body, LIMIT, &mut parts).unwrap();
                 prop_assert_eq!(whole, parts);
             }
         }

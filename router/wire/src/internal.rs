@@ -6,14 +6,16 @@ mod call;
 pub mod legacy;
 mod level;
 mod reply;
+mod requests;
 
 use serde::{Deserialize, Serialize};
 use wardlock_placement::Lineage;
 
 pub use self::{
-    call::{Body, ClientCall, MemoryReport, Op, RelayCall, RelayedPeer, is_urgent, operation},
+    call::{Body, ClientCall, MemoryReport, Op, RelayCall, RelayedPeer, is_urgent, operation, shard_call},
     level::log_level,
     reply::{Delays, Refusal, Response},
+    requests::{BUDGET_REACHED, ClientRates, FinishedRequest, LeaderTiming, RequestKind, RequestOutcome, RequestTrace},
 };
 pub use crate::compat::{command_from_released, outcome_into_released};
 use crate::{Hello, Starts};
@@ -41,4 +43,21 @@ pub enum Message {
     Greeting(Hello, Lineage),
     /// Takes the place of both between two nodes from [`Level::HEALTH`](wardlock_placement::Level::HEALTH) on.
     NodeHello(Hello, Option<Lineage>, Box<Starts>),
+    /// A [`Message::Call`] that the node does not count, because its sender measures the request. This and the
+    /// following messages need [`Level::EXTENSIBLE`](wardlock_placement::Level::EXTENSIBLE).
+    MeasuredCall {
+        /// The id of the call.
+        id: u64,
+        /// The request.
+        body: Body,
+    },
+    /// Precedes the reply to a slow call.
+    Timing {
+        /// The id of the call.
+        id: u64,
+        /// Where its time went.
+        timing: LeaderTiming,
+    },
+    /// A request that a client has retried, and so has measured itself. It has no reply.
+    Retried(Box<FinishedRequest>),
 }

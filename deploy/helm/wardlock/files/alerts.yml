@@ -14,26 +14,36 @@ groups:
           summary: "Shards of {{ $labels.cluster }} have no leader, or no node answers"
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockshardsdown
 
-      # A restart takes seconds.
+      # A restart takes seconds. Service discovery may drop a dead node, so the other members' word counts, too.
       - alert: WardlockNodeDown
-        expr: up{job="wardlock"} == 0
+        expr: |
+          up{job="wardlock"} == 0
+            or (
+              max by (cluster, node) (wardlock_member_up) == 0
+                unless on (cluster, node) (last_over_time(wardlock_node_info[1d]) and on (cluster, instance) up)
+            )
         for: 2m
         labels: {severity: warn}
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.cluster }} does not answer"
+          summary: &silent '{{ or $labels.instance (print "Node " $labels.node) }} of {{ $labels.cluster }} does not answer'
           # The number that commands take. A node that is down has told it before.
           node: &node >-
-            {{ range printf "last_over_time(wardlock_node_info{cluster=%q, instance=%q}[1d])" $labels.cluster $labels.instance
+            {{ $labels.node }}{{ range printf "last_over_time(wardlock_node_info{cluster=%q, instance=%q}[1d])" $labels.cluster $labels.instance
             | query }}{{ .Labels.node }}{{ end }}
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodedown
 
       # Of three nodes no further one may fail.
       - alert: WardlockNodeDown
-        expr: up{job="wardlock"} == 0
+        expr: |
+          up{job="wardlock"} == 0
+            or (
+              max by (cluster, node) (wardlock_member_up) == 0
+                unless on (cluster, node) (last_over_time(wardlock_node_info[1d]) and on (cluster, instance) up)
+            )
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.cluster }} does not answer"
+          summary: *silent
           node: *node
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodedown
 
@@ -99,10 +109,14 @@ groups:
             (max by (cluster, shard) (wardlock_shard_replicas{state="present"}) > 0)
               < max by (cluster, shard) (wardlock_shard_replicas{state="wanted"})
           ) and min by (cluster) (up{job="wardlock"}) == 1
+            unless on (cluster) max by (cluster, node) (wardlock_member_up) == 0
         for: 5m
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} shards of {{ $labels.cluster }} lack a replica although all nodes run"
+          node: >-
+            {{ range printf "topk(1, sum by (node) (wardlock_member_lag_entries{cluster=%q})) > 0" $labels.cluster
+            | query }}{{ .Labels.node }}{{ end }}
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockreplicamissing
 
       # Six commits of 50 ms in a row are the silence that starts an election.
@@ -112,6 +126,26 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the fsyncs on {{ $labels.instance }} take more than 50 ms"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdiskslow
+
+      # An fsync that never ends is in no histogram.
+      - alert: WardlockDiskSlow
+        expr: wardlock_node_delay_seconds{what="fsync"} > 5
+        for: 1m
+        labels: {severity: warn, fsync: hangs}
+        annotations:
+          summary: &hangs "An fsync on {{ $labels.instance }} of {{ $labels.cluster }} has taken {{ $value | humanizeDuration }}"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdiskslow
+
+      # Such a node is as good as down.
+      - alert: WardlockDiskSlow
+        expr: wardlock_node_delay_seconds{what="fsync"} > 5
+        for: 10m
+        labels: {severity: page, fsync: hangs}
+        annotations:
+          summary: *hangs
           node: *node
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdiskslow
 
@@ -198,31 +232,102 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the keep-alives of {{ $labels.cluster }} come almost too late"
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocksessionsatrisk
 
-      # One stuck lock hides behind a thousand busy ones in every rate. Candidates of elections do not count.
+      # One stuck lock hides behind a thousand busy ones in every rate. Waiters that time out and retry never grow old,
+      # but the grant in their way does. An old waiter without such a grant starves. Elections do not count.
       - alert: WardlockQueueStands
-        expr: max by (cluster) (wardlock_oldest_seconds{what="waiter"}) > 600
-        labels: {severity: page}
-        annotations:
-          summary: "A request in {{ $labels.cluster }} has waited for a lock for {{ $value | humanizeDuration }}"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockqueuestands
-
-      # Ten times what an availability of 99.9 % allows.
-      - alert: WardlockHttpFails
-        expr: cluster:wardlock_failed_requests:ratio_rate2m > 0.01
+        expr: |
+          max by (cluster, lock, holder) (last_over_time(wardlock_blocking_hold_seconds[2m])) > 300
+            or on (cluster) max by (cluster) (wardlock_oldest_seconds{what="waiter"}) > 300
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the HTTP requests to {{ $labels.cluster }} fail"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockhttpfails
+          summary: >-
+            {{ if $labels.lock }}{{ printf "%q has held the lock %q" $labels.holder $labels.lock }}
+            {{- else }}A request has waited for a lock{{ end }} in {{ $labels.cluster }} for {{ $value | humanizeDuration }}
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockqueuestands
 
-      # Ten times the 10 ms that a write should take. The time in the queue of a lock is no part of it.
-      - alert: WardlockWritesSlow
-        expr: cluster:wardlock_slow_commits:ratio_rate5m > 0.01
+      # A client that retries in a tight loop, or a fleet whose members share one client id.
+      - alert: WardlockClientDominates
+        expr: |
+          (sum by (cluster, client) (wardlock_dominant_client_acquire_rate) > 50)
+            / on (cluster) group_left () sum by (cluster) (rate(wardlock_requests_total{kind="acquire"}[5m])) > 0.8
         for: 10m
         labels: {severity: warn}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the commits of {{ $labels.cluster }} take more than 100 ms"
-          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockwritesslow
+          summary: 'The client {{ printf "%q" $labels.client }} sends most of the acquires of {{ $labels.cluster }}'
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockclientdominates
+
+      # These rates use 2 % of a month's error budget in an hour, or 5 % in six. The short window ends the alert soon after
+      # a repair. A few requests wake nobody, and neither does the tail of an outage that has paged already.
+      - alert: WardlockRequestsFail
+        expr: |
+          max by (cluster) (cluster:wardlock_burn_rate{objective="availability", window="5m"}) > 6
+            and on (cluster) (
+              cluster:wardlock_burn_rate{objective="availability", window="1h"} > 14.4
+                or cluster:wardlock_burn_rate{objective="availability", window="6h"} > 6
+            )
+            and on (cluster) cluster:wardlock_misses:increase5m{objective="availability"} >= 10
+            unless on (cluster) max_over_time(ALERTS{alertname="WardlockShardsDown", alertstate="firing"}[6m])
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: &failing >-
+            Failed and refused requests use the error budget of {{ $labels.cluster }} {{ printf "%.1f" $value }} times too
+            fast{{ range printf `topk(1, sum by (instance, protocol, outcome)
+            (rate(wardlock_requests_total{cluster=%q, outcome=~"refused|failed"}[5m]))) > 0` $labels.cluster
+            | query }}; most are {{ .Labels.outcome }} on {{ .Labels.instance }}, over {{ .Labels.protocol }}{{ end }}
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrequestsfail
+
+      # At this rate the budget does not last for the month.
+      - alert: WardlockRequestsFail
+        expr: |
+          max by (cluster) (cluster:wardlock_burn_rate{objective="availability", window="30m"}) > 1
+            and on (cluster) cluster:wardlock_burn_rate{objective="availability", window="3d"} > 1
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: *failing
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrequestsfail
+
+      # The same for the latency objective.
+      - alert: WardlockRequestsSlow
+        expr: |
+          max by (cluster) (cluster:wardlock_burn_rate{objective="latency", window="5m"}) > 6
+            and on (cluster) (
+              cluster:wardlock_burn_rate{objective="latency", window="1h"} > 14.4
+                or cluster:wardlock_burn_rate{objective="latency", window="6h"} > 6
+            )
+            and on (cluster) cluster:wardlock_misses:increase5m{objective="latency"} >= 10
+            unless on (cluster) max_over_time(ALERTS{alertname="WardlockShardsDown", alertstate="firing"}[6m])
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: &slow >-
+            Slow requests use the error budget of {{ $labels.cluster }} {{ printf "%.1f" $value }} times too
+            fast{{ range printf "topk(1, wardlock_node_delay_seconds{cluster=%q})" $labels.cluster
+            | query }}; the longest delay is the {{ .Labels.what }} of {{ .Labels.instance }}, {{ .Value | humanizeDuration }}{{ end }}
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrequestsslow
+
+      - alert: WardlockRequestsSlow
+        expr: |
+          max by (cluster) (cluster:wardlock_burn_rate{objective="latency", window="30m"}) > 1
+            and on (cluster) cluster:wardlock_burn_rate{objective="latency", window="3d"} > 1
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: *slow
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrequestsslow
+
+      # Calls that never arrive are in no metric of the cluster.
+      - alert: WardlockProbeFails
+        expr: |
+          probe_success{job="wardlock-probe"} == 0
+            unless on (cluster) ALERTS{alertname="WardlockShardsDown"}
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.cluster }} does not serve {{ $labels.instance }}"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockprobefails
 
       # Each dead letter is an event that its target has not got.
       - alert: WardlockWebhooksDead
@@ -250,4 +355,13 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "Prometheus has no target in the job wardlock"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknotscraped
+
+      # A cluster that has left service discovery has no `up` that could be 0.
+      - alert: WardlockNotScraped
+        expr: group by (cluster) (last_over_time(up{job="wardlock"}[6h])) unless on (cluster) up{job="wardlock"}
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "All nodes of {{ $labels.cluster }} have disappeared from the targets of Prometheus"
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknotscraped

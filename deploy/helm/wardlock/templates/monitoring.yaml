@@ -31,9 +31,14 @@ metadata:
   {{- include "wardlock.metadata" (list . "" (dict "labels" .Values.monitoring.labels)) | nindent 2 }}
 spec:
   groups:
-    {{- range list "files/recording.yml" "files/alerts.yml" }}
-    {{- ($.Files.Get . | fromYaml).groups | toYaml | nindent 4 }}
+    {{- $recording := .Files.Get "files/recording.yml" | fromYaml }}
+    {{- $objectives := dict "availability" "availability" "latency_seconds" "latencySeconds" "latency_share" "latencyShare" }}
+    {{- range $rule := (first $recording.groups).rules }}
+    {{- with get $.Values.monitoring (get $objectives (trimPrefix "wardlock:objective:" $rule.record)) }}
+    {{- $_ := set $rule "expr" (printf "vector(%v)" .) }}
     {{- end }}
+    {{- end }}
+    {{- concat $recording.groups (.Files.Get "files/alerts.yml" | fromYaml).groups | toYaml | nindent 4 }}
     {{- $jobs := printf "{namespace=%q, cronjob=~\"%s-(certs|access|backup)\"}" .Release.Namespace $name }}
     - name: wardlock.kubernetes
       rules:

@@ -1,6 +1,7 @@
 //! `wardlock cluster`: shows nodes, shards and leaders, and moves leaders. [`members`] has the changes of membership.
 
 pub(super) mod can_stop;
+mod clients;
 pub(super) mod members;
 pub(super) mod recover;
 pub(super) mod survey;
@@ -40,6 +41,7 @@ enum ClusterCommand {
     /// List the shards, their leaders, and the lag and problems of their replicas.
     #[command(after_help = "Shard 0 is the placement group.\n\nExample:\n  wardlock cluster shards")]
     Shards,
+    Clients(clients::ClientsArgs),
     CanStop(can_stop::CanStopArgs),
     /// Finish an upgrade by raising the cluster version to the latest. No node can be rolled back afterwards.
     ///
@@ -78,6 +80,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
             nodes(&cluster.map_err(Failure::error)?, progress.ok().as_ref(), output)
         }
         ClusterCommand::Shards => shards(&Cluster::read(&connect.await?).await.map_err(Failure::error)?, output),
+        ClusterCommand::Clients(command) => clients::run(&connect.await?, &command, output).await,
         ClusterCommand::CanStop(command) => can_stop::run(&command, &args.server).await,
         ClusterCommand::Finalize => {
             let client = connect.await?;

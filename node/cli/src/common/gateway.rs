@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use wardlock_client::Client;
+use wardlock_client::{Client, internal::mark_as_gateway};
 use wardlock_node::{
     connections::ConnectionLimit,
     gateway::{Fronts, Listener, Options},
@@ -64,6 +64,7 @@ impl Router {
     /// Serves until `stop`, then drains.
     pub(crate) async fn serve(self, client: Client, stop: CancellationToken) -> Result<(), Failure> {
         let Router { listeners, limit, origins, cluster, certs_hint, targets } = self;
+        mark_as_gateway(&client);
         let known = client.clone();
         let ready = move || match known.raw().shard_map().shards().next() {
             None => Err("the shard map has not arrived yet".to_owned()),

@@ -1,8 +1,12 @@
 //! The metrics of a real cluster say what its clients did. `.ci/tests/monitoring` tests them under faults.
 
-use serde_json::json;
+use std::{path::Path, time::Duration};
 
-use crate::support::{Dev, TIMEOUT, exchange, place, wait_until};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use wardlock_machine::{Key, Name};
+
+use crate::support::{Dev, Socket, TIMEOUT, exchange, place, wait_until, wardlock};
 
 /// The sum of the series that begin with `series`, over the listeners at these ports.
 fn sum(ports: &[u16], series: &str) -> f64 {
@@ -56,8 +60,81 @@ fn nodes_in_one_process_add_up() {
 fn nodes_in_processes_serve_their_own() {
     let _place = place();
     let dev = Dev::anywhere(&["--processes"]);
-    let port = |node: &serde_json::Value| node["probes"].as_str()?.rsplit(':').next()?.parse().ok();
+    counts_everything_once(&dev, &probes(&dev));
+}
+
+fn probes(dev: &Dev) -> Vec<u16> {
+    let port = |node: &Value| node["probes"].as_str()?.rsplit(':').next()?.parse().ok();
     let ports: Vec<u16> = dev.ready["nodes"].as_array().unwrap().iter().filter_map(port).collect();
     assert_eq!(ports.len(), 3);
-    counts_everything_once(&dev, &ports);
+    ports
+}
+
+fn requests(ports: &[u16], protocol: &str, kind: &str, outcome: &str) -> f64 {
+    sum(ports, &format!(r#"wardlock_requests_total{{protocol="{protocol}",kind="{kind}",outcome="{outcome}"}}"#))
+}
+
+#[test]
+fn a_request_counts_once_where_it_enters_and_without_its_wait() {
+    let _place = place();
+    let dev = Dev::anywhere(&["--processes"]);
+    let everywhere = [probes(&dev), vec![dev.port]].concat();
+    assert_eq!(sum(&everywhere, "wardlock_requests_total"), 0.0);
+
+    let (holder, waiter) = (dev.open("busy", 600.0), dev.open("patient", 600.0));
+    (0..20).for_each(|n| assert_eq!(dev.acquire(&format!("a/{n}"), &holder).status, 200));
+    let waited = || sum(&everywhere, r#"wardlock_request_latency_seconds_sum{protocol="http",kind="acquire"}"#);
+    let before = waited();
+    assert_eq!(dev.post("/locks/a/0/acquire", &json!({"sessionId": waiter, "wait": 3})).status, 409);
+    assert!(waited() - before < 2.0, "the wait counts as latency");
+    assert_eq!(dev.post("/locks/a/0/acquire", &json!({})).status, 422);
+    assert_eq!(Socket::open(dev.port, None).unwrap().call("GET /locks/a/0", &Value::Null).0, 200);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let client = runtime.block_on(dev.client(Path::new(dev.ready["certs"].as_str().unwrap())));
+    let read =
+        |n: u32, timeout| runtime.block_on(client.object(Key::lock(Name::new(&format!("a/{n}")).unwrap()), timeout));
+    (0..10).for_each(|n| drop(read(n, TIMEOUT).unwrap()));
+
+    wait_until("the reads count", TIMEOUT, || requests(&everywhere, "quic", "read", "served") >= 10.0);
+    assert_eq!(requests(&everywhere, "http", "acquire", "served"), 21.0);
+    assert_eq!(requests(&everywhere, "http", "acquire", "client_error"), 1.0);
+    assert_eq!(requests(&everywhere, "socket", "read", "served"), 1.0);
+    assert_eq!(requests(&everywhere, "quic", "acquire", "served"), 0.0, "the router's calls count again");
+
+    let listed = wardlock().args(["cluster", "clients", "-o", "json", "--server", &dev.server()]).output().unwrap();
+    let listed: Value = serde_json::from_slice(&listed.stdout).unwrap();
+    assert_eq!(listed["clients"][0]["client"], "busy", "{listed}");
+    assert!(listed["clients"][0]["acquiresPerSecond"].as_f64().unwrap() > 0.0, "{listed}");
+
+    // However often the client retries, each call is one failure.
+    let mut dev = dev;
+    dev.kill(2);
+    dev.kill(3);
+    let survivor = &everywhere[..1];
+    wait_until("node 1 has no quorum", TIMEOUT, || sum(survivor, "wardlock_shards_without_leader") == 4.0);
+    (0..2).for_each(|n| drop(read(n, Duration::from_secs(3)).unwrap_err()));
+    wait_until("the failures count", TIMEOUT, || requests(survivor, "quic", "read", "failed") == 2.0);
+}
+
+#[test]
+fn a_slow_request_is_logged_with_its_name_shard_and_trace() {
+    let _place = place();
+    let logging = || {
+        let mut command = wardlock();
+        command.env("WARDLOCK_LOG", "wardlock_link::requests=warn");
+        command
+    };
+    let mut dev = Dev::anywhere_by(logging, &["--processes"]);
+    let traceparent = format!("00-{}-{}-01", "ab".repeat(16), "cd".repeat(8));
+    (1..=3).for_each(|node| dev.signal(node, Signal::STOP));
+    let headers = [("x-wardlock-timeout", "0.3"), ("traceparent", &traceparent)];
+    let answer = dev.call("GET", "/locks/orders/42", "", &headers);
+    (1..=3).for_each(|node| dev.signal(node, Signal::CONT));
+    assert_eq!(answer.status, 503);
+    assert_eq!(requests(&[dev.port], "http", "read", "failed"), 1.0);
+    assert!(dev.wait_for("slow request", TIMEOUT));
+    let line = dev.said.last().unwrap();
+    for part in ["127.0.0.1", "orders/42", "shard=", "retries=", &traceparent] {
+        assert!(line.contains(part), "{part} is not in {line}");
+    }
 }

@@ -39,7 +39,13 @@ pub struct UsageScan {
     waiters: usize,
     of_session: usize,
     waiter: Option<Stamp>,
-    contended_hold: Option<Stamp>,
+    /// The oldest grant with waiters, its lock and its session.
+    blocking: Option<(Stamp, Name, SessionId)>,
+}
+
+/// The oldest grant with waiters that a scan has found: its time, its lock and its session.
+pub fn longest_blocking(scan: &UsageScan) -> Option<(Stamp, &Name, SessionId)> {
+    scan.blocking.as_ref().map(|(since, lock, session)| (*since, lock, *session))
 }
 
 impl Machine {
@@ -68,7 +74,11 @@ impl Machine {
             if !lock.queue.is_empty() && key.kind == Kind::Lock {
                 left = left.saturating_sub(lock.queue.len());
                 scan.waiter = earlier(scan.waiter, lock.queue.iter().map(|waiter| waiter.since).min());
-                scan.contended_hold = earlier(scan.contended_hold, lock.holders.first().map(|held| held.granted));
+                if let Some(held) = lock.holders.first()
+                    && scan.blocking.as_ref().is_none_or(|(since, ..)| held.granted < *since)
+                {
+                    scan.blocking = Some((held.granted, key.name.clone(), held.ask.session));
+                }
             }
         }
         for place in manager.attached.at_places(scan.session) {
@@ -76,7 +86,8 @@ impl Machine {
             scan.session += 1;
             scan.of_session = scan.of_session.max(place.map_or(0, |(_, session)| session.entries()));
         }
-        let UsageScan { holders, waiters, of_session, waiter, contended_hold, .. } = *scan;
+        let UsageScan { holders, waiters, of_session, waiter, .. } = *scan;
+        let contended_hold = scan.blocking.as_ref().map(|(since, ..)| *since);
         let limit = |name, used: usize, most: usize| LimitUse { name, used: used as u64, most: most as u64 };
         let limits = vec![
             limit("sessions", self.home.len(), limits::SESSIONS),

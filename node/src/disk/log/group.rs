@@ -5,6 +5,7 @@ use std::{
     io,
     ops::RangeBounds,
     sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
 };
 
 use openraft::{
@@ -50,6 +51,11 @@ impl GroupLog {
     /// The same for all groups of the node.
     pub(crate) fn node_bytes(&self) -> u64 {
         self.handle.queue.live_bytes.load(Relaxed)
+    }
+
+    /// How much of the last `period` the node's longest commit to disk has taken.
+    pub(crate) fn disk_time(&self, period: Duration) -> Duration {
+        locked(&self.handle.counters.timings).longest_commit(period, tokio::time::Instant::now()).min(period)
     }
 
     /// The number of entries after this index.

@@ -58,6 +58,11 @@ impl Timings {
         median(within(&self.commits, COMMIT_LIFETIME, now)).max(self.oldest_running(now)).unwrap_or_default()
     }
 
+    /// The longest commit that has run during the last `period`.
+    pub(super) fn longest_commit(&self, period: Duration, now: Instant) -> Duration {
+        within(&self.commits, period, now).max().max(self.oldest_running(now)).unwrap_or_default()
+    }
+
     fn oldest_running(&self, now: Instant) -> Option<Duration> {
         self.running.values().map(|began| now - *began).max()
     }

@@ -56,6 +56,16 @@ impl PendingRead {
         reply
     }
 
+    /// Notes how long the read's round has taken.
+    pub(crate) fn confirmed_after(&mut self, round: Duration) {
+        let (PendingRead::Query(_, reply)
+        | PendingRead::Marked(_, reply)
+        | PendingRead::KeepAlive(_, reply)
+        | PendingRead::Index(reply)
+        | PendingRead::Confirm(reply)) = self;
+        reply.committed(Duration::ZERO, round);
+    }
+
     /// The query, if the read has one. Only such reads may have to wait for a transaction.
     pub(crate) fn query(&self) -> Option<&Query> {
         match self {

@@ -68,6 +68,7 @@ impl Runner {
                 let checks =
                     Checks { machine, map, room, has_quorum, now, wall: self.clock.wall(), metrics: &self.metrics };
                 for request in state.drained.requests.drain(..) {
+                    self.metrics.count_client(machine, &request.op, now);
                     match &request.op {
                         Op::Write(command) if command.is_public() && has_quorum => leader.backlog.push(request, now),
                         _ => checks.admit(leader, request),

@@ -2,7 +2,7 @@
 
 use wardlock_client::{
     AdminError,
-    internal::{delays, finalize},
+    internal::{busiest_clients, delays, finalize},
 };
 use wardlock_machine::internal::*;
 use wardlock_placement::{GroupId, NodeId};
@@ -49,6 +49,8 @@ fn keys_trims_and_operators_calls_need_their_rights() {
 
         assert!(matches!(finalize(&team, TIMEOUT).await, Err(AdminError::Call(Error::Denied(_)))));
         assert!(matches!(delays(&team, NodeId(1), TIMEOUT).await, Err(Error::Denied(_))));
+        assert!(matches!(busiest_clients(&team, 1, TIMEOUT).await, Err(Error::Denied(_))));
+        busiest_clients(&guarded.admin, 1, TIMEOUT).await.unwrap();
         finalize(&guarded.admin, TIMEOUT).await.unwrap();
         delays(&guarded.admin, NodeId(1), TIMEOUT).await.unwrap();
     });

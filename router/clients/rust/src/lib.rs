@@ -113,7 +113,7 @@ pub use self::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        admin::cluster::{delays, finalize},
+        admin::cluster::{BusiestClients, busiest_clients, delays, finalize},
         background::in_background,
         client::with_clocks,
         clock::{WallClock, less_drift},
@@ -124,7 +124,7 @@ pub mod internal {
             source::{ElectionSource, EventSource},
         },
         error::text::{blocked_text, limit_text},
-        routing::retry_budget::failing_fast,
+        routing::{measure::mark_as_gateway, retry_budget::failing_fast},
         shards::Shards,
         watch::backlog::set_watch_memory,
         watch::pattern_index::PatternIndex,

@@ -12,6 +12,7 @@ mod answer_time;
 pub(crate) mod credentials;
 mod detour;
 mod leader_reach;
+pub(crate) mod measure;
 pub(crate) mod request;
 pub(crate) mod retry;
 pub(crate) mod retry_budget;
@@ -142,6 +143,7 @@ pub(crate) struct Routing {
     /// The address that the dialer has for each node.
     peers: Mutex<BTreeMap<NodeId, String>>,
     relays: detour::Relays,
+    pub(crate) reporting: measure::Reporting,
     answer_time: answer_time::AnswerTime,
     seeds: Vec<String>,
     /// The node to ask for the next map; 0 if there is none.
@@ -176,6 +178,7 @@ impl ShardRouter {
             home: OnceLock::new(),
             peers: Mutex::default(),
             relays: detour::Relays::new(),
+            reporting: measure::Reporting::default(),
             answer_time: answer_time::AnswerTime::default(),
             seeds,
             map_source: AtomicU32::new(0),

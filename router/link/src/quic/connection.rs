@@ -33,11 +33,12 @@ use super::{
     settings,
 };
 use crate::{
-    CallHandler, Peer, Replier,
+    Peer, Replier,
     address_shares::Place,
     internal::{CallError, PendingReply},
     log_queue,
     pending::Pending,
+    requests::{self, Protocol, Sender, Stopwatch},
     wakeups::batched,
 };
 
@@ -128,8 +129,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends a call to the peer.
-    pub(super) fn call(&self, lane: Lane, body: &Body) -> PendingReply {
+    /// Sends a call to the peer. `is_measured` says that this side measures its request.
+    pub(super) fn call(&self, lane: Lane, body: &Body, is_measured: bool) -> PendingReply {
         let Some(outgoing) = &self.lanes[lane as usize] else {
             return PendingReply::failed(CallError::NotSent("clients have no such lane".into()));
         };
@@ -138,7 +139,7 @@ impl Connection {
             if let Body::For(credential, call) | Body::Finish(credential, call) = body
                 && credential.proof != Proof::Nothing
             {
-                return self.call(lane, &Body::from((**call).clone()));
+                return self.call(lane, &Body::from((**call).clone()), is_measured);
             }
             return PendingReply::failed(Refusal::NotAllowed(legacy::TOO_OLD.into()).into());
         }
@@ -150,10 +151,15 @@ impl Connection {
             Err(error) => return PendingReply::failed(error),
         };
         let earlier = if self.level < Level::EXTENSIBLE { legacy::write_call(body) } else { None };
-        match outgoing.call(waiting.id(), earlier.as_ref().unwrap_or(body)) {
+        match outgoing.call(waiting.id(), earlier.as_ref().unwrap_or(body), is_measured) {
             Ok(()) => PendingReply::sent(waiting),
             Err(error) => PendingReply::failed(CallError::NotSent(error.to_string())),
         }
+    }
+
+    /// Sends a [`Message::Retried`], and returns whether that was possible.
+    pub(super) fn report(&self, retried: &Message) -> bool {
+        self.lanes[Lane::Client as usize].as_ref().is_some_and(|outgoing| outgoing.notify(retried))
     }
 
     /// Returns the certificate of the peer if it is a client.
@@ -185,12 +191,32 @@ impl Connection {
     }
 
     /// Handles a message.
-    fn dispatch(&self, service: &dyn CallHandler, sink: &Arc<Outgoing>, message: Message) -> Result<(), &'static str> {
+    fn dispatch(
+        &self,
+        shared: &Shared,
+        sink: &Arc<Outgoing>,
+        message: Message,
+        arrived: tokio::time::Instant,
+    ) -> Result<(), &'static str> {
         let is_earlier = self.level < Level::EXTENSIBLE;
+        let caller = self.peer.client.as_ref().zip(shared.hello.node);
+        let is_measured = matches!(message, Message::MeasuredCall { .. });
         match message {
-            Message::Call { id, body } => {
+            Message::Call { id, body } | Message::MeasuredCall { id, body } => {
                 let body = if is_earlier { legacy::read_call(body) } else { body };
-                service.handle(&self.peer, body, Replier::new(sink.clone(), id, self.peer.connection));
+                let stopwatch = Stopwatch::start(&body, caller.filter(|_| !is_measured), arrived);
+                let reply = Replier::new(sink.clone(), id, self.peer.connection).timed(stopwatch);
+                shared.service.handle(&self.peer, body, reply);
+                Ok(())
+            }
+            Message::Timing { id, timing } => {
+                self.pending.set_timing(id, timing);
+                Ok(())
+            }
+            Message::Retried(request) => {
+                if let Some((client, _)) = caller {
+                    requests::record(Protocol::Quic, *request, || Sender::named(client));
+                }
                 Ok(())
             }
             Message::Reply { id, result } => {
@@ -303,8 +329,9 @@ async fn frames(
     let limit = if connection.peer.node.is_some() { lane.frame_bytes() } else { lane.call_bytes() };
     let decoder = Decoder::new(limit);
     loop {
+        let arrived = tokio::time::Instant::now();
         while let Some(message) = decoder.decode(&mut buffer).map_err(|error| error.to_string())? {
-            connection.dispatch(&*shared.service, sink, message)?;
+            connection.dispatch(shared, sink, message, arrived)?;
         }
         if buffer.is_empty() && buffer.capacity() > KEEP_BYTES {
             buffer = BytesMut::new();

@@ -64,7 +64,7 @@ pub(super) async fn admit(
 ) -> Result<(), Unacceptable> {
     if let Some(other) = shared.table.current(node).filter(|other| other.boot != boot) {
         // A restarted process resets this connection at once, and that to a dead one times out.
-        match other.call(Lane::Urgent, &Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 }).await {
+        match other.call(Lane::Urgent, &Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 }, false).await {
             Ok(_) | Err(CallError::Refused(_)) => {
                 return Err(Unacceptable(CloseCode::Duplicate, runs_already(node, other.remote_address())));
             }

@@ -21,7 +21,7 @@ use bytes::{Bytes, BytesMut};
 use wardlock_placement::Level;
 use wardlock_wire::{
     Lane, frame,
-    internal::{Body, Message, Refusal, Response, is_urgent, legacy, operation},
+    internal::{Body, LeaderTiming, Message, Refusal, Response, is_urgent, legacy, operation},
 };
 
 use super::{
@@ -122,9 +122,19 @@ impl Outgoing {
         Outgoing { lane, level, call_bytes, connection, queue, wake }
     }
 
-    /// Queues a call.
-    pub(super) fn call(&self, id: u64, body: &Body) -> Result<(), Unqueued> {
-        self.push(|buffer| frame::write_call(id, body, self.call_bytes, buffer), |_| call_limit(self.lane))
+    /// Queues a call. A peer of an earlier release counts no requests, so it need not learn who does.
+    pub(super) fn call(&self, id: u64, body: &Body, is_measured: bool) -> Result<(), Unqueued> {
+        let write = match is_measured && self.level >= Level::EXTENSIBLE {
+            true => frame::write_measured_call,
+            false => frame::write_call,
+        };
+        self.push(|buffer| write(id, body, self.call_bytes, buffer), |_| call_limit(self.lane))
+    }
+
+    /// Queues a message for the peer's metrics or log. Returns whether the peer reads it, and the lane had room.
+    pub(super) fn notify(&self, message: &Message) -> bool {
+        let write = |buffer: &mut BytesMut| frame::write(message, self.call_bytes, buffer);
+        self.level >= Level::EXTENSIBLE && self.push(write, |_| call_limit(self.lane)).is_ok()
     }
 
     /// See promise 3.
@@ -201,6 +211,10 @@ impl ReplySink for Outgoing {
     fn is_congested(&self) -> bool {
         let queue = self.lock();
         queue.bytes.len() + queue.writing >= CONGESTED_BYTES
+    }
+
+    fn explain(&self, id: u64, timing: LeaderTiming) {
+        self.notify(&Message::Timing { id, timing });
     }
 
     fn deliver(&self, id: u64, result: Result<Response, Refusal>) {

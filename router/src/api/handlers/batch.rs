@@ -4,13 +4,18 @@
 //! that the call alone would get, and `ageMs` if its data may be stale. Responses are in the order of the calls.
 //! Streams and batches cannot be in a batch.
 
+use std::pin::pin;
+
 use futures_util::future::join_all;
 use http::Method;
 use serde::Deserialize;
 use tokio::time::Instant;
+use wardlock_link::requests::Protocol;
 
 use crate::api::{
-    Api, Backend, Call, CallResult, Op, Problem, Reply, input, path,
+    Api, Backend, Call, CallResult, Problem, Reply, input,
+    measure::Measured,
+    path,
     types::{self, rules::list},
 };
 
@@ -91,20 +96,22 @@ impl<B: Backend> Api<B> {
         let started = Instant::now();
         let (route, query) = match path::with_query(&item.method.into(), &item.path) {
             Ok(found) => found,
-            Err(why) => return self.refuse(why.into()),
+            Err(why) => return self.refuse(Protocol::Http, why.into()),
         };
         if let Some(why) = route.not_in_batch() {
-            return self.refuse(Problem::field("path", why));
+            return self.refuse(Protocol::Http, Problem::field("path", why));
         }
-        let op = Op::of(&route, started);
+        let label = route.op();
+        let mut measured = Measured::begin(batch.origin(), route.request_kind(), started);
         let mut call = batch.item(index, query, item.body.as_ref().map_or(&[], |body| body.0.get().as_bytes()));
-        let answered = async {
+        let answered = pin!(async {
             let mut read = self.shared.reads.begin(&route, &call);
             if let Some(room) = read.wait(&mut call) {
                 room.await?;
             }
             read.finish(self.dispatch(route, &call)?.await)
-        };
-        self.counted(op, answered.await).unwrap_or_else(Reply::from)
+        });
+        let result = measured.run(answered).await;
+        self.counted(label, started, &mut measured, result).unwrap_or_else(Reply::from)
     }
 }

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use wardlock_link::requests::trace;
 use wardlock_protocol::{Pattern, WallMs};
 
 use self::stream::{StreamKeepAlive, StreamSource};
@@ -220,6 +221,7 @@ impl From<WatchError> for Problem {
 /// A page of events, as soon as there is one, or an empty page after `wait`.
 async fn poll(mut events: impl EventSource, wait: Duration, limit: usize) -> CallResult {
     let mut page = Vec::new();
+    trace::begin_wait();
     match tokio::time::timeout(wait, events.next()).await {
         Ok(Ok(watched)) => page.push(watched),
         Ok(Err(error)) => return Err(gap(error)),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use wardlock_client::internal::busiest_clients;
 use wardlock_placement::GroupId;
 use wardlock_wire::{ShardLoad, Vitals, access::Credential, policy::AccessMode};
 
@@ -19,6 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The `op` label of all views in the metrics.
 const OP: &str = "console";
+/// The number of clients in [`View::Clients`].
+const CLIENTS: usize = 10;
 
 /// A document below `/console/`.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +31,8 @@ pub(super) enum View {
     Load,
     /// The disk and the certificate of each node that answers.
     Vitals,
+    /// The clients that send the most requests.
+    Clients,
     /// The report of `wardlock doctor`.
     Findings,
 }
@@ -40,6 +44,7 @@ impl View {
             "/console/caller" => Some(View::Caller),
             "/console/load" => Some(View::Load),
             "/console/vitals" => Some(View::Vitals),
+            "/console/clients" => Some(View::Clients),
             "/console/findings" => Some(View::Findings),
             _ => None,
         }
@@ -47,8 +52,7 @@ impl View {
 
     /// Reads the document for the caller with this credential, and counts that in the metrics.
     pub(super) async fn answer(self, console: &Console, api: &Api<Client>, credential: Credential) -> Reply {
-        let op = Op::named(OP, Instant::now());
-        let served = api.serve(credential, op, |caller| self.read(console, caller.backend().clone()));
+        let served = api.serve(credential, Op::internal(OP), |caller| self.read(console, caller.backend().clone()));
         served.await.unwrap_or_else(Reply::from)
     }
 
@@ -57,6 +61,7 @@ impl View {
             (View::Caller, _) => caller(console.mode, &client).await,
             (View::Load, _) => load(&client).await,
             (View::Vitals, _) => vitals(&client).await,
+            (View::Clients, _) => busiest_clients(&client, CLIENTS, REPORT_TIMEOUT).await.map(|it| it.to_json()),
             (View::Findings, Some(doctor)) => doctor(client).await,
             (View::Findings, None) => {
                 return Err(Code::UnknownPath.because("this gateway makes no findings: run `wardlock doctor`"));

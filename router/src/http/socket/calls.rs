@@ -15,6 +15,7 @@ use futures_util::{
 };
 use http::StatusCode;
 use tokio::task::coop;
+use wardlock_link::requests::Protocol;
 
 use super::{
     Budget, TURN,
@@ -140,8 +141,9 @@ impl<B: Backend> Calls<B> {
         let run = async move {
             let mut call = match input.call() {
                 Ok(call) => call,
-                Err(problem) => return (id, caller.gateway().refuse(problem)),
+                Err(problem) => return (id, caller.gateway().refuse(Protocol::Socket, problem)),
             };
+            call.client = Some(&*caller);
             call.socket_windows = Some(&windows);
             (id, caller.call(route, &mut call).await)
         };
@@ -188,7 +190,7 @@ impl<B: Backend> Calls<B> {
     }
 
     fn refuse(&mut self, id: Option<u64>, problem: Problem) {
-        let reply = self.caller.gateway().refuse(problem);
+        let reply = self.caller.gateway().refuse(Protocol::Socket, problem);
         let charge = self.account.force(CALL_BYTES + reply.body.len());
         self.answers.push_back(Answer { id, reply, charge });
     }

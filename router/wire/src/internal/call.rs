@@ -98,6 +98,8 @@ pub enum Body {
     Relayed(Box<RelayedPeer>, RelayCall),
     /// The connection with this number, whose calls the sender has passed on, has ended. Only nodes send it.
     RelayClosed(u64),
+    /// Asks for the clients that have lately sent the most requests to a node's shards.
+    BusiestClients,
 }
 
 /// An operation on a shard.
@@ -163,6 +165,8 @@ pub enum ClientCall {
     Delays,
     /// [`Body::Finalize`].
     Finalize,
+    /// [`Body::BusiestClients`].
+    BusiestClients,
 }
 
 /// A call on its way through another node.
@@ -239,6 +243,7 @@ impl From<ClientCall> for Body {
             ClientCall::Health => Body::Health,
             ClientCall::Delays => Body::Delays,
             ClientCall::Finalize => Body::Finalize,
+            ClientCall::BusiestClients => Body::BusiestClients,
         }
     }
 }
@@ -264,6 +269,7 @@ impl Body {
             Body::Health => ClientCall::Health,
             Body::Delays => ClientCall::Delays,
             Body::Finalize => ClientCall::Finalize,
+            Body::BusiestClients => ClientCall::BusiestClients,
             Body::Raft { .. }
             | Body::Map { .. }
             | Body::Report(_)
@@ -309,14 +315,19 @@ pub fn is_urgent(op: &Op) -> bool {
 
 /// The operation of a call to a shard, for whichever caller.
 pub fn operation(body: &Body) -> Option<&Op> {
+    shard_call(body).map(|(_, op)| op)
+}
+
+/// The same with the shard.
+pub fn shard_call(body: &Body) -> Option<(GroupId, &Op)> {
     let call = match body {
-        Body::Shard { op, .. } => return Some(op),
+        Body::Shard { group, op, .. } => return Some((*group, op)),
         Body::For(_, call) | Body::Finish(_, call) => call,
         Body::Relay(_, relayed) | Body::Relayed(_, relayed) => relayed.call(),
         _ => return None,
     };
     match call {
-        ClientCall::Shard(.., op) => Some(op),
+        ClientCall::Shard(group, _, _, op) => Some((*group, op)),
         _ => None,
     }
 }

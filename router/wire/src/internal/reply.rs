@@ -9,6 +9,7 @@ use wardlock_protocol::{
     internal::{Answer, Outcome},
 };
 
+use super::ClientRates;
 #[cfg(doc)]
 use super::{Body, Op};
 use crate::{
@@ -83,6 +84,8 @@ pub enum Response {
     Backup(Box<BackupAnswer>),
     /// To [`Body::Delays`].
     Delays(Box<Delays>),
+    /// To [`Body::BusiestClients`], the busiest first.
+    BusiestClients(Vec<ClientRates>),
 }
 
 impl Response {

@@ -59,6 +59,7 @@ impl Routing {
         to: NodeId,
         lane: Lane,
         body: &Body,
+        is_retry: bool,
     ) -> Option<(Box<Detour>, PendingReply)> {
         let not_sent = direct.failure().filter(|error| matches!(error, CallError::NotSent(_)))?;
         if self.relays.dialing_since.get()?.elapsed() < FIRST_DIAL {
@@ -74,7 +75,7 @@ impl Routing {
         let mut others = Vec::from_iter(map.nodes.keys().filter(|node| **node != to && Some(*node) != home));
         let first = turn.checked_rem(others.len())?;
         others.rotate_left(first);
-        let mut replies = others.into_iter().map(|node| self.dialer.send_borrowed(*node, lane, &body));
+        let mut replies = others.into_iter().map(|node| self.send_attempt(*node, lane, &body, is_retry));
         let reply = replies.find(|reply| reply.failure().is_none())?;
         Some((Box::new(Detour { not_sent: not_sent.clone(), turn }), reply))
     }

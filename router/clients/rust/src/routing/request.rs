@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+use wardlock_link::requests::trace;
 use wardlock_placement::{GroupId, NodeId, Order, PLACEMENT};
 use wardlock_protocol::{
     BeginTxn, Change, Configure, QueryTarget, RangeEpoch, RequestId,
@@ -98,7 +100,7 @@ impl ShardRequest {
         }
     }
 
-    fn operation(&self) -> Option<&Op> {
+    pub(crate) fn operation(&self) -> Option<&Op> {
         operation(&self.body)
     }
 
@@ -112,6 +114,20 @@ impl ShardRequest {
             (*group, *epoch, *timeout_ms) = (to, by, millis(timeout));
         }
         &self.body
+    }
+
+    /// Tells the measurement of the request about an attempt.
+    pub(crate) fn note_attempt(&self, group: GroupId, node: NodeId, began: Instant) {
+        if let Some(op) = self.operation() {
+            trace::attempt(op, group, node, began);
+        }
+    }
+
+    /// Tells it how long the request has queued for a lock.
+    pub(crate) fn note_end(&self, response: Option<&Response>) {
+        if self.operation().is_some_and(Op::may_queue) {
+            trace::end_wait(response.and_then(Response::queued_for));
+        }
     }
 
     /// Whether the request may have changed something once it was proposed.

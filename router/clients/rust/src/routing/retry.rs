@@ -29,7 +29,7 @@
 
 use std::{
     future::{Future, poll_fn},
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{Arc, atomic::Ordering},
     task::{Context, Poll, ready},
     time::Duration,
@@ -40,11 +40,12 @@ use tokio::time::{Instant, timeout_at};
 use wardlock_link::{
     internal::{CallError, CallResult, PendingReply},
     random,
+    requests::trace,
 };
 use wardlock_placement::{GroupId, MapVersion, NodeId};
 use wardlock_wire::{
     Lane,
-    internal::{Body, Refusal, Response},
+    internal::{Body, Op, Refusal, Response},
 };
 
 use super::{
@@ -146,7 +147,7 @@ impl Future for CallFuture<'_> {
                 None => {
                     let began = Instant::now();
                     let deadline = began + (*timeout).min(FOREVER);
-                    *first_attempt = router.attempt(sending, None, began, deadline, answer_timeout);
+                    *first_attempt = router.attempt(sending, None, began, deadline, answer_timeout, false);
                     let answered = match first_attempt {
                         Some(attempt) => ready!(attempt.poll(context)),
                         None => None,
@@ -156,6 +157,7 @@ impl Future for CallFuture<'_> {
             };
             let last_attempt = match (first_attempt.take(), answered) {
                 (Some(attempt), Some(Ok(response))) if sending.is_answered_by(&response) => {
+                    sending.note_end(Some(&response));
                     *request = None;
                     return Poll::Ready(Ok(ShardReply { response, sent: attempt.sent }));
                 }
@@ -191,6 +193,7 @@ impl ShardRouter {
         began: Instant,
         deadline: Instant,
         answer_timeout: Duration,
+        is_retry: bool,
     ) -> Option<Attempt> {
         if self.is_closed_for(request) {
             return None;
@@ -203,9 +206,10 @@ impl ShardRouter {
         let sent = request.is_keep_alive().then(|| self.clock.now());
         // It must not queue behind a flood of other calls.
         let lane = if request.is_keep_alive() { Lane::Urgent } else { Lane::Client };
+        request.note_attempt(group, node, began);
         let body = request.address(group, epoch, deadline.saturating_duration_since(began));
-        let direct = self.dialer.send_borrowed(node, lane, body);
-        let (detour, reply, hops) = match self.detour(&direct, routes.map(), node, lane, body) {
+        let direct = self.send_attempt(node, lane, body, is_retry);
+        let (detour, reply, hops) = match self.detour(&direct, routes.map(), node, lane, body, is_retry) {
             Some((detour, reply)) => (Some(detour), reply, 2),
             None => (None, direct, 1),
         };
@@ -222,34 +226,57 @@ impl ShardRouter {
     fn retry(
         &self,
         mut request: ShardRequest,
+        first: Option<(Attempt, Option<CallResult>)>,
+        deadline: Instant,
+        answer_timeout: Duration,
+    ) -> BoxFuture<'_, Result<ShardReply, Error>> {
+        let began = first.as_ref().map_or_else(Instant::now, |(attempt, _)| attempt.began);
+        let answered = first.as_ref().and_then(|(_, answered)| answered.as_ref());
+        let measured = self.measure(request.operation().and_then(Op::request_kind), answered, began);
+        let retrying = async move {
+            let retries = pin!(async {
+                let result = self.run_retries(&mut request, first, began, deadline, answer_timeout).await;
+                request.note_end(result.as_ref().ok().map(|reply| &reply.response));
+                result
+            });
+            let Some(mut call) = measured else { return retries.await };
+            let result = call.run(retries).await;
+            call.end(result.as_ref().map(|reply| reply.response.request_outcome()));
+            result
+        };
+        retrying.boxed()
+    }
+
+    async fn run_retries(
+        &self,
+        request: &mut ShardRequest,
         mut last_attempt: Option<(Attempt, Option<CallResult>)>,
+        first_began: Instant,
         deadline: Instant,
         mut answer_timeout: Duration,
-    ) -> BoxFuture<'_, Result<ShardReply, Error>> {
-        let retrying = async move {
-            // Keep-alives are many and have more time.
-            let pause_max = if request.is_keep_alive() { 5 * PAUSE_MAX } else { PAUSE_MAX };
-            let mut call = RetryState::new(deadline, pause_max, "no shard map yet");
-            let mut next_node = None;
-            let mut timed_out_at = None;
-            loop {
-                if last_attempt.is_none() {
-                    self.credentials.refresh(request.body_mut());
-                }
-                let (attempt, answered) = match last_attempt.take() {
-                    Some(last_attempt) => last_attempt,
-                    None => match self.attempt(
-                        &mut request,
-                        next_node.take(),
-                        Instant::now(),
-                        call.deadline,
-                        answer_timeout,
-                    ) {
+    ) -> Result<ShardReply, Error> {
+        // Keep-alives are many and have more time.
+        let pause_max = if request.is_keep_alive() { 5 * PAUSE_MAX } else { PAUSE_MAX };
+        let mut call = RetryState::new(deadline, pause_max, "no shard map yet");
+        let mut next_node = None;
+        let mut timed_out_at = None;
+        if let Some((first, _)) = &last_attempt {
+            request.note_attempt(first.group, first.node, first.began);
+        }
+        loop {
+            if last_attempt.is_none() {
+                self.credentials.refresh(request.body_mut());
+                trace::retry(first_began.elapsed(), call.maybe_applied, Instant::now());
+            }
+            let (attempt, answered) = match last_attempt.take() {
+                Some(last_attempt) => last_attempt,
+                None => {
+                    match self.attempt(request, next_node.take(), Instant::now(), call.deadline, answer_timeout, true) {
                         Some(mut attempt) => {
                             let answered = poll_fn(|context| attempt.poll(context)).await;
                             (attempt, answered)
                         }
-                        None if self.is_closed_for(&request) => return Err(call.final_error(Error::Closed)),
+                        None if self.is_closed_for(request) => return Err(call.final_error(Error::Closed)),
                         None if request.target().is_none() => {
                             return Err(Error::Malformed("this request needs the name of a group".into()));
                         }
@@ -258,68 +285,68 @@ impl ShardRouter {
                             call.pause_before(RetryAction::Other).await?;
                             continue;
                         }
-                    },
-                };
-                let Attempt { routes, node, began, sent, detour, .. } = attempt;
-                let answered = match (answered, detour) {
-                    (Some(Err(CallError::Refused(Refusal::Unreachable))), Some(detour)) => {
-                        self.relays.failed(&detour);
-                        Some(Err(detour.not_sent))
                     }
-                    (None, Some(detour)) => {
-                        self.relays.failed(&detour);
-                        None
-                    }
-                    (answered, _) => answered,
-                };
-                if timed_out_at == Some(node) && matches!(answered, Some(Ok(_))) {
-                    self.answer_time.was_late(answer_timeout, Instant::now());
                 }
-                if !request.server_wait().is_zero() && began.elapsed() > answer_timeout {
-                    // The node accepted the call and held it, so earlier trouble is over.
-                    (call.unserved_since, call.renewals) = (None, 0);
+            };
+            let Attempt { routes, node, began, sent, detour, .. } = attempt;
+            let answered = match (answered, detour) {
+                (Some(Err(CallError::Refused(Refusal::Unreachable))), Some(detour)) => {
+                    self.relays.failed(&detour);
+                    Some(Err(detour.not_sent))
                 }
-                call.leader.note(routes.map(), node, answered.as_ref());
-                let known = routes.map().version;
-                let Some(group) = routes.group(attempt.group) else { continue };
-                let next = match answered {
-                    Some(Ok(response)) if call.maybe_applied && request.may_be_own_effect(&response) => {
-                        return Err(Error::OutcomeUnknown);
-                    }
-                    Some(Ok(response)) if request.is_answered_by(&response) => {
-                        return Ok(ShardReply { response, sent });
-                    }
-                    Some(Ok(_)) => {
-                        call.last = Error::unavailable("the shard's range has changed");
-                        RetryAction::Map(MapVersion(known.0 + 1))
-                    }
-                    Some(Err(error)) => call.after_error(self, error, &mut request, group, node, known)?,
-                    None => {
-                        // Retries must not overload a cluster that is merely slow.
-                        answer_timeout *= 2;
-                        timed_out_at = timed_out_at.or(Some(node));
-                        call.after_lost_answer(&request, "the node does not answer")?
-                    }
-                };
-                next_node = match next {
-                    RetryAction::Hint(hint) => {
-                        group.set_leader(hint);
-                        Some(hint)
-                    }
-                    // Only an answer changes the known leader: after a full queue, other calls must not move to another
-                    // node.
-                    RetryAction::Other => group.next(node),
-                    RetryAction::Same if call.last == Error::Overloaded => None,
-                    RetryAction::Same => Some(node),
-                    RetryAction::Map(version) => {
-                        self.wait_for_map(MapVersion(version.0.saturating_sub(1)), Some(node), call.deadline).await;
-                        None
-                    }
-                };
-                call.pause_before(next).await?;
+                (None, Some(detour)) => {
+                    self.relays.failed(&detour);
+                    None
+                }
+                (answered, _) => answered,
+            };
+            if timed_out_at == Some(node) && matches!(answered, Some(Ok(_))) {
+                self.answer_time.was_late(answer_timeout, Instant::now());
             }
-        };
-        retrying.boxed()
+            if !request.server_wait().is_zero() && began.elapsed() > answer_timeout {
+                // The node accepted the call and held it, so earlier trouble is over.
+                (call.unserved_since, call.renewals) = (None, 0);
+            }
+            self.reporting.note_answer(node, answered.as_ref());
+            call.leader.note(routes.map(), node, answered.as_ref());
+            let known = routes.map().version;
+            let Some(group) = routes.group(attempt.group) else { continue };
+            let next = match answered {
+                Some(Ok(response)) if call.maybe_applied && request.may_be_own_effect(&response) => {
+                    return Err(Error::OutcomeUnknown);
+                }
+                Some(Ok(response)) if request.is_answered_by(&response) => {
+                    return Ok(ShardReply { response, sent });
+                }
+                Some(Ok(_)) => {
+                    call.last = Error::unavailable("the shard's range has changed");
+                    RetryAction::Map(MapVersion(known.0 + 1))
+                }
+                Some(Err(error)) => call.after_error(self, error, request, group, node, known)?,
+                None => {
+                    // Retries must not overload a cluster that is merely slow.
+                    answer_timeout *= 2;
+                    timed_out_at = timed_out_at.or(Some(node));
+                    call.after_lost_answer(request, "the node does not answer")?
+                }
+            };
+            next_node = match next {
+                RetryAction::Hint(hint) => {
+                    group.set_leader(hint);
+                    Some(hint)
+                }
+                // Only an answer changes the known leader: after a full queue, other calls must not move to another
+                // node.
+                RetryAction::Other => group.next(node),
+                RetryAction::Same if call.last == Error::Overloaded => None,
+                RetryAction::Same => Some(node),
+                RetryAction::Map(version) => {
+                    self.wait_for_map(MapVersion(version.0.saturating_sub(1)), Some(node), call.deadline).await;
+                    None
+                }
+            };
+            call.pause_before(next).await?;
+        }
     }
 
     /// Requests a map newer than `known`, and waits for it for a short while.

@@ -52,6 +52,7 @@ impl Received for Response {
             Response::Status(_) => "a status",
             Response::Health(_) => "the health of a node",
             Response::Delays(_) => "the delays of a node",
+            Response::BusiestClients(_) => "the busiest clients",
             Response::Dialed(_) => "the check of an address",
             Response::Backup(_) => "a part of a backup",
             Response::Done => "a confirmation",

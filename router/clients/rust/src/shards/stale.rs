@@ -11,12 +11,12 @@ use futures_util::{
     future::{BoxFuture, try_join_all},
 };
 use tokio::time::Instant;
-use wardlock_link::random;
+use wardlock_link::{random, requests::trace};
 use wardlock_placement::{GroupId, MapVersion};
 use wardlock_protocol::internal::{Answer, Query};
 use wardlock_wire::{
     Lane,
-    internal::{Op, Response},
+    internal::{Op, RequestKind, RequestOutcome, Response},
 };
 
 use super::{Shards, fan_out};
@@ -24,6 +24,7 @@ use crate::{
     Error, Raw,
     routing::{
         ShardRouter,
+        measure::RetriedCall,
         request::{FOREVER, ShardRequest, millis, read_from},
         retry::{PAUSE_MAX, RetryAction, RetryState},
         route_table::Target,
@@ -88,7 +89,7 @@ impl Raw<'_> {
 }
 
 impl ShardRouter {
-    /// Asks one replica after another, of the given shard or of the shard that owns the query's key.
+    /// Reads from the given shard, or from the shard that owns the query's key.
     async fn stale(
         &self,
         shard: Option<GroupId>,
@@ -96,7 +97,25 @@ impl ShardRouter {
         max_age_ms: Option<u32>,
         timeout: Duration,
     ) -> Result<Aged, Error> {
-        let deadline = Instant::now() + timeout.min(FOREVER);
+        let mut retried = None;
+        let result = self.ask_replicas(shard, query, max_age_ms, timeout, &mut retried).await;
+        if let Some(call) = retried {
+            call.end(result.as_ref().map(|_| Some(RequestOutcome::Served)));
+        }
+        result
+    }
+
+    /// Asks one replica after another. `retried` is set if the first one fails.
+    async fn ask_replicas<'a>(
+        &'a self,
+        shard: Option<GroupId>,
+        query: &Query,
+        max_age_ms: Option<u32>,
+        timeout: Duration,
+        retried: &mut Option<RetriedCall<'a>>,
+    ) -> Result<Aged, Error> {
+        let began = Instant::now();
+        let deadline = began + timeout.min(FOREVER);
         let mut call = RetryState::new(deadline, PAUSE_MAX, "no shard map yet");
         let mut request = ShardRequest::op(Op::Stale { query: query.clone(), max_age_ms }).for_caller_of(self);
         let (mut next, mut tries, mut answer_timeout) = (None, 0, FIRST_TIMEOUT);
@@ -117,9 +136,19 @@ impl ShardRouter {
             self.credentials.refresh(request.body_mut());
             let now = Instant::now();
             let own_timeout = answer_timeout.min(deadline.saturating_duration_since(now));
-            let reply = self.dialer.send_borrowed(node, Lane::Client, request.address(group.id, epoch, own_timeout));
+            if tries > 0 {
+                trace::retry(now - began, false, now);
+            }
+            request.note_attempt(group.id, node, now);
+            let body = request.address(group.id, epoch, own_timeout);
+            let reply = self.send_attempt(node, Lane::Client, body, tries > 0);
             let known = routes.map().version;
-            let then = match reply.by(deadline.min(now + own_timeout + GRACE)).await {
+            let answered = reply.by(deadline.min(now + own_timeout + GRACE)).await;
+            if tries == 0 && !matches!(answered, Some(Ok(_))) {
+                *retried = self.measure(Some(RequestKind::Read), answered.as_ref(), now);
+            }
+            self.reporting.note_answer(node, answered.as_ref());
+            let then = match answered {
                 Some(Ok(Response::Stale { answer, age_ms })) => return Ok((answer, age_ms)),
                 Some(Ok(other)) => return Err(unexpected(&other)),
                 Some(Err(error)) => call.after_error(self, error, &mut request, group, node, known)?,

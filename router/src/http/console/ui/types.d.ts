@@ -132,6 +132,8 @@ declare namespace Api {
   /** Sizes are bytes, and `certificateExpires` is Unix time. */
   type NodeVitals = { id: number; diskFree: number | null; diskLow: number | null; certificateExpires: number | null };
   type Vitals = { nodes: NodeVitals[] };
+  type ClientRates = { client: string; requestsPerSecond: number; acquiresPerSecond: number };
+  type Clients = { clients: ClientRates[]; missingNodes: number[] };
   type Finding = { code: string; what: string; why: string; do: string };
   type Report = { healthy: boolean; findings: Finding[]; notes: Finding[]; fine: string[]; unknown: string[] };
 }

@@ -418,4 +418,9 @@ fn cycles_of_any_sessions_and_long_waits_for_locks_are_reported() {
     }
     assert_eq!(codes(locks(600, &[(1, 2), (2, 3), (4, 4)])), "");
     assert_eq!(codes(locks(601, &[(1, 2)])), "queue-stands");
+    for (seconds, expected) in [(600, ""), (601, "queue-stands")] {
+        let mut retried = locks(5, &[(1, 2)]);
+        retried[0].holders[0].acquired = WallMs(NOW.0 - seconds * 1_000);
+        assert_eq!(codes(retried), expected);
+    }
 }

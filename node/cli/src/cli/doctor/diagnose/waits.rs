@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wardlock_machine::{Circle, CircleStep, Mode, Object, SessionId, Waiting, limits};
+use wardlock_machine::{Circle, CircleStep, Mode, Object, SessionId, Waiting, WallMs, limits};
 
 use crate::{
     cli::doctor::diagnosis::{Diagnosis, Observations},
     common::output,
 };
 
-/// A longer wait is reported, as by the alert `WardlockQueueStands`.
+/// A longer wait, or a longer hold with waiters, is reported, as by the alert `WardlockQueueStands`.
 const LONG_WAIT_MS: u64 = 600_000;
 
 /// A request, and the lock that it waits for.
@@ -46,18 +46,37 @@ pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
             ),
         );
     }
-    let age = |wait: &Waiting| observed.now.0.saturating_sub(wait.since.0);
-    let oldest = waits(locks).max_by_key(|(_, wait)| age(wait));
-    if let Some((lock, wait)) = oldest.filter(|(_, wait)| age(wait) > LONG_WAIT_MS) {
-        let name = &lock.key.name;
+    if let Some((lock, what)) = longest_wait(locks, observed.now).or_else(|| longest_hold(locks, observed.now)) {
         diagnosis.wrong(
             "queue-stands",
-            format!("{} has waited for lock \"{name}\" for {} minutes", wait.holder, age(wait) / 60_000),
+            what,
             "its holder may hang while it still sends keep-alives",
-            format!("check the holder, which `wardlock lock who {}` names", output::word(name.as_str())),
+            format!("check the holder, which `wardlock lock who {}` names", output::word(lock.key.name.as_str())),
         );
     }
     diagnosis.fine_since(before, "no deadlock and no stuck queue".to_owned());
+}
+
+fn longest_wait(locks: &[Object], now: WallMs) -> Option<(&Object, String)> {
+    let (lock, wait) = waits(locks).min_by_key(|(_, wait)| wait.since)?;
+    let minutes = minutes_if_long(wait.since, now)?;
+    Some((lock, format!("{} has waited for lock \"{}\" for {minutes} minutes", wait.holder, lock.key.name)))
+}
+
+/// Waiters that time out and retry never grow old, but the grant in their way does.
+fn longest_hold(locks: &[Object], now: WallMs) -> Option<(&Object, String)> {
+    let awaited = locks.iter().filter(|lock| !lock.queue.is_empty());
+    let grants = awaited.filter_map(|lock| Some((lock, lock.holders.iter().max_by_key(|grant| grant.acquired)?)));
+    let (lock, grant) = grants.min_by_key(|(_, grant)| grant.acquired)?;
+    let minutes = minutes_if_long(grant.acquired, now)?;
+    Some((
+        lock,
+        format!("{} has held lock \"{}\" for {minutes} minutes while others wait", grant.holder, lock.key.name),
+    ))
+}
+
+fn minutes_if_long(since: WallMs, now: WallMs) -> Option<u64> {
+    Some(now.0.saturating_sub(since.0)).filter(|age| *age > LONG_WAIT_MS).map(|age| age / 60_000)
 }
 
 /// Returns one cycle of sessions, each of which waits for a lock of the next.

@@ -10,7 +10,7 @@ import { LOCKS, scan } from "../lib/scan.js";
 import { freshness, poll, readJson } from "../lib/store.js";
 import { chart } from "../parts/chart.js";
 import { columns, empty, heading, loaded, panel, sheet, table } from "../parts/layout.js";
-import { bar, link, none, prose, quiet, since, status } from "../parts/text.js";
+import { bar, link, name, none, prose, quiet, since, status } from "../parts/text.js";
 import { holderOf } from "./locks.js";
 
 const ROWS = 6;
@@ -20,7 +20,11 @@ const DOCTOR_TIMEOUT_MS = 40_000;
 const CLOSE_TO_EXPIRY = 0.75;
 
 export function overviewPage() {
-  const panels = [may("read", "lock") && contendedLocks(), mayListSessions() && sessionsNearExpiry()];
+  const panels = [
+    may("read", "lock") && contendedLocks(),
+    mayListSessions() && sessionsNearExpiry(),
+    may("administer", "cluster") && busiestClients(),
+  ];
   const cluster = may("read", "cluster") && [findings(), totals(), charts()];
   const hasNothing = !cluster && !panels.some(Boolean);
   return [heading("Overview"), cluster, hasNothing ? sheet(empty("Choose a section from the menu.")) : columns(panels)];
@@ -188,6 +192,25 @@ function mostContended() {
   const list = scan(LOCKS, { held: "false" });
   const rows = list.data?.rows.map((lock) => ({ lockName: lock.lockName, waiters: lock.queueLength, lock }));
   return { ...list, data: rows?.sort((a, b) => b.waiters - a.waiters).slice(0, ROWS) };
+}
+
+function busiestClients() {
+  /** @type {Resource<Api.Clients>} */
+  const list = poll("/console/clients", { everyMs: 5000 });
+  const content = loaded(list, ({ clients }) => {
+    const most = clients[0]?.requestsPerSecond;
+    if (!most) return empty("No client has sent a request lately.");
+    return table("Busiest clients", clients.slice(0, ROWS), (row) => row.client, [
+      { title: "Client", cell: (row) => name(row.client) },
+      { title: "Acquires/s", kind: "number", cell: (row) => number(Math.ceil(row.acquiresPerSecond)) },
+      {
+        title: "Requests/s",
+        kind: "number",
+        cell: (row) => [number(Math.ceil(row.requestsPerSecond)), bar(row.requestsPerSecond / most)],
+      },
+    ]);
+  });
+  return panel("Busiest clients", content);
 }
 
 function sessionsNearExpiry() {
