@@ -31,7 +31,7 @@ use wardlock_placement::{Level, MapVersion};
 use wardlock_wire::internal::is_urgent;
 use wardlock_wire::{
     Commits, KeptAlive,
-    internal::{Refusal, Response},
+    internal::{CommitTiming, Refusal, Response},
 };
 
 pub(super) use self::large_writes::is_large;
@@ -259,8 +259,8 @@ impl Leader {
         self.logged = now;
     }
 
-    /// Notes where the time of an entry went, for the log lines of its slow requests.
-    pub(crate) fn note_commit(&mut self, recipients: &mut [Recipient], disk: Duration, replication: Duration) {
+    /// Tells the clients of a slow entry where its time went.
+    pub(crate) fn explain(&mut self, recipients: &mut [Recipient], timing: CommitTiming) {
         for recipient in recipients {
             let reply = match recipient {
                 Recipient::Reply(reply) | Recipient::Cleared(_, _, reply) => Some(reply),
@@ -268,7 +268,7 @@ impl Leader {
                 _ => None,
             };
             if let Some(reply) = reply {
-                reply.committed(disk, replication);
+                reply.explain(timing);
             }
         }
     }

@@ -23,7 +23,7 @@ use wardlock_machine::{
     internal::{Batch, Command, Outcome},
 };
 use wardlock_placement::ShardMap;
-use wardlock_wire::internal::Refusal;
+use wardlock_wire::internal::{CommitTiming, Refusal};
 
 use super::{
     Group, breaks,
@@ -55,8 +55,8 @@ const QUORUM_CHECK: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(100);
 /// The resolution of the runtime's timers.
 const TIMER_GRAIN: Duration = Duration::from_millis(1);
-/// An entry or a round that is faster explains no slow request, so its requests do not get its time.
-const BRIEF: Duration = Duration::from_millis(10);
+/// An entry or a round that is faster is not the main cause of a slow request, so its clients do not get its timing.
+const BRIEF: Duration = Duration::from_millis(50);
 /// The pause after a failed call to another shard.
 const SHARD_CALL_PAUSE: Duration = Duration::from_millis(500);
 
@@ -398,8 +398,7 @@ impl Runner {
                         leader.window.committed(done.bytes, took);
                     }
                     if took > BRIEF {
-                        let disk = self.group.log.disk_time(took);
-                        leader.note_commit(&mut recipients, disk, took - disk);
+                        leader.explain(&mut recipients, CommitTiming::new(took, self.group.log.disk_time(took)));
                     }
                 }
                 match result {
@@ -420,7 +419,7 @@ impl Runner {
                 let now = self.clock.now();
                 let took = now.saturating_sub(began);
                 if took > BRIEF {
-                    reads.iter_mut().for_each(|read| read.confirmed_after(took));
+                    reads.iter_mut().for_each(|read| read.explain(CommitTiming::new(took, Duration::ZERO)));
                 }
                 state.rounds -= 1;
                 state.reads -= reads.len();

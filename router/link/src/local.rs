@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use tokio::time::Instant;
 use wardlock_placement::NodeId;
-use wardlock_wire::internal::{Body, LeaderTiming, Refusal, Response};
+use wardlock_wire::internal::{Body, CommitTiming, Refusal, Response};
 
-use crate::{CallHandler, Peer, Replier, ReplySink, internal::PendingReply, pending::Pending, requests::Stopwatch};
+use crate::{CallHandler, Peer, Replier, ReplySink, internal::PendingReply, pending::Pending};
 
 /// The connection number of all calls of a process to itself.
 const CONNECTION: u64 = 0;
@@ -18,15 +17,14 @@ pub(super) fn call(service: &dyn CallHandler, own: &Arc<Pending>, me: NodeId, bo
         Err(error) => return PendingReply::failed(error),
     };
     let peer = Peer { node: Some(me), connection: CONNECTION, client: None };
-    let stopwatch = Stopwatch::start(&body, None, Instant::now());
-    service.handle(&peer, body, Replier::new(own.clone(), waiting.id(), CONNECTION).timed(stopwatch));
+    service.handle(&peer, body, Replier::new(own.clone(), waiting.id(), CONNECTION));
     PendingReply::sent(waiting)
 }
 
 impl ReplySink for Pending {
     crate::internal::released_methods!(ReplySink);
 
-    fn explain(&self, id: u64, timing: LeaderTiming) {
+    fn explain(&self, id: u64, timing: CommitTiming) {
         self.set_timing(id, timing);
     }
 

@@ -30,7 +30,7 @@ use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
 };
-use wardlock_wire::internal::LeaderTiming;
+use wardlock_wire::internal::CommitTiming;
 
 use crate::{
     internal::{CallError, CallResult},
@@ -80,7 +80,7 @@ struct Slot {
     turn: u64,
     state: SlotState,
     /// Only a slow call has this.
-    timing: Option<Box<LeaderTiming>>,
+    timing: Option<Box<CommitTiming>>,
 }
 
 #[derive(Default)]
@@ -161,7 +161,7 @@ impl Pending {
     }
 
     /// Keeps the timing of a call for its reply, which follows.
-    pub(crate) fn set_timing(&self, id: u64, timing: LeaderTiming) {
+    pub(crate) fn set_timing(&self, id: u64, timing: CommitTiming) {
         if let Some(slot) = self.lock().slot(id) {
             slot.timing = Some(Box::new(timing));
         }
@@ -205,7 +205,7 @@ impl Pending {
         let Some(slot) = table.slot(id) else { return Poll::Ready(Some(Err(CallError::Lost))) };
         let SlotState::Waiting { waker, until } = &mut slot.state else {
             if let Some(timing) = &slot.timing {
-                trace::leader_was_slow(**timing);
+                trace::slow_commit(**timing);
             }
             let left = table.leave(id);
             drop(table);

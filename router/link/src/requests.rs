@@ -17,7 +17,7 @@ pub mod trace;
 
 use std::{fmt::Display, time::Duration};
 
-use wardlock_wire::internal::{FinishedRequest, LeaderTiming};
+use wardlock_wire::internal::FinishedRequest;
 
 pub(crate) use self::stopwatch::Stopwatch;
 pub use self::{counts::render, trace::Measurement};
@@ -76,11 +76,16 @@ impl Sender {
 }
 
 /// Counts a request, and logs it if it was slow.
+#[inline]
 pub fn record(protocol: Protocol, request: FinishedRequest, sender: impl FnOnce() -> Sender) {
     counts::add(protocol, request.kind, request.outcome, request.latency);
-    if request.latency < SLOW {
-        return;
+    if request.latency >= SLOW {
+        report_slow(protocol, request, sender);
     }
+}
+
+#[cold]
+fn report_slow(protocol: Protocol, request: FinishedRequest, sender: impl FnOnce() -> Sender) {
     // Another shard or outcome may have another cause, so it gets a line sooner than a repeat does.
     static THROTTLE: LogThrottle = LogThrottle::new();
     let cause = format!("{:?} {:?}", request.trace.destination, request.outcome);
@@ -92,10 +97,11 @@ pub fn record(protocol: Protocol, request: FinishedRequest, sender: impl FnOnce(
 
 fn log(protocol: Protocol, request: &FinishedRequest, sender: &Sender, suppressed: u64) {
     let FinishedRequest { kind, outcome, latency, trace } = request;
-    let millis = |time: Duration| time.as_millis() as u64;
-    let on_leader = |part: fn(LeaderTiming) -> Duration| trace.leader.map(part).map(millis);
+    let took_ms = latency.as_millis() as u64;
+    let retry_ms = took_ms.min(trace.retry_ms.into());
+    let commit_ms = trace.commit.map_or(0, |commit| u64::from(commit.disk_ms) + u64::from(commit.replication_ms));
     tracing::warn!(
-        took_ms = millis(*latency),
+        took_ms,
         protocol = protocol.name(),
         kind = kind.name(),
         outcome = outcome.name(),
@@ -103,11 +109,11 @@ fn log(protocol: Protocol, request: &FinishedRequest, sender: &Sender, suppresse
         name = trace.name.as_ref().map(|name| name.as_str()),
         shard = trace.destination.map(|(shard, _)| shard.0),
         node = trace.destination.map(|(_, node)| node.0),
-        queue_ms = on_leader(|it| it.queue),
-        disk_ms = on_leader(|it| it.disk),
-        replication_ms = on_leader(|it| it.replication),
+        queue_ms = (took_ms - retry_ms).saturating_sub(commit_ms),
+        disk_ms = trace.commit.map(|commit| commit.disk_ms),
+        replication_ms = trace.commit.map(|commit| commit.replication_ms),
         retries = trace.retries,
-        retry_ms = millis(trace.retrying.min(*latency)),
+        retry_ms,
         traceparent = sender.traceparent.as_deref(),
         suppressed,
         "slow request"

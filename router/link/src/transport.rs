@@ -11,7 +11,6 @@ use std::{
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll},
-    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
@@ -20,7 +19,7 @@ use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_protocol::Name;
 use wardlock_wire::{
     ClientCertificate, Lane,
-    internal::{Body, FinishedRequest, LeaderTiming, Refusal, Response},
+    internal::{Body, CommitTiming, FinishedRequest, Refusal, Response},
 };
 
 use crate::{compat, pending, requests::Stopwatch};
@@ -201,9 +200,9 @@ pub trait ReplySink: Send + Sync + 'static {
         self.reply(id, result.map(Response::into_released).map_err(Refusal::into_released));
     }
 
-    /// Tells the caller where the time of a slow call went, just before its reply.
+    /// Tells the caller where the time of a slow call went, before its reply.
     #[doc(hidden)]
-    fn explain(&self, _id: u64, _: LeaderTiming) {}
+    fn explain(&self, _id: u64, _: CommitTiming) {}
 
     /// Whether the receiver is so far behind that it should get no further large reply.
     fn is_congested(&self) -> bool {
@@ -247,11 +246,13 @@ impl Replier {
         self
     }
 
-    /// Notes the time that the call's log entry or read round has taken.
+    /// Tells whoever measures the request that its log entry or read round was slow.
     #[doc(hidden)]
-    pub fn committed(&mut self, disk: Duration, replication: Duration) {
-        if let Some(stopwatch) = &mut self.stopwatch {
-            stopwatch.committed(disk, replication);
+    pub fn explain(&mut self, timing: CommitTiming) {
+        match (&mut self.stopwatch, &self.sink) {
+            (Some(stopwatch), _) => stopwatch.commit = Some(timing),
+            (None, Some(sink)) => sink.explain(self.id, timing),
+            (None, None) => {}
         }
     }
 
@@ -297,8 +298,8 @@ impl Replier {
             (Some(pacer), Ok(response)) => pacer.pace(self, response),
             (_, result) => {
                 if let Some(sink) = self.sink.take() {
-                    if let Some(timing) = self.stopwatch.take().and_then(|it| it.stop(result.as_ref())) {
-                        sink.explain(self.id, timing);
+                    if let Some(stopwatch) = &mut self.stopwatch {
+                        stopwatch.stop(result.as_ref());
                     }
                     sink.deliver(self.id, result);
                 }

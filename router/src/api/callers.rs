@@ -76,10 +76,10 @@ impl<B: Backend> Caller<B> {
             return self.gateway.refuse(call.origin().protocol, error.into());
         }
         call.is_remote = self.credential.proof != Proof::Local;
-        let (label, began) = (route.op(), call.began);
-        let mut measured = Measured::begin(call.origin(), route.request_kind(), began);
+        let label = route.op();
+        let mut measured = Measured::begin(call.origin(), route.request_kind(), call.began);
         let result = measured.run(pin!(self.acting.run(route, call, has_body))).await;
-        self.gateway.counted(label, began, &mut measured, result).unwrap_or_else(Reply::from)
+        self.gateway.counted(label, &mut measured, result).unwrap_or_else(Reply::from)
     }
 
     /// Whether the caller's bearer token has expired or was revoked.

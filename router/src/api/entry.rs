@@ -104,11 +104,11 @@ impl<B: Backend> Api<B> {
         let mut measured = op.measure();
         let caller = match self.caller(credential).await {
             Ok(caller) => caller,
-            Err(problem) if op.is_in_table => return self.counted(NO_OP, op.arrived, &mut measured, Err(problem)),
-            Err(problem) => return self.counted(op.label, op.arrived, &mut measured, Err(problem)),
+            Err(problem) if op.is_in_table => return self.counted(NO_OP, &mut measured, Err(problem)),
+            Err(problem) => return self.counted(op.label, &mut measured, Err(problem)),
         };
         let result = measured.run(pin!(request(caller))).await;
-        self.counted(op.label, op.arrived, &mut measured, result)
+        self.counted(op.label, &mut measured, result)
     }
 
     /// Runs a call of the table for the caller for whom this value acts. If the call takes a body, `read_body` gets its
@@ -153,15 +153,13 @@ impl<B: Backend> Api<B> {
     pub(super) fn counted<T: Answer>(
         &self,
         label: &'static str,
-        arrived: Instant,
         measured: &mut Measured<'_>,
         result: Result<T, Problem>,
     ) -> Result<T, Problem> {
         let status = result.as_ref().map_or_else(Problem::status, T::status);
         debug_assert!(openapi::allows(label, status.as_u16()), "{label} answers {status}, which is not in its spec");
-        let now = Instant::now();
-        self.shared.durations.record(label, status, now - arrived);
-        measured.end(result.as_ref().map_or_else(Problem::request_outcome, T::outcome), now);
+        let took = measured.end(result.as_ref().map_or_else(Problem::request_outcome, T::outcome));
+        self.shared.durations.record(label, status, took);
         result
     }
 

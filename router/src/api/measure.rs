@@ -42,7 +42,7 @@ pub(crate) struct Measured<'a> {
     origin: Origin<'a>,
     /// `None` for the requests of operators and probes, which say nothing about the service that clients get.
     kind: Option<RequestKind>,
-    ended: Option<(RequestOutcome, Instant)>,
+    ended: Option<(RequestOutcome, Duration)>,
     measurement: Measurement,
 }
 
@@ -55,16 +55,20 @@ impl<'a> Measured<'a> {
         self.measurement.run(request)
     }
 
-    pub(crate) fn end(&mut self, outcome: RequestOutcome, now: Instant) {
-        self.ended = Some((outcome, now));
+    /// Returns the request's whole duration.
+    pub(crate) fn end(&mut self, outcome: RequestOutcome) -> Duration {
+        let took = self.measurement.elapsed();
+        self.ended = Some((outcome, took));
+        took
     }
 }
 
 impl Drop for Measured<'_> {
     fn drop(&mut self) {
         let Some(kind) = self.kind else { return };
-        let (outcome, now) = self.ended.unzip();
-        let request = self.measurement.finish(kind, outcome, now.unwrap_or_else(Instant::now));
+        let (outcome, took) = self.ended.unzip();
+        let took = took.unwrap_or_else(|| self.measurement.elapsed());
+        let request = self.measurement.finish(kind, outcome, took);
         requests::record(self.origin.protocol, request, || self.origin.sender());
     }
 }

@@ -65,7 +65,7 @@ pub async fn answer<D: Directory>(zone: &Zone, directory: &D, bytes: &[u8], over
     let mut measured = Measured::begin(origin, Some(RequestKind::Read), Instant::now());
     let records = measured.run(pin!(look_up(zone, directory, &question))).await;
     let message = write(zone, &question, records);
-    measured.end(outcome(message.metadata.response_code), Instant::now());
+    measured.end(outcome(message.metadata.response_code));
     count(type_name(question.query.query_type()), code_name(message.metadata.response_code));
     let most = match (over, question.payload) {
         (Over::Tcp, _) => TCP_BYTES,

@@ -15,7 +15,7 @@ pub use self::{
     call::{Body, ClientCall, MemoryReport, Op, RelayCall, RelayedPeer, is_urgent, operation, shard_call},
     level::log_level,
     reply::{Delays, Refusal, Response},
-    requests::{BUDGET_REACHED, ClientRates, FinishedRequest, LeaderTiming, RequestKind, RequestOutcome, RequestTrace},
+    requests::{BUDGET_REACHED, ClientRates, CommitTiming, FinishedRequest, RequestKind, RequestOutcome, RequestTrace},
 };
 pub use crate::compat::{command_from_released, outcome_into_released};
 use crate::{Hello, Starts};
@@ -51,12 +51,12 @@ pub enum Message {
         /// The request.
         body: Body,
     },
-    /// Precedes the reply to a slow call.
+    /// Precedes the reply to a call whose log entry or read round was slow.
     Timing {
         /// The id of the call.
         id: u64,
         /// Where its time went.
-        timing: LeaderTiming,
+        timing: CommitTiming,
     },
     /// A request that a client has retried, and so has measured itself. It has no reply.
     Retried(Box<FinishedRequest>),

@@ -10,7 +10,7 @@ use wardlock_machine::{
 };
 use wardlock_wire::{
     KeptAlive, Pulse,
-    internal::{Refusal, Response},
+    internal::{CommitTiming, Refusal, Response},
 };
 
 use super::{super::txn_waiters::HeldRequest, Leader};
@@ -56,14 +56,14 @@ impl PendingRead {
         reply
     }
 
-    /// Notes how long the read's round has taken.
-    pub(crate) fn confirmed_after(&mut self, round: Duration) {
+    /// Tells the client how long a slow round has taken.
+    pub(crate) fn explain(&mut self, timing: CommitTiming) {
         let (PendingRead::Query(_, reply)
         | PendingRead::Marked(_, reply)
         | PendingRead::KeepAlive(_, reply)
         | PendingRead::Index(reply)
         | PendingRead::Confirm(reply)) = self;
-        reply.committed(Duration::ZERO, round);
+        reply.explain(timing);
     }
 
     /// The query, if the read has one. Only such reads may have to wait for a transaction.

@@ -204,7 +204,8 @@ impl Connection {
         match message {
             Message::Call { id, body } | Message::MeasuredCall { id, body } => {
                 let body = if is_earlier { legacy::read_call(body) } else { body };
-                let stopwatch = Stopwatch::start(&body, caller.filter(|_| !is_measured), arrived);
+                let counted = caller.filter(|_| !is_measured);
+                let stopwatch = counted.and_then(|(client, here)| Stopwatch::start(&body, client, here, arrived));
                 let reply = Replier::new(sink.clone(), id, self.peer.connection).timed(stopwatch);
                 shared.service.handle(&self.peer, body, reply);
                 Ok(())

@@ -21,7 +21,7 @@ use bytes::{Bytes, BytesMut};
 use wardlock_placement::Level;
 use wardlock_wire::{
     Lane, frame,
-    internal::{Body, LeaderTiming, Message, Refusal, Response, is_urgent, legacy, operation},
+    internal::{Body, CommitTiming, Message, Refusal, Response, is_urgent, legacy, operation},
 };
 
 use super::{
@@ -213,7 +213,7 @@ impl ReplySink for Outgoing {
         queue.bytes.len() + queue.writing >= CONGESTED_BYTES
     }
 
-    fn explain(&self, id: u64, timing: LeaderTiming) {
+    fn explain(&self, id: u64, timing: CommitTiming) {
         self.notify(&Message::Timing { id, timing });
     }
 

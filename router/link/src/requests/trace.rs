@@ -7,7 +7,7 @@ use std::{cell::RefCell, future::poll_fn, pin::Pin, time::Duration};
 
 use tokio::time::Instant;
 use wardlock_placement::{GroupId, NodeId};
-use wardlock_wire::internal::{FinishedRequest, LeaderTiming, Op, RequestKind, RequestOutcome, RequestTrace};
+use wardlock_wire::internal::{CommitTiming, FinishedRequest, Op, RequestKind, RequestOutcome, RequestTrace};
 
 use super::SLOW;
 
@@ -32,6 +32,7 @@ pub struct Measurement {
 
 impl Measurement {
     /// Begins to measure a request that arrived at this time.
+    #[inline]
     pub fn new(arrived: Instant) -> Measurement {
         Measurement { arrived, notes: Some(Notes::default()) }
     }
@@ -44,10 +45,18 @@ impl Measurement {
         })
     }
 
-    /// Ends the measurement. Without an outcome the caller has given up, which is a failure if the request was slow.
-    pub fn finish(&mut self, kind: RequestKind, outcome: Option<RequestOutcome>, now: Instant) -> FinishedRequest {
+    /// The time since the request arrived.
+    #[inline]
+    pub fn elapsed(&self) -> Duration {
+        self.arrived.elapsed()
+    }
+
+    /// Ends the measurement after `took`. Without an outcome the caller has given up, which is a failure if the request
+    /// was slow.
+    #[inline]
+    pub fn finish(&mut self, kind: RequestKind, outcome: Option<RequestOutcome>, took: Duration) -> FinishedRequest {
         let Notes { trace, waited, waiting_since } = self.notes.take().unwrap_or_default();
-        let latency = (waiting_since.unwrap_or(now) - self.arrived).saturating_sub(waited);
+        let latency = waiting_since.map_or(took, |since| since - self.arrived).saturating_sub(waited);
         let abandoned = if latency < SLOW { RequestOutcome::ClientError } else { RequestOutcome::Failed };
         FinishedRequest { kind, outcome: outcome.unwrap_or(abandoned), latency, trace }
     }
@@ -57,6 +66,7 @@ impl Measurement {
 struct Current<'a>(&'a mut Option<Notes>);
 
 impl Current<'_> {
+    #[inline]
     fn enter(notes: &mut Option<Notes>) -> Current<'_> {
         CURRENT.with_borrow_mut(|current| std::mem::swap(current, notes));
         Current(notes)
@@ -64,6 +74,7 @@ impl Current<'_> {
 }
 
 impl Drop for Current<'_> {
+    #[inline]
     fn drop(&mut self) {
         CURRENT.with_borrow_mut(|current| std::mem::swap(current, self.0));
     }
@@ -90,8 +101,8 @@ pub fn attempt(op: &Op, shard: GroupId, node: NodeId, began: Instant) {
 pub fn retry(after: Duration, may_be_queued: bool, now: Instant) {
     note(|notes| {
         notes.trace.retries += 1;
-        notes.trace.retrying = after;
-        notes.trace.leader = None;
+        notes.trace.retry_ms = u32::try_from(after.as_millis()).unwrap_or(u32::MAX);
+        notes.trace.commit = None;
         if let Some(since) = notes.waiting_since.as_mut().filter(|_| !may_be_queued) {
             *since = now;
         }
@@ -113,8 +124,8 @@ pub fn end_wait(length: Option<Duration>) {
     });
 }
 
-pub(crate) fn leader_was_slow(timing: LeaderTiming) {
-    note(|notes| notes.trace.leader = Some(timing));
+pub(crate) fn slow_commit(timing: CommitTiming) {
+    note(|notes| notes.trace.commit = Some(timing));
 }
 
 #[cfg(test)]
@@ -134,7 +145,7 @@ mod tests {
         let mut measurement = Measurement::new(Instant::now());
         let ended = timeout(ms(1_000), measurement.run(pin!(request))).await;
         let outcome = ended.ok().map(|()| RequestOutcome::Served);
-        let finished = measurement.finish(RequestKind::Acquire, outcome, Instant::now());
+        let finished = measurement.finish(RequestKind::Acquire, outcome, measurement.elapsed());
         (finished.outcome, finished.latency)
     }
 

@@ -112,6 +112,6 @@ impl<B: Backend> Api<B> {
             read.finish(self.dispatch(route, &call)?.await)
         });
         let result = measured.run(answered).await;
-        self.counted(label, started, &mut measured, result).unwrap_or_else(Reply::from)
+        self.counted(label, &mut measured, result).unwrap_or_else(Reply::from)
     }
 }

@@ -314,11 +314,13 @@ pub fn is_urgent(op: &Op) -> bool {
 }
 
 /// The operation of a call to a shard, for whichever caller.
+#[inline]
 pub fn operation(body: &Body) -> Option<&Op> {
     shard_call(body).map(|(_, op)| op)
 }
 
 /// The same with the shard.
+#[inline]
 pub fn shard_call(body: &Body) -> Option<(GroupId, &Op)> {
     let call = match body {
         Body::Shard { group, op, .. } => return Some((*group, op)),

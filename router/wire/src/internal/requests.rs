@@ -42,15 +42,13 @@ pub enum RequestOutcome {
     Failed,
 }
 
-/// Where a request has spent its time on the shard's leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaderTiming {
-    /// Before it was part of a log entry or a read round.
-    pub queue: Duration,
+/// Where the time of a slow log entry or read round went, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommitTiming {
     /// In the leader's own commit to disk.
-    pub disk: Duration,
+    pub disk_ms: u32,
     /// Waiting for a majority beyond that, including the followers' disks.
-    pub replication: Duration,
+    pub replication_ms: u32,
 }
 
 /// The path of a request through the cluster. Of several calls to shards, it describes the last one.
@@ -62,10 +60,10 @@ pub struct RequestTrace {
     pub destination: Option<(GroupId, NodeId)>,
     /// The number of attempts after the first.
     pub retries: u32,
-    /// The time until the last attempt began.
-    pub retrying: Duration,
-    /// The leader sends this only if it was slow itself.
-    pub leader: Option<LeaderTiming>,
+    /// The time until the last attempt began, in milliseconds.
+    pub retry_ms: u32,
+    /// The leader sends this only if the entry or round was slow.
+    pub commit: Option<CommitTiming>,
 }
 
 /// A request that has ended.
@@ -90,6 +88,14 @@ pub struct ClientRates {
     pub requests: f64,
     /// The acquires among them, per second.
     pub acquires: f64,
+}
+
+impl CommitTiming {
+    /// The timing of an entry or round that took this long, of which the leader's disk accounts for a part.
+    pub fn new(took: Duration, disk: Duration) -> CommitTiming {
+        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        CommitTiming { disk_ms: millis(disk), replication_ms: millis(took.saturating_sub(disk)) }
+    }
 }
 
 impl RequestKind {
@@ -132,6 +138,7 @@ impl RequestOutcome {
 
 impl Op {
     /// The kind of this operation; `None` for the work of nodes and operators, and for the polls behind watches.
+    #[inline]
     pub fn request_kind(&self) -> Option<RequestKind> {
         match self {
             Op::Write(
@@ -145,6 +152,7 @@ impl Op {
     }
 
     /// The name that this operation is about, if it is about one.
+    #[inline]
     pub fn name(&self) -> Option<&Name> {
         match self {
             Op::Write(command) => command.key().map(|key| &key.name),
@@ -157,6 +165,7 @@ impl Op {
     }
 
     /// Whether this operation may queue for a lock.
+    #[inline]
     pub fn may_queue(&self) -> bool {
         match self {
             Op::Write(Command::Acquire(ask)) => ask.wait.0 > 0,
@@ -169,6 +178,7 @@ impl Op {
 
 impl Response {
     /// The outcome of the request with this response; `None` if the client retries it.
+    #[inline]
     pub fn request_outcome(&self) -> Option<RequestOutcome> {
         let Response::Outcome(outcome) = self else { return Some(RequestOutcome::Served) };
         match outcome {
@@ -181,6 +191,7 @@ impl Response {
     }
 
     /// How long a request that [may queue](Op::may_queue) has done so; `None` if that may be all of its time.
+    #[inline]
     pub fn queued_for(&self) -> Option<Duration> {
         match self {
             Response::Outcome(Outcome::Granted(grant)) => Some(Duration::from_millis(grant.waited.0)),

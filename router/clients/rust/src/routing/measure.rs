@@ -88,7 +88,7 @@ impl RetriedCall<'_> {
 
 impl Drop for RetriedCall<'_> {
     fn drop(&mut self) {
-        let request = self.measurement.finish(self.kind, self.outcome, Instant::now());
+        let request = self.measurement.finish(self.kind, self.outcome, self.measurement.elapsed());
         self.routing.dialer.report(NodeId(self.routing.reporting.responsive.load(Relaxed)), request);
     }
 }
