@@ -35,8 +35,14 @@ impl Starts {
         self.first == seen.first && since.is_none_or(differs)
     }
 
-    /// Returns whether version 0.4.0 has cleared the history, which was its mark for a copy. Its shutdown then added an
-    /// id.
+    /// Returns a history of the same directory that lacks all of its starts so far. Version 0.4.0 marks a copy with it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cleared(&self) -> Starts {
+        Starts { first: self.first, count: 0, latest: Vec::new() }
+    }
+
+    /// Returns whether version 0.4.0 has cleared the history. Its shutdown adds one id afterwards.
     #[doc(hidden)]
     pub fn is_cleared(&self) -> bool {
         self.count <= 1 && self.latest.first() != Some(&self.first)
@@ -61,7 +67,7 @@ mod tests {
 
     #[test]
     fn only_a_cleared_history_is_taken_for_one() {
-        let cleared = Starts { first: 1, count: 0, latest: Vec::new() };
+        let cleared = history([1, 2]).cleared();
         assert!(cleared.is_cleared() && Starts::after(Some(cleared), 7).is_cleared());
         assert!(![history([1]), history([1, 2]), history(1..=1_000)].iter().any(Starts::is_cleared));
     }

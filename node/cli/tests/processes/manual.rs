@@ -44,6 +44,10 @@ fn code(rows: &[Vec<String>], column: usize) -> BTreeSet<String> {
     rows.iter().flat_map(|row| row[column].split('`').skip(1).step_by(2)).map(str::to_owned).collect()
 }
 
+fn without_tests(source: &str) -> &str {
+    source.split("#[cfg(test)]\nmod tests {").next().unwrap()
+}
+
 fn quoted(source: &str) -> impl Iterator<Item = &str> {
     source.split('"').skip(1).step_by(2)
 }
@@ -71,7 +75,8 @@ fn the_configuration_is_listed_with_its_defaults() {
 
 #[test]
 fn the_metrics_are_listed() {
-    let source = read("node/src/metrics/help.rs") + &read("node/src/metrics/process.rs");
+    let files = ["node/src/metrics/help.rs", "node/src/metrics/process.rs", "router/link/src/requests/counts.rs"];
+    let source = files.map(|file| without_tests(&read(file)).to_owned()).concat();
     let is_metric = |name: &&str| name.starts_with("wardlock_") || name.starts_with("process_");
     let described = quoted(&source).filter(is_metric).map(str::to_owned);
     let listed = rows(&read("deploy/MONITORING.md"), "## All metrics");
@@ -86,7 +91,7 @@ fn source(dirs: &[&str]) -> String {
                 _ if entry.file_stem().is_some_and(|stem| stem == "tests") => {}
                 _ if entry.is_dir() => add(&entry, all),
                 Some(extension) if extension == "rs" => {
-                    all.push_str(fs::read_to_string(entry).unwrap().split("#[cfg(test)]\nmod tests {").next().unwrap());
+                    all.push_str(without_tests(&fs::read_to_string(entry).unwrap()));
                 }
                 _ => {}
             }
