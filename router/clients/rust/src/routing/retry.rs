@@ -493,7 +493,10 @@ impl RetryState {
         if matches!(next, RetryAction::Hint(_)) {
             return Ok(());
         }
-        tracing::debug!(error = %self.last, "retrying a call");
+        // The client's own tasks have no span. They must not log, because a blocked log would stop the keep-alives.
+        if !tracing::Span::current().is_none() {
+            tracing::debug!(error = %self.last, "retrying a call");
+        }
         let pause = random::within(self.pause / 2..=self.pause);
         self.pause = (self.pause * 2).min(self.pause_max);
         // An attempt so close to the deadline could only make the outcome unknown. Timers fire up to a tick late.
