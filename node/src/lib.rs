@@ -46,6 +46,7 @@ pub mod internal {
     pub use crate::{
         disk::page_cache::{CachedFile, write_back},
         environment::{Environment, Executor, Job},
+        memory::{default_budget, gateway_in_node, gateway_in_router},
     };
 
     /// Like [`Host::start`], in another environment than that of a real process.
@@ -79,7 +80,7 @@ pub mod internal {
 
     /// Gives the gateway nearly all memory of a process that runs no node.
     pub fn size_router() {
-        wardlock_router::memory::set(memory::limit() / 8 * 7);
+        wardlock_router::memory::set(gateway_in_router(memory::limit()));
     }
 
     /// The bytes that count towards a host's budget.
@@ -89,6 +90,6 @@ pub mod internal {
 
     /// The default budget of a node that has this process for itself, in bytes.
     pub fn default_memory_budget() -> u64 {
-        memory::default_budget(memory::limit())
+        default_budget(memory::limit())
     }
 }

@@ -34,13 +34,23 @@ const UNLIMITED: u64 = 1 << 50;
 const LOGS_MIN: u64 = 64 << 20;
 const REQUESTS_MIN: u64 = 16 << 20;
 
-pub(crate) fn default_budget(limit: u64) -> u64 {
+/// The budget of a node whose process has this much memory.
+pub fn default_budget(limit: u64) -> u64 {
     (limit.saturating_sub(FIXED) / 4).max(limit / 16)
 }
 
-/// Gives a node's gateway half of the process's memory.
+/// The part of a node's memory that its gateway gets.
+pub fn gateway_in_node(limit: u64) -> u64 {
+    limit / 2
+}
+
+/// The part of a router's memory that its gateway gets.
+pub fn gateway_in_router(limit: u64) -> u64 {
+    limit / 8 * 7
+}
+
 pub(crate) fn size_gateway(limit: u64) {
-    wardlock_router::memory::set(limit / 2);
+    wardlock_router::memory::set(gateway_in_node(limit));
 }
 
 /// The memory of one node, in bytes.

@@ -52,10 +52,18 @@ pub struct Exporter {
     started: SystemTime,
 }
 
+static EXPORTER: OnceLock<Exporter> = OnceLock::new();
+
 /// The process's exporter. The first call installs its recorder, unless the process has another one.
 pub fn install() -> &'static Exporter {
-    static EXPORTER: OnceLock<Exporter> = OnceLock::new();
     EXPORTER.get_or_init(|| Exporter { recorded: start(), sources: Sources::default(), started: SystemTime::now() })
+}
+
+/// The samples of the process's metrics without buckets and shards, so that their size does not grow with the cluster.
+pub(crate) fn summary() -> String {
+    let all = EXPORTER.get().map(Exporter::render).unwrap_or_default();
+    let is_detail = |line: &str| line.starts_with('#') || line.contains("_bucket{") || line.contains("shard=");
+    all.split_inclusive('\n').filter(|line| !is_detail(line)).collect()
 }
 
 impl Exporter {
@@ -67,7 +75,7 @@ impl Exporter {
     /// All metrics in the text format of Prometheus.
     pub fn render(&self) -> String {
         let transient = self.sources.set_gauges();
-        self.recorded.render() + &transient + &requests::render() + &process::render(self.started)
+        self.recorded.render() + &transient + &requests::render() + &process::render(self.started) + &process::threads()
     }
 }
 
@@ -88,6 +96,7 @@ fn start() -> PrometheusHandle {
     }
     help::describe();
     gauge!("wardlock_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1);
+    gauge!("wardlock_cpu_cores").set(crate::threads::cores() as f64);
     if let Err(error) = std::thread::Builder::new().name("metrics".to_owned()).spawn(upkeep) {
         tracing::warn!("histograms are aggregated only when a server scrapes them: {error}");
     }

@@ -78,6 +78,7 @@ pub mod internal {
         health::{Condition, HealthRecord, Symptom, Thresholds, Trouble},
         plan::{
             constraints::{Constraints, plan_within},
+            place::{assignments, lead},
             version::{HeldBack, finalize},
         },
         progress::within::progress_within,

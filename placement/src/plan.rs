@@ -21,7 +21,7 @@ pub(crate) mod constraints;
 pub(crate) mod members;
 pub(crate) mod moves;
 mod orders;
-mod place;
+pub(crate) mod place;
 pub(crate) mod version;
 
 use std::{

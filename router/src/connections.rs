@@ -37,6 +37,11 @@ pub(crate) struct OpenSocket(Arc<Connections>);
 /// An open socket with a regular slot.
 pub(crate) type Regular = (OpenSocket, Permit);
 
+/// How many of `max` connections may stay open.
+pub(crate) fn regular(max: usize) -> usize {
+    (max - max.div_ceil(RESERVE_SHARE).min(RESERVE_MAX)).max(1)
+}
+
 impl Connections {
     /// Connections without a limit, until [`Connections::set_max`].
     pub(crate) fn new(name: &'static str) -> Arc<Connections> {
@@ -57,7 +62,8 @@ impl Connections {
     }
 
     pub(crate) fn set_max(&self, max: usize) {
-        self.regular.set_max((max - max.div_ceil(RESERVE_SHARE).min(RESERVE_MAX)).max(1));
+        self.regular.set_max(regular(max));
+        metrics::gauge!("wardlock_connections_max", "limit" => self.name).set(regular(max) as f64);
         let mut sockets = self.sockets();
         sockets.max = max;
         self.show(&sockets);
@@ -86,6 +92,7 @@ impl Connections {
 
     fn show(&self, sockets: &Sockets) {
         metrics::gauge!("wardlock_limit_used_ratio", "limit" => self.name).set(self.used(sockets));
+        metrics::gauge!("wardlock_connections", "limit" => self.name).set(sockets.open as f64);
     }
 
     fn sockets(&self) -> MutexGuard<'_, Sockets> {

@@ -63,6 +63,12 @@ impl Fronts {
     }
 }
 
+/// How many connections a gateway with this much memory lets stay open by default.
+pub fn lasting_connections(bytes: u64) -> usize {
+    let by_memory = crate::memory::connections_in(usize::try_from(bytes).unwrap_or(usize::MAX));
+    crate::connections::regular(by_memory.min(crate::http::server::CONNECTIONS))
+}
+
 /// The connection of a Redis or etcd client, from the metadata of its request.
 pub fn front_client(metadata: &Metadata) -> Option<&String> {
     metadata.get(redis::CLIENT).or_else(|| metadata.get(crate::etcd::CLIENT))

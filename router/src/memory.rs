@@ -31,7 +31,11 @@ pub fn set(bytes: u64) {
 
 /// The number of connections for which the memory is enough.
 pub fn connections() -> usize {
-    BYTES.load(Relaxed) / 4 * 3 / CONNECTION_BYTES
+    connections_in(BYTES.load(Relaxed))
+}
+
+pub(crate) fn connections_in(bytes: usize) -> usize {
+    bytes / 4 * 3 / CONNECTION_BYTES
 }
 
 /// An eighth of the memory.

@@ -127,7 +127,7 @@ pub mod internal {
     pub use crate::{
         effects::{AnsweredWaiter, Effects},
         machine::{
-            memory::{MemoryUsers, added_memory, client_id, history_bytes, memory_bytes, name_prefix},
+            memory::{ItemBytes, MemoryUsers, added_memory, client_id, history_bytes, memory_bytes, name_prefix},
             restore_from,
             usage::longest_blocking,
         },

@@ -44,7 +44,13 @@ impl Context {
                 return Ok(());
             }
             Body::Transfer { .. } | Body::Members(Some(_)) | Body::Finalize => caller.authorize(&ADMINISTER)?,
-            Body::Status | Body::Clients | Body::Members(None) | Body::Health | Body::Findings(_) | Body::Delays => {
+            Body::Status
+            | Body::Clients
+            | Body::Members(None)
+            | Body::Health
+            | Body::Findings(_)
+            | Body::Delays
+            | Body::Metrics => {
                 caller.authorize(&READ_CLUSTER)?;
             }
             // It shows the client ids of all sessions.

@@ -46,8 +46,9 @@ pub(super) fn count_caller(cx: &Context, body: &Body, peer: &Peer, credential: O
     });
 }
 
-/// Adds the client that sends most of the acquires, if there is one.
+/// Updates the count of all requests, and adds the client that sends most of the acquires, if there is one.
 pub(super) fn sample_clients(cx: &Context, sample: &mut Sample) {
+    metrics::counter!("wardlock_shard_requests_total").increment(cx.clients.take_new());
     let mut rates = cx.clients.rates(cx.parts.clock.now());
     rates.retain(|it| it.acquires > 0.0);
     let Some(top) = rates.iter().max_by(|a, b| a.acquires.total_cmp(&b.acquires)) else { return };

@@ -17,7 +17,7 @@ use wardlock_wire::{
 };
 
 use super::{
-    Host, admission::only_nodes, budget, cluster_version, conditions, culprits, delays, heartbeat,
+    Host, admission::only_nodes, budget, cluster_version, conditions, culprits, delays, gauges, heartbeat,
     large_answers::may_be_large,
 };
 use crate::{
@@ -188,6 +188,7 @@ impl Host {
             Body::Clients => reply.answer(Ok(Response::Clients(self.cx.parts.transport.clients()))),
             Body::Health => self.health.answer(reply),
             Body::Delays => delays::answer(&self.cx, reply),
+            Body::Metrics => gauges::answer(&self.cx, reply),
             Body::BusiestClients => {
                 reply.answer(Ok(Response::BusiestClients(self.cx.clients.rates(self.cx.parts.clock.now()))));
             }

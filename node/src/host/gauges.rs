@@ -2,14 +2,25 @@
 
 use std::{sync::PoisonError, time::Duration};
 
+use wardlock_link::Replier;
 use wardlock_machine::{Health, Machine, Usage, UsageScan};
 use wardlock_placement::{PLACEMENT, ShardMap};
+use wardlock_wire::internal::Response;
 
-use super::{Host, conditions, culprits};
+use super::{Host, conditions, context::Context, culprits};
 use crate::{
     group::{Group, leader::LeaderView},
     metrics::{self, Sample},
 };
+
+/// Answers a client that reaches the node over QUIC, but perhaps none of its HTTP listeners.
+pub(super) fn answer(cx: &Context, reply: Replier) {
+    cx.answer_later(reply, async move |reply| {
+        // Reading the gauges takes the locks of all shards.
+        let text = tokio::task::spawn_blocking(metrics::summary).await.unwrap_or_default();
+        reply.answer(Ok(Response::Metrics(text)));
+    });
+}
 
 impl Host {
     /// Adds this node's gauges to a sample. Any thread may call it.

@@ -27,7 +27,11 @@ const STRIDE: u64 = 61;
 /// The counts of one node. Times are readings of its clock.
 #[derive(Default)]
 pub(crate) struct BusiestClients {
+    /// The requests of the present window, and of all earlier ones.
     seen: AtomicU64,
+    seen_before: AtomicU64,
+    /// How many of them [`BusiestClients::take_new`] has returned.
+    taken: AtomicU64,
     /// The older one first.
     windows: Mutex<Vec<Window>>,
 }
@@ -76,12 +80,20 @@ impl BusiestClients {
         rates
     }
 
+    /// The number of requests since the last call.
+    pub(crate) fn take_new(&self) -> u64 {
+        // A rotation moves requests between the two counts.
+        let _no_rotation = locked(&self.windows);
+        let total = self.seen_before.load(Relaxed) + self.seen.load(Relaxed);
+        total - self.taken.swap(total, Relaxed)
+    }
+
     fn rotate(&self, windows: &mut Vec<Window>, now: Duration) {
         let age = |window: &Window| now.saturating_sub(window.began);
         if windows.last().is_none_or(|last| age(last) >= WINDOW) {
             windows.retain(|window| age(window) < 2 * WINDOW);
             windows.push(Window { began: now, requests: Sketch::new(PLACES), acquires: Sketch::new(PLACES) });
-            self.seen.store(0, Relaxed);
+            self.seen_before.fetch_add(self.seen.swap(0, Relaxed), Relaxed);
         }
     }
 }

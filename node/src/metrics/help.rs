@@ -16,6 +16,10 @@ pub(super) fn describe() {
         "This node's present fsync time, round trip to a majority, and stall"
     );
     describe_gauge!("wardlock_build_info", "Always 1; the label is the version of this binary");
+    describe_gauge!("wardlock_cpu_cores", "Whole cores that this process may use");
+    describe_gauge!("wardlock_connections", "Open connections of a listener");
+    describe_gauge!("wardlock_connections_max", "Connections that a listener lets stay open");
+    describe_counter!("wardlock_shard_requests_total", "Reads and writes that reached this node's shards");
     describe_gauge!("wardlock_node_info", "1, with the number of this node");
     describe_gauge!("wardlock_server_is_leader", "1 if this node leads the shard and a majority answers it");
     describe_gauge!(

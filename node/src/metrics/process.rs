@@ -1,9 +1,9 @@
-//! The `process_*` metrics that Prometheus clients have in common.
+//! The `process_*` metrics that Prometheus clients have in common, and the time of the threads that serve requests.
 //!
 //! They bypass the `metrics` crate, whose counters are whole numbers: a rate of whole seconds of processor time says
 //! nothing about a quiet node. They read only `/proc/self`, because the systemd units hide the rest of `/proc`.
 
-use std::{fs, time::SystemTime};
+use std::{collections::BTreeMap, fs, path::Path, time::SystemTime};
 
 use rustix::{
     process::{Resource, getrlimit},
@@ -28,6 +28,36 @@ pub(super) fn render(started: SystemTime) -> String {
         Some(format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {}\n", value?))
     });
     lines.collect()
+}
+
+/// The time for which the threads that serve requests have run, and have waited for a core. Threads of one name share
+/// their work, so they have one series with their mean.
+pub(super) fn threads() -> String {
+    let metric = "wardlock_thread_busy_seconds_total";
+    let mut by_name = BTreeMap::<String, Vec<[f64; 2]>>::new();
+    for task in fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {
+        if let Some((name, seconds)) = serving_thread(&task.path()) {
+            by_name.entry(name).or_default().push(seconds);
+        }
+    }
+    let mut text = format!("# HELP {metric} Time of a thread on a core, or waiting for one\n# TYPE {metric} counter\n");
+    for (name, threads) in by_name {
+        for (index, state) in ["running", "waiting"].into_iter().enumerate() {
+            let mean = threads.iter().map(|seconds| seconds[index]).sum::<f64>() / threads.len() as f64;
+            text += &format!("{metric}{{thread={name:?},state={state:?}}} {mean}\n");
+        }
+    }
+    text
+}
+
+/// Other threads come and go, so the sum of their times could fall.
+fn serving_thread(task: &Path) -> Option<(String, [f64; 2])> {
+    let is_main = task.ends_with(std::process::id().to_string());
+    let name = if is_main { "main".to_owned() } else { fs::read_to_string(task.join("comm")).ok()?.trim().to_owned() };
+    ["main", "shards-", "node-", "http", "redis", "etcd"].iter().find(|known| name.starts_with(*known))?;
+    let times = fs::read_to_string(task.join("schedstat")).ok()?;
+    let mut seconds = times.split(' ').map_while(|nanos| nanos.parse::<f64>().ok()).map(|nanos| nanos / 1e9);
+    Some((name, [seconds.next()?, seconds.next()?]))
 }
 
 fn resident_bytes() -> Option<f64> {

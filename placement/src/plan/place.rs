@@ -32,7 +32,7 @@ struct Domain {
 }
 
 /// The nodes of each of `shards` shards, the preferred leader first.
-pub(super) fn assignments(nodes: &[(NodeId, Option<String>)], shards: usize, replicas: usize) -> Vec<Vec<NodeId>> {
+pub fn assignments(nodes: &[(NodeId, Option<String>)], shards: usize, replicas: usize) -> Vec<Vec<NodeId>> {
     let (mut hosts, mut domains) = survey(nodes);
     let placed = (0..shards).map(|shard| place(shard, replicas, &mut hosts, &mut domains)).collect();
     lead(nodes.iter().map(|(node, _)| *node), placed)
@@ -72,8 +72,8 @@ fn place(shard: usize, replicas: usize, hosts: &mut [Host], domains: &mut [Domai
     chosen.into_iter().map(|i| hosts[i].node).collect()
 }
 
-/// Puts the preferred leader of each shard first.
-fn lead(nodes: impl Iterator<Item = NodeId>, mut placed: Vec<Vec<NodeId>>) -> Vec<Vec<NodeId>> {
+/// Puts the preferred leader of each shard first. It is one of `nodes`, of which each shard must have one.
+pub fn lead(nodes: impl Iterator<Item = NodeId>, mut placed: Vec<Vec<NodeId>>) -> Vec<Vec<NodeId>> {
     let mut leads = Leads::new(nodes);
     for (group, replicas) in (0..).map(GroupId).zip(&placed) {
         leads.add_to_emptiest(group, replicas).expect("a goal has at least one replica");

@@ -100,6 +100,12 @@ fn a_request_counts_once_where_it_enters_and_without_its_wait() {
     assert_eq!(requests(&everywhere, "http", "acquire", "client_error"), 1.0);
     assert_eq!(requests(&everywhere, "socket", "read", "served"), 1.0);
     assert_eq!(requests(&everywhere, "quic", "acquire", "served"), 0.0, "the router's calls count again");
+    let at_the_shards = || sum(&everywhere, "wardlock_shard_requests_total");
+    wait_until("the shards count the requests of all protocols", TIMEOUT, || at_the_shards() >= 34.0);
+    let summary = runtime
+        .block_on(wardlock_client::internal::node_metrics(&client, wardlock_placement::NodeId(1), TIMEOUT))
+        .unwrap();
+    assert!(summary.contains(r#"{thread="main",state="running"}"#) && !summary.contains("_bucket"), "{summary}");
 
     let listed = wardlock().args(["cluster", "clients", "-o", "json", "--server", &dev.server()]).output().unwrap();
     let listed: Value = serde_json::from_slice(&listed.stdout).unwrap();

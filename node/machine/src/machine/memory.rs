@@ -68,6 +68,33 @@ pub fn added_memory(command: &Command) -> usize {
     }
 }
 
+/// What [`memory_bytes`] counts for one item with a name of ordinary length and no metadata.
+#[derive(Clone, Copy, Debug)]
+pub struct ItemBytes {
+    /// A configuration value.
+    pub value: usize,
+    /// A held lock.
+    pub grant: usize,
+    /// A session at its home.
+    pub session: usize,
+    /// A session in each shard that it has used.
+    pub attachment: usize,
+}
+
+impl ItemBytes {
+    /// The sizes if a value has this many bytes.
+    pub fn with_values_of(bytes: usize) -> ItemBytes {
+        const NAME: usize = 40;
+        let client = ClientInfo { client_id: "c".repeat(NAME), ttl: Millis(0), metadata: Metadata::new() };
+        ItemBytes {
+            value: heap::CONFIG_PATH + heap::allocation(bytes + NAME + limits::CONFIG_ENTRY_BYTES),
+            grant: heap::GRANT + heap::allocation(NAME),
+            session: heap::session(&client),
+            attachment: heap::ATTACHMENT + heap::allocation(NAME) + 2 * heap::NUMBERED_OUTCOME,
+        }
+    }
+}
+
 /// The client id of an attached session.
 pub fn client_id(machine: &Machine, session: SessionId) -> Option<&str> {
     machine.manager.attached.get(&session).map(|attached| attached.holder.id())

@@ -113,7 +113,7 @@ pub use self::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        admin::cluster::{BusiestClients, busiest_clients, delays, finalize},
+        admin::cluster::{BusiestClients, busiest_clients, delays, finalize, node_metrics},
         background::in_background,
         client::with_clocks,
         clock::{WallClock, less_drift},

@@ -100,6 +100,8 @@ pub enum Body {
     RelayClosed(u64),
     /// Asks for the clients that have lately sent the most requests to a node's shards.
     BusiestClients,
+    /// Asks for a node's metrics, without the buckets of histograms and the series of single shards.
+    Metrics,
 }
 
 /// An operation on a shard.
@@ -167,6 +169,8 @@ pub enum ClientCall {
     Finalize,
     /// [`Body::BusiestClients`].
     BusiestClients,
+    /// [`Body::Metrics`].
+    Metrics,
 }
 
 /// A call on its way through another node.
@@ -244,6 +248,7 @@ impl From<ClientCall> for Body {
             ClientCall::Delays => Body::Delays,
             ClientCall::Finalize => Body::Finalize,
             ClientCall::BusiestClients => Body::BusiestClients,
+            ClientCall::Metrics => Body::Metrics,
         }
     }
 }
@@ -270,6 +275,7 @@ impl Body {
             Body::Delays => ClientCall::Delays,
             Body::Finalize => ClientCall::Finalize,
             Body::BusiestClients => ClientCall::BusiestClients,
+            Body::Metrics => ClientCall::Metrics,
             Body::Raft { .. }
             | Body::Map { .. }
             | Body::Report(_)

@@ -32,7 +32,9 @@ impl Body {
             Body::PolicySync(_) => Level::ACCESS,
             Body::Health | Body::Findings(_) | Body::DialBack(_) | Body::Delays => Level::HEALTH,
             Body::Memory(_) => Level::BUDGET,
-            Body::Finalize | Body::Condition(_) | Body::RelayClosed(_) | Body::BusiestClients => Level::EXTENSIBLE,
+            Body::Finalize | Body::Condition(_) | Body::RelayClosed(_) | Body::BusiestClients | Body::Metrics => {
+                Level::EXTENSIBLE
+            }
             Body::Relay(_, relayed) | Body::Relayed(_, relayed) => relayed.call().level().max(Level::EXTENSIBLE),
         }
     }
@@ -47,7 +49,7 @@ impl ClientCall {
                 Level::ACCESS
             }
             ClientCall::Health | ClientCall::Delays => Level::HEALTH,
-            ClientCall::Finalize | ClientCall::BusiestClients => Level::EXTENSIBLE,
+            ClientCall::Finalize | ClientCall::BusiestClients | ClientCall::Metrics => Level::EXTENSIBLE,
         }
     }
 }

@@ -86,6 +86,8 @@ pub enum Response {
     Delays(Box<Delays>),
     /// To [`Body::BusiestClients`], the busiest first.
     BusiestClients(Vec<ClientRates>),
+    /// To [`Body::Metrics`], in the text format of Prometheus.
+    Metrics(String),
 }
 
 impl Response {

@@ -18,6 +18,11 @@ pub async fn delays(client: &Client, node: NodeId, timeout: Duration) -> Result<
     unpack!(Response::Delays, client.router().ask(node, Body::Delays, timeout).await?).map(|delays| *delays)
 }
 
+/// Returns a node's metrics, without buckets and shards. Nodes before 0.5.0 refuse the call.
+pub async fn node_metrics(client: &Client, node: NodeId, timeout: Duration) -> Result<String, Error> {
+    unpack!(Response::Metrics, client.router().ask(node, Body::Metrics, timeout).await?)
+}
+
 /// Raises the cluster version to the latest, which ends rollback. A retry is safe.
 pub async fn finalize(client: &Client, timeout: Duration) -> Result<Membership, AdminError> {
     let replied = client.router().run(ShardRequest::finalize(), timeout).await?;

@@ -53,6 +53,7 @@ impl Received for Response {
             Response::Health(_) => "the health of a node",
             Response::Delays(_) => "the delays of a node",
             Response::BusiestClients(_) => "the busiest clients",
+            Response::Metrics(_) => "the metrics of a node",
             Response::Dialed(_) => "the check of an address",
             Response::Backup(_) => "a part of a backup",
             Response::Done => "a confirmation",
