@@ -86,4 +86,5 @@ with contextlib.ExitStack() as ENDS:
     WORK = Path(ENDS.enter_context(tempfile.TemporaryDirectory()))
     run("deploy/container/root", sys.argv[1], WORK / "image")
     compose()
+    run("chroot", WORK / "image", "/usr/bin/wardlock-loadtest", "--version")
     print(f"containers: ok, with an image of {run('du', '-sm', WORK / 'image').split()[0]} MiB")

@@ -46,7 +46,7 @@ jobs:
         run: .ci/packages/release target/files
       - name: Test their binary under faults
         run: |
-          install -D -t target/shipped target/release/wardlock-loadtest
+          mkdir target/shipped
           tar -C target/shipped --strip-components=1 -xf target/files/wardlock-*-linux-*.tar.gz
           .ci/tests/faults target/shipped/wardlock
       - name: Test their binary with the chart

@@ -1,4 +1,4 @@
-"""Lists the crates that the `wardlock` binary is built from on this platform, with their licenses."""
+"""Lists the crates that the shipped binaries are built from on this platform, with their licenses."""
 
 import argparse
 import json
@@ -20,7 +20,7 @@ from cyclonedx.validation.json import JsonStrictValidator
 from packageurl import PackageURL
 
 ROOT = Path(__file__).resolve().parents[2]
-BINARY = "wardlock"
+BINARIES = ("wardlock", "wardlock-loadtest")
 LICENSE_FILES = ("LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE", "UNLICENSE")
 
 # A name and a version.
@@ -36,8 +36,8 @@ def dependencies(edges: str) -> dict[Crate, set[Crate]]:
     """Asks `cargo tree`, because `cargo metadata` adds what the features of tests and of other binaries need."""
     graph: dict[Crate, set[Crate]] = {}
     path: list[Crate] = []
-    tree = cargo("tree", "--package", BINARY, "--edges", edges, "--prefix", "depth", "--format", " {p}")
-    for depth, name, version, *_ in map(str.split, tree.splitlines()):
+    tree = cargo("tree", *(f"--package={name}" for name in BINARIES), "--edges", edges, "--prefix=depth", "--format= {p}")
+    for depth, name, version, *_ in map(str.split, filter(None, tree.splitlines())):
         crate = (name, version.removeprefix("v"))
         path[int(depth) :] = [crate]
         graph.setdefault(crate, set())
@@ -53,7 +53,7 @@ def component(package: Package, is_linked: bool) -> Component:
     if not expression or not is_expression(expression):
         sys.exit(f"{name} {version} has no valid SPDX license: {package['license']!r}")
     return Component(
-        type=ComponentType.APPLICATION if name == BINARY else ComponentType.LIBRARY,
+        type=ComponentType.APPLICATION if name in BINARIES else ComponentType.LIBRARY,
         name=name,
         version=version,
         bom_ref=f"{name}@{version}",

@@ -6,12 +6,13 @@
 //!
 //! # Promises
 //! 1. **No coordinated omission.** In an open loop the schedule alone decides when an operation is due. If all clients
-//!    are busy, the operation waits, its waiting time counts, and dropped operations are counted.
+//!    are busy, the operation waits, its waiting time counts, and a dropped operation counts as failed.
 //! 2. **The generator accounts for itself**: its CPU, how late it sent operations, and whether it was the limit.
 //! 3. At the end of a measurement all operations are answered or counted as failed, and all locks are released. So the
 //!    next one starts on a free cluster.
 
 mod client;
+pub(crate) mod guest;
 mod holds;
 mod keep_alive;
 mod load_state;
@@ -25,12 +26,12 @@ mod shards;
 mod summary;
 #[cfg(test)]
 mod tests;
-mod values;
+pub(crate) mod values;
 pub(crate) mod workload;
 
 use std::{
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use futures_util::{StreamExt, stream};
@@ -38,6 +39,7 @@ use tokio::{
     sync::watch,
     task::{JoinHandle, JoinSet},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::recorder::{histogram, quantile_ms};
 use self::{
@@ -47,10 +49,11 @@ use self::{
     pool::{Counts, Pool},
     recorder::{Recorder, Times},
     shards::Shards,
+    values::Values,
 };
 use crate::{
     bench::{run::RunArgs, workload::ResolvedWorkload},
-    drivers::{Failure, Population, TIMEOUT, Target},
+    drivers::{Population, TIMEOUT, Target, keys::Keys},
     proc,
     report::Report,
 };
@@ -81,8 +84,8 @@ const BACKLOG: Duration = Duration::from_secs(1);
 /// How long to wait for the last answers, and the pause between rounds of releases meanwhile.
 const DRAIN: Duration = TIMEOUT.saturating_add(Duration::from_secs(2));
 const SWEEP: Duration = Duration::from_millis(50);
-/// The number of concurrent releases at the end.
-const AT_ONCE: usize = 500;
+/// The length of a measurement that was stopped in its warm-up.
+const SHORTEST: Duration = Duration::from_millis(1);
 
 /// A connected target with open sessions.
 pub(crate) struct Bench {
@@ -90,11 +93,14 @@ pub(crate) struct Bench {
     options: RunArgs,
     workload: ResolvedWorkload,
     shards: Arc<Shards>,
-    keep_alives: JoinHandle<()>,
+    /// A random id.
+    run: String,
+    keep_alives: Option<AbortOnDropHandle<()>>,
 }
 
 /// The measurements beside the answers.
 struct ResourceUsage {
+    started: SystemTime,
     seconds: f64,
     counts: Option<Counts>,
     lateness: Option<Lateness>,
@@ -108,20 +114,36 @@ struct ResourceUsage {
 impl Bench {
     /// Stores the values, connects, and opens the sessions. Needs a tokio runtime.
     pub(crate) async fn connect(options: &RunArgs) -> anyhow::Result<Bench> {
-        values::store(options).await?;
-        let ResolvedWorkload { clients, sessions, .. } = ResolvedWorkload::of(options);
-        Bench::over(Target::connect(&options.target_args, Population { clients, sessions }).await?, options).await
+        if let Some(values) = Values::missing(options).await? {
+            values.store().await?;
+        }
+        let mut bench = Bench::without_sessions(options).await?;
+        bench.open().await?;
+        Ok(bench)
     }
 
-    /// Opens the sessions of a target that has space for them.
-    async fn over(target: Target, options: &RunArgs) -> anyhow::Result<Bench> {
+    async fn without_sessions(options: &RunArgs) -> anyhow::Result<Bench> {
+        let ResolvedWorkload { clients, sessions, .. } = ResolvedWorkload::of(options);
+        let run = format!("{:06x}", seed() >> 8);
+        let keys = Keys::new(&options.prefix, options.namespace.as_ref().unwrap_or(&run));
+        let target = Target::connect(&options.target_args, Population { clients, sessions }, keys).await?;
+        Ok(Bench::over(target, options, run))
+    }
+
+    fn over(target: Target, options: &RunArgs, run: String) -> Bench {
         let workload = ResolvedWorkload::of(options);
         let shards = Arc::new(Shards::of(&target, workload.names));
         let check_reads = target.about().consistency == "linearizable";
         let load = Arc::new(LoadContext::new(target, LoadState::new(workload.clone(), shards.clone(), check_reads)));
-        sessions::open(&load, workload.sessions).await?;
-        let keep_alives = tokio::spawn(keep_alive::keep(load.clone(), workload.sessions, workload.ttl, workload.lease));
-        Ok(Bench { load, options: options.clone(), workload, shards, keep_alives })
+        Bench { load, options: options.clone(), workload, shards, run, keep_alives: None }
+    }
+
+    async fn open(&mut self) -> anyhow::Result<()> {
+        let ResolvedWorkload { sessions, ttl, lease, .. } = self.workload;
+        sessions::open(&self.load, sessions).await?;
+        let keeping = keep_alive::keep(self.load.clone(), sessions, ttl, lease);
+        self.keep_alives = Some(AbortOnDropHandle::new(tokio::spawn(keeping)));
+        Ok(())
     }
 
     pub(crate) fn workload(&self) -> &ResolvedWorkload {
@@ -153,7 +175,7 @@ impl Bench {
         self.measure_during(workload, observer, std::future::pending()).await
     }
 
-    /// Runs `work` after the warm-up, and measures until it is done or the workload's duration is over.
+    /// Runs `work` beside the load, from the start of the warm-up. The measurement ends early if it is done.
     pub(crate) async fn measure_during(
         &self,
         mut workload: ResolvedWorkload,
@@ -166,6 +188,7 @@ impl Bench {
         let pids = self.server_pids();
         let start = Instant::now();
         let from = start + workload.warmup;
+        let started = SystemTime::now() + workload.warmup;
         let mut end = from + duration;
         let (ending, ends) = watch::channel(end);
         let before_run = {
@@ -187,31 +210,41 @@ impl Bench {
                 running.spawn(async move { load.run_closed_loop(Client::new(number, clients, seed())).await });
             }
         }
-        if !workload.warmup.is_zero() {
-            progress::wait(&self.load, "warming up", from).await;
-        }
-        let threads = proc::Threads::of(&pids);
-        let before = (Instant::now(), proc::cpu(&pids), proc::own_cpu());
+        let sample = || (Instant::now(), proc::cpu(&pids), proc::own_cpu(), proc::Threads::of(&pids));
+        let mut before = sample();
+        let waiting = async {
+            if !workload.warmup.is_zero() {
+                progress::wait(&self.load, "warming up", from).await;
+                before = sample();
+            }
+            progress::wait(&self.load, "measuring", end).await;
+        };
         tokio::select! {
-            () = progress::wait(&self.load, "measuring", end) => {}
+            () = waiting => {}
             () = work => {
                 end = end.min(Instant::now());
                 ending.send_replace(end);
-                workload.duration = end - from;
+                workload.duration = end.saturating_duration_since(from).max(SHORTEST);
                 self.load.state().recorder.begin(from, workload.duration);
             }
         }
         let seconds = before.0.elapsed().as_secs_f64();
         let server_cpu = proc::cpu(&pids).zip(before.1).and_then(|(after, before)| after.checked_sub(before));
         let own_cpu = proc::own_cpu().saturating_sub(before.2);
-        let server_threads = proc::Threads::of(&pids).since(&threads);
+        let server_threads = proc::Threads::of(&pids).since(&before.3);
         let server_memory = proc::memory(&pids);
         self.load.set_ending(true);
         let (counts, lateness) = match pacing {
             None => (None, None),
             Some((pool, pacing)) => {
                 let lateness = pacing.await??;
-                (Some(pool.close()), Some(lateness))
+                // The last operations may wait for a client as long as any other.
+                while pool.has_backlog() && Instant::now() < end + BACKLOG {
+                    tokio::time::sleep(SWEEP).await;
+                }
+                let (counts, left) = pool.close();
+                self.load.state().never_sent(left, Instant::now());
+                (Some(counts), Some(lateness))
             }
         };
         self.drain(running, end, DRAIN).await;
@@ -227,13 +260,22 @@ impl Bench {
             let examples = state.safety.examples().iter().skip(before_run.1).cloned().collect();
             (state.safety.violations() - before_run.0, examples)
         };
-        let usage =
-            ResourceUsage { seconds, counts, lateness, server_cpu, server_threads, server_memory, own_cpu, violations };
-        Ok(summary::report(&self.load.target, &self.options, &workload, &self.shards, recorder, usage))
+        let usage = ResourceUsage {
+            started,
+            seconds,
+            counts,
+            lateness,
+            server_cpu,
+            server_threads,
+            server_memory,
+            own_cpu,
+            violations,
+        };
+        Ok(summary::report(self, &workload, recorder, usage))
     }
 
     pub(crate) async fn close(self) {
-        self.keep_alives.abort();
+        drop(self.keep_alives);
         sessions::close(&self.load, self.workload.sessions).await;
     }
 
@@ -247,15 +289,18 @@ impl Bench {
         end: watch::Receiver<Instant>,
     ) -> (Arc<Pool>, JoinHandle<anyhow::Result<Lateness>>) {
         let room = workload.rate.unwrap_or_default() * BACKLOG.as_secs_f64();
-        let pool = Arc::new(Pool::new(workload.clients, (room as usize).max(1_000), from));
         let clients = workload.clients;
+        // An operation waits for a connection in the backlog, so that the wait is not taken for the cluster's time.
+        let tasks = clients.min(self.load.target.concurrency());
+        let pool = Arc::new(Pool::new(tasks, (room as usize).max(1_000), from));
         let free = Arc::new(Mutex::new((0..clients).map(|number| Client::new(number, clients, seed())).collect()));
-        for number in 0..clients {
+        for number in 0..tasks {
             let (load, pool, free) = (self.load.clone(), pool.clone(), Arc::clone(&free));
             running.spawn(async move { load.run_open_loop(&free, number, &pool).await });
         }
-        let paced = pool.clone();
-        (pool, tokio::spawn(async move { pace::pace(&paced, arrivals, end).await }))
+        let (load, paced) = (self.load.clone(), pool.clone());
+        let dropped = move |dropped| load.state().never_sent(dropped, Instant::now());
+        (pool, tokio::spawn(async move { pace::pace(&paced, arrivals, end, dropped).await }))
     }
 
     /// Releases all locks, and waits up to `timeout` for the last answers (promise 3).
@@ -280,7 +325,7 @@ impl Bench {
         let mut state = self.load.state();
         for _ in 0..unanswered {
             let times = Times { due: end - Duration::from_nanos(1), sent: end, done: Instant::now() };
-            state.failed(None, &Failure::new("no answer by the end"), times);
+            state.failed_unseen("no answer by the end", times);
         }
     }
 
@@ -290,13 +335,14 @@ impl Bench {
         let release = stream::iter(held).map(|lock| async move {
             let work = self.load.state().releasing(lock, false, Instant::now());
             let released = self.load.target.release(lock.session, lock.name, lock.grant).await;
-            if let (NextOp::Release { holder, .. }, Ok(false)) = (work, released) {
+            if let (NextOp::Release { holder, .. }, Ok(false)) = (work, &released) {
                 let mut state = self.load.state();
                 let now = state.at(Instant::now());
                 state.safety.was_lost(lock.name, holder, now);
             }
+            released.is_ok()
         });
-        release.buffer_unordered(AT_ONCE).collect::<()>().await;
+        sessions::until_hopeless(release).await;
     }
 
     fn server_pids(&self) -> Vec<u32> {

@@ -239,6 +239,7 @@ impl Cluster {
     pub(crate) fn set_target(&self, args: &mut TargetArgs) {
         args.target.clone_from(&self.server);
         args.certs = Some(self.data.path().join("certs"));
+        args.token_file = None;
         if self.net.is_some() {
             // The processes that listen at the public addresses are the proxies.
             args.server_pid = self.nodes.values().map(Node::pid).collect();
@@ -250,6 +251,13 @@ impl Cluster {
         let node = self.node(node)?;
         node.signal(Signal::KILL)?;
         node.wait_with_timeout().await
+    }
+
+    /// Kills a node that is not going to be restarted, so its end is no failure.
+    pub(crate) async fn kill_for_good(&mut self, node: u32) -> anyhow::Result<()> {
+        self.kill(node).await?;
+        self.nodes.remove(&node);
+        Ok(())
     }
 
     /// Pauses a node (SIGSTOP).

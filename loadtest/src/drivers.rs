@@ -1,6 +1,6 @@
 //! The system under load, with the same calls for every system and protocol.
 //!
-//! A [`Target`] numbers sessions by `u32` and locks by `u64`: a lock has the name `load/<number>`. Each kind of target
+//! A [`Target`] numbers sessions by `u32` and locks by `u64`: a lock's name ends with its number. Each kind of target
 //! maps these numbers to its own session ids, leases or ephemeral nodes, and has its own handle for a [`Grant`].
 //!
 //! # Promises
@@ -15,10 +15,11 @@ mod etcd;
 #[cfg(test)]
 pub(crate) mod fake;
 pub(crate) mod http;
-mod keys;
+pub(crate) mod keys;
 pub(crate) mod quic;
 #[cfg(feature = "peers")]
 mod redis;
+pub(crate) mod server;
 mod session_table;
 #[cfg(feature = "peers")]
 mod slots;
@@ -32,8 +33,10 @@ use serde::{Deserialize, Serialize};
 use wardlock_client::Client;
 use wardlock_router::open_files;
 
+use self::keys::Keys;
+
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// The prefix of all lock names.
+/// The default of `--prefix`, and the prefix of all names in other systems.
 pub(crate) const PREFIX: &str = "load/";
 /// The largest number that `--connections` takes.
 const MAX_CONNECTIONS: u32 = 10_000;
@@ -81,6 +84,10 @@ pub(crate) struct Grant {
 pub(crate) struct Failure(pub(crate) String);
 
 impl Failure {
+    pub(crate) const DENIED: &str = "access-denied";
+    pub(crate) const OVER_QUOTA: &str = "over-quota";
+    pub(crate) const NEVER_SENT: &str = "never sent";
+
     pub(crate) fn new(kind: impl Into<String>) -> Failure {
         Failure(kind.into())
     }
@@ -148,7 +155,7 @@ pub(crate) struct Population {
 /// The options of the target.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TargetArgs {
-    /// Address of the cluster: `http://HOST:PORT` of a gateway, or QUIC addresses of nodes, `HOST:PORT,HOST:PORT`.
+    /// Address of the cluster: the `https://` or `http://` URL of a gateway, or `HOST:PORT,…` of nodes for QUIC.
     ///
     /// A gateway provides the shard map and the nodes' QUIC addresses. With several gateways, separated by commas, the
     /// connections of --protocol http and socket are spread over all of them. With the feature `peers`, `etcd://`,
@@ -171,8 +178,13 @@ pub(crate) struct TargetArgs {
     #[arg(long, value_name = "COUNT")]
     pub(crate) connections: Option<ConnectionCount>,
     /// Directory with `ca.pem`, `client.pem` and `client.key`. A gateway on this machine may provide it.
+    ///
+    /// With a bearer token, --protocol http and socket need only `ca.pem`.
     #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR")]
     pub(crate) certs: Option<PathBuf>,
+    /// File with a bearer token or JWT, whose identity replaces that of the certificate. It is read at the start.
+    #[arg(long, env = "WARDLOCK_TOKEN_FILE", value_name = "FILE")]
+    pub(crate) token_file: Option<PathBuf>,
     /// Server processes on this machine whose CPU and memory are measured. [default: those that listen on the nodes'
     /// ports]
     #[arg(long, value_name = "PID", value_delimiter = ',')]
@@ -189,7 +201,17 @@ impl TargetArgs {
     pub(crate) async fn client(&self) -> anyhow::Result<Client> {
         // Like a gateway, the generator never blocks its runtime, so it needs no background thread.
         let builder = self.certs.iter().fold(Client::builder().on_current_runtime(), |builder, dir| builder.certs(dir));
-        Ok(builder.connect_at(self.seeds()).await?)
+        self.with_token(builder.connect_at(self.seeds()).await?)
+    }
+
+    /// Makes a client send the token, if there is one.
+    pub(crate) fn with_token(&self, client: Client) -> anyhow::Result<Client> {
+        Ok(self.token()?.map_or_else(|| client.clone(), |token| client.with_token(token)))
+    }
+
+    /// Whether the target is etcd, ZooKeeper or Redis.
+    pub(crate) fn is_peer(&self) -> bool {
+        matches!(self.target.split_once("://"), Some(("etcd" | "zookeeper" | "redis", _)))
     }
 
     /// The address from which a client of the library learns the cluster: the nodes, or the first gateway.
@@ -278,7 +300,7 @@ macro_rules! each_waits {
 
 impl Target {
     /// Connects. Needs a tokio runtime.
-    pub(crate) async fn connect(args: &TargetArgs, population: Population) -> anyhow::Result<Target> {
+    pub(crate) async fn connect(args: &TargetArgs, population: Population, keys: Keys) -> anyhow::Result<Target> {
         open_files::raise();
         check_open_files(args.connections_or(population.clients, 1), open_files::limit())?;
         match args.target.split_once("://").map(|(scheme, _)| scheme) {
@@ -295,8 +317,8 @@ impl Target {
                 )
             }
             _ => Ok(match args.protocol {
-                Protocol::Quic => Target::Quic(quic::Quic::connect(args, population).await?),
-                Protocol::Http | Protocol::Socket => Target::Http(http::Http::connect(args, population).await?),
+                Protocol::Quic => Target::Quic(quic::Quic::connect(args, population, keys).await?),
+                Protocol::Http | Protocol::Socket => Target::Http(http::Http::connect(args, population, keys).await?),
             }),
         }
     }
@@ -350,6 +372,11 @@ impl Target {
         if let Target::Quic(target) = self {
             target.learn_leaders().await;
         }
+    }
+
+    /// The number of calls that can be in flight.
+    pub(crate) fn concurrency(&self) -> u32 {
+        if let Target::Http(target) = self { target.concurrency() } else { u32::MAX }
     }
 
     /// Describes the target.

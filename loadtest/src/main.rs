@@ -5,18 +5,20 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`bench`](mod@bench) | generates one load and measures it: `run` |
+//! | [`bench`](mod@bench) | generates one load and measures it: `run`, `clean` |
+//! | [`capacity`] | finds the limits of a cluster, and sizes one: `ramp`, `headroom`, `plan`, `sweep` |
+//! | [`report`] | holds, prints, plots and compares results: `compare`, `merge`, `report` |
 //! | [`drivers`] | speaks the protocol of each system under load |
+//! | [`monitor`] | reads the metrics of a cluster |
 //! | [`cluster`] | starts real processes, and injects faults |
-//! | [`capacity`] | finds the limits of a cluster, and sizes one: `ramp`, `sweep`, `plan` |
-//! | [`report`] | holds, prints, plots and compares results: `report`, `compare` |
-//! | [`verify`] | checks guarantees: `chaos` and the other scenarios |
+//! | [`verify`] | checks Wardlock's own guarantees: `chaos` and the other scenarios |
 
 mod args;
 mod bench;
 mod capacity;
 mod cluster;
 mod drivers;
+mod monitor;
 mod proc;
 mod progress;
 mod report;
@@ -24,49 +26,34 @@ mod verify;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches, Parser};
 use wardlock_allocator as _;
 
 #[cfg(feature = "peers")]
 use self::cluster::peers;
 use self::{
-    bench::run,
-    capacity::{plan, ramp, sweep},
-    report::{compare, page},
+    bench::{run, values},
+    capacity::{headroom, plan, ramp, sweep},
+    report::{compare, merge, page},
     verify::scenarios::{
         bank, chaos, config, deadlocks, elastic, elections, faults, fleet, leaks, overload, services, sets, top, watch,
         watch_through, webhooks,
     },
 };
 
-const EXAMPLES: &str = "\
-Examples, beside `wardlock dev --processes`:
-  wardlock-loadtest run --rate 20000 --duration 20s
-  wardlock-loadtest run --closed-loop --clients 256 --json figures.json
-  wardlock-loadtest run --profile fleet --clients 1000 --duration 20s --json fleet.json
-  wardlock-loadtest watch --watches 1000 --rate 200
+const QUESTIONS: &str = "\
+What rate does my cluster hold?   wardlock-loadtest ramp --slo 'p99<10ms' --json ramp.json
+Does it hold this load, safely?   wardlock-loadtest run --rate 5000 --slo 'p99<10ms' --json b.json
+Did it get worse?                 wardlock-loadtest compare a.json b.json --fail-if 'p99>+20%'
+Is one generator too small?       wardlock-loadtest merge one.json two.json
+How much headroom do I have?      wardlock-loadtest headroom --ramp ramp.json
+What should I buy?                wardlock-loadtest plan --ramp ramp.json --rate 100K";
+/// The number of commands for users. The others test Wardlock itself.
+const USER_COMMANDS: usize = 8;
 
-These start a cluster of their own:
-  wardlock-loadtest ramp --cluster --slo 'p99<10ms,errors<0.1%'
-  wardlock-loadtest sweep --shards 1,4,16,64 --clients 64,256,1000
-  wardlock-loadtest faults --kills 3 --pauses 3 --cuts 3 --rolling 1
-  wardlock-loadtest chaos --duration 60s
-  wardlock-loadtest elastic
-  wardlock-loadtest overload --html overload.html
-  wardlock-loadtest leaks --memory-mib 512
-  wardlock-loadtest fleet --clients 10000 --waiters 5000
-  wardlock-loadtest watch-through --changes 100000 --kills 10 --reconnects 3
-  wardlock-loadtest config --fill 10000
-  wardlock-loadtest elections --elections 100
-  wardlock-loadtest services --instances 10000 --kills 1000
-  wardlock-loadtest deadlocks --cycles 2,5,50
-  wardlock-loadtest sets --acquisitions 100000
-  wardlock-loadtest bank --duration 60s
-  wardlock-loadtest top --names 100000";
-
-/// Load-test a Wardlock cluster: measure it, and check its guarantees.
+/// Measure a Wardlock cluster, and plan its capacity.
 #[derive(Parser)]
-#[command(version, arg_required_else_help = true, after_help = EXAMPLES)]
+#[command(version, arg_required_else_help = true)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -74,8 +61,14 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    Run(Box<run::RunArgs>),
     Ramp(Box<ramp::RampArgs>),
+    Run(Box<run::RunCommand>),
+    Clean(values::CleanArgs),
+    Compare(compare::CompareArgs),
+    Merge(merge::MergeArgs),
+    Report(page::PageArgs),
+    Headroom(headroom::HeadroomArgs),
+    Plan(plan::PlanArgs),
     Sweep(Box<sweep::SweepArgs>),
     Faults(Box<faults::FaultsArgs>),
     Chaos(Box<chaos::ChaosArgs>),
@@ -100,9 +93,6 @@ enum Command {
     Tellers(bank::tellers::TellerArgs),
     #[command(hide = true)]
     Instances(services::instances::InstancesArgs),
-    Report(page::PageArgs),
-    Compare(compare::CompareArgs),
-    Plan(plan::PlanArgs),
     /// Start and stop etcd, ZooKeeper and Redis on this machine, to measure them beside Wardlock.
     #[cfg(feature = "peers")]
     Peers(peers::PeersArgs),
@@ -135,19 +125,36 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Instances(options) => services::instances::command(&options).await,
         Command::Report(options) => page::command(&options),
         Command::Compare(options) => compare::command(&options),
+        Command::Merge(options) => merge::command(&options),
+        Command::Clean(options) => values::clean(&options).await,
+        Command::Headroom(options) => headroom::command(&options).await,
         Command::Plan(options) => plan::command(&options).await,
         #[cfg(feature = "peers")]
         Command::Peers(options) => peers::run(&options).map(|()| ExitCode::SUCCESS),
     }
 }
 
+/// The command line, whose help lists the scenarios apart. clap has no headings for subcommands.
+fn command_line() -> clap::Command {
+    let root = Arguments::command();
+    let scenarios = root.get_subcommands().skip(USER_COMMANDS).filter(|command| !command.is_hide_set());
+    let names = Vec::from_iter(scenarios.map(|command| command.get_name().to_owned()));
+    let rows = names.chunks(9).map(|row| format!("\n  {}", row.join(", "))).collect::<String>();
+    let root =
+        root.after_help(format!("{QUESTIONS}\n\nScenarios that test Wardlock itself, each with its --help:{rows}"));
+    names.iter().fold(root, |root, name| root.mut_subcommand(name, |command| command.hide(true)))
+}
+
 fn main() -> ExitCode {
-    let Arguments { command } = Arguments::parse();
+    let parsed = Arguments::from_arg_matches(&command_line().get_matches());
+    let Arguments { command } = parsed.unwrap_or_else(|error| error.exit());
+    // For these commands, 1 is an answer.
+    let failure = if matches!(command, Command::Headroom(_) | Command::Plan(_)) { 2 } else { 1 };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(dispatch(command)));
     result.unwrap_or_else(|error| {
         eprintln!("wardlock-loadtest: {}", with_causes(&error));
-        ExitCode::FAILURE
+        ExitCode::from(failure)
     })
 }
 
@@ -166,7 +173,7 @@ fn with_causes(error: &anyhow::Error) -> String {
 mod tests {
     use std::{any::TypeId, path::PathBuf, time::Duration};
 
-    use clap::{Arg, ArgMatches, CommandFactory};
+    use clap::{Arg, ArgMatches};
 
     use super::*;
 
@@ -183,7 +190,9 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Arguments::command().debug_assert();
+        command_line().debug_assert();
+        let help = command_line().render_help().to_string();
+        assert!(help.contains("\n  plan ") && !help.contains("\n  sweep "), "{help}");
     }
 
     #[test]

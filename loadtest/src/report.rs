@@ -7,13 +7,18 @@
 //! 1. Latencies are in milliseconds. `latency_ms` counts from the time at which an operation was *due*, and
 //!    `service_ms` from the time of sending. In a closed loop both are equal.
 //! 2. A value that could not be measured is `null`, never zero.
-//! 3. A report with another [`SCHEMA`] is refused, with both numbers in the error.
+//! 3. An operation that was due and got no answer is an error, and counts in the latencies as at least 10 s.
+//! 4. A report with another [`SCHEMA`] is refused, with both numbers in the error.
 
 pub(crate) mod compare;
 pub(crate) mod files;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod histograms;
+pub(crate) mod merge;
+pub(crate) mod metric;
 pub(crate) mod page;
+pub(crate) mod slo;
 pub(crate) mod stats;
 pub(crate) mod table;
 
@@ -26,10 +31,17 @@ use serde::{Deserialize, Serialize};
 pub(crate) const SCHEMA: u32 = 2;
 
 /// The report of a run.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// [`SCHEMA`].
     pub(crate) schema: u32,
+    /// A random id, and the default of `--namespace`; empty in reports before 0.5.0.
+    #[serde(default)]
+    pub(crate) run: String,
+    /// The start of the measurement, in milliseconds since 1970.
+    pub(crate) started_ms: Option<u64>,
+    /// Why the measurement has ended early.
+    pub(crate) stopped: Option<String>,
     /// The machine, the cluster and the time.
     pub(crate) env: Env,
     /// The requested workload.
@@ -44,6 +56,8 @@ pub(crate) struct Report {
     pub(crate) latency_ms: Latencies,
     /// Latencies from the time of sending.
     pub(crate) service_ms: Latencies,
+    /// The longest time in which reads, or writes, were due and none was answered, in a shard if the shards are known.
+    pub(crate) longest_stall_ms: Option<f64>,
     /// The CPU time of all server processes per operation, in microseconds.
     pub(crate) server_cpu_us_per_op: Option<f64>,
     /// The CPU usage of all server processes, in cores.
@@ -57,7 +71,7 @@ pub(crate) struct Report {
     pub(crate) server_memory_bytes: Option<u64>,
     /// The figures of the generator.
     pub(crate) generator: Generator,
-    /// Operations without an answer.
+    /// Operations without an answer, including those that were never sent.
     pub(crate) errors: u64,
     /// Operations without an answer, by error text.
     pub(crate) errors_by_kind: BTreeMap<String, u64>,
@@ -74,11 +88,29 @@ pub(crate) struct Report {
     pub(crate) series: Vec<Second>,
     /// Complete histograms by the names of [`Latencies`], for merging and plotting.
     pub(crate) histograms: BTreeMap<String, Buckets>,
+    /// The same from the time of sending.
+    #[serde(default)]
+    pub(crate) service_histograms: BTreeMap<String, Buckets>,
     /// The load of each shard, if the target knows the shards of names.
     pub(crate) shards: Vec<Shard>,
 }
 
 impl Report {
+    /// The number of due operations that were answered.
+    pub(crate) fn answered(&self) -> u64 {
+        let keep_alives = if self.workload.kind == "keepalive" { self.latency_ms.keep_alive.count } else { 0 };
+        self.latency_ms.all.count.saturating_add(keep_alives)
+    }
+
+    pub(crate) fn was_denied(&self) -> bool {
+        self.errors_by_kind.contains_key(crate::drivers::Failure::DENIED)
+    }
+
+    /// The percentage of due operations without an answer.
+    pub(crate) fn unanswered_percent(&self) -> f64 {
+        100.0 * self.errors as f64 / (self.answered() as f64 + self.errors as f64).max(1.0)
+    }
+
     /// Returns the JSON text.
     pub(crate) fn json(&self) -> String {
         // A report has only numbers, texts and lists, which cannot fail.
@@ -87,7 +119,7 @@ impl Report {
         text
     }
 
-    /// Parses the JSON text (promise 3).
+    /// Parses the JSON text (promise 4).
     pub(crate) fn parse(text: &str) -> anyhow::Result<Report> {
         #[derive(Deserialize)]
         struct Version {
@@ -183,7 +215,10 @@ pub(crate) struct Latencies {
 /// A distribution of latencies, in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Figures {
+    /// The answered operations, and the others. The distribution has both.
     pub(crate) count: u64,
+    #[serde(default)]
+    pub(crate) failed: u64,
     pub(crate) mean: Option<f64>,
     pub(crate) p50: Option<f64>,
     pub(crate) p90: Option<f64>,
@@ -209,6 +244,9 @@ pub(crate) struct Generator {
     pub(crate) late: u64,
     /// Due operations that were never sent, because too many were on their way.
     pub(crate) dropped: u64,
+    /// Due operations that had to wait for a free client or connection.
+    #[serde(default)]
+    pub(crate) waited: u64,
     /// The longest delay of sending, in milliseconds.
     pub(crate) worst_lag_ms: f64,
     /// The CPU usage of the generator, in cores.
@@ -248,7 +286,7 @@ pub(crate) struct Shard {
     pub(crate) ops: u64,
     pub(crate) p50: Option<f64>,
     pub(crate) p99: Option<f64>,
-    /// The longest time in which the shard had a write in flight and acknowledged none, in milliseconds.
+    /// The shard's [`Report::longest_stall_ms`].
     #[serde(default)]
     pub(crate) longest_stall_ms: Option<f64>,
 }

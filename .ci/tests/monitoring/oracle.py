@@ -55,7 +55,7 @@ def start_load(cluster, protocol, python):
 
         return of_script
     report = cluster.folder / f"{protocol}.json"
-    options = f"--protocol {protocol} --rate {RATES[protocol]} --duration {SECONDS}s --warmup 0s --json {report}"
+    options = f"--protocol {protocol} --rate {RATES[protocol]} --duration {SECONDS}s --warmup 0s --force --json {report}"
     options += " --clients 1500 --sessions 10 --ttl 120s --names 100000 --hold 1ms"
     options += " --connections per-client" if protocol == "http" else ""
     process = cluster.spawn([cluster.program.with_name("wardlock-loadtest"), "run", "--server", cluster.url, *options.split()])
@@ -64,7 +64,7 @@ def start_load(cluster, protocol, python):
         process.wait(120)
         figures = json.loads(report.read_text())
         answered, errors = figures["service_ms"]["all"], figures["errors"]
-        # Its percentiles leave out the calls that fail.
+        # Its percentiles count a call that fails as 10 s.
         return answered["count"] + errors, errors, None if errors else answered["p99"] / 1000
 
     return of_loadtest

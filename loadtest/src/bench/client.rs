@@ -12,7 +12,7 @@ use std::{
 use super::{
     load_state::{Client, LoadState, NextOp},
     pool::Pool,
-    recorder::Times,
+    recorder::{Kind, Times},
 };
 use crate::drivers::{Failure, Target};
 
@@ -59,7 +59,7 @@ impl LoadContext {
     pub(crate) async fn run_open_loop(&self, free: &Mutex<VecDeque<Client>>, number: u32, pool: &Pool) {
         let free = || free.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(due) = pool.next(number).await {
-            let mut client = free().pop_front().expect("there are as many clients as tasks");
+            let mut client = free().pop_front().expect("there are at least as many clients as tasks");
             self.run_one(&mut client, due, Instant::now()).await;
             free().push_back(client);
         }
@@ -70,14 +70,14 @@ impl LoadContext {
     async fn run_one(&self, client: &mut Client, due: Instant, sent: Instant) -> (Instant, bool) {
         let times = || Times { due, sent, done: Instant::now() };
         let operation = self.state().choose(client, due, sent);
-        let (name, failure) = match operation {
+        let (kind, name, failure) = match operation {
             NextOp::Read { session, name, before } => match self.target.read(session, name).await {
                 Ok(token) => {
                     let times = times();
                     self.state().read(name, before, token, times);
                     return (times.done, true);
                 }
-                Err(failure) => (Some(name), failure),
+                Err(failure) => (Kind::Read, Some(name), failure),
             },
             NextOp::Acquire { session, name, options, asked } => {
                 match self.target.acquire(session, name, options).await {
@@ -86,7 +86,7 @@ impl LoadContext {
                         self.state().acquired(client, (session, name, options, asked), acquired, times);
                         return (times.done, true);
                     }
-                    Err(failure) => (Some(name), failure),
+                    Err(failure) => (Kind::Acquire, Some(name), failure),
                 }
             }
             NextOp::Release { lock, holder, own } => {
@@ -98,17 +98,17 @@ impl LoadContext {
                     }
                     Err(failure) => {
                         self.state().not_released(client, lock, own, Instant::now());
-                        (Some(lock.name), failure)
+                        (Kind::Release, Some(lock.name), failure)
                     }
                 }
             }
             NextOp::KeepAlive { session } => match self.keep_alive(session, due, sent, true).await {
                 Ok(done) => return (done, true),
-                Err(failure) => (None, failure),
+                Err(failure) => (Kind::KeepAlive, None, failure),
             },
         };
         let times = times();
-        self.state().failed(name, &failure, times);
+        self.state().failed(kind, name, &failure, times);
         (times.done, false)
     }
 

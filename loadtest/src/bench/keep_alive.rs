@@ -11,7 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{client::LoadContext, recorder::Times};
+use super::{
+    client::LoadContext,
+    recorder::{Kind, Times},
+};
 use crate::bench::workload::FastRng;
 
 /// The pause between two checks.
@@ -38,8 +41,12 @@ pub(crate) async fn keep(load: Arc<LoadContext>, sessions: u32, ttl: Duration, l
                 let sent = Instant::now();
                 let next = match load.keep_alive(session, sent, sent, false).await {
                     Ok(_) => at.max(now) + rest,
-                    // The call has already used the target's timeout.
-                    Err(_) => Instant::now() + rest / 10,
+                    Err(failure) => {
+                        let done = Instant::now();
+                        load.state().failed(Kind::KeepAlive, None, &failure, Times { due: sent, sent, done });
+                        // The call has already used the target's timeout.
+                        done + rest / 10
+                    }
                 };
                 due.lock().unwrap_or_else(PoisonError::into_inner).push(Reverse((next, session)));
             });
@@ -65,7 +72,7 @@ fn renew(load: &Arc<LoadContext>, lease: Duration, now: Instant) {
                 Ok(held) => load.state().renewed(id, lock, lease, held, times),
                 Err(failure) => {
                     let mut state = load.state();
-                    state.failed(Some(lock.name), &failure, times);
+                    state.failed(Kind::Renew, Some(lock.name), &failure, times);
                     state.holds.renew_at(id, times.done + lease / 20);
                 }
             }

@@ -75,6 +75,7 @@ pub(crate) struct LoadState {
     /// The session of the last keep-alive, if keep-alives are the load.
     last_keep_alive: u32,
     pub(crate) observer: Option<Observer>,
+    rng: FastRng,
 }
 
 impl LoadState {
@@ -93,6 +94,7 @@ impl LoadState {
             released: vec![None; queues],
             last_keep_alive: 0,
             observer: None,
+            rng: FastRng::new(1),
             workload,
         }
     }
@@ -223,9 +225,26 @@ impl LoadState {
     }
 
     /// Records a failed operation.
-    pub(crate) fn failed(&mut self, name: Option<u64>, failure: &Failure, times: Times) {
-        self.recorder.failed(&failure.0, times.due, times.done);
+    pub(crate) fn failed(&mut self, kind: Kind, name: Option<u64>, failure: &Failure, times: Times) {
+        self.recorder.failed(kind, name.and_then(|name| self.shards.index(name)), &failure.0, times);
         self.observe(name, times, false);
+    }
+
+    /// Records a failed operation of unknown kind. The workload says what it probably was.
+    pub(crate) fn failed_unseen(&mut self, why: &str, times: Times) {
+        let kind = match self.workload.kind {
+            workload::Kind::Keepalive => Kind::KeepAlive,
+            _ if self.rng.percent(self.reads) => Kind::Read,
+            _ => Kind::Acquire,
+        };
+        self.recorder.failed(kind, None, why, times);
+    }
+
+    /// Records the operations that were due at these times, and that no client took.
+    pub(crate) fn never_sent(&mut self, dropped: Vec<Instant>, now: Instant) {
+        for due in dropped {
+            self.failed_unseen(Failure::NEVER_SENT, Times { due, sent: now, done: now });
+        }
     }
 
     fn answered(&mut self, kind: Kind, name: Option<u64>, times: Times) {

@@ -16,6 +16,8 @@ use super::pool::Pool;
 use crate::bench::workload::{FastRng, Schedule};
 
 const NAP: Duration = Duration::from_micros(500);
+/// At a low rate, the task still notices soon that the end has been brought forward.
+const LONGEST_NAP: Duration = Duration::from_millis(100);
 
 /// The times at which operations are due.
 pub(crate) struct ArrivalSchedule {
@@ -69,25 +71,27 @@ pub(crate) struct Lateness {
     pub(crate) late: u64,
 }
 
-/// Hands out operations when they are due, until `end`, which may be brought forward.
+/// Hands out operations when they are due, until `end`, which may be brought forward. `dropped` gets those that
+/// the pool has no room for.
 pub(crate) async fn pace(
     pool: &Pool,
     mut arrivals: ArrivalSchedule,
     end: watch::Receiver<Instant>,
+    dropped: impl Fn(Vec<Instant>),
 ) -> anyhow::Result<Lateness> {
     let timer = Timer::new()?;
     let mut lateness = Lateness::default();
     let mut now = Instant::now();
     loop {
         let end = *end.borrow();
-        let wake = arrivals.next.max(now + NAP).min(end);
+        let wake = arrivals.next.max(now + NAP).min(end).min(now + LONGEST_NAP);
         timer.sleep(wake.saturating_duration_since(now)).await?;
         now = Instant::now();
         let late = now.saturating_duration_since(wake);
         lateness.worst = lateness.worst.max(late);
         lateness.wakes += 1;
         lateness.late += u64::from(late > Duration::from_millis(5));
-        pool.offer(arrivals.until(now.min(end)));
+        dropped(pool.offer(arrivals.until(now.min(end))));
         if now >= end {
             return Ok(lateness);
         }
@@ -152,7 +156,7 @@ mod tests {
         let pool = Pool::new(1, 1_000, Instant::now());
         let start = Instant::now();
         let end = start + Duration::from_millis(50);
-        let paced = pace(&pool, ArrivalSchedule::new(start, 1_000.0, Schedule::Fixed), watch::channel(end).1);
+        let paced = pace(&pool, ArrivalSchedule::new(start, 1_000.0, Schedule::Fixed), watch::channel(end).1, drop);
         let served = async {
             let mut due = Vec::new();
             while let Some(at) = pool.next(0).await {
@@ -163,7 +167,7 @@ mod tests {
         };
         let paced = async {
             let paced = paced.await;
-            (paced, pool.close())
+            (paced, pool.close().0)
         };
         let ((paced, counts), served) = tokio::join!(paced, served);
         assert!(paced.expect("a timer").wakes > 0);

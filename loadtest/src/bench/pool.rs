@@ -38,6 +38,8 @@ pub(crate) struct Counts {
     pub(crate) offered: u64,
     /// The number of operations that no task took.
     pub(crate) dropped: u64,
+    /// The number of operations that found no free task.
+    pub(crate) waited: u64,
 }
 
 #[derive(Clone, Default)]
@@ -61,12 +63,14 @@ impl Pool {
         }))
     }
 
-    /// Adds due operations.
-    pub(crate) fn offer(&self, due: impl Iterator<Item = Instant>) {
+    /// Adds due operations, and returns those that it has dropped for them.
+    pub(crate) fn offer(&self, due: impl Iterator<Item = Instant>) -> Vec<Instant> {
         let mut inner = self.lock();
-        for due in due {
-            inner.offer(due);
-        }
+        due.filter_map(|due| inner.offer(due)).collect()
+    }
+
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.lock().backlog.is_empty()
     }
 
     /// Waits for the next operation of a task, and returns when it was due. Returns `None` once the pool is closed.
@@ -94,14 +98,14 @@ impl Pool {
         .await
     }
 
-    /// Ends all waits, and drops the backlog.
-    pub(crate) fn close(&self) -> Counts {
+    /// Ends all waits, and drops and returns the backlog.
+    pub(crate) fn close(&self) -> (Counts, Vec<Instant>) {
         let mut inner = self.lock();
         inner.closed = true;
         inner.slots.iter_mut().filter_map(|slot| slot.waker.take()).for_each(Waker::wake);
-        let left = std::mem::take(&mut inner.backlog);
-        left.into_iter().for_each(|due| inner.drop_operation(due));
-        inner.counts
+        let left = Vec::from(std::mem::take(&mut inner.backlog));
+        left.iter().for_each(|due| inner.drop_operation(*due));
+        (inner.counts, left)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -110,7 +114,7 @@ impl Pool {
 }
 
 impl Inner {
-    fn offer(&mut self, due: Instant) {
+    fn offer(&mut self, due: Instant) -> Option<Instant> {
         self.counts.offered += u64::from(due >= self.from);
         if let Some(task) = self.idle.pop()
             && let Some(slot) = self.slots.get_mut(task as usize)
@@ -120,14 +124,14 @@ impl Inner {
             if let Some(waker) = &slot.waker {
                 waker.wake_by_ref();
             }
-        } else {
-            self.backlog.push_back(due);
-            if self.backlog.len() > self.capacity
-                && let Some(oldest) = self.backlog.pop_front()
-            {
-                self.drop_operation(oldest);
-            }
+            return None;
         }
+        self.counts.waited += u64::from(due >= self.from);
+        self.backlog.push_back(due);
+        if self.backlog.len() <= self.capacity {
+            return None;
+        }
+        self.backlog.pop_front().inspect(|oldest| self.drop_operation(*oldest))
     }
 
     fn drop_operation(&mut self, due: Instant) {
@@ -149,11 +153,11 @@ mod tests {
         let (mut first, mut second) = (Box::pin(pool.next(0)), Box::pin(pool.next(1)));
         assert!((&mut first).now_or_never().is_none());
         assert!((&mut second).now_or_never().is_none());
-        pool.offer(due.iter().copied());
+        assert_eq!(pool.offer(due.iter().copied()), [due[2]]);
         assert_eq!(second.now_or_never(), Some(Some(due[0])));
         assert_eq!(first.now_or_never(), Some(Some(due[1])));
         assert_eq!(pool.next(1).now_or_never(), Some(Some(due[3])), "the oldest that was not dropped");
-        assert_eq!(pool.close(), Counts { offered: 5, dropped: 2 }, "one did not fit, and one was left");
+        assert_eq!(pool.close(), (Counts { offered: 5, dropped: 2, waited: 3 }, vec![due[4]]));
         assert_eq!(pool.next(0).now_or_never(), Some(None));
     }
 

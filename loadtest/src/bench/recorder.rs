@@ -3,7 +3,8 @@
 //! # Promises
 //! 1. Latencies cover the operations that were due within the measurement, no matter how late they were answered.
 //!    Throughput and the series count the answers within the measurement.
-//! 2. Recording an answer allocates memory at most once a second.
+//! 2. An operation without an answer counts with at least the [`TIMEOUT`], however soon it has failed.
+//! 3. Recording an answer allocates memory at most once a second.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +13,10 @@ use std::{
 
 use hdrhistogram::Histogram;
 
-use crate::report::Second;
+use crate::{
+    drivers::{Failure, TIMEOUT},
+    report::Second,
+};
 
 /// The kind of an operation, by its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +55,12 @@ pub(crate) struct Recorder {
     pub(crate) latency: Kinds,
     /// Latencies from the time of sending; `None` if these are the same.
     pub(crate) service: Option<Kinds>,
+    /// How many operations in those histograms have failed, and how many of these were never sent.
+    pub(crate) failed: [u64; KINDS],
+    pub(crate) never_sent: [u64; KINDS],
     pub(crate) handoff: Histogram<u64>,
+    /// The stalls of all shards together.
+    pub(crate) stalls: Stalls,
     second: SecondSoFar,
     pub(crate) series: Vec<Second>,
     pub(crate) shards: Vec<ShardRecord>,
@@ -70,9 +79,34 @@ pub(crate) struct Recorder {
 /// The records of one shard.
 pub(crate) struct ShardRecord {
     pub(crate) latency: Histogram<u64>,
-    /// The longest time in which a write was in flight, and none was acknowledged.
-    pub(crate) longest_stall: Option<Duration>,
-    last_write: Option<Instant>,
+    pub(crate) stalls: Stalls,
+}
+
+/// Finds the longest time in which reads, or writes, were due and none was answered.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Stalls {
+    pub(crate) longest: Option<Duration>,
+    /// For reads and for writes: the last answer, and the start of the failures since then.
+    last_answer: [Option<Instant>; 2],
+    failing_since: [Option<Instant>; 2],
+}
+
+impl Stalls {
+    fn note(&mut self, kind: Kind, times: Times, is_answered: bool, is_measured: bool) {
+        let sort = match kind {
+            // A refusal proves no change of the state.
+            Kind::Read | Kind::Refused => 0,
+            Kind::Acquire | Kind::Renew | Kind::Release => 1,
+            Kind::QueueWait | Kind::TimedOut | Kind::KeepAlive => return,
+        };
+        let since = self.last_answer[sort].map_or(times.due, |last| last.max(times.due));
+        let since = self.failing_since[sort].map_or(since, |failing| failing.min(since));
+        self.failing_since[sort] = (!is_answered).then_some(since);
+        if is_answered {
+            self.last_answer[sort] = Some(times.done);
+        }
+        self.longest = self.longest.max(is_measured.then(|| times.done.saturating_duration_since(since)));
+    }
 }
 
 struct SecondSoFar {
@@ -108,12 +142,13 @@ impl Recorder {
             window: None,
             latency: kinds(),
             service: open.then(kinds),
+            failed: [0; KINDS],
+            never_sent: [0; KINDS],
             handoff: histogram(3),
+            stalls: Stalls::default(),
             second: SecondSoFar { number: 0, reads: 0, writes: 0, errors: 0, histogram: histogram(2) },
             series: Vec::new(),
-            shards: (0..shards)
-                .map(|_| ShardRecord { latency: histogram(2), longest_stall: None, last_write: None })
-                .collect(),
+            shards: (0..shards).map(|_| ShardRecord { latency: histogram(2), stalls: Stalls::default() }).collect(),
             answered: 0,
             seen: 0,
             failures: BTreeMap::new(),
@@ -152,16 +187,7 @@ impl Recorder {
                 self.answered += 1;
             }
         }
-        let is_measured = self.is_due_within(times.due);
-        // A queued acquire waits for a holder, and a refusal proves no change of the state.
-        if matches!(kind, Kind::Acquire | Kind::Renew | Kind::Release)
-            && let Some(shard) = shard.and_then(|shard| self.shards.get_mut(shard))
-        {
-            let since = shard.last_write.replace(times.done).map_or(times.sent, |last| last.max(times.sent));
-            let stall = is_measured.then(|| times.done.saturating_duration_since(since));
-            shard.longest_stall = shard.longest_stall.max(stall);
-        }
-        if !is_measured {
+        if !self.note_progress(kind, shard, times, true) {
             return;
         }
         match kind {
@@ -169,26 +195,46 @@ impl Recorder {
             Kind::TimedOut => self.timed_out += 1,
             _ => {}
         }
+        self.record(kind, shard, latency, Some(micros(times.done.saturating_duration_since(times.sent))));
+    }
+
+    /// Records an operation without an answer (promise 2).
+    pub(crate) fn failed(&mut self, kind: Kind, shard: Option<usize>, why: &str, times: Times) {
+        let since = |start| micros(times.done.saturating_duration_since(start).max(TIMEOUT));
+        if self.advance_to(times.done) {
+            self.second.errors += 1;
+            self.second.histogram.saturating_record(since(times.due));
+        }
+        // An operation that was not sent says nothing about the cluster's progress.
+        let is_sent = why != Failure::NEVER_SENT;
+        if !(if is_sent { self.note_progress(kind, shard, times, false) } else { self.is_due_within(times.due) }) {
+            return;
+        }
+        self.record(kind, shard, since(times.due), is_sent.then(|| since(times.sent)));
+        self.failed[kind as usize] += 1;
+        self.never_sent[kind as usize] += u64::from(!is_sent);
+        let why = if self.failures.len() < FAILURES || self.failures.contains_key(why) { why } else { "other" };
+        *self.failures.entry(why.to_owned()).or_default() += 1;
+    }
+
+    /// Updates the stalls, and returns whether the operation belongs to the measurement.
+    fn note_progress(&mut self, kind: Kind, shard: Option<usize>, times: Times, is_answered: bool) -> bool {
+        let is_measured = self.is_due_within(times.due);
+        self.stalls.note(kind, times, is_answered, is_measured);
+        if let Some(shard) = shard.and_then(|shard| self.shards.get_mut(shard)) {
+            shard.stalls.note(kind, times, is_answered, is_measured);
+        }
+        is_measured
+    }
+
+    fn record(&mut self, kind: Kind, shard: Option<usize>, latency: u64, service: Option<u64>) {
         self.latency[kind as usize].saturating_record(latency);
-        if let Some(service) = &mut self.service {
-            service[kind as usize].saturating_record(micros(times.done.saturating_duration_since(times.sent)));
+        if let Some((histograms, service)) = self.service.as_mut().zip(service) {
+            histograms[kind as usize].saturating_record(service);
         }
         if let Some(shard) = shard.and_then(|shard| self.shards.get_mut(shard)) {
             shard.latency.saturating_record(latency);
         }
-    }
-
-    /// Records a failure.
-    pub(crate) fn failed(&mut self, kind: &str, due: Instant, now: Instant) {
-        if self.advance_to(now) {
-            self.second.errors += 1;
-        }
-        if !self.is_due_within(due) {
-            return;
-        }
-        let known = self.failures.len() < FAILURES || self.failures.contains_key(kind);
-        let kind = if known { kind } else { "other" };
-        *self.failures.entry(kind.to_owned()).or_default() += 1;
     }
 
     /// Records that an operation is sent.
@@ -275,9 +321,10 @@ mod tests {
         recorder.answered(Kind::Acquire, None, times(start, 900, 900, 1_100), true);
         recorder.answered(Kind::Acquire, None, times(start, 1_000, 1_000, 2_500), true);
         recorder.answered(Kind::Acquire, None, times(start, 2_900, 2_900, 9_000), true);
-        recorder.failed("timeout", start + Duration::from_millis(1_200), start + Duration::from_millis(2_600));
+        recorder.failed(Kind::Acquire, None, "timeout", times(start, 1_200, 1_200, 2_600));
         recorder.end();
-        assert_eq!(recorder.latency[Kind::Acquire as usize].len(), 2);
+        assert_eq!(recorder.latency[Kind::Acquire as usize].len(), 3);
+        assert!(recorder.latency[Kind::Acquire as usize].max() >= micros(TIMEOUT), "promise 2");
         assert_eq!((recorder.seen, recorder.answered), (4, 2));
         let shown: Vec<_> = recorder.series.iter().map(|second| (second.at, second.writes, second.errors)).collect();
         assert_eq!(shown, [(0.0, 1, 0), (1.0, 1, 1)]);
@@ -289,7 +336,7 @@ mod tests {
         let start = Instant::now();
         let mut recorder = Recorder::new(0, false);
         recorder.begin(start, Duration::from_secs(1));
-        (0..1_000).for_each(|n| recorder.failed(&format!("failure {n}"), start, start));
+        (0..1_000).for_each(|n| recorder.failed(Kind::Read, None, &format!("failure {n}"), times(start, 0, 0, 0)));
         assert_eq!(recorder.failures.len(), FAILURES + 1);
         assert_eq!(recorder.failures.values().sum::<u64>(), 1_000);
     }
@@ -319,7 +366,13 @@ mod tests {
         ] {
             recorder.answered(kind, Some(shard), times(start, sent, sent, done), true);
         }
-        let stalls: Vec<_> = recorder.shards.iter().map(|shard| Some(shard.longest_stall?.as_millis())).collect();
+        let stalls: Vec<_> = recorder.shards.iter().map(|shard| Some(shard.stalls.longest?.as_millis())).collect();
         assert_eq!(stalls, [Some(300), Some(4), None], "the warm-up, idle time and queues do not count");
+        // Calls fail quickly for six seconds, and the next one is answered at once.
+        for due in (2_000..8_000).step_by(500) {
+            recorder.failed(Kind::Acquire, Some(2), "no quorum", times(start, due, due, due + 5));
+        }
+        recorder.answered(Kind::Acquire, Some(2), times(start, 8_000, 8_000, 8_001), true);
+        assert_eq!(recorder.shards[2].stalls.longest, Some(Duration::from_millis(6_001)));
     }
 }

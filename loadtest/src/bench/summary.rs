@@ -1,39 +1,32 @@
 //! Turns the records of a measurement into a [`Report`].
 
-use hdrhistogram::Histogram;
+use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
 use super::{
-    ResourceUsage,
+    Bench, ResourceUsage,
     recorder::{Kind, Kinds, Recorder, quantile_ms},
     shards::Shards,
 };
 use crate::{
-    bench::{
-        run::RunArgs,
-        workload::{Kind as Load, ResolvedWorkload, Schedule},
-    },
+    bench::workload::{Kind as Load, ResolvedWorkload, Schedule},
     drivers::Target,
     proc,
-    report::{Buckets, Env, Figures, Generator, Latencies, Report, SCHEMA, Shard, ThreadCpu, Workload},
+    report::{Buckets, Env, Generator, Latencies, Report, SCHEMA, Shard, ThreadCpu, Workload},
 };
 
+const WRITES: [Kind; 6] = [Kind::Acquire, Kind::Refused, Kind::QueueWait, Kind::TimedOut, Kind::Renew, Kind::Release];
 /// The share of time from which the generator's one thread counts as fully busy.
 const FULL: f64 = 0.92;
 /// The share of wake-ups that may be late.
 const LATE: f64 = 0.01;
 
 /// Creates the report of a measurement.
-pub(crate) fn report(
-    target: &Target,
-    options: &RunArgs,
-    workload: &ResolvedWorkload,
-    shards: &Shards,
-    recorder: Recorder,
-    usage: ResourceUsage,
-) -> Report {
+pub(super) fn report(bench: &Bench, workload: &ResolvedWorkload, recorder: Recorder, usage: ResourceUsage) -> Report {
+    let target = &bench.load.target;
     let about = target.about();
-    let latency = Merged::of(&recorder.latency, &recorder.handoff);
-    let service = recorder.service.as_ref().map(|kinds| Merged::of(kinds, &recorder.handoff));
+    let histograms = named(&recorder.latency, &recorder);
+    let service_histograms = named(recorder.service.as_ref().unwrap_or(&recorder.latency), &recorder);
+    let sum = |counts: &[u64], name: &str| parts(name).iter().map(|kind| counts[*kind as usize]).sum::<u64>();
     let seconds = workload.duration.as_secs_f64();
     let operations = recorder.answered;
     let per_operation = |cpu: std::time::Duration| {
@@ -51,10 +44,14 @@ pub(crate) fn report(
     let (violations, examples) = usage.violations.clone();
     Report {
         schema: SCHEMA,
+        run: bench.run.clone(),
+        started_ms: usage.started.duration_since(UNIX_EPOCH).ok().map(|since| since.as_millis() as u64),
+        stopped: None,
         env: Env {
+            started_at: humantime::format_rfc3339_seconds(usage.started).to_string(),
             system: about.system.clone(),
             protocol: about.protocol.clone(),
-            target: options.target_args.target.clone(),
+            target: bench.options.target_args.target.clone(),
             nodes: about.nodes,
             shards: about.shards,
             ..proc::env()
@@ -63,8 +60,16 @@ pub(crate) fn report(
         seconds,
         throughput_ops_per_s: operations as f64 / seconds,
         offered_ops_per_s: usage.counts.map(|counts| counts.offered as f64 / seconds),
-        latency_ms: latency.figures(),
-        service_ms: service.as_ref().unwrap_or(&latency).figures(),
+        latency_ms: Latencies::of(&histograms, |name| sum(&recorder.failed, name)),
+        service_ms: Latencies::of(&service_histograms, |name| {
+            sum(&recorder.failed, name) - sum(&recorder.never_sent, name)
+        }),
+        longest_stall_ms: (recorder
+            .shards
+            .iter()
+            .map(|shard| shard.stalls.longest)
+            .fold(recorder.stalls.longest, Ord::max))
+        .map(|stall| stall.as_secs_f64() * 1e3),
         server_cpu_us_per_op: usage.server_cpu.and_then(per_operation),
         server_cpu_cores: usage.server_cpu.map(cores),
         server_threads: usage.server_threads.iter().filter_map(thread).collect(),
@@ -77,8 +82,9 @@ pub(crate) fn report(
         lost_locks: recorder.lost,
         safety_violations: violations,
         safety_examples: examples,
-        histograms: latency.named().map(|(name, histogram)| (name.to_owned(), buckets(histogram))).collect(),
-        shards: of_shards(target, shards, &recorder),
+        histograms,
+        service_histograms,
+        shards: of_shards(target, &bench.shards, &recorder),
         errors_by_kind: recorder.failures,
         series: recorder.series,
     }
@@ -132,6 +138,7 @@ fn generator(recorder: &Recorder, usage: &ResourceUsage, cores: f64) -> Generato
     Generator {
         late: recorder.late,
         dropped: usage.counts.map_or(0, |counts| counts.dropped),
+        waited: usage.counts.map_or(0, |counts| counts.waited),
         worst_lag_ms: recorder.worst_lag.as_secs_f64() * 1e3,
         cpu_cores: Some(cores),
         limited,
@@ -147,109 +154,34 @@ fn of_shards(target: &Target, shards: &Shards, recorder: &Recorder) -> Vec<Shard
             ops: record.latency.len(),
             p50: quantile_ms(&record.latency, 0.5),
             p99: quantile_ms(&record.latency, 0.99),
-            longest_stall_ms: record.longest_stall.map(|stall| stall.as_secs_f64() * 1e3),
+            longest_stall_ms: record.stalls.longest.map(|stall| stall.as_secs_f64() * 1e3),
         })
         .collect();
     all.sort_by_key(|shard| shard.id);
     all
 }
 
-/// The histograms by the names of [`Latencies`], including merged ones.
-struct Merged<'a> {
-    kinds: &'a Kinds,
-    handoff: &'a Histogram<u64>,
-    write: Histogram<u64>,
-    all: Histogram<u64>,
-}
-
-impl<'a> Merged<'a> {
-    fn of(kinds: &'a Kinds, handoff: &'a Histogram<u64>) -> Merged<'a> {
-        let merge = |parts: &[Kind]| {
-            let mut whole = Histogram::new_from(handoff);
-            for part in parts {
-                // All histograms have the same bounds, so this cannot fail.
-                let _ = whole.add(&kinds[*part as usize]);
-            }
-            whole
-        };
-        let writes =
-            [Kind::Acquire, Kind::Refused, Kind::QueueWait, Kind::TimedOut, Kind::Renew, Kind::Release, Kind::Read];
-        Merged { kinds, handoff, write: merge(&writes[..6]), all: merge(&writes) }
-    }
-
-    fn named(&self) -> impl Iterator<Item = (&'static str, &Histogram<u64>)> {
-        let of = |kind: Kind| &self.kinds[kind as usize];
-        [
-            ("all", &self.all),
-            ("read", of(Kind::Read)),
-            ("write", &self.write),
-            ("acquire", of(Kind::Acquire)),
-            ("refused", of(Kind::Refused)),
-            ("queue_wait", of(Kind::QueueWait)),
-            ("handoff", self.handoff),
-            ("renew", of(Kind::Renew)),
-            ("release", of(Kind::Release)),
-            ("keep_alive", of(Kind::KeepAlive)),
-        ]
-        .into_iter()
-    }
-
-    fn figures(&self) -> Latencies {
-        let of = |kind: Kind| figures(&self.kinds[kind as usize]);
-        Latencies {
-            all: figures(&self.all),
-            read: of(Kind::Read),
-            write: figures(&self.write),
-            acquire: of(Kind::Acquire),
-            refused: of(Kind::Refused),
-            queue_wait: of(Kind::QueueWait),
-            handoff: figures(self.handoff),
-            renew: of(Kind::Renew),
-            release: of(Kind::Release),
-            keep_alive: of(Kind::KeepAlive),
-        }
+/// The kinds that count for a name of [`Latencies`].
+fn parts(name: &str) -> Vec<Kind> {
+    match name {
+        "all" => [&WRITES[..], &[Kind::Read]].concat(),
+        "write" => WRITES.to_vec(),
+        "read" => vec![Kind::Read],
+        "acquire" => vec![Kind::Acquire],
+        "refused" => vec![Kind::Refused],
+        "queue_wait" => vec![Kind::QueueWait],
+        "renew" => vec![Kind::Renew],
+        "release" => vec![Kind::Release],
+        "keep_alive" => vec![Kind::KeepAlive],
+        _ => Vec::new(),
     }
 }
 
-fn figures(histogram: &Histogram<u64>) -> Figures {
-    let at = |quantile| quantile_ms(histogram, quantile);
-    Figures {
-        count: histogram.len(),
-        mean: (!histogram.is_empty()).then(|| histogram.mean() / 1e3),
-        p50: at(0.5),
-        p90: at(0.9),
-        p99: at(0.99),
-        p999: at(0.999),
-        p9999: at(0.9999),
-        max: at(1.0),
-    }
-}
-
-fn buckets(histogram: &Histogram<u64>) -> Buckets {
-    let recorded = || histogram.iter_recorded();
-    Buckets {
-        us: recorded().map(|step| step.value_iterated_to()).collect(),
-        count: recorded().map(|step| step.count_since_last_iteration()).collect(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn merged_histograms_contain_all_of_their_parts() {
-        let mut recorder = Recorder::new(0, false);
-        let values = [(Kind::Read, 1_000), (Kind::Acquire, 3_000), (Kind::Release, 5_000), (Kind::KeepAlive, 9_000)];
-        for (kind, value) in values {
-            recorder.latency[kind as usize].record(value).expect("in range");
-        }
-        let merged = Merged::of(&recorder.latency, &recorder.handoff);
-        let latencies = merged.figures();
-        assert_eq!((latencies.all.count, latencies.write.count, latencies.keep_alive.count), (3, 2, 1));
-        assert!(latencies.all.max.is_some_and(|max| (max - 5.0).abs() < 0.01), "{latencies:?}");
-        assert_eq!(latencies.handoff, Figures::default());
-        let all = buckets(&merged.all);
-        assert_eq!((all.us.len(), all.count), (3, vec![1, 1, 1]));
-    }
+/// The histograms by the names of [`Latencies`].
+fn named(kinds: &Kinds, recorder: &Recorder) -> BTreeMap<String, Buckets> {
+    let histogram = |name: &str| match name {
+        "handoff" => Buckets::of(&recorder.handoff),
+        _ => parts(name).iter().map(|kind| Buckets::of(&kinds[*kind as usize])).sum(),
+    };
+    Latencies::default().by_name().map(|(name, _)| (name.to_owned(), histogram(name))).into()
 }

@@ -6,14 +6,21 @@ use super::*;
 use crate::{
     bench::run::tests::options,
     drivers::fake::{Bug, Fake},
+    report::Figures,
 };
+
+async fn open(fake: Fake, options: &RunArgs) -> Bench {
+    let mut bench = Bench::over(Target::Fake(fake), options, "run".to_owned());
+    bench.open().await.expect("sessions open");
+    bench
+}
 
 /// Measures a fake service for 300 ms with these arguments. Returns the report, the number of locks left after the
 /// measurement, and the number of sessions left after the close.
 async fn measure(fake: Fake, arguments: &str) -> (Report, usize, usize) {
     let arguments: Vec<&str> =
         "--warmup 50ms --duration 300ms --clients 20".split(' ').chain(arguments.split_whitespace()).collect();
-    let bench = Bench::over(Target::Fake(fake), &options(&arguments)).await.expect("sessions open");
+    let bench = open(fake, &options(&arguments)).await;
     let workload = bench.workload();
     let report =
         bench.measure(workload.rate, workload.clients, workload.reads, workload.duration).await.expect("measured");
@@ -84,6 +91,10 @@ async fn operations_beyond_the_backlog_count_as_dropped() {
     let offered = report.offered_ops_per_s.expect("an open loop") * report.seconds;
     assert!((2_900.0..3_100.0).contains(&offered), "{offered}");
     assert!(report.generator.dropped as f64 > offered / 2.0, "{:?}", report.generator);
+    assert_eq!(report.errors, report.generator.dropped);
+    let Figures { count, failed, p50, .. } = report.latency_ms.all;
+    assert!((offered - (count + failed) as f64).abs() < 2.0 && p50 >= Some(10_000.0), "{:?}", report.latency_ms);
+    assert!(report.latency_ms.write.failed > 0 && report.service_ms.all.p99 < Some(10_000.0));
     assert_eq!(locks, 0);
 }
 
@@ -104,7 +115,7 @@ async fn an_observer_receives_every_operation() {
     let observer = Observer { began: Instant::now(), record };
     let fake = Fake::slow(1);
     let options = options(&["--closed-loop", "--clients", "5", "--warmup", "0"]);
-    let bench = Bench::over(Target::Fake(fake), &options).await.expect("sessions open");
+    let bench = open(fake, &options).await;
     let report = bench.measure_observed(None, 5, 80.0, Duration::from_millis(200), Some(observer)).await;
     bench.close().await;
     let samples = samples.lock().expect("not poisoned");
@@ -114,7 +125,7 @@ async fn an_observer_receives_every_operation() {
 
 #[tokio::test]
 async fn clients_that_finish_during_slow_releases_are_not_errors() {
-    let bench = Bench::over(Target::Fake(Fake::slow(300)), &options(&["--clients", "1"])).await.expect("sessions open");
+    let bench = open(Fake::slow(300), &options(&["--clients", "1"])).await;
     let (from, length) = (Instant::now(), Duration::from_secs(1));
     bench.load.state().recorder.begin(from, length);
     bench.load.state().holds.add(holds::HeldLock { session: 0, name: 0, grant: Default::default() }, None);

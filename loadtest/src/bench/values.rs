@@ -1,31 +1,167 @@
-//! Stores configuration values before a load, so that the cluster's snapshots have a realistic size.
+//! Stores configuration values before a load, so that snapshots have a realistic size, and removes them: `clean`.
+//!
+//! # Promises
+//! 1. Only values that this tool has written are replaced or deleted. Their content type marks them.
+//! 2. A value that an earlier run has left is used again, so repeated runs do not fill the cluster.
 
-use anyhow::{Context, ensure};
-use wardlock_protocol::limits::{CONFIG_BYTES, CONFIGS};
+use std::{collections::BTreeMap, process::ExitCode, time::Duration};
+
+use anyhow::{Context, bail, ensure};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use wardlock_client::{Client, ConfigError};
+use wardlock_protocol::{
+    ConfigView, Version,
+    limits::{CONFIG_BYTES, CONFIGS, PAGE},
+};
 
 use super::run::RunArgs;
-use crate::{capacity::state::StateSize, drivers::PREFIX, verify::scenarios::config::fill};
+use crate::{
+    capacity::state::StateSize,
+    drivers::{PREFIX, TIMEOUT, TargetArgs, keys},
+    progress::Progress,
+    verify::scenarios::config::fill,
+};
 
-/// The number of concurrent writes.
+const CONTENT_TYPE: &str = "application/x-wardlock-loadtest";
+/// The number of concurrent calls, and the time that each may take while a slow disk writes the others.
 const AT_ONCE: usize = 64;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time in which a write that was on its way arrives.
+const IN_FLIGHT: Duration = Duration::from_secs(1);
 
-/// Stores the values of `--values`. It uses the Rust client, whatever the protocol of the load.
-pub(super) async fn store(options: &RunArgs) -> anyhow::Result<()> {
-    let RunArgs { values, value_size, ref target_args, .. } = *options;
-    if values == 0 {
-        return Ok(());
+/// Remove the values that `run --values` has left in a cluster.
+///
+/// It deletes only values that this tool has written. The locks of a generator that was killed end with their sessions,
+/// after its --ttl.
+#[derive(clap::Args)]
+#[command(
+    mut_arg("protocol", |arg| arg.hide(true)),
+    mut_arg("connections", |arg| arg.hide(true)),
+    mut_arg("server_pid", |arg| arg.hide(true)),
+)]
+pub(crate) struct CleanArgs {
+    #[command(flatten)]
+    target_args: TargetArgs,
+    /// The --prefix of the runs.
+    #[arg(long, value_name = "PREFIX", default_value = PREFIX, value_parser = keys::prefix)]
+    prefix: String,
+}
+
+pub(crate) async fn clean(CleanArgs { target_args, prefix }: &CleanArgs) -> anyhow::Result<ExitCode> {
+    let removed = remove(&target_args.client().await?, prefix, |_| true).await?;
+    println!("removed {removed} values under {prefix}");
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The values of `--values` that the cluster lacks.
+pub(super) struct Values {
+    client: Client,
+    prefix: String,
+    size: u32,
+    /// By their numbers, each with the version that it replaces.
+    missing: BTreeMap<u32, Version>,
+}
+
+impl Values {
+    /// Compares `--values` with the cluster. It uses the Rust client, whatever the protocol of the load.
+    pub(super) async fn missing(options: &RunArgs) -> anyhow::Result<Option<Values>> {
+        let RunArgs { values, value_size: size, ref target_args, ref prefix, .. } = *options;
+        if values == 0 {
+            return Ok(None);
+        }
+        ensure!(!target_args.is_peer(), "--values needs a Wardlock cluster");
+        let client = target_args.client().await.context("--values needs a client certificate")?;
+        let shards = client.raw().shard_map().shards().count();
+        ensure!(
+            StateSize { values, value_size: size, held_locks: 0 }.full_shards() <= shards as f64,
+            "{values} values of {size} bytes do not fit: the cluster has {shards} shards, and each holds {CONFIGS} \
+             values or {} MiB",
+            CONFIG_BYTES >> 20
+        );
+        let mut missing = BTreeMap::from_iter((0..values).map(|number| (number, Version(0))));
+        for (number, found) in list(&client, prefix).await?.range(..values) {
+            if !is_own(&client, *number, found).await? {
+                bail!("{prefix}{number} holds a value of another client: choose another --prefix");
+            }
+            match found.size == size {
+                true => missing.remove(number),
+                false => missing.insert(*number, found.version),
+            };
+        }
+        Ok(Some(Values { client, prefix: prefix.clone(), size, missing }))
     }
-    let is_peer = matches!(target_args.target.split_once("://"), Some(("etcd" | "zookeeper" | "redis", _)));
-    ensure!(!is_peer, "--values needs a Wardlock cluster");
-    let client = target_args.client().await?;
-    let shards = client.raw().shard_map().shards().count();
-    ensure!(
-        StateSize { values, value_size, held_locks: 0 }.full_shards() <= shards as f64,
-        "{values} values of {value_size} bytes do not fit: the cluster has {shards} shards, and each holds {CONFIGS} \
-         values or {} MiB",
-        CONFIG_BYTES >> 20
-    );
-    eprintln!("storing {values} values of {value_size} bytes");
-    let content = |number| (format!("{PREFIX}{number}"), fill::value(number, 1, value_size));
-    fill::put_all(&[client], values, AT_ONCE, content).await.context("a value cannot be stored")
+
+    pub(super) fn count(&self) -> u32 {
+        self.missing.len() as u32
+    }
+
+    pub(super) async fn store(&self) -> anyhow::Result<()> {
+        eprintln!("storing {} values of {} bytes", self.count(), self.size);
+        let put = |(&number, &version): (&u32, &Version)| async move {
+            let entry = self.client.config(format!("{}{number}", self.prefix)).timeout(WRITE_TIMEOUT);
+            match entry.expecting(version).put(CONTENT_TYPE, &fill::value(number, 1, self.size)).await {
+                // Another generator has been faster.
+                Ok(_) | Err(ConfigError::VersionMismatch { .. }) => Ok(()),
+                Err(error) => Err(error),
+            }
+        };
+        let mut stored = stream::iter(&self.missing).map(put).buffer_unordered(AT_ONCE).enumerate();
+        let mut progress = Progress::new("values", self.count().into());
+        while let Some((done, result)) = stored.next().await {
+            result.context("a value cannot be stored")?;
+            progress.at(done as u64 + 1);
+        }
+        progress.end();
+        Ok(())
+    }
+
+    /// Removes those that were stored.
+    pub(super) async fn remove(&self) -> anyhow::Result<usize> {
+        let is_stored = |number| self.missing.contains_key(&number);
+        let at_once = remove(&self.client, &self.prefix, is_stored).await?;
+        tokio::time::sleep(IN_FLIGHT).await;
+        Ok(at_once + remove(&self.client, &self.prefix, is_stored).await?)
+    }
+}
+
+/// The values whose paths are the prefix and a number.
+async fn list(client: &Client, prefix: &str) -> anyhow::Result<BTreeMap<u32, ConfigView>> {
+    let mut found = BTreeMap::new();
+    let mut after: Option<String> = None;
+    loop {
+        let page = client.configs(prefix, after.as_deref(), PAGE as u32, TIMEOUT).await;
+        let page = page.with_context(|| format!("the values under {prefix} cannot be listed"))?;
+        let Some(last) = page.last() else { return Ok(found) };
+        after = Some(last.path.as_str().to_owned());
+        found.extend(page.into_iter().filter_map(|view| {
+            let digits = view.path.as_str().strip_prefix(prefix)?;
+            Some((digits.parse().ok().filter(|number: &u32| number.to_string() == digits)?, view))
+        }));
+    }
+}
+
+/// Promise 1. The values of 0.4.0 have no mark, but their content follows from their number.
+async fn is_own(client: &Client, number: u32, found: &ConfigView) -> anyhow::Result<bool> {
+    if found.content_type != "application/octet-stream" {
+        return Ok(found.content_type == CONTENT_TYPE);
+    }
+    let value = client.config(found.path.as_str()).get().await?.and_then(|view| view.value);
+    Ok(value.is_some_and(|value| found.size > 8 && *value == *fill::value(number, 1, found.size)))
+}
+
+/// Deletes the chosen values of this tool, and returns their number.
+async fn remove(client: &Client, prefix: &str, is_chosen: impl Fn(u32) -> bool) -> anyhow::Result<usize> {
+    let delete = |(number, found): (u32, ConfigView)| async move {
+        if !is_own(client, number, &found).await? {
+            return Ok(0);
+        }
+        match client.config(found.path.as_str()).timeout(TIMEOUT).expecting(found.version).delete().await {
+            Ok(_) => Ok(1),
+            Err(ConfigError::VersionMismatch { .. } | ConfigError::Missing) => Ok(0),
+            Err(error) => Err(anyhow::Error::from(error).context("a value cannot be deleted")),
+        }
+    };
+    let chosen = list(client, prefix).await?.into_iter().filter(|(number, _)| is_chosen(*number));
+    let deleted = stream::iter(chosen).map(delete).buffer_unordered(AT_ONCE);
+    deleted.try_fold(0, |sum, one| async move { Ok(sum + one) }).await
 }

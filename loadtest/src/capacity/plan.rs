@@ -1,216 +1,191 @@
-//! `plan`: finds how many nodes, shards and gateways a load needs, from a measured sweep.
-//!
-//! A small model ([`model`]) is fitted to the cells of the sweep: the CPU time of an operation and of a round,
-//! and the growth of latency towards saturation. The result is the smallest cluster that meets the objective after the
-//! loss of one node. The output also has the model's error on cells that it had not seen, its assumptions, and the
-//! values that lie outside the measured range. Clients that use HTTP or sockets also need [`gateways`].
+//! `plan`: finds the nodes, shards, memory and routers that a load needs, from a measured rate.
 //!
 //! # Promises
-//! 1. A sweep is refused if it is too small, varies too little or comes from different machines.
-//! 2. The exit status is 0 if a cluster was found, 1 if none is large enough or it fails its check, and 2 if the sweep
-//!    cannot be used.
-//! 3. A share of reads is refused if the sweep measured only another one.
-//!
-//! The model does not cover other machines than the measured one, packet loss, or a load that concentrates on a
-//! few names.
+//! 1. The planned cluster has room for its state and its connections, and the low end of its [`Estimate`] holds the
+//!    rate, all with one node lost.
+//! 2. Placement, budgets and limits are computed by the product's own code.
 
-mod against;
-mod check;
 mod choose;
-mod gateways;
-mod least_squares;
-mod model;
-mod sweep;
-mod text;
+#[cfg(test)]
+mod tests;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use wardlock_placement::limits::SHARDS;
+use anyhow::ensure;
 
-use self::{
-    choose::{Candidate, Demand},
-    gateways::Gateways,
-    sweep::Fitted,
+use self::choose::{Demand, Plan};
+use super::{
+    estimate::{Estimate, Wanted},
+    layout::Shape,
+    measurement::{Measurement, Question},
+    ramp::{Climb, search::Search, text},
+    state::{MIB, StateSize},
+    trial::Trial,
 };
 use crate::{
-    args::nonzero_duration,
-    capacity::{state::StateSize, sweep_file::Sweep},
-    cluster::Local,
-    drivers::Protocol,
+    args,
+    bench::{guest::GuardArgs, run::RunArgs, workload::Schedule},
+    cluster::{Delays, Local},
+    drivers::{ConnectionCount, Protocol},
     report::files,
 };
 
+/// The length of each step of `--check`, and the precision of its search.
+const STEP: Duration = Duration::from_secs(4);
+const PRECISION: f64 = 0.1;
+
 const EXAMPLES: &str = "\
 Examples:
-  wardlock-loadtest sweep --shards 3,8 --clients 256,1000,4000 --reads 0,80,100 \\
-    --gateways --json sweep.json
-  wardlock-loadtest plan --sweep sweep.json --rate 100000 --reads 80 --p99 10ms \\
-      --round-trip 1ms --fsync 2ms
-  wardlock-loadtest plan --sweep sweep.json --rate 100K --reads 80 --p99 20ms \\
-    --protocol http --connections 10000
-  wardlock-loadtest plan --sweep sweep.json --rate 100K --reads 80 --p99 20ms \\
-    --values 10000 --held-locks 1000000 --memory-per-node 512
-  wardlock-loadtest plan --sweep sweep.json --rate 30K --reads 80 --p99 50ms \\
-    --cores-per-node 0.4 --check
+  wardlock-loadtest plan --ramp ramp.json --rate 100K --connections 10000
+  wardlock-loadtest plan --ramp ramp.json --rate 100K --p99 20ms --round-trip 1ms \\
+    --values 10000 --held-locks 1000000 --memory-per-node 4096
+  wardlock-loadtest ramp --cluster --shards 6 --node-down --cores-per-node 0.4 \\
+    --slo 'p99<50ms' --json small.json
+  wardlock-loadtest plan --ramp small.json --rate 5K --check";
 
-Exit status: 0, 1 if no cluster within --nodes-max suffices or the check fails, or 2 if the sweep cannot be used.";
-
-/// Plan a cluster for a load, from a measured sweep.
+/// Plan a cluster for a load, from the rate that a ramp has measured.
 ///
-/// Prints the nodes and shards that carry the load within the objective even after the loss of one node, with the
-/// model's error and its assumptions. For clients that use HTTP or sockets it also prints the number of gateways.
+/// Prints the nodes, shards, memory and routers that carry the load within the objective with one node lost, the
+/// arithmetic behind them, and values for the Helm chart. Whatever is not given is as it was measured.
 ///
-/// --round-trip and --fsync are added to the delays of the sweep. `wardlock doctor` shows those of a running cluster.
+/// --round-trip and --fsync are added to the measured delays. `wardlock doctor` shows those of a running cluster.
+///
+/// Exit status: 0, 1 if no cluster within --nodes-max suffices or the check fails, or 2 if the file cannot be used.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PlanArgs {
-    /// File from `sweep --json`.
-    #[arg(long, value_name = "FILE")]
-    sweep: PathBuf,
+    /// File from `ramp --json`. One from `run`, `merge` or `sweep` gives a more cautious plan.
+    #[arg(long, alias = "sweep", value_name = "FILE")]
+    ramp: PathBuf,
     /// Operations per second: 100000, 100K, 1.5M.
-    #[arg(long = "rate", alias = "load", value_name = "RATE", value_parser = rate)]
-    load: f64,
+    #[arg(long, alias = "load", value_name = "RATE", value_parser = args::any_rate)]
+    rate: f64,
     /// Percentage of reads.
-    #[arg(long, value_name = "PERCENT", value_parser = percent)]
-    reads: f64,
+    #[arg(long, value_name = "PERCENT", value_parser = args::percent)]
+    reads: Option<f64>,
     /// Objective for the p99 latency: 10ms, 0.5s, or seconds.
-    #[arg(long, value_name = "DURATION", value_parser = nonzero_duration)]
-    p99: Duration,
-    /// How the clients connect: with the shared Rust client, with an HTTP connection each, or over shared sockets. The
-    /// last two need a sweep with --gateways.
-    #[arg(long, value_enum, default_value_t)]
-    protocol: Protocol,
-    /// Number of connections or sockets that the gateways must hold. [default: too few to matter]
+    #[arg(long, value_name = "DURATION", value_parser = args::nonzero_duration)]
+    p99: Option<Duration>,
+    /// How the clients connect. It must have been measured.
+    #[arg(long, value_enum)]
+    protocol: Option<Protocol>,
+    /// Number of HTTP connections, sockets or Rust clients.
     #[arg(long, value_name = "COUNT")]
     connections: Option<u32>,
-    /// Cores of each node and gateway, or a part of one: 0.5. The plan counts on one core for a node's shards, and
-    /// on another for its log.
-    #[arg(long, value_name = "CORES", default_value = "2", value_parser = cores)]
-    cores_per_node: f64,
+    /// Number of sessions. [default: as measured, or one for each connection if that is more]
+    #[arg(long, value_name = "COUNT")]
+    sessions: Option<u32>,
+    /// Cores of each node and router, or a part of one: 0.5.
+    #[arg(long, value_name = "CORES", value_parser = args::cores)]
+    cores_per_node: Option<f64>,
+    /// Memory of each node, in megabytes. [default: as much as it needs]
+    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
+    memory_per_node: Option<u32>,
+    /// Number of zones over which the nodes are spread; 0 if any node may hold any replica.
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(..=9))]
+    zones: u32,
     /// Largest number of nodes to consider.
     #[arg(long, value_name = "COUNT", default_value_t = 15, value_parser = clap::value_parser!(u32).range(3..=1000))]
     nodes_max: u32,
-    /// Memory of each node, in megabytes. [default: as much as the state needs]
-    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
-    memory_per_node: Option<u32>,
     #[command(flatten)]
     size: StateSize,
-    /// Compare the model with reports of `run --closed-loop --json`, such as those of larger clusters.
-    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "protocol", help_heading = "Check")]
+    /// Show the estimate beside the rates that other clusters have reached in these files.
+    #[arg(long, value_name = "FILE", num_args = 1.., help_heading = "Check")]
     against: Vec<PathBuf>,
-    /// Start the planned cluster on this machine, each node with a quota of its cores, and measure it. Needs root.
+    /// Start the planned nodes on this machine with their cores and memory, kill one, and measure the rest. Needs root.
     #[arg(long, conflicts_with = "held_locks", help_heading = "Check")]
     check: bool,
     #[command(flatten, next_help_heading = "Cluster")]
     local: Local,
 }
 
-fn cores(text: &str) -> Result<f64, String> {
-    let cores: f64 = text.parse().map_err(|_| format!("{text:?} is not a number of cores; for example 2 or 0.5"))?;
-    if (0.05..=1024.0).contains(&cores) { Ok(cores) } else { Err("must be from 0.05 to 1024".to_owned()) }
-}
-
-/// A demand, and the clusters that were considered for it.
-struct Plan {
-    fitted: Fitted,
-    demand: Demand,
-    candidates: Vec<Candidate>,
-    /// `None` for the Rust client, which needs none.
-    gateways: Option<Gateways>,
-    /// The table of `--against`.
-    compared: String,
-}
-
-impl Plan {
-    fn chosen(&self) -> Option<&Candidate> {
-        self.candidates.last().filter(|candidate| candidate.suffices)
-    }
-
-    fn text(&self) -> String {
-        text::plan(&self.fitted, &self.demand, &self.candidates, self.gateways.as_ref()) + &self.compared
-    }
-}
-
-fn rate(text: &str) -> Result<f64, String> {
-    let (number, factor) = match text.strip_suffix(['K', 'k']) {
-        Some(number) => (number, 1e3),
-        None => text.strip_suffix('M').map_or((text, 1.0), |number| (number, 1e6)),
-    };
-    let rate =
-        number.parse::<f64>().map_err(|_| format!("{text:?} is not a rate; for example 100000, 100K or 1.5M"))?
-            * factor;
-    if (1.0..=1e9).contains(&rate) { Ok(rate) } else { Err("must be from 1 to 1000M operations per second".to_owned()) }
-}
-
-fn percent(text: &str) -> Result<f64, String> {
-    let share: f64 =
-        text.trim_end_matches('%').parse().map_err(|_| format!("{text:?} is not a percentage; for example 80"))?;
-    if (0.0..=100.0).contains(&share) { Ok(share) } else { Err("must be from 0 to 100".to_owned()) }
-}
-
 pub(crate) async fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
-    let planned =
-        files::sweep(&options.sweep).map_err(|error| format!("{error:#}")).and_then(|sweep| plan(&sweep, options));
-    let plan = match planned {
-        Ok(plan) => plan,
-        Err(reason) => {
-            eprintln!("wardlock-loadtest: {reason}");
-            return Ok(ExitCode::from(2));
-        }
-    };
-    print!("{}", plan.text());
-    let Some(chosen) = plan.chosen() else { return Ok(ExitCode::FAILURE) };
-    if !options.check {
-        return Ok(ExitCode::SUCCESS);
-    }
-    let checked = check::check(&options.local, &plan.fitted, &plan.demand, chosen).await?;
-    print!("{}", text::checked(&plan.demand, &checked));
-    Ok(ExitCode::from(u8::from(checked.measured < plan.demand.load)))
-}
-
-/// Returns the plan, or the reason why there is none.
-fn plan(sweep: &Sweep, options: &PlanArgs) -> Result<Plan, String> {
-    if options.local.delays.packet_loss.is_some() && !options.check {
-        return Err("the model does not cover --packet-loss: add --check to measure with it".to_owned());
-    }
-    let mut fitted = sweep::fit(sweep)?;
-    let (least, most) = fitted.ranges.reads;
-    if most - least < 1.0 && (options.reads - least).abs() > 1.0 {
-        return Err(format!(
-            "all cells were measured at {least} % reads: the separate costs of reads and writes are unknown, so there \
-             is no plan for {} %; sweep with --reads 0,80,100",
-            options.reads
-        ));
-    }
-    let demand = Demand {
-        load: options.load,
+    let Delays { round_trip, fsync, packet_loss } = options.local.delays;
+    ensure!(
+        packet_loss.is_none() || options.check,
+        "a plan does not cover --packet-loss: add --check to measure with it"
+    );
+    let question = Question {
+        p99_ms: options.p99.map(|p99| p99.as_secs_f64() * 1e3),
+        // A write can wait for the round trip and the fsync before it, and then for its own.
+        delay_ms: 2e3 * (round_trip.unwrap_or_default() + fsync.unwrap_or_default()).as_secs_f64(),
         reads: options.reads,
-        p99_ms: options.p99.as_secs_f64() * 1e3,
-        cores_per_node: options.cores_per_node,
-        nodes_max: options.nodes_max,
-        size: options.size,
-        memory_per_node: options.memory_per_node.map(|mb| f64::from(mb) * 1e6),
-        round_trip_ms: options.local.delays.round_trip.unwrap_or_default().as_secs_f64() * 1e3,
-        fsync_ms: options.local.delays.fsync.unwrap_or_default().as_secs_f64() * 1e3,
+        protocol: options.protocol,
     };
-    if demand.least_shards() as usize > SHARDS {
-        return Err(format!("the values need {} shards, and a cluster has at most {SHARDS}", demand.least_shards()));
-    }
-    let compared = against::table(&fitted.model, &options.against).map_err(|error| format!("{error:#}"))?;
-    let gateways = match (options.protocol, options.connections) {
-        (Protocol::Quic, None) => None,
-        (Protocol::Quic, Some(_)) => {
-            return Err("--connections sizes gateways: add --protocol http or socket".to_owned());
-        }
-        _ if options.check => return Err("--check measures nodes without gateways: leave out --protocol".to_owned()),
-        (protocol, count) => Some(Gateways::size(&sweep.gateways, &fitted, &demand, (protocol, count.unwrap_or(0)))?),
+    let measured = Measurement::read(&options.ramp, &question)?;
+    let PlanArgs { rate, reads, connections, size, nodes_max, zones, .. } = *options;
+    let shape = Shape { down: 1, zones, ..Shape::default() };
+    let demand = Demand {
+        rate,
+        wanted: Wanted { shape, cores: options.cores_per_node, connections, reads, size },
+        sessions: options.sessions.unwrap_or(measured.report.workload.sessions.max(connections.unwrap_or(0))),
+        memory: options.memory_per_node.map(|mb| u64::from(mb) * 1_000_000),
+        nodes_max,
     };
-    if let Some(gateways) = &gateways {
-        gateways.add_to(&mut fitted.model);
+    let plan = Plan::smallest(&measured, &demand)?;
+    print!("{}", plan.text(&measured, &demand));
+    if question.delay_ms > 0.0 {
+        println!(
+            "\nExtrapolated: only runs count that left {} ms of the objective to the further delays.",
+            question.delay_ms
+        );
     }
-    let candidates = choose::candidates(&fitted, &demand);
-    Ok(Plan { fitted, demand, candidates, gateways, compared })
+    for report in files::all(&options.against)?.iter().flat_map(|saved| &saved.reports) {
+        let shape = Shape {
+            nodes: report.env.nodes.clamp(1, 1_024),
+            shards: report.env.shards.clamp(1, 1_024),
+            ..Shape::default()
+        };
+        let Estimate { low, high, .. } = Estimate::of(&measured, &Wanted { shape, ..Wanted::default() });
+        println!(
+            "{shape}: {:.0} operations/s were reached, and {low:.0} to {high:.0} estimated",
+            report.throughput_ops_per_s
+        );
+    }
+    if plan.shortage.is_some() || !options.check {
+        return Ok(ExitCode::from(u8::from(plan.shortage.is_some())));
+    }
+    check(&options.local, &measured, &demand, &plan).await.or_else(|error| {
+        eprintln!("wardlock-loadtest: {error:#}");
+        Ok(ExitCode::FAILURE)
+    })
 }
 
-#[cfg(test)]
-mod tests;
+/// Starts the planned cluster with the measured delays and the further ones, and ramps up from the planned rate.
+async fn check(local: &Local, measured: &Measurement, demand: &Demand, plan: &Plan) -> anyhow::Result<ExitCode> {
+    ensure!(plan.routers == 0, "--check starts no routers: measure a plan that has them with `ramp --server`");
+    let (given, before) = (local.delays, measured.setup.delays);
+    let add = |a: Option<Duration>, b: Option<Duration>| a.into_iter().chain(b).reduce(Duration::saturating_add);
+    let delays = Delays {
+        round_trip: add(given.round_trip, before.round_trip),
+        fsync: add(given.fsync, before.fsync),
+        packet_loss: given.packet_loss.or(before.packet_loss),
+    };
+    let (wanted, workload) = (&demand.wanted, &measured.report.workload);
+    let mut load = RunArgs {
+        reads: Some(wanted.reads.unwrap_or(workload.reads)),
+        names: Some(workload.names.max(1)),
+        sessions: Some(demand.sessions.max(1)),
+        schedule: if workload.schedule == "poisson" { Schedule::Poisson } else { Schedule::Fixed },
+        values: wanted.size.values,
+        value_size: wanted.size.value_size,
+        warmup: STEP / 4,
+        duration: STEP,
+        ..RunArgs::defaults()?
+    };
+    load.target_args.protocol = measured.protocol;
+    load.target_args.connections =
+        Some(ConnectionCount::Shared(wanted.connections.unwrap_or(workload.connections).max(1)));
+    println!("\nchecking {} with one node killed", plan.shape);
+    let local = Local { delays, ..local.clone() };
+    let memory_mib = Some((plan.memory as f64 / MIB) as u32);
+    let trial = Trial::start(&local, plan.shape, plan.cores, memory_mib, &mut load.target_args).await?;
+    let search = Search { first: demand.rate, most: 1e7, precision: PRECISION };
+    let climb = Climb { load: &load, guard: &GuardArgs::default(), slo: &measured.slo, search, soak: Duration::ZERO };
+    let ramp = climb.run(Some(trial)).await?;
+    let ratio = ramp.found_ops_per_s.unwrap_or_default() / demand.rate;
+    let has_held = ratio >= 1.0 && ramp.stopped.is_none();
+    let verdict = if has_held { "the plan holds" } else { "FAILED" };
+    println!("{}{verdict}: the cluster carries {ratio:.2} times the planned rate", text::verdict(&ramp));
+    Ok(ExitCode::from(u8::from(!has_held)))
+}

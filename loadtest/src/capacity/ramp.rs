@@ -7,52 +7,63 @@
 //! # Promises
 //! 1. If a step fails while the generator was at its own limit, the output says so: the cluster can serve at least the
 //!    rate that was found.
-//! 2. A safety violation ends the ramp, because no rate is worth it.
-//! 3. A cluster that the ramp has started ends in any case.
+//! 2. A safety violation ends the ramp, because no rate is worth it. So does harm to the cluster, except for overload,
+//!    which ends only its step.
+//! 3. A ramp that ends early keeps its steps, and a cluster that it has started ends in any case.
 
 pub(crate) mod judge;
 pub(crate) mod search;
-pub(crate) mod slo;
-mod text;
+pub(crate) mod text;
 
-use std::{path::PathBuf, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
-use anyhow::bail;
+use anyhow::{anyhow, ensure};
 use clap::Args;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use self::{
     judge::{Verdict, judge},
     search::{Next, Search, Tried},
-    slo::Slo,
 };
+use super::{layout::Shape, trial::Trial};
 use crate::{
     args,
-    bench::{Bench, run},
-    cluster::{Cluster, Local, interrupt::interruptible},
-    report::{Report, page},
+    bench::{
+        guest::{GuardArgs, Guest, Measured, Stop},
+        run,
+        workload::ResolvedWorkload,
+    },
+    cluster::{Delays, Local},
+    monitor::{
+        harm::Harm,
+        usage::{Bottleneck, Part, Usage},
+    },
+    report::{Report, page, slo::Slo},
 };
 
 /// The version of the JSON format.
-const SCHEMA: u32 = 1;
+pub(crate) const SCHEMA: u32 = 1;
 /// The share of the highest rate that the soak uses.
-const SOAK_SHARE: f64 = 0.7;
+pub(super) const SOAK_SHARE: f64 = 0.7;
+/// The most clients that a step gets by itself.
+const CLIENTS_MAX: f64 = 100_000.0;
 /// The default rate of the first step.
 const FIRST: f64 = 1_000.0;
 
 const EXAMPLES: &str = "\
 Examples:
-  wardlock-loadtest ramp --cluster --nodes 3 --shards 16
-  wardlock-loadtest ramp --server http://127.0.0.1:7400 \\
-    --slo 'write.p99<15ms,errors<0.01%' --json ramp.json
+  wardlock-loadtest ramp --server https://a:7400,https://b:7400 --certs certs --protocol socket \\
+    --slo 'write.p99<15ms,errors<0.01%' --json ramp.json --html ramp.html
+  wardlock-loadtest ramp --cluster --shards 6 --node-down --round-trip 1ms --fsync 2ms
   wardlock-loadtest ramp --cluster --reads 0 --rate 5000 --duration 10s --soak 2m";
 
-/// Find the highest rate that meets an objective, then hold 70 % of it for a while.
+/// Find the highest rate that meets an objective, and what limits it.
 ///
 /// The rate doubles until a step fails, then the limit is found by bisection. A rate must fail twice to be given up.
-/// The output says if a step failed because the load generator was at its own limit.
+/// At the end, 70 % of the highest rate are held for a while. The failing steps slow down the cluster's other clients.
 ///
-/// Exit status: 0, or 1 if no rate meets the objective, the soak does not, or a guarantee was broken.
+/// Exit status: 0, or 1 if no rate meets the objective, the soak does not, the ramp was stopped, or a guarantee was
+/// broken.
 #[derive(Args, Clone, Debug)]
 #[group(id = "ramp")]
 #[command(
@@ -61,6 +72,8 @@ Examples:
     mut_arg("warmup", |arg| arg.alias("settle").default_value("1s").help("How long each rate runs before it is \
      measured")),
     mut_arg("rate", |arg| arg.help("First rate, in operations per second [default: 1000]")),
+    mut_arg("clients", |arg| arg.help("Number of clients, with one operation at a time each [default: 1000, and more \
+     when a rate needs them]")),
     mut_arg("closed_loop", |arg| arg.hide(true)),
 )]
 pub(crate) struct RampArgs {
@@ -87,11 +100,22 @@ pub(crate) struct RampArgs {
     /// Number of shards.
     #[arg(long, value_name = "COUNT", default_value_t = 16, requires = "cluster", help_heading = "Cluster", value_parser = clap::value_parser!(u32).range(1..=256))]
     shards: u32,
+    /// Number of failure domains. [default: none]
+    #[arg(long, value_name = "COUNT", requires = "cluster", help_heading = "Cluster", value_parser = clap::value_parser!(u32).range(1..=9))]
+    zones: Option<u32>,
+    /// Limit each node to these cores, or to a part of one. Needs root.
+    #[arg(long, value_name = "CORES", requires = "cluster", help_heading = "Cluster", value_parser = args::cores)]
+    cores_per_node: Option<f64>,
+    /// Kill one node first.
+    #[arg(long, requires = "cluster", help_heading = "Cluster")]
+    node_down: bool,
     #[command(flatten, next_help_heading = "Cluster")]
     local: Local,
 
     #[command(flatten)]
     load: run::RunArgs,
+    #[command(flatten)]
+    guard: GuardArgs,
 }
 
 /// Parses a percentage from 0.5 to 50 as a ratio.
@@ -105,193 +129,270 @@ fn precision(text: &str) -> Result<f64, String> {
 }
 
 /// The result of a ramp.
-#[derive(Debug, Serialize)]
-struct Ramp {
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Ramp {
     schema: u32,
     /// The objective.
-    slo: String,
+    pub(crate) slo: String,
     precision_percent: f64,
+    #[serde(default)]
+    pub(super) setup: Setup,
     /// The steps, in order.
-    steps: Vec<Step>,
+    pub(crate) steps: Vec<Step>,
     /// The highest rate that met the objective.
-    found_ops_per_s: Option<f64>,
+    pub(crate) found_ops_per_s: Option<f64>,
     /// The reason why the rate is not higher.
-    limit: Limit,
+    pub(super) limit: Limit,
+    /// What limited the lowest rate that failed.
+    pub(super) bottleneck: Option<Bottleneck>,
     /// The measurement at 70 % of the highest rate.
-    soak: Option<Step>,
+    pub(crate) soak: Option<Step>,
+    /// Why the ramp has ended early.
+    pub(super) stopped: Option<String>,
+}
+
+/// The cluster that was measured, as far as it is known.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Setup {
+    pub(super) shape: Option<Shape>,
+    pub(super) cores_per_node: Option<f64>,
+    /// The number of routers whose metrics were read.
+    pub(super) routers: u32,
+    /// The emulated delays.
+    pub(super) delays: Delays,
 }
 
 /// A measured rate.
-#[derive(Debug, Serialize)]
-struct Step {
-    rate_ops_per_s: f64,
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Step {
+    pub(crate) rate_ops_per_s: f64,
     #[serde(flatten)]
-    verdict: Verdict,
-    report: Report,
+    pub(super) verdict: Verdict,
+    #[serde(default)]
+    pub(super) usage: Usage,
+    pub(crate) report: Report,
 }
 
 /// The reason why a ramp ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Limit {
+pub(super) enum Limit {
     /// Higher rates do not meet the objective.
     Objective,
     /// This program cannot send faster.
     Generator,
     /// No higher rate was tried, because of `--max-rate`.
     Most,
+    /// The search did not end.
+    Stopped,
 }
 
 pub(crate) async fn command(options: &RampArgs) -> anyhow::Result<ExitCode> {
-    if options.load.closed_loop {
-        bail!("a ramp needs open loops: --closed-loop has no rate to raise");
-    }
-    let files = [&options.load.json, &options.load.html].into_iter().flatten();
-    files.map(PathBuf::as_path).try_for_each(run::writable)?;
+    ensure!(!options.load.closed_loop, "a ramp needs open loops: --closed-loop has no rate to raise");
+    ensure!(
+        options.cluster || options.local.delays == Delays::default(),
+        "--round-trip, --fsync and --packet-loss need --cluster: a running cluster has its own delays. `plan` can add \
+         them to what was measured"
+    );
+    [&options.load.json, &options.load.html].into_iter().flatten().try_for_each(|file| run::writable(file))?;
     let mut load = options.load.clone();
-    let mut cluster = None;
+    let RampArgs { nodes, shards, zones, node_down, cores_per_node, max_rate, precision, soak, .. } = *options;
+    let shape = Shape { nodes, down: node_down.into(), shards, zones: zones.unwrap_or(0) };
+    let mut trial = None;
     if options.cluster {
-        let started = Cluster::start(&options.local, options.nodes, options.shards).await?;
-        started.set_target(&mut load.target_args);
-        cluster = Some(started);
+        trial = Some(Trial::start(&options.local, shape, cores_per_node, None, &mut load.target_args).await?);
     }
-    let ramped = interruptible(ramp(options, &load, cluster.as_mut())).await;
-    if let Some(cluster) = cluster {
-        cluster.end().await;
-    }
-    let ramp = ramped?;
-    print!("{}", text::verdict(&ramp));
-    if let Some(file) = &options.load.json {
+    let search = Search { first: load.rate.unwrap_or(FIRST), most: max_rate, precision };
+    let mut ramp = Climb { load: &load, guard: &options.guard, slo: &options.slo, search, soak }.run(trial).await?;
+    ramp.setup.cores_per_node = cores_per_node.or(ramp.setup.cores_per_node);
+    ramp.setup.delays = options.local.delays;
+    if let Some(file) = &load.json {
         run::write(file, &serde_json::to_string(&ramp)?)?;
     }
-    if let Some(file) = &options.load.html {
-        let all = ramp.steps.iter().chain(&ramp.soak).map(|step| step.report.clone());
-        run::write(file, &page::html(&all.collect::<Vec<_>>()))?;
+    if let Some(file) = &load.html {
+        run::write(file, &page::ramp::html(&ramp))?;
     }
-    let good = ramp.found_ops_per_s.is_some() && ramp.soak.as_ref().is_none_or(|soak| soak.verdict.met);
-    Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    print!("{}", text::verdict(&ramp));
+    let has_held = ramp.soak.as_ref().is_none_or(|soak| soak.verdict.met);
+    Ok(ExitCode::from(u8::from(ramp.found_ops_per_s.is_none() || !has_held || ramp.stopped.is_some())))
 }
 
-async fn ramp(options: &RampArgs, load: &run::RunArgs, mut cluster: Option<&mut Cluster>) -> anyhow::Result<Ramp> {
-    let bench = Bench::connect(load).await?;
-    let workload = bench.workload().clone();
-    let search = Search { first: load.rate.unwrap_or(FIRST), most: options.max_rate, precision: options.precision };
-    let mut measure = async |rate: f64, duration| {
-        let report = bench.measure(Some(rate), workload.clients, workload.reads, duration).await?;
-        if let Some(failed) = cluster.as_mut().and_then(|cluster| cluster.failed_process()) {
-            bail!("{failed}");
-        }
-        if report.safety_violations > 0 {
-            bail!("at {rate:.0} operations/s guarantees were broken: {}", report.safety_examples.join("; "));
-        }
-        let step = Step { rate_ops_per_s: rate, verdict: judge(&options.slo, &report), report };
-        print!("{}", text::row(&step));
-        Ok(step)
-    };
-    print!("{}", text::head(&options.slo));
-    let mut steps: Vec<Step> = Vec::new();
-    let found = loop {
-        let tried: Vec<Tried> =
-            steps.iter().map(|step| Tried { rate: step.rate_ops_per_s, met: step.verdict.met }).collect();
-        match search.next(&tried) {
-            Next::Try(rate) => steps.push(measure(rate, workload.duration).await?),
-            Next::Done(found) => break found,
-        }
-    };
-    let soak = match found.filter(|_| !options.soak.is_zero()) {
-        Some(found) => {
-            println!("\nsoak at {:.0} % of the highest rate, {} s", SOAK_SHARE * 100.0, options.soak.as_secs_f64());
-            Some(measure(found * SOAK_SHARE, options.soak).await?)
-        }
-        None => None,
-    };
-    bench.close().await;
-    let limit = limit(&steps, found, options.max_rate);
-    let slo = options.slo.to_string();
-    Ok(Ramp {
-        schema: SCHEMA,
-        slo,
-        precision_percent: options.precision * 100.0,
-        steps,
-        found_ops_per_s: found,
-        limit,
-        soak,
-    })
+/// The settings of a ramp.
+pub(super) struct Climb<'a> {
+    pub(super) load: &'a run::RunArgs,
+    pub(super) guard: &'a GuardArgs,
+    pub(super) slo: &'a Slo,
+    pub(super) search: Search,
+    pub(super) soak: Duration,
 }
 
-/// Returns what kept the rate from being higher, by the lowest rate that failed.
-fn limit(steps: &[Step], found: Option<f64>, most: f64) -> Limit {
-    if found.is_some_and(|found| found >= most) {
-        return Limit::Most;
+impl Climb<'_> {
+    /// Runs the ramp, and then ends the trial cluster if there is one.
+    pub(super) async fn run(&self, mut trial: Option<Trial>) -> anyhow::Result<Ramp> {
+        let ramped = async {
+            let mut guest = Guest::connect(self.load, self.guard, true).await?;
+            let mut ramp = Ramp::new(self);
+            let stopped = self.climb(&mut guest, &mut trial, &mut ramp).await.err();
+            ramp.stopped = stopped.map(|error| format!("{error:#}"));
+            ramp.conclude(self);
+            let snapshot = guest.snapshot();
+            ramp.setup.shape = snapshot.shape;
+            ramp.setup.cores_per_node = snapshot.nodes().filter_map(|node| node.get("cpu_cores")).reduce(f64::min);
+            ramp.setup.routers = (snapshot.processes.len() - snapshot.nodes().count()) as u32;
+            if trial.is_none() {
+                guest.close(ramp.stopped.is_none()).await;
+            }
+            Ok(ramp)
+        };
+        let ramped = ramped.await;
+        if let Some(trial) = trial {
+            trial.end().await;
+        }
+        ramped
     }
-    let above = steps.iter().filter(|step| !step.verdict.met && found.is_none_or(|found| step.rate_ops_per_s > found));
-    let lowest = above.min_by(|one, other| one.rate_ops_per_s.total_cmp(&other.rate_ops_per_s));
-    match lowest.is_some_and(|step| step.verdict.generator.is_some()) {
-        true => Limit::Generator,
-        false => Limit::Objective,
+
+    async fn climb(&self, guest: &mut Guest, trial: &mut Option<Trial>, ramp: &mut Ramp) -> anyhow::Result<()> {
+        show(&text::head(self.slo));
+        let tried = |step: &Step| Tried { rate: step.rate_ops_per_s, met: step.verdict.met };
+        while let Next::Try(rate) = self.search.next(&Vec::from_iter(ramp.steps.iter().map(tried))) {
+            let (step, problem) = self.step(guest, trial, rate, self.load.duration).await?;
+            ramp.steps.push(step);
+            problem.map_or(Ok(()), Err)?;
+        }
+        ramp.limit = Limit::Objective;
+        let Some(found) = ramp.best().map(|step| step.rate_ops_per_s).filter(|_| !self.soak.is_zero()) else {
+            return Ok(());
+        };
+        show(&format!("\nsoak at {:.0} % of the highest rate, {} s\n", SOAK_SHARE * 100.0, self.soak.as_secs_f64()));
+        let (step, problem) = self.step(guest, trial, found * SOAK_SHARE, self.soak).await?;
+        ramp.soak = Some(step);
+        problem.map_or(Ok(()), Err)
+    }
+
+    /// Measures a rate. Also returns the reason to end the ramp, if there is one (promise 2).
+    async fn step(
+        &self,
+        guest: &mut Guest,
+        trial: &mut Option<Trial>,
+        rate: f64,
+        duration: Duration,
+    ) -> anyhow::Result<(Step, Option<anyhow::Error>)> {
+        // By Little's law, twice as many as are busy if every operation takes as long as the objective allows.
+        let needed = (2.0 * rate * self.objective_ms() / 1e3).min(CLIENTS_MAX) as u32;
+        let clients = self.load.clients.unwrap_or(guest.workload().clients.max(needed));
+        let workload = ResolvedWorkload { rate: Some(rate), clients, duration, ..guest.workload().clone() };
+        let Measured { report, usage, stop } = guest.measure(workload).await?;
+        let problem = match stop {
+            _ if report.safety_violations > 0 => {
+                Some(anyhow!("guarantees were broken: {}", report.safety_examples.join("; ")))
+            }
+            _ if report.was_denied() => {
+                Some(anyhow!("operations were denied: the role needs `write lock` on --prefix"))
+            }
+            None | Some(Stop::Harm(Harm::Overload(_))) => {
+                trial.as_mut().and_then(|trial| trial.cluster.failed_process()).map(anyhow::Error::msg)
+            }
+            Some(stop) => Some((&stop).into()),
+        };
+        let step = Step { rate_ops_per_s: rate, verdict: judge(self.slo, &report), usage, report };
+        show(&text::row(&step));
+        Ok((step, problem))
+    }
+
+    fn objective_ms(&self) -> f64 {
+        self.slo.latency().map_or(1_000.0, |(_, ms)| ms)
     }
 }
 
-/// Makes a report with this throughput and p99, for tests.
-#[cfg(test)]
-pub(crate) fn sample(throughput: f64, p99_ms: f64) -> crate::report::Report {
-    use crate::report::{Env, Figures, Generator, Latencies, Report, SCHEMA, Workload};
-    let seconds = 5.0;
-    let all = Figures {
-        count: (throughput * seconds) as u64,
-        mean: Some(p99_ms / 4.0),
-        p50: Some(p99_ms / 5.0),
-        p90: Some(p99_ms / 2.0),
-        p99: Some(p99_ms),
-        p999: Some(p99_ms * 2.0),
-        p9999: Some(p99_ms * 3.0),
-        max: Some(p99_ms * 4.0),
-    };
-    let latencies = Latencies { all, ..Latencies::default() };
-    Report {
-        schema: SCHEMA,
-        env: Env::default(),
-        workload: Workload::default(),
-        seconds,
-        throughput_ops_per_s: throughput,
-        offered_ops_per_s: Some(throughput),
-        latency_ms: latencies.clone(),
-        service_ms: latencies,
-        server_cpu_us_per_op: None,
-        server_cpu_cores: None,
-        server_threads: Vec::new(),
-        generator_cpu_us_per_op: None,
-        server_memory_bytes: None,
-        generator: Generator::default(),
-        errors: 0,
-        errors_by_kind: Default::default(),
-        contended: 0,
-        timed_out: 0,
-        lost_locks: 0,
-        safety_violations: 0,
-        safety_examples: Vec::new(),
-        series: Vec::new(),
-        histograms: Default::default(),
-        shards: Vec::new(),
+/// Prints progress. A closed terminal must not end the process before its cleanup.
+fn show(text: &str) {
+    let _ = std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes());
+}
+
+impl Ramp {
+    fn new(climb: &Climb<'_>) -> Ramp {
+        Ramp {
+            schema: SCHEMA,
+            slo: climb.slo.to_string(),
+            precision_percent: climb.search.precision * 100.0,
+            setup: Setup::default(),
+            steps: Vec::new(),
+            found_ops_per_s: None,
+            limit: Limit::Stopped,
+            bottleneck: None,
+            soak: None,
+            stopped: None,
+        }
+    }
+
+    /// The step with the highest rate that met the objective.
+    fn best(&self) -> Option<&Step> {
+        self.steps.iter().filter(|step| step.verdict.met).max_by(|a, b| a.rate_ops_per_s.total_cmp(&b.rate_ops_per_s))
+    }
+
+    /// The report that stands for the ramp: that of its highest rate, or its last one if no rate met the objective.
+    pub(crate) fn result(&self) -> Option<&Report> {
+        self.best().or(self.steps.last()).map(|step| &step.report)
+    }
+
+    /// Finds what kept the rate from being higher, by the last step at the lowest rate that failed.
+    fn conclude(&mut self, climb: &Climb<'_>) {
+        self.found_ops_per_s = self.best().map(|step| step.rate_ops_per_s);
+        if self.limit == Limit::Stopped {
+            return;
+        }
+        let above = self.steps.iter().rev().filter(|step| Some(step.rate_ops_per_s) > self.found_ops_per_s);
+        let Some(failed) = above.min_by(|a, b| a.rate_ops_per_s.total_cmp(&b.rate_ops_per_s)) else {
+            self.limit = Limit::Most;
+            return;
+        };
+        self.bottleneck = Some(match failed.verdict.generator.clone() {
+            Some(why) => {
+                self.limit = Limit::Generator;
+                Bottleneck { part: Part::Generator, why }
+            }
+            None => failed.usage.bottleneck(climb.objective_ms()),
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{bench::run::tests::options, report::fixture::sample};
 
-    fn step(rate: f64, met: bool, generator: bool) -> Step {
-        let generator = generator.then(|| "its core is full".to_owned());
-        Step { rate_ops_per_s: rate, verdict: Verdict { met, why: Vec::new(), generator }, report: sample(rate, 1.0) }
+    /// Each step has its rate, whether it met the objective, and whether the generator was at its limit.
+    fn concluded(steps: &[(f64, bool, bool)]) -> Ramp {
+        let search = Search { first: FIRST, most: 1e6, precision: 0.05 };
+        let slo = &"p99<10ms".parse().unwrap();
+        let climb = Climb { load: &options(&[]), guard: &GuardArgs::default(), slo, search, soak: Duration::ZERO };
+        let step = |&(rate, met, is_limited): &(f64, bool, bool)| Step {
+            rate_ops_per_s: rate,
+            verdict: Verdict { met, why: Vec::new(), generator: is_limited.then(|| "its core is full".to_owned()) },
+            usage: Usage { fsync_ms: Some((5.0, "node 2".to_owned())), ..Usage::default() },
+            report: sample(rate, 1.0),
+        };
+        let mut ramp = Ramp { steps: steps.iter().map(step).collect(), limit: Limit::Objective, ..Ramp::new(&climb) };
+        ramp.conclude(&climb);
+        ramp
     }
 
     #[test]
     fn the_lowest_failure_decides_what_limited_the_rate() {
-        let steps = [step(1_000.0, true, false), step(4_000.0, false, false), step(2_000.0, false, true)];
-        assert_eq!(limit(&steps, Some(1_000.0), 1e6), Limit::Generator);
-        let steps = [step(1_000.0, true, true), step(4_000.0, false, true), step(2_000.0, false, false)];
-        assert_eq!(limit(&steps, Some(1_000.0), 1e6), Limit::Objective);
-        assert_eq!(limit(&steps[..1], Some(1_000.0), 1_000.0), Limit::Most);
+        for (steps, said) in [
+            (
+                &[(1e3, true, false), (4e3, false, false), (2e3, false, true)][..],
+                ["at least 1000", "the load generator"],
+            ),
+            (&[(1e3, true, true), (4e3, false, true), (2e3, false, false)], ["\n1000 operations/s meet", "a disk"]),
+            (&[(1e3, true, false)], ["at least 1000", "no more was tried"]),
+            (&[(1e3, false, false)], ["even 1000 operations/s do not", "a disk"]),
+        ] {
+            let ramp = concluded(steps);
+            let (text, page) = (text::verdict(&ramp), page::ramp::html(&ramp));
+            assert!(said.iter().all(|part| text.contains(part) && page.contains(part.trim())), "{text}");
+            assert!(page.contains("objective: 10.0 ms"));
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `sweep`: measures the same load on clusters of many sizes, for the model that `plan` fits.
+//! `sweep`: measures the same load on clusters of many sizes.
 //!
 //! Each number of nodes and shards gets a new cluster, which is measured with every number of clients and every share
 //! of reads. If a combination is measured several times, the run with the median throughput counts. A short
@@ -46,8 +46,7 @@ Examples:
 /// Measure a load for all combinations of shards, nodes, clients and shares of reads.
 ///
 /// Starts a new cluster on this machine for each number of nodes and shards. Runs a closed loop unless a rate is
-/// given. Between the measurements a reference load shows how the speed of the machine drifts. `plan` reads the
-/// resulting file.
+/// given. Between the measurements a reference load shows how the speed of the machine drifts.
 ///
 /// Exit status: 0, or 1 if a measurement failed or a guarantee was broken.
 #[derive(Args, Clone, Debug)]
@@ -59,6 +58,7 @@ Examples:
     mut_arg("reads", |arg| arg.long("each-reads").hide(true)),
     mut_arg("target", |arg| arg.hide(true)),
     mut_arg("certs", |arg| arg.hide(true)),
+    mut_arg("token_file", |arg| arg.hide(true)),
     mut_arg("server_pid", |arg| arg.hide(true)),
     mut_arg("closed_loop", |arg| arg.hide(true)),
     mut_arg("rate", |arg| arg.help("Operations per second, answered or not [default: a closed loop]")),
@@ -80,7 +80,7 @@ pub(crate) struct SweepArgs {
     /// Number of measurements of each combination. The run with the median throughput counts.
     #[arg(long, value_name = "COUNT", default_value_t = 1, help_heading = "Sweep", value_parser = clap::value_parser!(u32).range(1..=99))]
     repeat: u32,
-    /// Also measure a gateway, so that `plan` can size gateways: over HTTP with a connection for each client, and over
+    /// Also measure a gateway: over HTTP with a connection for each client, and over
     /// sockets.
     #[arg(long, help_heading = "Sweep")]
     gateways: bool,
@@ -161,10 +161,7 @@ pub(crate) async fn command(options: &SweepArgs) -> anyhow::Result<ExitCode> {
         let reports: Vec<Report> = sweep.file.cells.iter().map(|cell| cell.report.clone()).collect();
         run::write(html, &page::html(&reports))?;
     }
-    let (cells, file) = (sweep.file.cells.len(), path.display());
-    println!(
-        "\n{cells} combinations in {file}; `wardlock-loadtest plan --sweep {file}` computes the size of a cluster"
-    );
+    println!("\n{} combinations in {}", sweep.file.cells.len(), path.display());
     Ok(ExitCode::SUCCESS)
 }
 

@@ -103,7 +103,7 @@ mod tests {
         let path = dir.path().join("sweep.json");
         let mut sweep = Sweep::new();
         for shards in [4, 16] {
-            let report = crate::capacity::ramp::sample(1_000.0 * f64::from(shards), 5.0);
+            let report = crate::report::fixture::sample(1_000.0 * f64::from(shards), 5.0);
             sweep.cells.push(Cell { nodes: 3, shards, clients: 64, reads: 80.0, report, reference_us: None });
             sweep.write(&path).unwrap();
         }

@@ -8,7 +8,7 @@ use super::{isolated::quoted, net::LinkConditions};
 use crate::args;
 
 /// The emulated delays that the user asks for.
-#[derive(clap::Args, Clone, Copy, Debug, Default, PartialEq)]
+#[derive(clap::Args, Clone, Copy, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Delays {
     /// Round trip between any two nodes, and between a node and the Rust client. [default: loopback's]
     #[arg(long, value_name = "DURATION", value_parser = delay)]

@@ -44,6 +44,8 @@ pub(crate) struct Setup {
     pub(crate) shards: u32,
     /// The number of further nodes that may run at the same time.
     pub(crate) spares: u32,
+    /// The number of failure domains, to which the nodes belong in turn; 0 for none.
+    pub(crate) zones: u32,
     /// An earlier release of the program, with which the nodes start.
     pub(crate) old: Option<PathBuf>,
     /// The nice value of the nodes, relative to this program.
@@ -68,6 +70,7 @@ pub(super) struct Layout {
     prefix: String,
     gateways: bool,
     shards: u32,
+    zones: u32,
     listen: BTreeMap<u32, SocketAddr>,
     pub(super) public: BTreeMap<u32, SocketAddr>,
     /// The operator's client.
@@ -105,6 +108,9 @@ impl Layout {
             self.shards,
             path("certs"),
         );
+        if let Some(zone) = (id - 1).checked_rem(self.zones) {
+            let _ = writeln!(text, "domain = \"zone-{zone}\"");
+        }
         if self.gateways {
             let [http, redis, etcd] = gateway(self.listen[&id]);
             let _ = writeln!(text, "listen_http = \"{http}\"\nredis_listen = \"{redis}\"\netcd_listen = \"{etcd}\"");
@@ -168,6 +174,7 @@ impl Cluster {
             prefix,
             gateways,
             shards,
+            zones: setup.zones,
             listen,
             public,
             operator: None,
@@ -307,6 +314,7 @@ mod tests {
             prefix: String::new(),
             gateways: false,
             shards: 8,
+            zones: 0,
             listen: [(1, at(8)), (2, at(9)), (3, at(10))].into(),
             public: [(1, at(71)), (2, at(72)), (3, at(73))].into(),
             operator: None,

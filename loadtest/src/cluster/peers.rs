@@ -56,7 +56,7 @@ pub(crate) struct PeersArgs {
 enum Verb {
     /// Start the systems, and return when they answer.
     ///
-    /// ZooKeeper comes from Debian's package, and `etcd` and `redis-server` from PATH. `loadtest/go/build` makes a current
+    /// ZooKeeper comes from Debian's package, and `etcd` and `redis-server` from PATH. `loadtest/benchmarks/go/build` makes a current
     /// etcd.
     Up {
         /// Systems to start.

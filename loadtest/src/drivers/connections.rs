@@ -11,7 +11,7 @@
 
 use std::{
     collections::VecDeque,
-    io::{self, ErrorKind},
+    io::ErrorKind,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -19,14 +19,17 @@ use std::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
     sync::Semaphore,
 };
+use tokio_util::either::Either;
 
-use super::Failure;
+use super::{
+    Failure,
+    server::{Server, Stream},
+};
 
 /// The largest answer, in bytes.
-const BYTES: usize = 1 << 20;
+const BYTES: usize = 3 << 20;
 /// The least free space for each read.
 const READ_BYTES: usize = 1 << 10;
 /// The number of connections that are opened at once. It is below the listen backlog of Redis, 511.
@@ -34,7 +37,7 @@ pub(super) const OPENING: usize = 256;
 
 /// The connections to some servers.
 pub(crate) struct Connections {
-    servers: Vec<String>,
+    servers: Vec<Server>,
     count: u32,
     /// One permit for each free slot.
     permits: Semaphore,
@@ -53,7 +56,7 @@ pub(super) struct Parsed<T> {
 struct Slot {
     /// The index of its server.
     server: usize,
-    stream: Option<TcpStream>,
+    stream: Option<Stream>,
     /// The request, then its answer.
     buffer: Vec<u8>,
 }
@@ -68,8 +71,8 @@ impl Drop for Taken<'_> {
 }
 
 impl Connections {
-    /// Opens `count` connections in all to `servers`, each `host:port`, when they are needed.
-    pub(super) fn new(servers: Vec<String>, count: u32) -> Connections {
+    /// Opens `count` connections in all to `servers`, when they are needed.
+    pub(crate) fn new(servers: Vec<Server>, count: u32) -> Connections {
         let slots = (0..servers.len()).cycle().take(count as usize).map(|server| Slot { server, ..Slot::default() });
         Connections { free: Mutex::new(slots.collect()), servers, count, permits: Semaphore::new(count as usize) }
     }
@@ -88,28 +91,29 @@ impl Connections {
 
     /// Waits for a free connection, sends a request, and returns its answer.
     ///
-    /// `write` gets the server's address and appends the request. `parse` gets all bytes that have arrived and whether
+    /// `write` gets the server and appends the request. `parse` gets all bytes that have arrived and whether
     /// the server has closed the connection, and returns `None` while the answer is incomplete.
     pub(super) async fn exchange<T>(
         &self,
         timeout: Duration,
-        write: impl FnOnce(&str, &mut Vec<u8>),
+        write: impl FnOnce(&Server, &mut Vec<u8>),
         parse: impl Fn(&[u8], bool) -> Result<Option<Parsed<T>>, Failure>,
     ) -> Result<T, Failure> {
         let exchange = async {
             let _permit = self.permits.acquire().await.map_err(|_| Failure::new("closing"))?;
             let mut taken = Taken(self, self.free().pop_front().expect("each permit has a slot"));
             let Slot { server, stream: kept, buffer } = &mut taken.1;
-            let server = self.servers[*server].as_str();
+            let server = &self.servers[*server];
             let mut stream = match kept.take().filter(is_silent) {
                 Some(stream) => stream,
                 // This is rare and needs much space, which every request would otherwise reserve.
-                None => Box::pin(connect(server)).await.map_err(|error| Failure(error.kind().to_string()))?,
+                None => Box::pin(server.connect()).await?,
             };
             let lost = |_| Failure::new("connection lost");
             buffer.clear();
             write(server, buffer);
             stream.write_all(buffer).await.map_err(lost)?;
+            stream.flush().await.map_err(lost)?;
             buffer.clear();
             loop {
                 buffer.reserve(READ_BYTES);
@@ -134,15 +138,12 @@ impl Connections {
 }
 
 /// Whether a free connection is still open. The check needs no system call unless something has arrived.
-fn is_silent(stream: &TcpStream) -> bool {
-    stream.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
-}
-
-pub(crate) async fn connect(server: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(server).await?;
-    // Requests are small and complete, so waiting for more data would only delay them.
-    stream.set_nodelay(true)?;
-    Ok(stream)
+fn is_silent(stream: &Stream) -> bool {
+    let tcp = match stream {
+        Either::Left(tcp) => tcp,
+        Either::Right(tls) => tls.get_ref().0,
+    };
+    tcp.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
 #[cfg(test)]
@@ -156,7 +157,7 @@ mod tests {
     use crate::drivers::TIMEOUT;
 
     /// Starts a server that answers each `?` with one byte: `first` plus the number of the connection.
-    async fn server(first: u8) -> String {
+    async fn server(first: u8) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         tokio::spawn(async move {
@@ -171,7 +172,7 @@ mod tests {
                 });
             }
         });
-        address
+        Server::plain(&address)
     }
 
     async fn send(connections: &Connections, byte: u8, timeout: Duration) -> Result<u8, Failure> {

@@ -9,7 +9,7 @@ pub(crate) mod socket;
 
 use std::{fmt, io::Write, time::Duration};
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, ensure};
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
@@ -19,7 +19,8 @@ use self::socket::Sockets;
 use super::{
     AcquireOptions, Acquired, Failure, Grant, Population, Protocol, TIMEOUT, TargetArgs, TargetInfo,
     connections::{Connections, Parsed},
-    keys::{NAME_BYTES, held, name_of},
+    keys::{Keys, NAME_BYTES},
+    server::Server,
     session_table::{Request, SessionTable},
 };
 use crate::proc;
@@ -35,7 +36,8 @@ const NO_FORECAST: &str = "?forecast=false";
 pub(crate) struct Http {
     channel: Channel,
     sessions: SessionTable,
-    gateways: Vec<String>,
+    keys: Keys,
+    gateways: Vec<Server>,
     cluster: Cluster,
     /// [`NO_FORECAST`], or empty if a gateway refuses it.
     read_query: &'static str,
@@ -73,17 +75,20 @@ struct Node {
 
 impl Http {
     /// Opens all connections to the gateways in `args`.
-    pub(crate) async fn connect(args: &TargetArgs, population: Population) -> anyhow::Result<Http> {
-        let gateways = gateways(&args.target)?;
+    pub(crate) async fn connect(args: &TargetArgs, population: Population, keys: Keys) -> anyhow::Result<Http> {
+        let gateways = args.servers(&args.target).context("--protocol http and socket need a gateway")?;
+        let has_token = |gateway: &Server| gateway.authorization.is_some();
+        ensure!(args.token_file.is_none() || gateways.iter().all(has_token), "--token-file needs https://");
         let cluster = describe(&gateways[0]).await?;
         for other in &gateways[1..] {
             ensure!(
                 describe(other).await? == cluster,
-                "{} and {other} are gateways of different clusters",
-                gateways[0]
+                "{} and {} are gateways of different clusters",
+                gateways[0].url(),
+                other.url()
             );
         }
-        let read = statuses(&gateways, &lock(0, NO_FORECAST)).await?;
+        let read = statuses(&gateways, &lock(&keys, 0, NO_FORECAST)).await?;
         let read_query = if read.iter().any(|status| matches!(status.as_u16(), 400 | 422)) { "" } else { NO_FORECAST };
         // `seq` came with the socket, in 0.2.0.
         let has_seq = !statuses(&gateways, "/api/v1/socket").await?.contains(&StatusCode::NOT_FOUND);
@@ -95,7 +100,8 @@ impl Http {
             false => open_connections(&gateways, count).await.map(Channel::Requests),
         };
         let channel = channel.map_err(|why| anyhow!("cannot open {count} connections to {}: {why}", args.target))?;
-        Ok(Http { channel, sessions: SessionTable::new(population.sessions), gateways, cluster, read_query, has_seq })
+        let sessions = SessionTable::new(population.sessions);
+        Ok(Http { channel, sessions, keys, gateways, cluster, read_query, has_seq })
     }
 
     pub(crate) async fn open(&self, session: u32, ttl: Duration) -> Result<(), Failure> {
@@ -126,7 +132,7 @@ impl Http {
         let lease = options.lease.map(|lease| format!(r#","timeout":{}"#, lease.as_secs_f64())).unwrap_or_default();
         let body = self.body(&request, format_args!(r#""sessionId":"{id}","mode":"{mode}","wait":{wait}{lease}"#));
         let timeout = TIMEOUT.saturating_add(options.wait);
-        let path = lock(name, "/acquire");
+        let path = lock(&self.keys, name, "/acquire");
         let answered = self.call(session, Method::POST, &path, &body, timeout).await;
         // A gateway does not cancel a request with a `seq` by itself. If this fails too, the lock ends with its session.
         if self.has_seq && !matches!(answered, Ok((status, _)) if status != StatusCode::GATEWAY_TIMEOUT) {
@@ -146,19 +152,20 @@ impl Http {
     }
 
     pub(crate) async fn renew(&self, session: u32, name: u64, grant: Grant, lease: Duration) -> Result<bool, Failure> {
-        let (request, lock_id) = (self.sessions.begin(session)?, held(name, grant).1);
+        let (request, lock_id) = (self.sessions.begin(session)?, self.keys.held(name, grant).1);
         let body = self.body(&request, format_args!(r#""lockId":"{lock_id}","timeout":{}"#, lease.as_secs_f64()));
-        self.still_exists(session, &lock(name, "/renew"), &body).await
+        self.still_exists(session, &lock(&self.keys, name, "/renew"), &body).await
     }
 
     pub(crate) async fn release(&self, session: u32, name: u64, grant: Grant) -> Result<bool, Failure> {
         let request = self.sessions.begin(session)?;
-        let body = self.body(&request, format_args!(r#""lockId":"{}""#, held(name, grant).1));
-        self.still_exists(session, &lock(name, "/release"), &body).await
+        let body = self.body(&request, format_args!(r#""lockId":"{}""#, self.keys.held(name, grant).1));
+        self.still_exists(session, &lock(&self.keys, name, "/release"), &body).await
     }
 
     pub(crate) async fn read(&self, session: u32, name: u64) -> Result<Option<u64>, Failure> {
-        let (status, answer) = self.call(session, Method::GET, &lock(name, self.read_query), "", TIMEOUT).await?;
+        let (status, answer) =
+            self.call(session, Method::GET, &lock(&self.keys, name, self.read_query), "", TIMEOUT).await?;
         match (status, answer.code.as_deref()) {
             (StatusCode::OK, _) => Ok(answer.fencing_token),
             (StatusCode::NOT_FOUND, Some("lock-free")) => Ok(None),
@@ -174,10 +181,18 @@ impl Http {
     /// Returns the processes of the nodes and of the gateways.
     pub(crate) fn server_pids(&self) -> Vec<u32> {
         let mut pids = proc::listeners(proc::Transport::Udp, self.cluster.nodes.iter().map(|node| node.quic.as_str()));
-        pids.extend(proc::listeners(proc::Transport::Tcp, self.gateways.iter().map(String::as_str)));
+        pids.extend(proc::listeners(proc::Transport::Tcp, self.gateways.iter().map(|it| it.address.as_str())));
         pids.sort_unstable();
         pids.dedup();
         pids
+    }
+
+    /// The number of calls that can be in flight.
+    pub(crate) fn concurrency(&self) -> u32 {
+        match &self.channel {
+            Channel::Requests(connections) => connections.count(),
+            Channel::Sockets(_) => u32::MAX,
+        }
     }
 
     pub(crate) fn about(&self) -> TargetInfo {
@@ -233,42 +248,35 @@ impl Http {
     }
 }
 
-/// Parses `http://HOST:PORT,…`. Only the first address needs the scheme.
-fn gateways(target: &str) -> anyhow::Result<Vec<String>> {
-    let addresses = target.split(',').map(|url| url.trim().trim_start_matches("http://").trim_end_matches('/'));
-    let addresses: Vec<String> = addresses.map(str::to_owned).collect();
-    let is_complete =
-        |address: &String| !address.contains('/') && wardlock_client::internal::split_host_port(address).is_ok();
-    ensure!(
-        target.starts_with("http://") && addresses.iter().all(is_complete),
-        "{target:?} is no gateway's address: --protocol http and socket need http://HOST:PORT, with a comma between \
-         several"
-    );
-    Ok(addresses)
-}
-
 /// Asks a gateway for its cluster.
-async fn describe(gateway: &str) -> anyhow::Result<Cluster> {
-    let unreachable =
-        |why: String| anyhow!("cannot reach http://{gateway}: {why} (is it running? `wardlock dev` starts a cluster)");
-    let connection = Connections::new(vec![gateway.to_owned()], 1);
+async fn describe(gateway: &Server) -> anyhow::Result<Cluster> {
+    let unreachable = |why: String| {
+        let advice = "beyond loopback a gateway needs https://, and `wardlock dev` starts a cluster";
+        anyhow!("cannot reach {}: {why} (is it running? {advice})", gateway.url())
+    };
+    let connection = Connections::new(vec![gateway.clone()], 1);
     let sent = send(&connection, Method::GET, "/api/v1/cluster", "", TIMEOUT, |body| serde_json::from_slice(body));
     let (status, cluster) = sent.await.map_err(|failure| unreachable(failure.0))?;
+    ensure!(
+        status != StatusCode::UNAUTHORIZED,
+        "{} answers {status}: it needs a valid client certificate (--certs) or bearer token (--token-file)",
+        gateway.url()
+    );
     cluster.map_err(|_| unreachable(format!("it answers {status}, and no cluster")))
 }
 
 /// The status with which each gateway answers a `GET`.
-async fn statuses(gateways: &[String], path: &str) -> anyhow::Result<Vec<StatusCode>> {
+async fn statuses(gateways: &[Server], path: &str) -> anyhow::Result<Vec<StatusCode>> {
     let mut statuses = Vec::new();
     for gateway in gateways {
         let connection = Connections::new(vec![gateway.clone()], 1);
         let sent = send(&connection, Method::GET, path, "", TIMEOUT, |_| ()).await;
-        statuses.push(sent.map_err(|why| anyhow!("cannot reach http://{gateway}: {why}"))?.0);
+        statuses.push(sent.map_err(|why| anyhow!("cannot reach {}: {why}", gateway.url()))?.0);
     }
     Ok(statuses)
 }
 
-pub(crate) async fn open_connections(gateways: &[String], count: u32) -> Result<Connections, Failure> {
+pub(crate) async fn open_connections(gateways: &[Server], count: u32) -> Result<Connections, Failure> {
     let connections = Connections::new(gateways.to_vec(), count);
     // A gateway soon closes a connection without a first request.
     let probe = || async { send(&connections, Method::GET, "/api/v1/livez", "", TIMEOUT, |_| ()).await.map(drop) };
@@ -285,9 +293,10 @@ pub(crate) async fn send<T>(
     timeout: Duration,
     decode: fn(&[u8]) -> T,
 ) -> Result<(StatusCode, T), Failure> {
-    let write = |host: &str, buffer: &mut Vec<u8>| {
-        let length = body.len();
-        write!(buffer, "{method} {path} HTTP/1.1\r\nhost: {host}\r\ncontent-length: {length}\r\n\r\n{body}")
+    let write = |server: &Server, buffer: &mut Vec<u8>| {
+        write!(buffer, "{method} {path} HTTP/1.1\r\nhost: {}\r\n", server.address)
+            .and_then(|()| server.authorization.iter().try_for_each(|it| write!(buffer, "authorization: {it}\r\n")))
+            .and_then(|()| write!(buffer, "content-length: {}\r\n\r\n{body}", body.len()))
             .expect("a write to memory succeeds");
     };
     let parse = |bytes: &[u8], closed: bool| {
@@ -298,10 +307,10 @@ pub(crate) async fn send<T>(
 }
 
 /// Returns the path of a call for a lock.
-fn lock(name: u64, verb: &str) -> String {
+fn lock(keys: &Keys, name: u64, verb: &str) -> String {
     const LOCKS: &str = "/api/v1/locks/";
     let mut text = [0; NAME_BYTES];
-    [LOCKS, name_of(name, &mut text), verb].concat()
+    [LOCKS, keys.name(name, &mut text), verb].concat()
 }
 
 /// Converts an unexpected refusal. Its code is stable.

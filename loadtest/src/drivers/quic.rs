@@ -19,7 +19,7 @@ use wardlock_wire::KeptAlive;
 
 use super::{
     AcquireOptions, Acquired, Failure, Grant, Population, TIMEOUT, TargetArgs, TargetInfo,
-    keys::{NAME_BYTES, held, key, name_of},
+    keys::{Keys, NAME_BYTES},
     session_table::SessionTable,
 };
 use crate::proc;
@@ -31,6 +31,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Quic {
     clients: Vec<Client>,
     sessions: SessionTable,
+    keys: Keys,
     shards: Mutex<Shards>,
 }
 
@@ -44,12 +45,12 @@ struct Shards {
 
 impl Quic {
     /// Connects to the nodes in `args`, or to those of its gateway.
-    pub(crate) async fn connect(args: &TargetArgs, population: Population) -> anyhow::Result<Quic> {
+    pub(crate) async fn connect(args: &TargetArgs, population: Population, keys: Keys) -> anyhow::Result<Quic> {
         let mut clients = Vec::new();
         for _ in 0..args.connections_or(population.clients, 1) {
             clients.push(args.client().await?);
         }
-        let target = Quic { clients, sessions: SessionTable::new(population.sessions), shards: Mutex::default() };
+        let target = Quic { clients, sessions: SessionTable::new(population.sessions), keys, shards: Mutex::default() };
         target.learn_leaders().await;
         Ok(target)
     }
@@ -86,7 +87,7 @@ impl Quic {
             mode: if options.shared { Mode::Shared } else { Mode::Exclusive },
             lease: options.lease.map(millis),
             wait: millis(options.wait),
-            ..Acquire::new(request.session, request.id(), key(name))
+            ..Acquire::new(request.session, request.id(), self.keys.key(name))
         };
         match client.shards().write(Command::Acquire(acquire()), TIMEOUT.saturating_add(options.wait)).await {
             Ok(Outcome::Granted(grant)) => {
@@ -112,7 +113,7 @@ impl Quic {
 
     pub(crate) async fn renew(&self, session: u32, name: u64, grant: Grant, lease: Duration) -> Result<bool, Failure> {
         let request = self.sessions.begin(session)?;
-        let (key, lock_id) = held(name, grant);
+        let (key, lock_id) = self.keys.held(name, grant);
         let command = Command::Renew { request: request.id(), key, lock_id, lease: Some(millis(lease)) };
         match self.of_session(session).shards().write(command, TIMEOUT).await.map_err(failure)? {
             Outcome::Renewed(_) => Ok(true),
@@ -122,7 +123,7 @@ impl Quic {
 
     pub(crate) async fn release(&self, session: u32, name: u64, grant: Grant) -> Result<bool, Failure> {
         let request = self.sessions.begin(session)?;
-        let (key, lock_id) = held(name, grant);
+        let (key, lock_id) = self.keys.held(name, grant);
         let command = Command::Release { request: request.id(), key, lock_id };
         match self.of_session(session).shards().write(command, TIMEOUT).await.map_err(failure)? {
             Outcome::Released => Ok(true),
@@ -134,7 +135,7 @@ impl Quic {
         match self
             .of_session(session)
             .shards()
-            .read(Query::Object { key: key(name) }, TIMEOUT)
+            .read(Query::Object { key: self.keys.key(name) }, TIMEOUT)
             .await
             .map_err(failure)?
         {
@@ -146,7 +147,7 @@ impl Quic {
     pub(crate) fn shard_of(&self, name: u64) -> Option<(u32, Option<u32>)> {
         let mut text = [0; NAME_BYTES];
         let shards = self.shards.lock().unwrap_or_else(PoisonError::into_inner);
-        let shard = shards.routes.owner(hash_name(&shards.map.hash_key, name_of(name, &mut text)))?.0;
+        let shard = shards.routes.owner(hash_name(&shards.map.hash_key, self.keys.name(name, &mut text)))?.0;
         Some((shard, shards.leaders.get(&shard).copied()))
     }
 
@@ -221,6 +222,9 @@ pub(crate) fn failure(error: Error) -> Failure {
         Error::Overloaded => Failure::new("overloaded"),
         Error::NotAllowed(_) => Failure::new("not allowed"),
         Error::Malformed(_) => Failure::new("malformed"),
+        // These have the codes of HTTP, because their texts differ from call to call.
+        Error::Denied(_) => Failure::new(Failure::DENIED),
+        Error::OverQuota(_) => Failure::new(Failure::OVER_QUOTA),
         other => Failure(other.to_string()),
     }
 }

@@ -35,6 +35,7 @@ use self::connection::Connection;
 use super::{
     AcquireOptions, Acquired, ConnectionCount, Failure, Grant, PREFIX, Population, TIMEOUT, TargetArgs, TargetInfo,
     connections::Connections,
+    server::Server,
     slots::{Slots, addresses},
 };
 use crate::proc;
@@ -255,7 +256,7 @@ async fn pipelined(address: &str, count: u32) -> anyhow::Result<Vec<Connection>>
 }
 
 async fn per_client(address: &str, count: u32) -> anyhow::Result<Vec<Connection>> {
-    let (connections, ping) = (Connections::new(vec![address.to_owned()], count), redis::cmd("PING"));
+    let (connections, ping) = (Connections::new(vec![Server::plain(address)], count), redis::cmd("PING"));
     let ping = || async {
         // Beyond `maxclients`, Redis sends an error and closes the connection.
         let reply = connection::send(&connections, &ping).await?;

@@ -1,7 +1,8 @@
 //! `compare`: shows two measurements side by side, and fails if the second is worse than allowed.
 //!
-//! Each side is one report, or several of the same run. For several, each figure is compared by its median, and the
-//! spread is printed: a change within A's own spread is noise until it is measured again.
+//! Each side has one or more rounds. Reports of the same time are [merged](super::merge) into one round, and a ramp counts
+//! with its highest rate. Of several rounds the median counts, but the worst for errors, and the spread is printed: a
+//! change within A's own spread is noise until it is measured again.
 //!
 //! # Promises
 //! 1. The exit status is 0 if no condition holds, 1 if one does, and 2 if that is undecided: a file or a condition
@@ -10,14 +11,17 @@
 //! 3. Safety violations and a limited generator on either side are named before the conditions.
 
 mod condition;
-mod metric;
 
 use std::{fmt::Write, path::PathBuf, process::ExitCode};
 
 use condition::Condition;
-use metric::{Metric, SHOWN, Unit};
 
-use crate::report::{Report, files};
+use crate::report::{
+    Report,
+    files::{self, Saved},
+    merge::{is_concurrent, merge},
+    metric::{Metric, Rank, SHOWN, Unit},
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -30,7 +34,8 @@ Exit status: 0, 1 if a condition holds, or 2 if a file or a condition cannot be 
 
 /// Compare two measurements, and fail if the second is worse than allowed.
 ///
-/// A and B are files from `run --json`. Several files of one side, separated by commas, are compared by their medians.
+/// A and B are files from `run --json` or `ramp --json`, with commas between several. Runs at the same time are merged.
+/// Of runs at different times the median counts, but the worst for errors and lost locks.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct CompareArgs {
@@ -47,10 +52,7 @@ pub(crate) struct CompareArgs {
 }
 
 pub(crate) fn command(options: &CompareArgs) -> anyhow::Result<ExitCode> {
-    let read = |paths: &[PathBuf]| -> anyhow::Result<Vec<Report>> {
-        let reports: anyhow::Result<Vec<Vec<Report>>> = paths.iter().map(|path| files::reports(path)).collect();
-        Ok(reports?.into_iter().flatten().collect())
-    };
+    let read = |paths: &[PathBuf]| files::all(paths).map(rounds);
     let (a, b) = match read(&options.a).and_then(|a| Ok((a, read(&options.b)?))) {
         Ok(sides) => sides,
         Err(error) => {
@@ -61,6 +63,21 @@ pub(crate) fn command(options: &CompareArgs) -> anyhow::Result<ExitCode> {
     let (text, verdict) = compare(&a, &b, &options.fail_if);
     print!("{text}");
     Ok(ExitCode::from(verdict as u8))
+}
+
+/// Returns a report for each round of one side.
+fn rounds(files: Vec<Saved>) -> Vec<Report> {
+    let mut rounds: Vec<Vec<Report>> = Vec::new();
+    let counted = |saved: Saved| saved.ramp.map_or(saved.reports, |ramp| Vec::from_iter(ramp.result().cloned()));
+    for report in files.into_iter().flat_map(counted) {
+        // Reports before 0.5.0 have neither an id nor an exact time.
+        let is_beside = |other: &Report| other.run != report.run && is_concurrent(other, &report);
+        match rounds.iter_mut().find(|round| round.iter().all(is_beside)) {
+            Some(round) => round.push(report),
+            None => rounds.push(vec![report]),
+        }
+    }
+    rounds.into_iter().map(|mut round| if round.len() == 1 { round.remove(0) } else { merge(&round) }).collect()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +99,7 @@ fn compare(a: &[Report], b: &[Report], conditions: &[Condition]) -> (String, Ver
     text.push_str(&table(a, b, conditions));
     let mut verdict = Verdict::Passed;
     for condition in conditions {
-        let (before, now) = (median(a, condition.metric), median(b, condition.metric));
+        let (before, now) = (figure(a, condition.metric), figure(b, condition.metric));
         let unit = condition.metric.unit();
         let words = match condition.holds(before, now) {
             Some(false) => format!("ok         {condition}"),
@@ -121,7 +138,7 @@ fn table(a: &[Report], b: &[Report], conditions: &[Condition]) -> String {
         rows[0][4] = "spread of A, of B".to_owned();
     }
     for metric in metrics {
-        let (before, now) = (median(a, metric), median(b, metric));
+        let (before, now) = (figure(a, metric), figure(b, metric));
         if before.is_none() && now.is_none() {
             continue;
         }
@@ -158,6 +175,16 @@ fn warnings(a: &[Report], b: &[Report]) -> Vec<String> {
             warnings.push(format!(
                 "the generator was the limit in {side} ({reason}): its figures show little about the servers"
             ));
+        }
+        if let Some(why) = reports.iter().find_map(|report| report.stopped.as_ref()) {
+            warnings.push(format!("a run of {side} was stopped early: {why}"));
+        }
+        let p99 = Metric::Latency("all", Rank::P99);
+        if let Some((worst, _)) =
+            worst(reports, p99).zip(median(reports, p99)).filter(|(it, median)| *it > 3.0 * median)
+        {
+            warnings
+                .push(format!("the median of {side} hides a run with a p99 of {worst:.0} ms; `merge` adds runs up"));
         }
         if let Some(odd) = reports.iter().find(|report| !differences(&reports[0], report).is_empty()) {
             let differing = differences(&reports[0], odd).join("; ");
@@ -217,6 +244,18 @@ fn differences(a: &Report, b: &Report) -> Vec<String> {
     };
     let pairs = fields(a).into_iter().zip(fields(b));
     pairs.filter(|((_, a), (_, b))| a != b).map(|((name, a), (_, b))| format!("{name} {a} → {b}")).collect()
+}
+
+/// The figure of a side. A median would hide a round with errors.
+fn figure(rounds: &[Report], metric: Metric) -> Option<f64> {
+    match metric {
+        Metric::Errors | Metric::LostLocks | Metric::SafetyViolations => worst(rounds, metric),
+        _ => median(rounds, metric),
+    }
+}
+
+fn worst(reports: &[Report], metric: Metric) -> Option<f64> {
+    reports.iter().filter_map(|report| metric.of(report)).reduce(f64::max)
 }
 
 /// The median of the reports that have the figure.

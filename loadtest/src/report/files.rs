@@ -1,41 +1,71 @@
-//! Reads reports and sweeps from files, which may be damaged or of another kind.
+//! Reads reports, ramps and sweeps from files, which may be damaged or of another kind.
 //!
 //! # Promises
 //! 1. A file larger than [`LARGEST`] is refused without reading it completely.
 //! 2. The schema is checked before the fields, so an old file is called old and not damaged.
 //! 3. Each error names the file, and the command that writes a correct one.
 
-use std::{fs::File, io::Read, path::Path};
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 use crate::{
-    capacity::sweep_file::{SCHEMA, Sweep},
+    args::read_text,
+    capacity::{
+        ramp::{self, Ramp},
+        sweep_file::{self, GatewayCell, Sweep},
+    },
     report::Report,
 };
 
 /// Far above the size of any report.
 const LARGEST: u64 = 512 << 20;
 
-/// Reads all reports of a file: one, a list, or those of a sweep.
-pub(crate) fn reports(path: &Path) -> anyhow::Result<Vec<Report>> {
-    let value = value(path)?;
-    let reports = match value {
-        Value::Array(elements) => elements.into_iter().map(report).collect(),
-        Value::Object(ref fields) if fields.contains_key("cells") => {
-            sweep_of(value).map(|sweep| sweep.cells.into_iter().map(|cell| cell.report).collect())
-        }
-        other => report(other).map(|report| vec![report]),
-    };
-    let reports: Vec<Report> = reports.with_context(|| path.display().to_string())?;
-    match reports.is_empty() {
-        true => bail!("{}: the file has no run", path.display()),
-        false => Ok(reports),
-    }
+/// The content of a file.
+#[derive(Default)]
+pub(crate) struct Saved {
+    /// At least one. Those of a ramp are its steps, and then its soak.
+    pub(crate) reports: Vec<Report>,
+    pub(crate) ramp: Option<Ramp>,
+    /// The loads of a sweep that went through a gateway.
+    pub(crate) gateways: Vec<GatewayCell>,
 }
 
-/// Reads a sweep.
+pub(crate) fn all(paths: &[PathBuf]) -> anyhow::Result<Vec<Saved>> {
+    paths.iter().map(|path| read(path)).collect()
+}
+
+/// Reads one report, a list or log of them, a ramp or a sweep.
+pub(crate) fn read(path: &Path) -> anyhow::Result<Saved> {
+    let saved = parse(value(path)?).with_context(|| path.display().to_string())?;
+    ensure!(!saved.reports.is_empty(), "{}: the file has no run", path.display());
+    Ok(saved)
+}
+
+fn parse(value: Value) -> anyhow::Result<Saved> {
+    let mut saved = Saved::default();
+    if value.get("cells").is_some() {
+        let sweep = sweep_of(value)?;
+        saved.reports = sweep.cells.into_iter().map(|cell| cell.report.with_all_failures()).collect();
+        saved.gateways = sweep.gateways;
+    } else if value.get("found_ops_per_s").is_some() {
+        check_schema(&value, "ramp", ramp::SCHEMA)?;
+        let mut ramp: Ramp = serde_json::from_value(value).context("this ramp is incomplete")?;
+        for step in ramp.steps.iter_mut().chain(&mut ramp.soak) {
+            step.report = std::mem::take(&mut step.report).with_all_failures();
+            saved.reports.push(step.report.clone());
+        }
+        saved.ramp = Some(ramp);
+    } else {
+        let list = if let Value::Array(elements) = value { elements } else { vec![value] };
+        saved.reports =
+            list.into_iter().map(|it| Ok(report(it)?.with_all_failures())).collect::<anyhow::Result<_>>()?;
+    }
+    Ok(saved)
+}
+
+/// Reads a sweep as it is, in order to continue it.
 pub(crate) fn sweep(path: &Path) -> anyhow::Result<Sweep> {
     let value = value(path)?;
     if value.get("cells").is_none() {
@@ -44,28 +74,33 @@ pub(crate) fn sweep(path: &Path) -> anyhow::Result<Sweep> {
     sweep_of(value).with_context(|| path.display().to_string())
 }
 
+/// Reads JSON, or the lines of a log that `--json -` has written.
 fn value(path: &Path) -> anyhow::Result<Value> {
-    let file = File::open(path).with_context(|| format!("{} cannot be opened", path.display()))?;
-    let mut text = String::new();
-    let size = file
-        .take(LARGEST + 1)
-        .read_to_string(&mut text)
-        .with_context(|| format!("{} cannot be read", path.display()))?;
-    if size as u64 > LARGEST {
-        bail!("{} is larger than {} MiB: not a report", path.display(), LARGEST >> 20);
-    }
-    serde_json::from_str(&text)
+    let text = read_text(path, LARGEST)?;
+    let in_log = |error: serde_json::Error| {
+        let lines = text.lines().filter_map(|line| line.find(r#"{"schema":"#).map(|start| &line[start..]));
+        let mut found = lines.map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
+        match found.len() {
+            0 => Err(error),
+            1 => Ok(found.remove(0)),
+            _ => Ok(Value::Array(found)),
+        }
+    };
+    (serde_json::from_str(&text).or_else(in_log))
         .with_context(|| format!("{} is not JSON; `wardlock-loadtest run --json FILE` writes a report", path.display()))
 }
 
+fn check_schema(value: &Value, what: &str, schema: u32) -> anyhow::Result<()> {
+    let found = value["schema"].as_u64().with_context(|| format!("this is not a {what}: it has no \"schema\""))?;
+    ensure!(
+        found == u64::from(schema),
+        "this {what} has schema {found}, and this binary reads schema {schema}: measure again with it"
+    );
+    Ok(())
+}
+
 fn sweep_of(value: Value) -> anyhow::Result<Sweep> {
-    match value["schema"].as_u64() {
-        Some(found) if found == u64::from(SCHEMA) => {}
-        Some(found) => {
-            bail!("this sweep has schema {found}, and this binary reads schema {SCHEMA}: measure again with it")
-        }
-        None => bail!("this is not a sweep: it has no \"schema\""),
-    }
+    check_schema(&value, "sweep", sweep_file::SCHEMA)?;
     for cell in value["cells"].as_array().map_or(&[][..], Vec::as_slice) {
         report(cell["report"].clone())?;
     }
@@ -78,30 +113,42 @@ fn report(value: Value) -> anyhow::Result<Report> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
-    use crate::{
-        capacity::sweep_file::Cell,
-        report::fixture::{Case, report as made},
-    };
+    use crate::report::fixture::{Case, report as made};
 
     fn read_back(text: &str) -> Result<Vec<Report>, String> {
-        let path = std::env::temp_dir().join(format!("wardlock-load-{}-{:x}", std::process::id(), text.len()));
-        std::fs::write(&path, text).expect("a file");
-        let reports = reports(&path).map_err(|error| format!("{error:#}"));
-        std::fs::remove_file(&path).expect("it is there");
-        reports
+        let file = tempfile::Builder::new().prefix("wardlock-load-").tempfile().expect("a file");
+        std::fs::write(&file, text).expect("a file");
+        read(file.path()).map(|saved| saved.reports).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
-    fn single_reports_lists_and_sweeps_are_read() {
+    fn reports_logs_sweeps_and_the_ramps_of_0_4_0_are_read() {
         let report = made(&Case { seconds: 2, ..Case::default() });
-        let cell =
-            Cell { nodes: 3, shards: 16, clients: 1000, reads: 80.0, report: report.clone(), reference_us: None };
-        let sweep = Sweep { cells: vec![cell; 3], ..Sweep::new() };
-        let of = |text: serde_json::Result<String>| read_back(&text.expect("it is JSON")).map(|reports| reports.len());
-        assert_eq!(of(serde_json::to_string(&report)), Ok(1));
-        assert_eq!(of(serde_json::to_string(&[&report, &report])), Ok(2));
-        assert_eq!(of(serde_json::to_string(&sweep)), Ok(3));
+        let line = serde_json::to_string(&report).unwrap();
+        let cell = json!({"nodes": 3, "shards": 16, "clients": 1000, "reads": 80, "report": report});
+        let step = json!({"rate_ops_per_s": 5, "met": true, "why": [], "generator": null, "report": report});
+        let ramp = json!({"schema": 1, "slo": "p99<10ms", "precision_percent": 5, "steps": [step], "found_ops_per_s": 5,
+            "limit": "most", "soak": step});
+        for (text, reports) in [
+            (format!("\u{feff}{}", report.json()), 1),
+            (format!("[{line},{line}]"), 2),
+            (format!("connected\r\n{line}\r\n\r\n[pod/load-1] {line}\r\n"), 2),
+            (json!({"schema": 1, "cells": [cell, cell, cell]}).to_string(), 3),
+            (ramp.to_string(), 2),
+        ] {
+            assert_eq!(read_back(&text).map(|all| all.len()), Ok(reports));
+        }
+    }
+
+    #[test]
+    fn the_failures_of_an_old_report_count_in_its_percentiles() {
+        let mut old = made(&Case { seconds: 2, throughput: 1_200.0, ..Case::default() });
+        (old.errors, old.generator.dropped) = (20, 30);
+        let read = read_back(&old.json()).unwrap().remove(0);
+        assert_eq!((read.errors, read.latency_ms.write.failed, read.latency_ms.all.p99), (50, 10, Some(10_000.0)));
     }
 
     #[test]
@@ -113,7 +160,7 @@ mod tests {
         let other = read_back("{\"a\": 1}").expect_err("something else");
         assert!(other.contains("not the report"), "{other}");
         assert!(read_back("[]").expect_err("empty").contains("has no run"));
-        let missing = reports(Path::new("/nonexistent/x.json")).map_err(|error| format!("{error:#}"));
+        let missing = read(Path::new("/nonexistent/x.json")).map_err(|error| format!("{error:#}"));
         assert!(missing.is_err_and(|error| error.contains("/nonexistent/x.json cannot be opened")));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     bench::workload::FastRng,
-    report::{Buckets, Env, Figures, Generator, Latencies, Report, SCHEMA, Second, Shard, Workload},
+    report::{Buckets, Env, Generator, Latencies, Report, SCHEMA, Second, Shard, Workload},
 };
 
 /// The parameters of a made-up run.
@@ -24,7 +24,6 @@ pub(crate) struct Case {
     pub(crate) write_ms: f64,
     /// The second in which a leader fails.
     pub(crate) stall_at: Option<u32>,
-    pub(crate) queues: bool,
 }
 
 impl Default for Case {
@@ -41,7 +40,6 @@ impl Default for Case {
             read_ms: 4.2,
             write_ms: 6.6,
             stall_at: None,
-            queues: false,
         }
     }
 }
@@ -62,36 +60,25 @@ fn latency(rng: &mut FastRng, median: f64) -> f64 {
 struct Sample(Vec<u64>);
 
 impl Sample {
-    fn figures(&self, weight: f64) -> Figures {
-        let mut sorted = self.0.clone();
-        sorted.sort_unstable();
-        let at = |share: f64| {
-            let index = ((sorted.len() as f64 * share).ceil() as usize).clamp(1, sorted.len().max(1)) - 1;
-            sorted.get(index).map(|us| *us as f64 / 1e3)
-        };
-        Figures {
-            count: (sorted.len() as f64 * weight) as u64,
-            mean: (!sorted.is_empty()).then(|| sorted.iter().sum::<u64>() as f64 / sorted.len() as f64 / 1e3),
-            p50: at(0.5),
-            p90: at(0.9),
-            p99: at(0.99),
-            p999: at(0.999),
-            p9999: at(0.9999),
-            max: at(1.0),
-        }
-    }
-
     fn buckets(&self, weight: f64) -> Buckets {
-        let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
-        for us in &self.0 {
-            // Keep three significant digits.
-            let width = 10_u64.pow((us.max(&1).ilog10()).saturating_sub(2));
-            *counts.entry(us.div_ceil(width) * width).or_default() += 1;
-        }
-        Buckets {
-            us: counts.keys().copied().collect(),
-            count: counts.values().map(|count| (*count as f64 * weight).ceil() as u64).collect(),
-        }
+        // Keep three significant digits.
+        let rounded = |us: u64| us.next_multiple_of(10_u64.pow(us.max(1).ilog10().saturating_sub(2)));
+        self.0.iter().map(|us| (rounded(*us), weight.ceil() as u64)).collect()
+    }
+}
+
+/// Makes a report of five seconds with this throughput and p99.
+pub(crate) fn sample(throughput: f64, p99_ms: f64) -> Report {
+    let all = Buckets::from_iter([((p99_ms * 1e3) as u64, (throughput * 5.0) as u64)]).figures(0);
+    let latency_ms = Latencies { all, ..Latencies::default() };
+    Report {
+        schema: SCHEMA,
+        seconds: 5.0,
+        throughput_ops_per_s: throughput,
+        offered_ops_per_s: Some(throughput),
+        service_ms: latency_ms.clone(),
+        latency_ms,
+        ..Report::default()
     }
 }
 
@@ -122,7 +109,7 @@ pub(crate) fn report(case: &Case) -> Report {
                 write.0.push(us);
             }
         }
-        let figures = within.figures(1.0);
+        let figures = within.buckets(1.0).figures(0);
         let answered = case.throughput * if stalled { 0.35 } else { 1.0 + 0.04 * normal(&mut rng) };
         series.push(Second {
             at: f64::from(second + 1),
@@ -136,22 +123,9 @@ pub(crate) fn report(case: &Case) -> Report {
     }
     let all = Sample(read.0.iter().chain(&write.0).copied().collect());
     let weight = case.throughput / f64::from(per_second);
-    let handoff =
-        Sample((0..if case.queues { 4000 } else { 0 }).map(|_| (latency(&mut rng, 1.4) * 1e3) as u64).collect());
-    let latency_ms = Latencies {
-        all: all.figures(weight),
-        read: read.figures(weight),
-        write: write.figures(weight),
-        acquire: acquire.figures(weight),
-        handoff: handoff.figures(1.0),
-        queue_wait: Sample(handoff.0.iter().map(|us| us * 31).collect()).figures(1.0),
-        release: release.figures(weight),
-        ..Latencies::default()
-    };
-    let mut histograms = BTreeMap::new();
-    for (name, sample) in [("all", &all), ("read", &read), ("write", &write), ("handoff", &handoff)] {
-        histograms.insert(name.to_owned(), sample.buckets(weight));
-    }
+    let samples = [("all", &all), ("read", &read), ("write", &write), ("acquire", &acquire), ("release", &release)];
+    let histograms = BTreeMap::from(samples.map(|(name, sample)| (name.to_owned(), sample.buckets(weight))));
+    let latency_ms = Latencies::of(&histograms, |_| 0);
     let errors: u64 = series.iter().map(|second| second.errors).sum();
     let shards = (0..case.shards)
         .map(|id| {
@@ -180,20 +154,16 @@ pub(crate) fn report(case: &Case) -> Report {
         latency_ms,
         server_cpu_us_per_op: Some(7.4),
         server_cpu_cores: Some(7.4e-6 * case.throughput),
-        server_threads: Vec::new(),
         generator_cpu_us_per_op: Some(1.9),
         server_memory_bytes: Some(91_226_112),
         generator: Generator { cpu_cores: Some(1.9e-6 * case.throughput), ..Generator::default() },
         errors,
         errors_by_kind: if errors > 0 { BTreeMap::from([("no quorum".to_owned(), errors)]) } else { BTreeMap::new() },
         contended: 48_211,
-        timed_out: 0,
-        lost_locks: 0,
-        safety_violations: 0,
-        safety_examples: Vec::new(),
         series,
         histograms,
         shards,
+        ..Report::default()
     }
 }
 
@@ -226,7 +196,7 @@ fn workload(case: &Case) -> Workload {
         reads: case.reads,
         shared: 0.0,
         hold: "next".to_owned(),
-        wait_s: if case.queues { 5.0 } else { 0.0 },
+        wait_s: 0.0,
         lease_s: None,
         session_ttl_s: 30.0,
         consistency: "linearizable".to_owned(),

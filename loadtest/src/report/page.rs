@@ -21,6 +21,7 @@ mod over_time;
 pub(crate) mod overload;
 mod percentiles;
 mod plot;
+pub(crate) mod ramp;
 mod runs;
 mod tables;
 
@@ -51,7 +52,10 @@ pub(crate) fn html(reports: &[Report]) -> String {
             let _ = writeln!(page, "<p class=\"lead\">{}</p></header>", format::escape(&lead(report)));
             page.push_str(&run(report));
         }
-        many => overview(many, &names, &mut page),
+        many => {
+            let plots = [load_curve::of_many(many, &names), percentiles::of_many(many, &names)];
+            overview(many, "", &plots, &mut page);
+        }
     }
     page + FOOT
 }
@@ -68,8 +72,9 @@ fn head(title: &str) -> String {
     )
 }
 
-/// Adds a comparison of all runs, and then each run.
-fn overview(reports: &[Report], names: &[String], page: &mut String) {
+/// Adds a comparison of all runs, and then each run. `result` is HTML that comes first.
+fn overview(reports: &[Report], result: &str, plots: &[Option<plot::Plot>], page: &mut String) {
+    let names = &runs::names(reports);
     let first = &reports[0].env;
     let machine = match reports.iter().all(|report| (&report.env.cpu, report.env.cores) == (&first.cpu, first.cores)) {
         true => format!("All on {}, {}.", first.cpu, format::several(u64::from(first.cores), "core")),
@@ -84,10 +89,8 @@ fn overview(reports: &[Report], names: &[String], page: &mut String) {
             format::several(report.safety_violations, "safety violation")
         );
     }
-    page.push_str(&runs::table(reports, names));
-    let plots = [load_curve::of_many(reports, names), percentiles::of_many(reports, names)];
     let plots: String = plots.iter().flatten().map(|plot| plot.figure()).collect();
-    let _ = writeln!(page, "<div class=\"plots\">{plots}</div>");
+    let _ = writeln!(page, "{result}<div class=\"plots\">{plots}</div>{}", runs::table(reports, names));
     for (index, (report, name)) in reports.iter().zip(names).enumerate() {
         let open = if reports.len() <= UNFOLDED { " open" } else { "" };
         let _ = writeln!(

@@ -42,13 +42,13 @@ fn try_write(to: &mut String, report: &Report) -> std::fmt::Result {
         writeln!(to, "  {released:.0} locks/s taken and released; {refused:.0} % of the acquires were refused")?;
     }
     let open = report.workload.rate.is_some();
-    write!(to, "\n  {:<26}{:>10}", "latency, ms", "count")?;
+    write!(to, "\n  {:<26}{:>10}{:>8}", "latency, ms", "answered", "failed")?;
     for head in ["p50", "p90", "p99", "p99.9", "p99.99", "max"] {
         write!(to, "{head:>10}")?;
     }
     writeln!(to, "{}", if open { "   service p50 / p99" } else { "" })?;
-    for (name, latency, service) in rows(report).into_iter().filter(|(_, latency, _)| latency.count > 0) {
-        write!(to, "  {name:<26}{:>10}", latency.count)?;
+    for (name, latency, service) in rows(report).into_iter().filter(|(_, latency, _)| latency.max.is_some()) {
+        write!(to, "  {name:<26}{:>10}{:>8}", latency.count, latency.failed)?;
         for figure in [latency.p50, latency.p90, latency.p99, latency.p999, latency.p9999, latency.max] {
             write!(to, "{:>10}", ms(figure))?;
         }
@@ -59,6 +59,9 @@ fn try_write(to: &mut String, report: &Report) -> std::fmt::Result {
     }
     if open {
         writeln!(to, "  latency counts from when an operation was due, service from when it was sent")?;
+    }
+    if report.errors > 0 {
+        writeln!(to, "  an operation without an answer counts as at least 10 s")?;
     }
     let or_unknown = |figure: Option<f64>, unit| figure.map_or("unknown".to_owned(), |f| format!("{f:.2} {unit}"));
     writeln!(
@@ -73,12 +76,13 @@ fn try_write(to: &mut String, report: &Report) -> std::fmt::Result {
         writeln!(to, "  busiest    thread {name} of process {process} ({cpu_us_per_op:.2} µs per operation)")?;
         writeln!(to, "             forecast: {:.0} operations/s with a core for each thread", 1e6 / cpu_us_per_op)?;
     }
-    if let Some(stall) = report.shards.iter().filter_map(|shard| shard.longest_stall_ms).reduce(f64::max) {
-        writeln!(to, "  stalls     a shard acknowledged no write for at most {} ms", ms(Some(stall)))?;
+    if let Some(stall) = report.longest_stall_ms {
+        let who = if report.shards.is_empty() { "the cluster" } else { "a shard" };
+        writeln!(to, "  stalls     {who} answered no read, or no write, for at most {} ms", ms(Some(stall)))?;
     }
     writeln!(
         to,
-        "  generator  {} ({} per operation); {} sent late, at worst by {} ms; {} dropped",
+        "  generator  {} ({} per operation); {} sent late, at worst by {} ms; {} never sent",
         or_unknown(generator.cpu_cores, "cores"),
         or_unknown(report.generator_cpu_us_per_op, "µs"),
         generator.late,
@@ -94,7 +98,7 @@ fn try_write(to: &mut String, report: &Report) -> std::fmt::Result {
         report.errors, report.contended, report.timed_out, report.lost_locks,
     )?;
     for (kind, count) in &report.errors_by_kind {
-        writeln!(to, "             {count} × {kind}")?;
+        writeln!(to, "             {count} × {}", kind.replace(char::is_control, " "))?;
     }
     match report.safety_violations {
         0 => writeln!(to, "  safety     no guarantee was broken"),
@@ -134,7 +138,7 @@ fn ms(figure: Option<f64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capacity::ramp::sample;
+    use crate::report::fixture::sample;
 
     #[test]
     fn the_busiest_thread_of_a_closed_loop_gives_a_forecast() {

@@ -7,19 +7,12 @@ use clap::{Args, FromArgMatches};
 use crate::{
     args::{duration, nonzero_duration, percent, rate, value_size},
     bench::workload::{Distribution, Hold, Kind, Schedule, profile::Profile},
-    drivers::TargetArgs,
+    drivers::{PREFIX, TargetArgs, keys},
 };
 
-/// Run a load test, and report throughput, latency and errors.
-///
-/// By default this is an open loop: operations begin on a schedule, no matter whether earlier ones have been answered,
-/// and latency counts from the time at which an operation was due. With --closed-loop each client sends its next
-/// operation when the last one is answered. The answers are checked for violations: two holders of one lock, a fencing
-/// token that does not rise, a lock or session that expires too early, a stale read.
-///
-/// Exit status: 0, or 1 if the run failed or a guarantee was broken.
+/// The options of a load.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = EXAMPLES)]
+#[command(about = None, long_about = None)]
 pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) target_args: TargetArgs,
@@ -49,6 +42,12 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration, help_heading = "Load")]
     pub(crate) warmup: Duration,
 
+    /// Start of the names of all locks and values in Wardlock.
+    #[arg(long, value_name = "PREFIX", default_value = PREFIX, value_parser = keys::prefix, help_heading = "Locks")]
+    pub(crate) prefix: String,
+    /// The part of the locks' names after the prefix. Runs with the same one compete for the same locks. [default: random]
+    #[arg(long, value_name = "WORD", value_parser = keys::namespace, help_heading = "Locks")]
+    pub(crate) namespace: Option<String>,
     /// Number of locks. [default: 1000; handoff: 1]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=10_000_000), help_heading = "Locks")]
     pub(crate) names: Option<u64>,
@@ -79,14 +78,15 @@ pub(crate) struct RunArgs {
           help_heading = "Sessions")]
     pub(crate) session_ttl: Option<Duration>,
 
-    /// Number of configuration values to store before the load. They stay in the cluster, under load/.
+    /// Number of configuration values to store before the load. After a complete run they stay under --prefix,
+    /// until `clean` removes them.
     #[arg(long, value_name = "COUNT", default_value_t = 0, help_heading = "Data")]
     pub(crate) values: u32,
     /// Size of each value.
     #[arg(long, value_name = "BYTES", default_value_t = 10_000, value_parser = value_size, requires = "values", help_heading = "Data")]
     pub(crate) value_size: u32,
 
-    /// Write the figures to this file, as JSON.
+    /// Write the figures to this file as JSON, or with - to stdout.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) json: Option<PathBuf>,
     /// Write a page of plots to this file.
@@ -100,20 +100,6 @@ impl RunArgs {
         RunArgs::from_arg_matches(&RunArgs::augment_args(clap::Command::new("run")).try_get_matches_from(["run"])?)
     }
 }
-
-const EXAMPLES: &str = "\
-Examples:
-  wardlock-loadtest run --rate 20000 --schedule poisson --duration 20s
-  wardlock-loadtest run --closed-loop --clients 256 --reads 50 --json figures.json
-  wardlock-loadtest run --profile fleet --clients 10000 --values 10000 --duration 150s
-  wardlock-loadtest run --workload handoff --clients 50
-  wardlock-loadtest run --workload keepalive --closed-loop --sessions 10000
-  wardlock-loadtest run --rate 5000 --names 1000000 --distribution zipf:1.1 \\
-    --hold exp:200ms --wait 2s
-  wardlock-loadtest run --server http://127.0.0.1:7400 --protocol http --connections 64 --rate 2000
-  wardlock-loadtest run --server http://a:7400,http://b:7400 --protocol http \\
-    --connections per-client --clients 10000
-  wardlock-loadtest run --protocol socket --connections 100 --closed-loop --clients 10000";
 
 #[cfg(test)]
 pub(crate) mod tests {

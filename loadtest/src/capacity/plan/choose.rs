@@ -1,180 +1,192 @@
-//! Chooses the number of nodes and shards for a load.
-//!
-//! # Promises
-//! 1. The chosen cluster meets the objective after the loss of one node: the other nodes carry the load, and the
-//!    busiest leads as many shards as it then has to.
-//! 2. Predictions are raised by the model's median error before they are compared with the objective.
-//! 3. Work that batching cannot save takes at most [`BUSY`] of the busiest node.
-//! 4. The state fills at most [`BUSY`] of a shard's limits and of a node's memory, and its snapshots get their CPU time.
+//! Chooses the smallest cluster for a demand, and describes it.
 
-use super::{
-    model::{Busiest, Load, Model, REPLICAS},
-    sweep::{Fitted, Ranges},
+use std::fmt::Write;
+
+use anyhow::ensure;
+use wardlock_node::internal::{default_budget, gateway_in_node, gateway_in_router};
+use wardlock_placement::limits::SHARDS;
+use wardlock_protocol::limits::ATTACHMENTS;
+use wardlock_router::internal::lasting_connections;
+
+use crate::{
+    capacity::{
+        estimate::{Estimate, Wanted},
+        layout::Shape,
+        measurement::Measurement,
+        state::MIB,
+    },
+    drivers::Protocol,
 };
-use crate::capacity::state::{StateCost, StateSize};
 
-/// The largest share of a node's cores that may be busy after the loss of another node.
-pub(super) const BUSY: f64 = 0.8;
+/// The part of a shard's limits and of a gateway's connections that a plan fills. Alerts fire beyond it.
+const FILL: f64 = 0.8;
+/// The part of a node's budget that the state may take. History needs the rest, and a fuller node gets no replicas.
+const BUDGET_FILL: f64 = 0.5;
+/// The least memory of a node or a router, and the steps in which a node's grows.
+const MEMORY_MIN: u64 = 512 << 20;
+const MEMORY_STEP: u64 = 256 << 20;
+const MEMORY_MAX: u64 = 1 << 40;
 
-/// The most shards for each node that are tried. More spread the load more evenly, and cost more entries.
-const SHARDS_PER_NODE: u32 = 4;
-
-/// The requested load and objective.
-#[derive(Clone, Copy, Debug, Default)]
+/// A load, and the limits of the cluster for it.
+#[derive(Clone, Copy)]
 pub(super) struct Demand {
-    /// Operations per second.
-    pub(super) load: f64,
-    /// The percentage of reads.
-    pub(super) reads: f64,
-    pub(super) p99_ms: f64,
-    pub(super) cores_per_node: f64,
+    pub(super) rate: f64,
+    /// Its shape has only the zones, and the node that is down.
+    pub(super) wanted: Wanted,
+    pub(super) sessions: u32,
+    /// The bytes of each node; `None` for as many as it needs.
+    pub(super) memory: Option<u64>,
     pub(super) nodes_max: u32,
-    pub(super) size: StateSize,
-    /// The bytes of memory of each node; `None` for as much as it needs.
-    pub(super) memory_per_node: Option<f64>,
-    /// The delays beyond those of the sweep.
-    pub(super) round_trip_ms: f64,
-    pub(super) fsync_ms: f64,
 }
 
-impl Demand {
-    /// The p99 that no cluster can beat: a round trip to the leader, one to a follower, and for a write an fsync.
-    pub(super) fn floor_ms(&self) -> f64 {
-        2.0 * self.round_trip_ms + if self.reads <= 99.0 { self.fsync_ms } else { 0.0 }
-    }
-
-    /// Raises a predicted p99 by an error of the model, which does not apply to the floor.
-    pub(super) fn with_error(&self, p99_ms: f64, error: f64) -> f64 {
-        p99_ms + (p99_ms - self.floor_ms()) * error
-    }
-
-    /// The least number of shards that hold the values (promise 4).
-    pub(super) fn least_shards(&self) -> u32 {
-        (self.size.full_shards() / BUSY).ceil() as u32
-    }
-
-    /// The cost of the state on the node with the most replicas.
-    pub(super) fn state_cost(&self, nodes: u32, shards: u32) -> StateCost {
-        let hosted = (REPLICAS * f64::from(shards) / f64::from(nodes)).ceil();
-        self.size.cost(hosted, f64::from(shards), self.load * (1.0 - self.reads / 100.0))
-    }
-
-    pub(super) fn fits_memory(&self, nodes: u32, shards: u32) -> bool {
-        self.memory_per_node.is_none_or(|bytes| self.state_cost(nodes, shards).memory_bytes <= BUSY * bytes)
-    }
+/// A cluster, and how it fares with one node lost.
+pub(super) struct Plan {
+    pub(super) shape: Shape,
+    pub(super) cores: Option<f64>,
+    /// The bytes of each node, and those of the state on the fullest one.
+    pub(super) memory: u64,
+    state: f64,
+    pub(super) routers: u32,
+    pub(super) estimate: Estimate,
+    /// What it lacks, if it does not suffice.
+    pub(super) shortage: Option<&'static str>,
 }
 
-/// A possible cluster, with the model's predictions.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Candidate {
-    pub(super) nodes: u32,
-    pub(super) shards: u32,
-    /// With all nodes; `None` if they cannot carry the load.
-    pub(super) whole: Option<State>,
-    /// After the loss of one node.
-    pub(super) degraded: Option<State>,
-    /// The highest load within the objective after the loss of one node, or 0.
-    pub(super) most: f64,
-    pub(super) fits_memory: bool,
-    pub(super) suffices: bool,
-}
-
-/// A cluster under a load.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct State {
-    pub(super) p99_ms: f64,
-    pub(super) mean_ms: f64,
-    /// The share of the busiest node's cores that operations take without their rounds.
-    pub(super) busy: f64,
-    pub(super) server_us: f64,
-    pub(super) in_flight: f64,
-}
-
-/// Returns the best number of shards for each number of nodes, starting with three and ending with the first cluster
-/// that suffices.
-pub(super) fn candidates(fitted: &Fitted, demand: &Demand) -> Vec<Candidate> {
-    let mut candidates = Vec::new();
-    for nodes in 3..=demand.nodes_max {
-        // Each node leads at least one shard, and the shards divide evenly before or after the loss.
-        let least = demand.least_shards();
-        let best = (1..=SHARDS_PER_NODE)
-            .flat_map(|each| [nodes - 1, nodes].map(|step| (each * step).max(least.next_multiple_of(step))))
-            .chain([least])
-            .filter(|shards| *shards >= nodes && *shards as usize <= wardlock_placement::limits::SHARDS)
-            .map(|shards| candidate(fitted, demand, nodes, shards))
-            .max_by(|a, b| {
-                a.fits_memory.cmp(&b.fits_memory).then(a.most.total_cmp(&b.most)).then(b.shards.cmp(&a.shards))
-            });
-        candidates.extend(best);
-        if best.is_some_and(|best| best.suffices) {
-            break;
+impl Plan {
+    /// The cluster with the fewest nodes that suffices, or else the best one that is allowed.
+    pub(super) fn smallest(measured: &Measurement, demand: &Demand) -> anyhow::Result<Plan> {
+        let least = (demand.wanted.size.full_shards() / FILL).ceil() as u32;
+        ensure!(least as usize <= SHARDS, "the values need {least} shards, and a cluster has at most {SHARDS}");
+        let sessions = (FILL * ATTACHMENTS as f64) as u32;
+        ensure!(
+            demand.sessions <= sessions,
+            "a shard should serve at most {sessions} sessions: let clients share them"
+        );
+        let is_enough = demand.memory.is_none_or(|bytes| bytes >= 512_000_000);
+        ensure!(is_enough, "a node needs at least 512 MB of memory");
+        let better = |a: &Plan, b: &Plan| {
+            let rank = |plan: &Plan| (plan.fits(), plan.estimate.low.round() as u64, u32::MAX - plan.shape.shards);
+            rank(a).cmp(&rank(b))
+        };
+        let mut best: Option<Plan> = None;
+        let mut nodes = 3;
+        while nodes <= demand.nodes_max && best.as_ref().is_none_or(|plan| plan.shortage.is_some()) {
+            // The shards divide evenly with all nodes, or after the loss.
+            let counts = [measured.shape.shards, nodes - 1, nodes, 2 * (nodes - 1), 2 * nodes];
+            let counts = counts.map(|count| count.max(least.next_multiple_of(count)).min(SHARDS as u32));
+            let plans = counts.into_iter().filter(|shards| *shards >= 3);
+            let plans = plans.map(|shards| Plan::of(measured, demand, Shape { nodes, shards, ..demand.wanted.shape }));
+            best = plans.chain(best).max_by(better);
+            nodes += 1 + nodes / 30 * (nodes / 10);
         }
+        Ok(best.expect("three nodes are always allowed"))
     }
-    candidates
-}
 
-fn candidate(fitted: &Fitted, demand: &Demand, nodes: u32, shards: u32) -> Candidate {
-    let with = |alive| state(&fitted.model, demand, (nodes, alive), shards, 1.0);
-    let degraded = with(nodes - 1);
-    let fits_memory = demand.fits_memory(nodes, shards);
-    let is_fast = degraded.is_some_and(|state| {
-        demand.with_error(state.p99_ms, fitted.p99_error.median) <= demand.p99_ms && state.busy <= BUSY
-    });
-    let most = most(&fitted.model, demand, nodes, shards, 1.0);
-    Candidate { nodes, shards, whole: with(nodes), degraded, most, fits_memory, suffices: is_fast && fits_memory }
-}
-
-/// The highest load within the objective and promise 3 after the loss of one node, without a margin. `speed` is that of
-/// the machine, compared with the sweep.
-pub(super) fn most(model: &Model, demand: &Demand, nodes: u32, shards: u32, speed: f64) -> f64 {
-    // Latency rises with load, so bisection finds it.
-    let (mut low, mut high) = (0.0, 1e9);
-    for _ in 0..40 {
-        let load = f64::midpoint(low, high);
-        match state(model, &Demand { load, ..*demand }, (nodes, nodes - 1), shards, speed) {
-            Some(state) if state.p99_ms <= demand.p99_ms && state.busy <= BUSY => low = load,
-            _ => high = load,
+    fn of(measured: &Measurement, demand: &Demand, shape: Shape) -> Plan {
+        let wanted = Wanted { shape, ..demand.wanted };
+        let estimate = Estimate::of(measured, &wanted);
+        let state = wanted.size.bytes_on_node(demand.sessions, shape.busiest().hosts_later, shape.shards);
+        let mut sizes = (MEMORY_MIN..MEMORY_MAX).step_by(MEMORY_STEP as usize);
+        let memory = demand.memory.or_else(|| sizes.find(|bytes| has_room(*bytes, state))).unwrap_or(MEMORY_MAX);
+        let connections = gateway_connections(measured, demand);
+        let in_nodes = f64::from(shape.nodes - 1) * connections_of(gateway_in_node(memory));
+        let mut routers = 0;
+        if measured.protocol != Protocol::Quic && (measured.setup.routers > 0 || connections > in_nodes) {
+            let gateways = if measured.setup.routers > 0 { measured.setup.routers } else { measured.shape.nodes };
+            let by_rate = demand.rate / (measured.low * estimate.for_routers / f64::from(gateways));
+            let by_connections = connections / connections_of(gateway_in_router(MEMORY_MIN));
+            routers = (by_rate.max(by_connections).ceil() as u32).saturating_add(1);
         }
+        let shortage = match (has_room(memory, state), estimate.low >= demand.rate) {
+            (false, _) => Some("memory"),
+            (_, false) => Some("capacity"),
+            _ => None,
+        };
+        let cores = wanted.cores.or(measured.setup.cores_per_node);
+        Plan { shape, cores, memory, state, routers, estimate, shortage }
     }
-    low
-}
 
-/// Predicts the state of a cluster under an open loop. Returns `None` if the cluster is saturated.
-fn state(model: &Model, demand: &Demand, (nodes, alive): (u32, u32), shards: u32, speed: f64) -> Option<State> {
-    // Without workers a node runs all its shards on one thread. The model cannot tell how much workers gain. Snapshots
-    // run on another thread, so they first take the other cores.
-    let cores = (demand.cores_per_node - demand.state_cost(nodes, shards).cores).min(1.0) * speed;
-    if cores <= 0.0 {
-        return None;
+    fn fits(&self) -> bool {
+        has_room(self.memory, self.state)
     }
-    let (nodes, alive, shards) = (f64::from(nodes), f64::from(alive), f64::from(shards));
-    let busiest = Busiest::of((nodes, alive), shards, cores);
-    let shape = Load { nodes: alive, replicas: REPLICAS, shards, reads: demand.reads / 100.0, in_flight: 1.0 };
-    let (in_flight, cycle, busy) = model.open_loop(&shape, demand.load, &busiest)?;
-    Some(State {
-        p99_ms: model.p99_ms(cycle) + demand.floor_ms(),
-        mean_ms: model.mean_ms(cycle) + 2.0 * demand.round_trip_ms + (1.0 - shape.reads) * demand.fsync_ms,
-        busy,
-        server_us: model.server_us(&Load { in_flight, ..shape }),
-        in_flight,
-    })
-}
 
-/// Describes the values that lie outside the measured range.
-pub(super) fn extrapolations(ranges: &Ranges, demand: &Demand, chosen: &Candidate) -> Vec<String> {
-    let mut words = Vec::new();
-    let mut beyond = |what: &str, value: f64, (low, high): (f64, f64)| {
-        if value < low * 0.999 || value > high * 1.001 {
-            words.push(format!("{what} {value:.0} lies outside the measured {low:.0} to {high:.0}"));
+    pub(super) fn text(&self, measured: &Measurement, demand: &Demand) -> String {
+        let Plan { shape, routers, memory, .. } = *self;
+        let load = format!("{:.0} operations/s within {} with one node lost", demand.rate, measured.slo);
+        let mut text = match self.shortage {
+            None => format!("{shape} hold {load}.\n"),
+            Some(what) => {
+                format!(
+                    "No cluster of up to {} nodes holds {load}. The best, {shape}, lacks {what}.\n",
+                    demand.nodes_max
+                )
+            }
+        };
+        let budget = default_budget(memory) as f64;
+        let _ = writeln!(
+            text,
+            "\n{}\n  memory        the state takes {:.0} MiB on the fullest node, with {} sessions; {} give a budget of {:.0} \
+             MiB, half of it for the state",
+            self.estimate,
+            self.state / MIB,
+            demand.sessions,
+            quantity(memory),
+            budget / MIB
+        );
+        if measured.protocol != Protocol::Quic {
+            let (count, kind, bytes) = match routers {
+                0 => (shape.nodes - 1, "nodes", gateway_in_node(memory)),
+                _ => (routers - 1, "routers", gateway_in_router(MEMORY_MIN)),
+            };
+            let _ = writeln!(
+                text,
+                "  connections   {:.0} on the {count} remaining {kind}, which take {:.0} each{}",
+                gateway_connections(measured, demand),
+                connections_of(bytes),
+                if routers > 0 { ", and no higher rate than a measured gateway" } else { "" }
+            );
         }
-    };
-    let whole = |(low, high): (u32, u32)| (f64::from(low), f64::from(high));
-    beyond("nodes:", f64::from(chosen.nodes), whole(ranges.nodes));
-    beyond("shards:", f64::from(chosen.shards), whole(ranges.shards));
-    beyond("reads, percent:", demand.reads, ranges.reads);
-    beyond("load, operations/s:", demand.load, (0.0, ranges.throughput.1));
-    if let Some(state) = chosen.degraded {
-        beyond("operations in flight after the loss of a node:", state.in_flight, ranges.in_flight);
+        if self.shortage.is_none() {
+            text += &self.chart(measured);
+        }
+        text
     }
-    words
+
+    fn chart(&self, measured: &Measurement) -> String {
+        let cpu = self.cores.unwrap_or(measured.report.env.cores.into());
+        let resources =
+            |bytes| format!("{{requests: {{cpu: \"{cpu}\", memory: {0}}}, limits: {{memory: {0}}}}}", quantity(bytes));
+        let zones = match self.shape.zones {
+            0 => "{source: none}",
+            1 | 2 => "{spread: preferred}",
+            _ => "{spread: required}",
+        };
+        format!(
+            "\n# Values for the chart\nnodes: {}\nshards: {}\nresources: {}\nzones: {zones}\nrouters: {{replicas: {}, \
+             resources: {}}}\n",
+            self.shape.nodes,
+            self.shape.shards,
+            resources(self.memory),
+            self.routers,
+            resources(MEMORY_MIN)
+        )
+    }
+}
+
+fn has_room(memory: u64, state: f64) -> bool {
+    state <= BUDGET_FILL * default_budget(memory) as f64
+}
+
+fn gateway_connections(measured: &Measurement, demand: &Demand) -> f64 {
+    demand.wanted.connections.unwrap_or(measured.report.workload.connections).into()
+}
+
+/// The connections that a plan gives to a gateway with this much memory.
+fn connections_of(bytes: u64) -> f64 {
+    (FILL * lasting_connections(bytes) as f64).floor()
+}
+
+/// Bytes as Kubernetes writes them.
+fn quantity(bytes: u64) -> String {
+    if bytes.is_multiple_of(1 << 20) { format!("{}Mi", bytes >> 20) } else { format!("{}M", bytes / 1_000_000) }
 }

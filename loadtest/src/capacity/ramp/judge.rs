@@ -1,17 +1,19 @@
 //! Decides whether a step met the objective, and whether the generator is to blame if it did not.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::slo::Slo;
-use crate::report::Report;
+use crate::report::{Report, slo::Slo};
 
 /// The share of due operations that must be answered during a step. With less, the backlog grows.
 const ANSWERED: f64 = 0.97;
 /// The number of operations that may still be on their way at the end.
 const UNDER_WAY: f64 = 10.0;
 
+/// The share of operations that must have waited for a client, for the clients to be the limit.
+const WAITED: f64 = 0.005;
+
 /// The verdict on a step.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Verdict {
     /// All conditions held.
     pub(crate) met: bool,
@@ -38,14 +40,28 @@ pub(crate) fn judge(slo: &Slo, report: &Report) -> Verdict {
             why.push(format!("only {:.1} % were answered in time", 100.0 * answered / due));
         }
     }
-    let generator = report.generator.limited.clone().filter(|_| !why.is_empty());
+    why.extend(report.stopped.clone());
+    let generator = too_few_clients(slo, report).or(report.generator.limited.clone()).filter(|_| !why.is_empty());
     Verdict { met: why.is_empty(), why, generator }
+}
+
+/// The cluster has answered in time whatever it was sent, and the rest of the latency was a wait for a free client.
+fn too_few_clients(slo: &Slo, report: &Report) -> Option<String> {
+    let errors = report.errors.saturating_sub(report.generator.dropped);
+    let as_sent = Report { latency_ms: report.service_ms.clone(), errors, ..Report::default() };
+    let has_waited = report.generator.waited as f64 > WAITED * report.answered() as f64;
+    let (clients, connections) = (report.workload.clients, report.workload.connections);
+    let (count, what) = match report.env.protocol == "http" && connections < clients {
+        true => (connections, "connections"),
+        false => (clients, "clients"),
+    };
+    (has_waited && slo.failed(&as_sent).is_empty()).then(|| format!("all its {count} {what} were busy; raise --{what}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capacity::ramp::sample;
+    use crate::report::fixture::sample;
 
     fn slo() -> Slo {
         "p99<10ms".parse().unwrap()
@@ -71,5 +87,9 @@ mod tests {
         report.latency_ms.all.p99 = Some(30.0);
         let verdict = judge(&slo(), &report);
         assert_eq!((verdict.met, verdict.generator.as_deref()), (false, Some("its core is full")));
+        report.generator.waited = 1_000;
+        assert!(judge(&slo(), &report).generator.is_some_and(|why| why.contains("raise --clients")));
+        (report.service_ms.all.p99, report.generator.limited) = (Some(25.0), None);
+        assert_eq!(judge(&slo(), &report).generator, None, "a slow cluster keeps all clients busy, too");
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn moved(before: &Env, now: &Env) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capacity::ramp::sample;
+    use crate::report::fixture::sample;
 
     #[test]
     fn every_combination_comes_once_and_in_order() {

@@ -55,7 +55,7 @@ pub(super) fn gateways(cells: &[GatewayCell]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capacity::ramp::sample;
+    use crate::report::fixture::sample;
 
     #[test]
     fn a_row_has_notes_about_errors_and_the_generator() {

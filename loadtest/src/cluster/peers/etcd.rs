@@ -1,6 +1,6 @@
 //! Starts three etcd members with their default settings.
 //!
-//! The binary is the `etcd` on PATH, such as the one that `loadtest/go/build` makes. All settings have etcd's defaults (heartbeat
+//! The binary is the `etcd` on PATH, such as the one that `loadtest/benchmarks/go/build` makes. All settings have etcd's defaults (heartbeat
 //! 100 ms, election 1 s, fsync, a quota of 2 GB, no automatic compaction), except names, addresses and directories.
 //! Clients and members use plain HTTP/2, so etcd spends no time on TLS.
 
@@ -28,8 +28,8 @@ pub(super) fn ports() -> impl Iterator<Item = u16> {
 
 /// Returns the members to start.
 pub(super) fn members(dir: &Path) -> anyhow::Result<Vec<Member>> {
-    let binary =
-        program("etcd").context("etcd is missing: build it with `loadtest/go/build DIR`, and add DIR to PATH")?;
+    let binary = program("etcd")
+        .context("etcd is missing: build it with `loadtest/benchmarks/go/build DIR`, and add DIR to PATH")?;
     let cluster: Vec<_> =
         (1..=MEMBERS as u32).map(|number| format!("etcd-{number}=http://127.0.0.1:{}", peer_port(number))).collect();
     let cluster = cluster.join(",");

@@ -19,7 +19,6 @@ use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
-    net::TcpStream,
     sync::{Notify, RwLock, oneshot},
     time::timeout,
 };
@@ -34,7 +33,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::drivers::{
     Failure, TIMEOUT,
-    connections::{OPENING, connect},
+    connections::OPENING,
+    server::{Server, Stream},
 };
 
 /// The gateway's limit of calls in a message.
@@ -45,14 +45,14 @@ const MESSAGE_CALLS: usize = 1_000;
 pub(super) struct Sockets<B>(Vec<Slot<B>>);
 
 struct Slot<B> {
-    gateway: String,
+    gateway: Server,
     socket: RwLock<Arc<Socket<B>>>,
 }
 
 impl<B: DeserializeOwned + Send + 'static> Sockets<B> {
-    /// Opens `count` sockets in all to `gateways`, each `host:port`.
-    pub(super) async fn open(gateways: &[String], count: u32) -> Result<Sockets<B>, Failure> {
-        let open = |gateway: String| async move {
+    /// Opens `count` sockets in all to `gateways`.
+    pub(super) async fn open(gateways: &[Server], count: u32) -> Result<Sockets<B>, Failure> {
+        let open = |gateway: Server| async move {
             let socket = timeout(TIMEOUT, Socket::open(&gateway)).await.map_err(|_| Failure::new("timeout"))??;
             Ok::<_, Failure>(Slot { gateway, socket: RwLock::new(Arc::new(socket)) })
         };
@@ -124,11 +124,15 @@ struct Answer<B> {
 ///
 /// tungstenite's own handshake is a feature that the server does not use, so a build of both would compile it twice.
 async fn upgrade(
-    gateway: &str,
-    stream: TcpStream,
-) -> Result<(TcpStream, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-    let request = Request::get("/api/v1/socket")
-        .header(header::HOST, gateway)
+    gateway: &Server,
+    stream: Stream,
+) -> Result<(Stream, Bytes), Box<dyn std::error::Error + Send + Sync>> {
+    let request = gateway
+        .authorization
+        .iter()
+        .fold(Request::get("/api/v1/socket"), |request, value| request.header(header::AUTHORIZATION, value));
+    let request = request
+        .header(header::HOST, &gateway.address)
         .header(header::CONNECTION, "upgrade")
         .header(header::UPGRADE, "websocket")
         .header(header::SEC_WEBSOCKET_VERSION, "13")
@@ -143,14 +147,13 @@ async fn upgrade(
         status => return Err(format!("status {status}").into()),
     }
     let upgraded = hyper::upgrade::on(response).await?;
-    let parts = upgraded.downcast::<TokioIo<TcpStream>>().expect("the connection was made from this type");
+    let parts = upgraded.downcast::<TokioIo<Stream>>().expect("the connection was made from this type");
     Ok((parts.io.into_inner(), parts.read_buf))
 }
 
 impl<B: DeserializeOwned + Send + 'static> Socket<B> {
-    /// Connects to the gateway at `host:port`.
-    pub(crate) async fn open(gateway: &str) -> Result<Socket<B>, Failure> {
-        let stream = connect(gateway).await.map_err(|error| Failure(error.kind().to_string()))?;
+    pub(crate) async fn open(gateway: &Server) -> Result<Socket<B>, Failure> {
+        let stream = gateway.connect().await?;
         // tungstenite clears its whole buffer before each read.
         let config = WebSocketConfig::default().read_buffer_size(16 << 10);
         let (stream, early) = upgrade(gateway, stream).await.map_err(|error| Failure(format!("no socket: {error}")))?;
@@ -234,7 +237,7 @@ impl<B> Shared<B> {
 }
 
 /// Reads and writes until the socket fails, then fails its calls.
-async fn run<B: DeserializeOwned>(stream: WebSocketStream<TcpStream>, shared: Arc<Shared<B>>) {
+async fn run<B: DeserializeOwned>(stream: WebSocketStream<Stream>, shared: Arc<Shared<B>>) {
     let (mut sink, mut messages) = stream.split();
     let write = async {
         loop {

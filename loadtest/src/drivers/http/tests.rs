@@ -73,9 +73,10 @@ async fn connect(gateway: &str, connections: ConnectionCount) -> anyhow::Result<
         protocol: Protocol::Http,
         connections: Some(connections),
         certs: None,
+        token_file: None,
         server_pid: Vec::new(),
     };
-    Http::connect(&args, Population { clients: 7, sessions: 1 }).await
+    Http::connect(&args, Population { clients: 7, sessions: 1 }, Keys::new("", "load")).await
 }
 
 #[tokio::test]
@@ -122,14 +123,14 @@ async fn gateways_of_different_clusters_are_refused() {
 #[tokio::test]
 async fn a_gateway_without_the_socket_is_named_as_too_old() {
     let (old, _) = gateway(|_| (404, "{}")).await;
-    let failure = Sockets::<Answer>::open(&[old], 1).await.err().expect("refused");
+    let failure = Sockets::<Answer>::open(&[Server::plain(&old)], 1).await.err().expect("refused");
     assert!(failure.0.contains("older than 0.2.0"), "{failure}");
 }
 
 /// Starts a server that reads one request from each connection, sends `answer`, and closes it.
 async fn answering_once(answer: String) -> Connections {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let connections = Connections::new(vec![listener.local_addr().expect("bound").to_string()], 1);
+    let connections = Connections::new(vec![Server::plain(&listener.local_addr().expect("bound").to_string())], 1);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let _ = stream.read(&mut [0; 4096]).await;
@@ -165,8 +166,8 @@ async fn a_broken_answer_is_a_failure() {
 
 #[tokio::test]
 async fn a_wrong_address_is_explained() {
-    for wrong in ["h:0", "nonsense", "h:1,", "h:1,https://h:2"] {
-        let error = connect(wrong, ConnectionCount::Shared(1)).await.err().expect(wrong).to_string();
+    for wrong in ["h:0", "nonsense", "h:1,", "h:1,ftp://h:2"] {
+        let error = format!("{:#}", connect(wrong, ConnectionCount::Shared(1)).await.err().expect(wrong));
         assert!(error.contains("http://HOST:PORT"), "{error}");
     }
     let free = TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("bound").to_string();
@@ -190,6 +191,6 @@ async fn writes_are_numbered_and_reads_ask_for_no_forecast() {
     http.read(0, 1).await.expect("read");
     let seen = SEEN.lock().expect("not poisoned");
     let parts =
-        [r#""seq":1,"low":1}"#, r#""seq":2,"low":2}"#, r#""seq":3,"#, r#""cancel":true"#, &lock(1, NO_FORECAST)];
+        [r#""seq":1,"low":1}"#, r#""seq":2,"low":2}"#, r#""seq":3,"#, r#""cancel":true"#, "load/1?forecast=false"];
     assert_eq!(parts.map(|part| seen.matches(part).count()), [1, 1, 2, 1, 1], "{seen}");
 }

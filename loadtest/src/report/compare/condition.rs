@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use super::metric::{Metric, NAMES};
+use crate::report::metric::{Metric, NAMES};
 
 /// A condition: `METRIC OPERATOR BOUND`.
 #[derive(Clone, Debug, PartialEq)]

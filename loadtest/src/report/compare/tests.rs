@@ -41,6 +41,23 @@ fn medians_are_compared_and_the_spread_is_shown() {
 }
 
 #[test]
+fn generators_of_the_same_time_are_one_round_with_all_their_operations() {
+    let generator = |run: &str, start_s: u64, write_ms| Report {
+        run: run.to_owned(),
+        started_ms: Some(start_s * 1_000),
+        errors: start_s,
+        ..report(&Case { throughput: 1_200.0, read_ms: write_ms, write_ms, seconds: 2, ..Case::default() })
+    };
+    let reports =
+        vec![generator("a", 0, 5.0), generator("b", 0, 5.0), generator("c", 0, 1_500.0), generator("d", 9, 5.0)];
+    let rounds = rounds(vec![Saved { reports, ..Saved::default() }]);
+    assert_eq!(Vec::from_iter(rounds.iter().map(|round| round.throughput_ops_per_s)), [3_600.0, 1_200.0]);
+    let all = &rounds[0].latency_ms.all;
+    assert!(all.count == 7_200 && all.p50 < Some(10.0) && all.p90 > Some(1_500.0), "{all:?}");
+    assert_eq!(figure(&rounds, Metric::Errors), Some(9.0));
+}
+
+#[test]
 fn doubts_about_a_comparison_are_named() {
     let a = run(200e3, 6.0);
     let mut b = report(&Case { clients: 64, seconds: 60, ..Case::default() });

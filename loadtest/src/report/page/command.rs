@@ -2,9 +2,10 @@
 
 use std::{path::PathBuf, process::ExitCode};
 
-use anyhow::Context;
-
-use crate::report::{Report, files};
+use crate::{
+    bench::run::write,
+    report::files::{self, Saved},
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -14,11 +15,11 @@ Examples:
 
 /// Make a page of plots from reports: a single HTML file that needs nothing else.
 ///
-/// Shows several reports side by side, and then one by one. The files are those of `run --json` and of `sweep --json`.
+/// Shows several reports side by side, and then one by one. The files are from `--json` of `run`, `ramp` or `sweep`.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PageArgs {
-    /// Files with reports or sweeps.
+    /// Files with reports, ramps or sweeps.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// File for the page.
@@ -27,12 +28,14 @@ pub(crate) struct PageArgs {
 }
 
 pub(crate) fn command(options: &PageArgs) -> anyhow::Result<ExitCode> {
-    let mut reports: Vec<Report> = Vec::new();
-    for file in &options.files {
-        reports.extend(files::reports(file).map_err(|error| anyhow::anyhow!("{error:#}"))?);
-    }
+    let saved = files::all(&options.files)?;
+    let reports = Vec::from_iter(saved.iter().flat_map(|file| file.reports.clone()));
+    let page = match &saved[..] {
+        [Saved { ramp: Some(ramp), .. }] => super::ramp::html(ramp),
+        _ => super::html(&reports),
+    };
     let html = &options.html;
-    std::fs::write(html, super::html(&reports)).with_context(|| format!("{} cannot be written", html.display()))?;
+    write(html, &page)?;
     eprintln!(
         "wrote {}: {}",
         html.display(),

@@ -35,8 +35,15 @@ pub(super) fn warnings(report: &Report) -> String {
         let _ = write!(
             html,
             "<div class=\"banner warn\" role=\"note\"><strong>{} never sent</strong> although due, because too many were in flight. \
-             No figure includes their latency.</div>",
+             They count as errors, and as 10 s in the latencies.</div>",
             several(report.generator.dropped, "operation")
+        );
+    }
+    if let Some(why) = &report.stopped {
+        let _ = write!(
+            html,
+            "<div class=\"banner warn\" role=\"note\"><strong>Stopped early:</strong> {}.</div>",
+            escape(why)
         );
     }
     if report.lost_locks > 0 {
@@ -52,10 +59,9 @@ pub(super) fn warnings(report: &Report) -> String {
 /// Returns the most important figures.
 pub(super) fn headline(report: &Report) -> String {
     let all = &report.latency_ms.all;
-    let attempts = report.throughput_ops_per_s * report.seconds + report.errors as f64;
     let errors = match report.errors {
         0 => "none".to_owned(),
-        errors => format!("{} %", number(100.0 * errors as f64 / attempts.max(1.0))),
+        _ => format!("{} %, each counted as at least 10 s", number(report.unanswered_percent())),
     };
     let offered = match report.offered_ops_per_s {
         Some(rate) => format!("of {} offered", number(rate)),
@@ -99,7 +105,7 @@ pub(super) fn kinds(report: &Report) -> String {
     for ((name, meaning, figures), (_, _, service)) in
         by_kind(&report.latency_ms).into_iter().zip(by_kind(&report.service_ms))
     {
-        if figures.count == 0 {
+        if figures.count == 0 && figures.failed == 0 {
             absent.push(name.to_lowercase());
             continue;
         }

@@ -29,10 +29,10 @@ use crate::{
     capacity::ramp::{
         judge::judge,
         search::{Next, Search, Tried},
-        slo::{Slo, unanswered_percent},
     },
     cluster::{Cluster, Local, Setup},
     proc::MachineTime,
+    report::slo::Slo,
     verify::scenarios::{self, ScenarioResult},
 };
 
@@ -145,7 +145,10 @@ async fn elastic(options: &ElasticArgs, cluster: &mut Cluster, client: Client) -
     };
     let workload = ResolvedWorkload { rate: Some(rate), duration: LONGEST, ..bench.workload().clone() };
     let (timeline, mut ended) = (Timeline::new(), None);
-    let work = async { ended = Some(steps::run(cluster, &client, &timeline).await) };
+    let work = async {
+        tokio::time::sleep(bench.workload().warmup).await;
+        ended = Some(steps::run(cluster, &client, &timeline).await);
+    };
     let report = bench.measure_during(workload, Some(timeline.observer()), work).await?;
     bench.close().await;
     let steps = timeline.steps();
@@ -154,11 +157,14 @@ async fn elastic(options: &ElasticArgs, cluster: &mut Cluster, client: Client) -
         Some(ended) => failures.extend(ended.err().map(|error| format!("{error:#}"))),
         None => failures.push(format!("the steps took more than {} s", LONGEST.as_secs())),
     }
+    if report.generator.dropped > 0 {
+        failures.push(format!("{} operations were never sent, and the steps lack them", report.generator.dropped));
+    }
     failures.extend(scenarios::broken_guarantees(&report));
     eprintln!("checking the locks, the waiters and the watches");
     let kept = standing.check().await?;
     failures.extend(kept.failures());
-    let unanswered_percent = unanswered_percent(&report);
+    let unanswered_percent = report.unanswered_percent();
     Ok(Outcome {
         schema: SCHEMA,
         knee_ops_per_s: knee,

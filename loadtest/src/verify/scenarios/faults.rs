@@ -259,7 +259,7 @@ fn failures(asked: usize, injected: usize, stopped: Option<anyhow::Error>, repor
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capacity::ramp::sample;
+    use crate::report::fixture::sample;
 
     #[test]
     fn violations_lost_locks_and_missing_faults_fail_a_run() {

@@ -10,7 +10,10 @@ use serde_json::Value;
 use tokio::{task::JoinSet, time::sleep};
 
 use super::{browsers::start, context::ChaosContext, watchers::time_connected};
-use crate::{bench::workload::FastRng, drivers::http::socket::Socket};
+use crate::{
+    bench::workload::FastRng,
+    drivers::{http::socket::Socket, server::Server},
+};
 
 /// The number of gateways.
 const GATEWAYS: usize = 3;
@@ -47,7 +50,7 @@ pub(super) fn run(context: &Arc<ChaosContext>, seed: u64, running: &mut JoinSet<
 async fn keep(context: &ChaosContext, number: usize, mut rng: FastRng) -> anyhow::Result<std::convert::Infallible> {
     loop {
         let gateway = start(context.pool.any(&mut rng)).await?;
-        let socket = Socket::open(&gateway.at).await?;
+        let socket = Socket::open(&Server::plain(&gateway.at)).await?;
         context.gateways.sockets()[number] = Some(Arc::new(socket));
         sleep(time_connected(context, &mut rng)).await;
         // The socket stays in use until its client notices the end.

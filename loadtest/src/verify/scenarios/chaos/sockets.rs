@@ -19,7 +19,11 @@ use super::{
     context::ChaosContext,
     watchers::{TIMEOUT, WATCHES, record_event, time_connected},
 };
-use crate::{bench::workload::FastRng, drivers::http::socket::Socket, verify::checks::watches::event::ReceivedEvent};
+use crate::{
+    bench::workload::FastRng,
+    drivers::{http::socket::Socket, server::Server},
+    verify::checks::watches::event::ReceivedEvent,
+};
 
 /// The number of the watch, which is the last one.
 pub(super) const WATCHER: usize = WATCHES + BROWSERS;
@@ -43,7 +47,7 @@ pub(super) async fn watch(context: &Arc<ChaosContext>, seed: u64, watching: &mut
     let mut rng = FastRng::new(seed ^ (WATCHER as u64 + 1).wrapping_mul(0x51_7cc1));
     let (context, path) = (Arc::clone(context), watch_path(context));
     let gateway = start(context.pool.any(&mut rng)).await?;
-    let socket = Socket::open(&gateway.at).await?;
+    let socket = Socket::open(&Server::plain(&gateway.at)).await?;
     let first = async {
         loop {
             if let Some(page) = read_page(&socket, &format!("{path}&wait=0")).await? {
@@ -68,7 +72,7 @@ async fn keep(
 ) -> anyhow::Result<std::convert::Infallible> {
     loop {
         let gateway = start(context.pool.any(&mut rng)).await?;
-        let socket = Socket::open(&gateway.at).await?;
+        let socket = Socket::open(&Server::plain(&gateway.at)).await?;
         if let Ok(failed) = timeout(time_connected(context, &mut rng), listen(context, &socket, path, &mut token)).await
         {
             return failed;

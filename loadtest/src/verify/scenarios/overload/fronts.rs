@@ -31,9 +31,10 @@ use crate::{
     cluster::Cluster,
     drivers::{
         Failure, TIMEOUT,
-        connections::{Connections, connect},
+        connections::Connections,
         http::{send, socket::Socket},
         quic::{failure, unexpected},
+        server::{Server, connect},
     },
 };
 
@@ -85,8 +86,10 @@ impl Locker {
             Front::Http | Front::Socket => {
                 let json = match front {
                     // The spare connections are for keep-alives.
-                    Front::Http => Json::Http(crate::drivers::http::open_connections(&[http], calls + 2).await?),
-                    _ => Json::Socket(Socket::open(&http).await?),
+                    Front::Http => {
+                        Json::Http(crate::drivers::http::open_connections(&[Server::plain(&http)], calls + 2).await?)
+                    }
+                    _ => Json::Socket(Socket::open(&Server::plain(&http)).await?),
                 };
                 let opened = json.post("sessions", json!({"clientId": id, "ttl": TTL.as_secs()})).await?;
                 Link::Json(json, text(&opened["sessionId"]))

@@ -125,6 +125,8 @@ class Load(contextlib.AbstractContextManager["Load"]):
     def __init__(self, cluster: Cluster, loadtest: str, load: str, scratch: Path) -> None:
         self.cluster = cluster
         run = [loadtest, "run", *load.split(), "--closed-loop", f"--names={LOCKS}", "--target", cluster.target]
+        # All runs use the same locks, and none reads the metrics, whose cost would count.
+        run += ["--namespace=a", "--force"]
         # A real load fills the locks' histories within seconds, but this one would take minutes under Valgrind.
         for _ in range(BURSTS):
             output(*run, "--workload=locks", f"--clients={LOCKS}", "--warmup=0s", "--duration=4s")

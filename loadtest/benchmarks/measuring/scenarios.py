@@ -7,13 +7,10 @@ from pathlib import Path
 
 from . import clusters, counts
 from .bench import Bench
-from .loads import BRIEF, NODES, SPREAD, Load
+from .loads import BRIEF, Load
 from .results import Figures
 from .shell import find, output
 
-GRID = "--shards 3,16 --clients 256,1000,4000 --reads 0,80,100"
-SWEEP = f"sweep {GRID} {SPREAD} --gateways --warmup 300ms --duration 1s"
-PLAN = "--rate 100K --reads 80 --p99 50ms"
 FLEET = "fleet --clients 10000 --duration 5s"
 FAULTS = "faults --kills 4 --pauses 2 --cuts 2 --every 4s --reads 0"
 # A single pair of runs can differ by more than access control costs.
@@ -56,49 +53,6 @@ def idle(bench: Bench, wardlock: str, shards: int) -> Figures:
         time.sleep(seconds)
         percent = (busy_ns(dev.pids) - before) / 1e7 / seconds / len(dev.pids)
         return {"% of a core": percent, "MB": dev.memory_mb()}
-
-
-def plan(bench: Bench, wardlock: str) -> Figures:
-    """Runs a sweep, and returns the costs that `plan` finds in it."""
-    sweep = bench.report(SWEEP, "--wardlock", wardlock)
-    figures: Figures = {}
-    for reads in (0, 100):
-        cells = (cell for cell in sweep["cells"] if (cell["shards"], cell["reads"]) == (3, reads))
-        figures[f"ops/s at {reads} % reads"] = statistics.median(it["report"]["throughput_ops_per_s"] for it in cells)
-    for cell in sweep["gateways"]:
-        if cell["reads"] == 80:
-            figures |= {f"{cell['protocol']} {part}": cell[f"{part}_us"] for part in ("gateway", "nodes")}
-    # Status 1 only says that no cluster suffices for this load.
-    said = output(bench.loadtest, "plan", "--sweep", str(bench.scratch / "report.json"), *PLAN.split(), accept=(0, 1))
-    patterns = {
-        "request": r"a request (\S+) µs",
-        "write": r"a write (\S+) µs",
-        "entry": r"(\S+) µs for each replica that writes",
-        "round": r"(\S+) µs for a node",
-        "throughput median": r"throughput (\S+) % median",
-        "throughput worst": r"throughput \S+ % median, (\S+) % worst",
-        "p99 median": r"p99 (\S+) % median",
-        "p99 worst": r"p99 \S+ % median, (\S+) % worst",
-        "drift": r"by a factor of (\S+);",
-    }
-    return figures | {name: float(find(pattern, said)) for name, pattern in patterns.items()}
-
-
-def check_plan(bench: Bench, wardlock: str) -> Figures:
-    """What `plan` predicts from the saved sweep: for this round's runs on more nodes, and for the long runs' memory."""
-
-    def ask(*options: str) -> str:
-        sweep = str(bench.file("plan", wardlock, 0, "report"))
-        return output(bench.loadtest, "plan", "--sweep", sweep, *PLAN.split(), *options, accept=(0, 1))
-
-    figures: Figures = {}
-    for name in NODES:
-        if (report := bench.file(name, wardlock, bench.results.round, "report")).exists():
-            *_, model, error, _ = ask("--against", str(report)).split()
-            figures |= {f"{name} model": float(model), f"{name} error": float(error)}
-    for name, state in {"sustained": "--values=10000", "million": "--held-locks=1000000"}.items():
-        figures[f"{name} MB"] = float(find(r"memory +about (\d+) MB", ask(state, "--nodes-max=3")))
-    return figures
 
 
 def redis_front(bench: Bench, wardlock: str) -> Figures:

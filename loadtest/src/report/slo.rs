@@ -11,7 +11,10 @@
 
 use std::{fmt, str::FromStr};
 
-use crate::report::{Figures, Report};
+use super::{
+    Report,
+    metric::{Metric, Unit, kinds},
+};
 
 /// The advice in errors.
 const SHAPE: &str = "conditions are like p99<10ms, write.p999<50ms or errors<0.1%, with commas between them";
@@ -23,65 +26,9 @@ pub(crate) struct Slo(Vec<Condition>);
 #[derive(Clone, Debug, PartialEq)]
 enum Condition {
     /// A limit on a latency, in milliseconds.
-    Latency { kind: Kind, point: Point, below_ms: f64 },
+    Latency { metric: Metric, below_ms: f64 },
     /// A limit on the percentage of errors.
     Errors { below: f64 },
-}
-
-macro_rules! named {
-    ($(#[$doc:meta])* $name:ident, $what:literal, $of:ty => $given:ty { $($variant:ident $text:literal $field:ident),+ $(,)? }) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        enum $name { $($variant),+ }
-
-        impl $name {
-            const NAMES: &'static [&'static str] = &[$($text),+];
-
-            fn parse(text: &str) -> Result<$name, String> {
-                match text {
-                    $($text => Ok($name::$variant),)+
-                    _ => Err(format!(concat!("{:?} is not a ", $what, "; use one of {}"), text, $name::NAMES.join(", "))),
-                }
-            }
-
-            fn name(self) -> &'static str {
-                match self { $($name::$variant => $text),+ }
-            }
-
-            fn of(self, whole: &$of) -> $given {
-                match self { $($name::$variant => whole.$field.clone()),+ }
-            }
-        }
-    };
-}
-
-named! {
-    /// The kind of operation.
-    Kind, "kind of operation", crate::report::Latencies => Figures {
-        All "all" all,
-        Read "read" read,
-        Write "write" write,
-        Acquire "acquire" acquire,
-        Refused "refused" refused,
-        QueueWait "queue_wait" queue_wait,
-        Handoff "handoff" handoff,
-        Renew "renew" renew,
-        Release "release" release,
-        KeepAlive "keep_alive" keep_alive,
-    }
-}
-
-named! {
-    /// The point of the latency distribution.
-    Point, "latency", Figures => Option<f64> {
-        Mean "mean" mean,
-        P50 "p50" p50,
-        P90 "p90" p90,
-        P99 "p99" p99,
-        P999 "p999" p999,
-        P9999 "p9999" p9999,
-        Max "max" max,
-    }
 }
 
 impl Slo {
@@ -89,18 +36,36 @@ impl Slo {
     pub(crate) fn failed(&self, report: &Report) -> Vec<String> {
         self.0.iter().filter_map(|condition| condition.failed(report)).collect()
     }
+
+    /// The latency with the lowest limit, and that limit in milliseconds.
+    pub(crate) fn latency(&self) -> Option<(Metric, f64)> {
+        let limits = self.0.iter().filter_map(|condition| match *condition {
+            Condition::Latency { metric, below_ms } => Some((metric, below_ms)),
+            Condition::Errors { .. } => None,
+        });
+        limits.min_by(|a, b| a.1.total_cmp(&b.1))
+    }
+
+    /// What is left of the objective if further delays take so many milliseconds.
+    pub(crate) fn less(&self, delay_ms: f64) -> Slo {
+        let less = |condition: &Condition| match *condition {
+            Condition::Latency { metric, below_ms } => Condition::Latency { metric, below_ms: below_ms - delay_ms },
+            Condition::Errors { below } => Condition::Errors { below },
+        };
+        Slo(self.0.iter().map(less).collect())
+    }
 }
 
 impl Condition {
     fn failed(&self, report: &Report) -> Option<String> {
         match self {
-            Condition::Latency { kind, point, below_ms } => match point.of(&kind.of(&report.latency_ms)) {
+            Condition::Latency { metric, below_ms } => match metric.of(report) {
                 Some(ms) if ms < *below_ms => None,
-                Some(ms) => Some(format!("{} {ms:.2} ms", named(*kind, *point))),
-                None => Some(format!("no {} was measured", named(*kind, *point))),
+                Some(ms) => Some(format!("{} {ms:.2} ms", metric.name())),
+                None => Some(format!("no {} was measured", metric.name())),
             },
             Condition::Errors { below } => {
-                let errors = unanswered_percent(report);
+                let errors = report.unanswered_percent();
                 (errors >= *below).then(|| format!("errors {errors:.3} %"))
             }
         }
@@ -109,23 +74,9 @@ impl Condition {
     /// The figure that the condition limits. A list may limit each figure only once.
     fn figure(&self) -> String {
         match self {
-            Condition::Latency { kind, point, .. } => named(*kind, *point),
+            Condition::Latency { metric, .. } => metric.name(),
             Condition::Errors { .. } => "errors".to_owned(),
         }
-    }
-}
-
-/// The percentage of due operations without an answer.
-pub(crate) fn unanswered_percent(report: &Report) -> f64 {
-    let lost = (report.errors + report.generator.dropped) as f64;
-    let answered = report.latency_ms.all.count as f64;
-    if lost == 0.0 { 0.0 } else { 100.0 * lost / (answered + lost) }
-}
-
-fn named(kind: Kind, point: Point) -> String {
-    match kind {
-        Kind::All => point.name().to_owned(),
-        kind => format!("{}.{}", kind.name(), point.name()),
     }
 }
 
@@ -155,17 +106,16 @@ impl FromStr for Condition {
             let percent = bound.strip_suffix('%').ok_or_else(|| format!("errors<{bound}: a share needs a %"))?;
             return Ok(Condition::Errors { below: positive(percent, 100.0)? });
         }
-        let (kind, point) = match what.split_once('.') {
-            // Also accept the common form p99.9.
-            Some(("p99", "9")) => (Kind::All, Point::P999),
-            Some(("p99", "99")) => (Kind::All, Point::P9999),
-            Some((kind, point)) => (Kind::parse(kind)?, Point::parse(point)?),
-            None => (Kind::All, Point::parse(what).map_err(|why| format!("{why}, and errors"))?),
-        };
-        let units = [("us", 0.001), ("µs", 0.001), ("ms", 1.0), ("s", 1_000.0)];
-        let unit = units.iter().find_map(|(unit, ms)| Some((bound.strip_suffix(unit)?, ms)));
-        let (number, ms) = unit.ok_or_else(|| format!("{what}<{bound}: a latency needs a unit: us, ms or s"))?;
-        Ok(Condition::Latency { kind, point, below_ms: positive(number, 86_400_000.0)? * ms })
+        // Also accept the common form p99.9.
+        let metric = Metric::named(&what.to_ascii_lowercase().replace("p99.9", "p999"));
+        let metric = metric.filter(|metric| metric.unit() == Unit::Milliseconds).ok_or_else(|| {
+            let kinds = kinds().join(", ");
+            format!("{what:?} is none of mean, p50, p90, p99, p999, p9999, max, and errors; the kinds are {kinds}")
+        })?;
+        let unit = ["us", "µs", "ms", "s"].into_iter().find(|unit| bound.ends_with(unit));
+        let unit = unit.ok_or_else(|| format!("{what}<{bound}: a latency needs a unit: us, ms or s"))?;
+        let number = positive(bound.trim_end_matches(unit), 86_400_000.0)?;
+        Ok(Condition::Latency { metric, below_ms: number * Unit::Milliseconds.factor(unit).unwrap_or(1.0) })
     }
 }
 
@@ -193,7 +143,7 @@ impl fmt::Display for Slo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capacity::ramp::sample;
+    use crate::report::fixture::sample;
 
     fn slo(text: &str) -> Slo {
         text.parse().unwrap_or_else(|why| panic!("{text}: {why}"))
@@ -238,8 +188,7 @@ mod tests {
         let mut report = sample(1_000.0, 9.0);
         assert!(slo("p99<10ms,errors<0.1%").failed(&report).is_empty());
         assert_eq!(slo("p99<9ms").failed(&report), ["p99 9.00 ms"]);
-        // An operation that was never sent has no answer either.
-        (report.errors, report.generator.dropped) = (3, 7);
+        report.errors = 10;
         report.latency_ms.all.count = 990;
         assert_eq!(slo("p99<10ms,errors<1%").failed(&report), ["errors 1.000 %"]);
         assert!(slo("errors<1.1%").failed(&report).is_empty());

@@ -22,7 +22,7 @@ from .loads import FLEET_RATE, Load
 from .results import Figures, Results
 from .shell import find, output
 
-RELEASE = Path(__file__).resolve().parents[2] / "target/release"
+RELEASE = Path(__file__).resolve().parents[3] / "target/release"
 BUILD = "cargo build --release -p wardlock -p wardlock-loadtest --features wardlock-loadtest/peers"
 ZOOKEEPER_WARMUP = "--closed-loop --clients 1000 --warmup 0 --duration 30s"
 # The values that --trial gives to these options.
@@ -86,7 +86,7 @@ class Bench:
 
     def run(self, target: str, options: str, *more: str) -> Figures:
         """Runs a load against servers that run already."""
-        return figures_of(self.report(f"run {options} --target {target}", *more))
+        return figures_of(self.report(f"run {options} --force --target {target}", *more))
 
     def nodes(self, wardlock: str, load: Load) -> contextlib.AbstractContextManager[clusters.Cluster]:
         """Runs the nodes that a load needs."""
@@ -176,7 +176,7 @@ def figures_of(report: Any) -> Figures:
         "forecast": 1e6 / busiest if busiest and report["offered_ops_per_s"] is None else None,
         "generator µs/op": report["generator_cpu_us_per_op"],
         "MB": memory and memory / 1e6,
-        "unanswered": report["errors"] + report["generator"]["dropped"],
+        "unanswered": report["errors"],
     }
 
 

@@ -1,4 +1,4 @@
-module example.invalid/wardlock/loadtest/go
+module example.invalid/wardlock/loadtest/benchmarks/go
 
 go 1.26.0
 

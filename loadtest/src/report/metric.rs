@@ -1,4 +1,4 @@
-//! Finds the figures of a report by name, for `--fail-if` and the table of `compare`.
+//! Finds the figures of a report by name, for objectives and for `compare`.
 
 use crate::report::{Figures, Latencies, Report};
 
@@ -7,7 +7,7 @@ use crate::report::{Figures, Latencies, Report};
 pub(crate) enum Metric {
     Throughput,
     /// The latency of a kind of operation, from the time at which it was due.
-    Latency(Kind, Rank),
+    Latency(&'static str, Rank),
     ServerCpu,
     ServerMemory,
     Errors,
@@ -27,21 +27,6 @@ pub(crate) enum Unit {
     Count,
 }
 
-/// A field of [`Latencies`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    All,
-    Read,
-    Write,
-    Acquire,
-    Refused,
-    QueueWait,
-    Handoff,
-    Renew,
-    Release,
-    KeepAlive,
-}
-
 /// A field of [`Figures`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rank {
@@ -53,19 +38,6 @@ pub(crate) enum Rank {
     P9999,
     Max,
 }
-
-const KINDS: [(&str, Kind); 10] = [
-    ("all", Kind::All),
-    ("read", Kind::Read),
-    ("write", Kind::Write),
-    ("acquire", Kind::Acquire),
-    ("refused", Kind::Refused),
-    ("queue_wait", Kind::QueueWait),
-    ("handoff", Kind::Handoff),
-    ("renew", Kind::Renew),
-    ("release", Kind::Release),
-    ("keep_alive", Kind::KeepAlive),
-];
 
 const RANKS: [(&str, Rank); 7] = [
     ("mean", Rank::Mean),
@@ -96,19 +68,19 @@ pub(crate) const NAMES: &str = "throughput, mean, p50, p90, p99, p999, p9999, ma
 /// The rows of the table. A row without a figure on both sides is left out.
 pub(crate) const SHOWN: [Metric; 20] = [
     Metric::Throughput,
-    Metric::Latency(Kind::All, Rank::P50),
-    Metric::Latency(Kind::All, Rank::P99),
-    Metric::Latency(Kind::All, Rank::P999),
-    Metric::Latency(Kind::All, Rank::Max),
-    Metric::Latency(Kind::Read, Rank::P50),
-    Metric::Latency(Kind::Read, Rank::P99),
-    Metric::Latency(Kind::Write, Rank::P50),
-    Metric::Latency(Kind::Write, Rank::P99),
-    Metric::Latency(Kind::QueueWait, Rank::P50),
-    Metric::Latency(Kind::QueueWait, Rank::P99),
-    Metric::Latency(Kind::Handoff, Rank::P50),
-    Metric::Latency(Kind::Handoff, Rank::P99),
-    Metric::Latency(Kind::KeepAlive, Rank::P99),
+    Metric::Latency("all", Rank::P50),
+    Metric::Latency("all", Rank::P99),
+    Metric::Latency("all", Rank::P999),
+    Metric::Latency("all", Rank::Max),
+    Metric::Latency("read", Rank::P50),
+    Metric::Latency("read", Rank::P99),
+    Metric::Latency("write", Rank::P50),
+    Metric::Latency("write", Rank::P99),
+    Metric::Latency("queue_wait", Rank::P50),
+    Metric::Latency("queue_wait", Rank::P99),
+    Metric::Latency("handoff", Rank::P50),
+    Metric::Latency("handoff", Rank::P99),
+    Metric::Latency("keep_alive", Rank::P99),
     Metric::ServerCpu,
     Metric::ServerMemory,
     Metric::Errors,
@@ -122,10 +94,10 @@ impl Metric {
     pub(crate) fn named(name: &str) -> Option<Metric> {
         let other = || OTHERS.iter().find(|(known, _)| *known == name).map(|(_, metric)| *metric);
         let rank = |name| RANKS.iter().find(|(known, _)| *known == name).map(|(_, rank)| *rank);
-        let kind = |name| KINDS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
+        let kind = |name| kinds().into_iter().find(|known| *known == name);
         match name.split_once('.') {
             Some((of, figure)) => Some(Metric::Latency(kind(of)?, rank(figure)?)),
-            None => other().or_else(|| Some(Metric::Latency(Kind::All, rank(name)?))),
+            None => other().or_else(|| Some(Metric::Latency("all", rank(name)?))),
         }
     }
 
@@ -133,11 +105,8 @@ impl Metric {
     pub(crate) fn name(self) -> String {
         let rank_name = |rank| RANKS.iter().find(|(_, known)| *known == rank).map_or("", |(name, _)| name);
         match self {
-            Metric::Latency(Kind::All, rank) => rank_name(rank).to_owned(),
-            Metric::Latency(kind, rank) => {
-                let kind = KINDS.iter().find(|(_, known)| *known == kind).map_or("", |(name, _)| name);
-                format!("{kind}.{}", rank_name(rank))
-            }
+            Metric::Latency("all", rank) => rank_name(rank).to_owned(),
+            Metric::Latency(kind, rank) => format!("{kind}.{}", rank_name(rank)),
             other => OTHERS.iter().find(|(_, known)| *known == other).map_or("", |(name, _)| name).to_owned(),
         }
     }
@@ -156,7 +125,7 @@ impl Metric {
     pub(crate) fn of(self, report: &Report) -> Option<f64> {
         match self {
             Metric::Throughput => Some(report.throughput_ops_per_s),
-            Metric::Latency(kind, rank) => rank.of(kind.of(&report.latency_ms)),
+            Metric::Latency(kind, rank) => rank.of(&report.latency_ms.named(kind)?),
             Metric::ServerCpu => report.server_cpu_us_per_op,
             Metric::ServerMemory => report.server_memory_bytes.map(|bytes| bytes as f64),
             Metric::Errors => Some(report.errors as f64),
@@ -168,21 +137,8 @@ impl Metric {
     }
 }
 
-impl Kind {
-    fn of(self, latencies: &Latencies) -> &Figures {
-        match self {
-            Kind::All => &latencies.all,
-            Kind::Read => &latencies.read,
-            Kind::Write => &latencies.write,
-            Kind::Acquire => &latencies.acquire,
-            Kind::Refused => &latencies.refused,
-            Kind::QueueWait => &latencies.queue_wait,
-            Kind::Handoff => &latencies.handoff,
-            Kind::Renew => &latencies.renew,
-            Kind::Release => &latencies.release,
-            Kind::KeepAlive => &latencies.keep_alive,
-        }
-    }
+pub(super) fn kinds() -> [&'static str; 10] {
+    Latencies::default().by_name().map(|(name, _)| name)
 }
 
 impl Rank {
@@ -233,7 +189,7 @@ mod tests {
 
     #[test]
     fn every_metric_is_found_by_its_name_and_listed_in_the_help() {
-        let latencies = KINDS.iter().flat_map(|(_, kind)| RANKS.iter().map(|(_, rank)| Metric::Latency(*kind, *rank)));
+        let latencies = kinds().into_iter().flat_map(|kind| RANKS.map(|(_, rank)| Metric::Latency(kind, rank)));
         for metric in latencies.chain(OTHERS.iter().map(|(_, metric)| *metric)) {
             assert_eq!(Metric::named(&metric.name()), Some(metric));
         }
@@ -241,11 +197,8 @@ mod tests {
         assert_eq!([Metric::named("p98"), Metric::named("reads.p99"), Metric::named("")], [None; 3]);
         let is_listed =
             |name: &str| NAMES.split(|other: char| !other.is_alphanumeric() && other != '_').any(|word| word == name);
-        for name in KINDS
-            .iter()
-            .map(|(name, _)| *name)
-            .chain(RANKS.iter().map(|(name, _)| *name))
-            .chain(OTHERS.iter().map(|(name, _)| *name))
+        for name in
+            kinds().into_iter().chain(RANKS.iter().map(|(name, _)| *name)).chain(OTHERS.iter().map(|(name, _)| *name))
         {
             assert!(is_listed(name), "{name} is not in the help");
         }

@@ -34,13 +34,11 @@ class Load:
 
 SHARED = Load(f"--closed-loop --clients 1000 {SHORT}")
 SHARED_10K = Load(f"--closed-loop --clients 10000 {LONG}")
-PLANNED = Load(f"--profile fleet --clients 10000 {LONG}")
 EACH_1K = replace(SHARED.plus(PER_CLIENT), protocol="http")
 EACH_10K = replace(SHARED_10K.plus(PER_CLIENT), protocol="http")
 SOCKETS = replace(SHARED_10K.plus("--connections 100"), protocol="socket")
 SOCKETS_1K = replace(SHARED.plus("--connections 100"), protocol="socket")
 STEADY = Load(f"--rate 10000 --clients 10000 {LONG} {PER_CLIENT}", protocol="http")
-LIGHT = Load(f"--rate 2000 --clients 3000 {SHORT} {PER_CLIENT}", protocol="http")
 MEMORY = Load(
     "--workload locks --rate 30000 --sessions 10000 --names 100000 --hold 1h --warmup 0 --duration 15s",
     shards=16,

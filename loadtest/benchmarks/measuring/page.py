@@ -10,7 +10,7 @@ from pathlib import Path
 from .bench import Bench
 from .loads import EVERYDAY, FLEET_RATE, NODES, SHARDS, SUSTAINED
 from .results import number
-from .scenarios import FAULTS, FLEET, PLAN, SWEEP
+from .scenarios import FAULTS, FLEET
 
 PEERS = {"redis": "Redis", "etcd": "etcd", "zookeeper": "ZooKeeper"}
 COLUMNS = (
@@ -174,7 +174,7 @@ from the moment at which an operation was due.
 {sustained("write p50, ms", "write p50")}
 {sustained("write p99, ms", "write p99")}
 {sustained("p99 of the worst second, ms", "worst second")}
-{sustained("longest [stall](README.md#read-the-report) of a shard, ms", "stall")}
+{sustained("longest [stall](README.md#read-a-report) of a shard, ms", "stall")}
 {sustained("peak memory of a node, MB", "peak MB")}
 """,
     )
@@ -221,9 +221,6 @@ client, and send 80 % reads to 100,000 locks.
 {by_nodes("acquires refused, %", lambda name: median(name, "refused %"))}
 {by_nodes("measured on shared cores, operations/s", lambda name: median(name, "ops/s"))}
 {by_nodes("**forecast**, operations/s", lambda name: median(name, "node forecast"))}
-{by_nodes("error of `plan` for the busiest node, %", lambda name: spread("predicted", f"{name} error"))}
-
-`plan` knows only [a sweep of three nodes](#costs-and-the-error-of-plan). Its error includes the machine's drift between the runs.
 """,
     )
     add(
@@ -261,32 +258,6 @@ One run each: the memory of the largest node, and the mean CPU time. [README.md]
 | 16 shards, 10,000 sessions in all of them, up to 100,000 held locks | {median("memory", "MB")} | |
 
 A gateway needs {median("fleet", "idle KiB")} KiB for an idle connection and {median("fleet", "waiting KiB")} KiB for a waiting one: `wardlock-loadtest {FLEET}`.
-""",
-    )
-    add(
-        "Costs and the error of `plan`",
-        f"""\
-```sh server
-wardlock-loadtest {SWEEP}
-wardlock-loadtest plan --sweep sweep.json {PLAN}
-```
-
-| work | CPU time, µs |
-|---|---|
-| a log entry, whatever it contains, on each replica | {median("plan", "entry")} |
-| a write in an entry, on each replica | {median("plan", "write")} |
-| a request, on the leader | {median("plan", "request")} |
-| a round that confirms all waiting reads of a node | {median("plan", "round")} |
-| an operation over HTTP with a connection each, at 80 % reads: on the gateway / on all nodes | {pair("plan", "http gateway", "http nodes")} |
-| the same over sockets | {pair("plan", "socket gateway", "socket nodes")} |
-
-When [`plan`](README.md#size-a-cluster) predicts each measurement of the nodes from all the others, its median / worst error is
-{pair("plan", "throughput median", "throughput worst")} % for the throughput, and {pair("plan", "p99 median", "p99 worst")} % for the p99.
-The cost of a fixed load varied by a factor of {median("plan", "drift")} during the sweep. With three shards, its median run
-reached {median("plan", "ops/s at 100 % reads")} operations/s with only reads, and {median("plan", "ops/s at 0 % reads")} with only writes.
-
-For the [sustained loads](#sustained-load), `plan` expects a node to need {median("predicted", "sustained MB")} MB with the planned data, and {median("predicted", "million MB")} MB with a
-million locks.
 """,
     )
     add(

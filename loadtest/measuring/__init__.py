@@ -1,1 +1,0 @@
-"""The parts of `loadtest/figures`, `loadtest/ratios` and `loadtest/count-calls`."""

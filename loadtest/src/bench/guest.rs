@@ -1,0 +1,229 @@
+//! Runs a [`Bench`] on a cluster that others use, too.
+//!
+//! # Promises
+//! 1. Nothing is written unless the nodes have [room](Snapshot::check_room) for it, as far as their metrics show.
+//! 2. A measurement stops at a signal, and when it [harms](Harm) the cluster. It still returns its figures.
+//! 3. However a guest ends, it closes its sessions, and unless it was complete it removes the values that it has stored.
+//!    Only a further signal skips that.
+
+use std::{
+    future::pending,
+    io::{Write, stderr},
+    time::Duration,
+};
+
+use anyhow::anyhow;
+
+use super::{
+    Bench,
+    run::RunArgs,
+    values::Values,
+    workload::{Hold, ResolvedWorkload},
+};
+use crate::{
+    capacity::state::StateSize,
+    cluster::interrupt::{Interrupted, Signals},
+    drivers::Failure,
+    monitor::{Monitor, Snapshot, harm::Harm, usage::Usage},
+    report::Report,
+};
+
+/// The time between two readings of the cluster's metrics.
+const POLL: Duration = Duration::from_secs(1);
+
+/// The options of the checks that protect the cluster.
+#[derive(clap::Args, Clone, Debug, Default)]
+pub(crate) struct GuardArgs {
+    /// Do not check for room first, and do not stop when the load harms the cluster.
+    #[arg(long, help_heading = "Safety")]
+    pub(crate) force: bool,
+    /// URLs of further routers or probe listeners whose metrics are read. Those of the nodes and of --server always are.
+    #[arg(long, value_name = "URL,…", help_heading = "Safety")]
+    pub(crate) metrics: Option<String>,
+}
+
+/// A bench with everything that it must clean up.
+pub(crate) struct Guest {
+    /// `None` only while it connects.
+    bench: Option<Bench>,
+    values: Option<Values>,
+    guard: Guard,
+}
+
+struct Guard {
+    signals: Signals,
+    monitor: Option<Monitor>,
+    is_forced: bool,
+    /// The first reading of the present measurement, and the last one.
+    first: Snapshot,
+    last: Snapshot,
+}
+
+/// The reason why work has ended early.
+pub(crate) enum Stop {
+    Signal(&'static str),
+    Harm(Harm),
+}
+
+pub(crate) struct Measured {
+    pub(crate) report: Report,
+    pub(crate) usage: Usage,
+    pub(crate) stop: Option<Stop>,
+}
+
+impl From<&Stop> for anyhow::Error {
+    fn from(stop: &Stop) -> anyhow::Error {
+        match stop {
+            Stop::Signal(word) => Interrupted(word).into(),
+            Stop::Harm(harm) => anyhow!("{harm} (--force goes on regardless)"),
+        }
+    }
+}
+
+impl Guest {
+    /// Checks for room, stores the values, connects and opens the sessions. The metrics are read if `is_monitored`.
+    pub(crate) async fn connect(load: &RunArgs, args: &GuardArgs, is_monitored: bool) -> anyhow::Result<Guest> {
+        let monitor = match is_monitored && !load.target_args.is_peer() {
+            true => Some(Monitor::connect(&load.target_args, args.metrics.as_deref()).await?),
+            false => None,
+        };
+        let values = Values::missing(load).await?;
+        let first = match &monitor {
+            Some(monitor) => monitor.read().await,
+            None => Snapshot::default(),
+        };
+        if !args.force {
+            let workload = ResolvedWorkload::of(load);
+            let values = values.as_ref().map_or(0, Values::count);
+            let size = StateSize { values, value_size: load.value_size, held_locks: most_held(&workload) };
+            first.check_room(size, workload.sessions)?;
+        }
+        // A cluster that cannot be reached at all gets the driver's error.
+        if let Some(why) = first.why_no_nodes().filter(|_| first.has_answers()) {
+            eprintln!("note: the nodes' memory and load are not watched, because their metrics cannot be read: {why}");
+        }
+        let guard = Guard { signals: Signals::listen()?, monitor, is_forced: args.force, last: first.clone(), first };
+        let mut guest = Guest { bench: None, values, guard };
+        let Guest { bench, values, guard } = &mut guest;
+        let preparing = async {
+            if let Some(values) = values {
+                values.store().await?;
+            }
+            bench.insert(Bench::without_sessions(load).await?).open().await
+        };
+        let prepared = tokio::select! {
+            prepared = preparing => prepared,
+            stop = guard.watch(|| false) => Err((&stop).into()),
+        };
+        match prepared {
+            Ok(()) => Ok(guest),
+            Err(error) => {
+                guest.close(false).await;
+                Err(error)
+            }
+        }
+    }
+
+    pub(crate) fn workload(&self) -> &ResolvedWorkload {
+        self.bench.as_ref().expect("it has connected").workload()
+    }
+
+    /// The last reading of the cluster's metrics.
+    pub(crate) fn snapshot(&self) -> &Snapshot {
+        &self.guard.last
+    }
+
+    /// Waits with open sessions.
+    pub(crate) async fn wait(&mut self, length: Duration) -> anyhow::Result<()> {
+        if !length.is_zero() {
+            eprintln!("connected; starting in {:.1} s", length.as_secs_f64());
+        }
+        match tokio::time::timeout(length, self.guard.signals.next()).await {
+            Ok(word) => Err(Interrupted(word).into()),
+            Err(_) => Ok(()),
+        }
+    }
+
+    pub(crate) async fn measure(&mut self, workload: ResolvedWorkload) -> anyhow::Result<Measured> {
+        let bench = self.bench.as_ref().expect("it has connected");
+        let guard = &mut self.guard;
+        guard.first = Snapshot::default();
+        let is_over_quota = || bench.load.state().recorder.failures.contains_key(Failure::OVER_QUOTA);
+        let mut stop = None;
+        let watching = async { stop = Some(guard.watch(is_over_quota).await) };
+        let mut report = bench.measure_during(workload, None, watching).await?;
+        report.stopped = stop.as_ref().map(|stop| anyhow::Error::from(stop).to_string());
+        Ok(Measured { report, usage: Usage::between(&guard.first, &guard.last), stop })
+    }
+
+    /// Promise 3.
+    pub(crate) async fn close(self, is_complete: bool) {
+        let Guest { bench, values, mut guard } = self;
+        let cleaning = async {
+            if let Some(bench) = bench {
+                bench.close().await;
+            }
+            let values = values?;
+            if is_complete {
+                return Some("the values stay in the cluster".to_owned());
+            }
+            match values.remove().await {
+                Ok(_) => None,
+                Err(error) => Some(format!("values may be left ({error:#})")),
+            }
+        };
+        let left = tokio::select! {
+            left = cleaning => left,
+            _ = guard.signals.next() => Some("locks stay held until their --ttl, and values may be left".to_owned()),
+        };
+        if let Some(left) = left {
+            // The terminal may be gone.
+            let _ = writeln!(stderr(), "{left}; `wardlock-loadtest clean` removes the values");
+        }
+    }
+}
+
+impl Guard {
+    /// Reads the metrics until there is a reason to stop.
+    async fn watch(&mut self, is_over_quota: impl Fn() -> bool) -> Stop {
+        let Guard { signals, monitor, is_forced, first, last } = self;
+        let polling = async {
+            let Some(monitor) = monitor else { return pending().await };
+            let mut was_overloaded = false;
+            loop {
+                let now = monitor.read().await;
+                let is_first = !first.has_answers();
+                let harm = Harm::find(if is_first { &now } else { last }, &now);
+                if is_first {
+                    *first = now.clone();
+                }
+                *last = now;
+                // A single second of overload can be a hiccup.
+                let is_overloaded = matches!(harm, Some(Harm::Overload(_)));
+                let harm = harm.filter(|_| !is_overloaded || was_overloaded);
+                was_overloaded = is_overloaded;
+                if let Some(harm) = harm.or(is_over_quota().then_some(Harm::Quota)).filter(|_| !*is_forced) {
+                    return harm;
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        tokio::select! {
+            word = signals.next() => Stop::Signal(word),
+            harm = polling => Stop::Harm(harm),
+        }
+    }
+}
+
+/// The most locks that a workload holds at a time.
+fn most_held(workload: &ResolvedWorkload) -> u32 {
+    let by_hold = match (workload.hold, workload.rate) {
+        (Hold::Next, _) => f64::from(workload.clients),
+        (Hold::Fixed(hold) | Hold::Exponential(hold), Some(rate)) => {
+            rate * (1.0 - workload.reads / 100.0) * hold.min(workload.warmup + workload.duration).as_secs_f64()
+        }
+        // The rate of a closed loop is not known yet, so only the watch on the memory limits it.
+        (_, None) => 0.0,
+    };
+    by_hold.min(workload.names as f64) as u32
+}

@@ -1,0 +1,148 @@
+//! `headroom`: compares what a cluster carries today with its limits after the loss of one node.
+
+use std::{path::PathBuf, process::ExitCode, time::Duration};
+
+use anyhow::{Context, bail};
+
+use super::{
+    estimate::{Estimate, Wanted},
+    layout::Shape,
+    measurement::{Measurement, Question},
+    state::MIB,
+};
+use crate::{
+    args,
+    drivers::TargetArgs,
+    monitor::{Monitor, Process, Snapshot},
+    report::stats::or_dash,
+};
+
+/// Show rate, memory and connections against their limits, with one node lost.
+///
+/// It only reads metrics, which needs a client certificate and `read cluster`. The limit of the rate comes from a ramp,
+/// because a cluster batches more as its load rises, and so its CPU usage says little.
+///
+/// Exit status: 0, 1 if a limit would be exceeded, or 2 if the cluster or the ramp cannot be read.
+#[derive(clap::Args)]
+#[command(
+    after_help = "Example:\n  wardlock-loadtest headroom --ramp ramp.json --metrics http://router-1:7409,router-2:7409",
+    mut_arg("protocol", |arg| arg.hide(true)),
+    mut_arg("connections", |arg| arg.hide(true)),
+    mut_arg("server_pid", |arg| arg.hide(true)),
+)]
+pub(crate) struct HeadroomArgs {
+    #[command(flatten)]
+    target_args: TargetArgs,
+    /// File from `ramp --json`, or from a `run` or `merge`, on this cluster or one like it. [default: no limit for the rate]
+    #[arg(long, value_name = "FILE")]
+    ramp: Option<PathBuf>,
+    /// Operations per second at your peak. [default: the present rate]
+    #[arg(long, value_name = "OPS", value_parser = args::any_rate)]
+    rate: Option<f64>,
+    /// How long to measure the present rate.
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = args::nonzero_duration)]
+    duration: Duration,
+    /// URLs of further routers or probe listeners whose metrics are read. Those of the nodes and of --server always are.
+    #[arg(long, value_name = "URL,…")]
+    metrics: Option<String>,
+}
+
+/// A use after the loss of one node or router, and its limit.
+struct Row {
+    what: &'static str,
+    used: f64,
+    limit: Option<f64>,
+    why: String,
+}
+
+pub(crate) async fn command(options: &HeadroomArgs) -> anyhow::Result<ExitCode> {
+    let measured = options.ramp.as_ref().map(|file| Measurement::read(file, &Question::default())).transpose()?;
+    let monitor = Monitor::connect(&options.target_args, options.metrics.as_deref()).await?;
+    let before = monitor.read().await;
+    if let Some(why) = before.why_no_nodes() {
+        bail!("the nodes' metrics cannot be read: {why}");
+    }
+    eprintln!("reading the rate for {} s", options.duration.as_secs_f64());
+    // A node's metrics can be half a second old.
+    tokio::time::sleep(options.duration.max(Duration::from_secs(1))).await;
+    let now = monitor.read().await;
+    let shape = now.shape.context("the cluster's shape cannot be read without a client certificate: pass --certs")?;
+    let open = now.processes.iter().filter_map(Process::connections).map(|(open, _)| open).sum::<f64>();
+    let wanted = Wanted { shape: Shape { down: 1, ..shape }, connections: Some(open as u32), ..Wanted::default() };
+    let estimate = measured.map(|measured| Estimate::of(&measured, &wanted));
+    let present = |node: &Process| node.rate(before.same_as(node)?, "shard_requests_total");
+    let used = options.rate.or(now.nodes().map(present).sum());
+    let mut rows = vec![Row {
+        what: "operations/s",
+        used: used.context("a node does not report its rate, as before 0.5.0 or after a restart: pass --rate")?,
+        limit: estimate.as_ref().map(|estimate| estimate.low),
+        why: if estimate.is_some() { "see below" } else { "measure the limit with `ramp`, and pass --ramp" }.to_owned(),
+    }];
+    rows.extend(others(&now, shape));
+    println!(
+        "{shape}, {} down now\n\n  {:<22}{:>10}{:>10}{:>8}",
+        shape.down, "with one node lost", "used", "limit", "share"
+    );
+    for Row { what, used, limit, why } in &rows {
+        let share = limit.map_or("-".to_owned(), |limit| format!("{:.0} %", 100.0 * used / limit));
+        println!("  {what:<22}{used:>10.0}{:>10}{share:>8}  {why}", or_dash(*limit, 0));
+    }
+    estimate.iter().for_each(|estimate| print!("\n{estimate}"));
+    let exceeded = rows.iter().filter(|row| row.limit.is_some_and(|limit| row.used > limit));
+    let mut failures = Vec::from_iter(exceeded.map(|row| format!("no headroom for {}", row.what)));
+    failures.extend((shape.nodes < 3).then(|| "fewer than three nodes do not survive the loss of one".to_owned()));
+    failures.iter().for_each(|failure| println!("FAILED: {failure}"));
+    Ok(ExitCode::from(u8::from(!failures.is_empty())))
+}
+
+/// The rows of the memory and the connections.
+fn others(now: &Snapshot, shape: Shape) -> Vec<Row> {
+    let busiest = Shape { down: 1, ..shape }.busiest();
+    let memory = |node: &Process| {
+        let (used, budget) = node.memory()?;
+        let hosts = node.replicas.unwrap_or(busiest.hosts).max(1);
+        let later = busiest.hosts_later.max(hosts);
+        let why = format!("{} uses {:.0} for {hosts} shards, and may host {later}", node.name, used / MIB);
+        let used = used * f64::from(later) / f64::from(hosts) / MIB;
+        Some(Row { what: "memory budget, MiB", used, limit: Some(budget / MIB), why })
+    };
+    let share = |row: &Row| row.used / row.limit.unwrap_or(1.0);
+    let mut rows = Vec::from_iter(now.nodes().filter_map(memory).max_by(|a, b| share(a).total_cmp(&share(b))));
+    for (what, of_nodes) in [("connections to nodes", true), ("connections to routers", false)] {
+        let gateways = now.processes.iter().filter(|process| process.is_node() == of_nodes);
+        let (open, max): (Vec<f64>, Vec<f64>) = gateways.filter_map(Process::connections).unzip();
+        let (lost, why) = match max.len() {
+            0 => continue,
+            1 => (0.0, "of the only gateway that was found; name others with --metrics".to_owned()),
+            count if of_nodes && shape.down > 0 => (0.0, format!("of the {count} gateways that are up")),
+            count => (max.iter().copied().fold(0.0, f64::max), format!("{count} gateways, less the largest")),
+        };
+        rows.push(Row { what, used: open.iter().sum(), limit: Some(max.iter().sum::<f64>() - lost), why });
+    }
+    let clients = now.nodes().filter_map(|node| node.get(r#"limit_used_ratio{limit="connections"}"#)).reduce(f64::max);
+    rows.extend(clients.map(|used| {
+        let why = "routers and Rust clients connect to every node".to_owned();
+        Row { what: "QUIC connections, %", used: 100.0 * used, limit: Some(100.0), why }
+    }));
+    rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_survivors_take_over_replicas_and_connections() {
+        let limit = r#"{limit="http_connections"}"#;
+        let node = |mib: u32| {
+            let used = mib << 20;
+            format!(
+                "memory_used_bytes {used}\nmemory_budget_bytes 104857600\nconnections{limit} 70\nconnections_max{limit} 100"
+            )
+        };
+        let now = Snapshot::of(std::time::Instant::now(), &[("a", &node(30)), ("b", &node(60)), ("c", &node(30))]);
+        let rows = others(&now, Shape { nodes: 6, down: 0, shards: 6, zones: 3 });
+        let figures = Vec::from_iter(rows.iter().map(|row| (row.used, row.limit)));
+        assert_eq!(figures, [(120.0, Some(100.0)), (210.0, Some(200.0))]);
+    }
+}
