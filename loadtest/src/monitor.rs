@@ -39,6 +39,8 @@ pub(crate) struct Snapshot {
     pub(crate) shape: Option<Shape>,
     /// Why the others are missing.
     failures: Vec<String>,
+    /// The further names under which a process has answered.
+    duplicates: Vec<String>,
 }
 
 /// The metrics of a node or a router.
@@ -61,7 +63,11 @@ impl Monitor {
         // The addresses of nodes are no URLs, and the driver explains a wrong one.
         servers.extend(args.servers(&args.target).unwrap_or_default());
         let urls = servers.into_iter().map(|server| (server.url(), Connections::new(vec![server], 1))).collect();
-        Ok(Monitor { client: args.client().await.map_err(|error| error.to_string()), urls })
+        let mut monitor = Monitor { client: args.client().await.map_err(|error| error.to_string()), urls };
+        // A node that answers over QUIC is not asked twice.
+        let duplicates = monitor.read().await.duplicates;
+        monitor.urls.retain(|(url, _)| !duplicates.contains(url));
+        Ok(monitor)
     }
 
     pub(crate) async fn read(&self) -> Snapshot {
@@ -87,7 +93,7 @@ impl Monitor {
         for answer in nodes.into_iter().chain(urls) {
             match answer {
                 Ok(process) if snapshot.same_as(&process).is_none() => snapshot.processes.push(process),
-                Ok(_) => {}
+                Ok(process) => snapshot.duplicates.push(process.name),
                 Err(why) => snapshot.failures.push(why),
             }
         }

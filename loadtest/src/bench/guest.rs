@@ -9,7 +9,7 @@
 use std::{
     future::pending,
     io::{Write, stderr},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::anyhow;
@@ -28,8 +28,12 @@ use crate::{
     report::Report,
 };
 
-/// The time between two readings of the cluster's metrics.
-const POLL: Duration = Duration::from_secs(1);
+/// The time between two readings of the cluster's metrics. Each takes a node milliseconds, which shows in the latencies.
+/// So they are frequent only at the start, and near a limit.
+const POLL: Duration = Duration::from_secs(5);
+const SHORT_POLL: Duration = Duration::from_secs(1);
+/// How long before the end of a measurement its last reading begins.
+const LAST_POLL: Duration = Duration::from_millis(200);
 
 /// The options of the checks that protect the cluster.
 #[derive(clap::Args, Clone, Debug, Default)]
@@ -113,7 +117,7 @@ impl Guest {
         };
         let prepared = tokio::select! {
             prepared = preparing => prepared,
-            stop = guard.watch(|| false) => Err((&stop).into()),
+            stop = guard.watch(None, || false) => Err((&stop).into()),
         };
         match prepared {
             Ok(()) => Ok(guest),
@@ -150,7 +154,8 @@ impl Guest {
         guard.first = Snapshot::default();
         let is_over_quota = || bench.load.state().recorder.failures.contains_key(Failure::OVER_QUOTA);
         let mut stop = None;
-        let watching = async { stop = Some(guard.watch(is_over_quota).await) };
+        let length = workload.warmup + workload.duration;
+        let watching = async { stop = Some(guard.watch(Some(Instant::now() + length), is_over_quota).await) };
         let mut report = bench.measure_during(workload, None, watching).await?;
         report.stopped = stop.as_ref().map(|stop| anyhow::Error::from(stop).to_string());
         Ok(Measured { report, usage: Usage::between(&guard.first, &guard.last), stop })
@@ -184,8 +189,8 @@ impl Guest {
 }
 
 impl Guard {
-    /// Reads the metrics until there is a reason to stop.
-    async fn watch(&mut self, is_over_quota: impl Fn() -> bool) -> Stop {
+    /// Reads the metrics until there is a reason to stop. `end` is that of a measurement.
+    async fn watch(&mut self, end: Option<Instant>, is_over_quota: impl Fn() -> bool) -> Stop {
         let Guard { signals, monitor, is_forced, first, last } = self;
         let polling = async {
             let Some(monitor) = monitor else { return pending().await };
@@ -197,6 +202,7 @@ impl Guard {
                 if is_first {
                     *first = now.clone();
                 }
+                let is_calm = !is_first && harm.is_none() && !now.is_near_a_limit(last);
                 *last = now;
                 // A single second of overload can be a hiccup.
                 let is_overloaded = matches!(harm, Some(Harm::Overload(_)));
@@ -205,7 +211,9 @@ impl Guard {
                 if let Some(harm) = harm.or(is_over_quota().then_some(Harm::Quota)).filter(|_| !*is_forced) {
                     return harm;
                 }
-                tokio::time::sleep(POLL).await;
+                let pause = if is_calm && end.is_some() { POLL } else { SHORT_POLL };
+                let until_last = end.and_then(|end| end.checked_duration_since(Instant::now() + LAST_POLL));
+                tokio::time::sleep(until_last.map_or(pause, |until| until.min(pause))).await;
             }
         };
         tokio::select! {

@@ -52,6 +52,16 @@ impl Harm {
 }
 
 impl Snapshot {
+    /// Whether a memory budget or a gateway is half full, or would be after five times its growth since `before`.
+    pub(crate) fn is_near_a_limit(&self, before: &Snapshot) -> bool {
+        let is_near = |now: &Process, limit: fn(&Process) -> Option<(f64, f64)>| {
+            let earlier = before.same_as(now).and_then(limit);
+            limit(now)
+                .is_some_and(|(used, max)| used + 5.0 * (used - earlier.map_or(used, |it| it.0)).max(0.0) > max / 2.0)
+        };
+        self.processes.iter().any(|now| is_near(now, Process::memory) || is_near(now, Process::connections))
+    }
+
     /// Checks that each node has room for its part of this state.
     pub(crate) fn check_room(&self, size: StateSize, sessions: u32) -> anyhow::Result<()> {
         let shards = self.shape.map_or(1, |shape| shape.shards);
