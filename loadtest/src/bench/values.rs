@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use anyhow::{Context, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio_util::task::TaskTracker;
 use wardlock_client::{Client, ConfigError};
 use wardlock_protocol::{
     ConfigView, Version,
@@ -25,9 +26,7 @@ use crate::{
 const CONTENT_TYPE: &str = "application/x-wardlock-loadtest";
 /// The number of concurrent calls, and the time that each may take while a slow disk writes the others.
 const AT_ONCE: usize = 64;
-const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time in which a write that was on its way arrives.
-const IN_FLIGHT: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Remove the values that `run --values` has left in a cluster.
 ///
@@ -60,6 +59,8 @@ pub(super) struct Values {
     size: u32,
     /// By their numbers, each with the version that it replaces.
     missing: BTreeMap<u32, Version>,
+    /// The writes go on if storing is given up, so that the cleanup can wait for them.
+    writes: TaskTracker,
 }
 
 impl Values {
@@ -88,7 +89,7 @@ impl Values {
                 false => missing.insert(*number, found.version),
             };
         }
-        Ok(Some(Values { client, prefix: prefix.clone(), size, missing }))
+        Ok(Some(Values { client, prefix: prefix.clone(), size, missing, writes: TaskTracker::new() }))
     }
 
     pub(super) fn count(&self) -> u32 {
@@ -97,18 +98,21 @@ impl Values {
 
     pub(super) async fn store(&self) -> anyhow::Result<()> {
         eprintln!("storing {} values of {} bytes", self.count(), self.size);
-        let put = |(&number, &version): (&u32, &Version)| async move {
-            let entry = self.client.config(format!("{}{number}", self.prefix)).timeout(WRITE_TIMEOUT);
-            match entry.expecting(version).put(CONTENT_TYPE, &fill::value(number, 1, self.size)).await {
-                // Another generator has been faster.
-                Ok(_) | Err(ConfigError::VersionMismatch { .. }) => Ok(()),
-                Err(error) => Err(error),
-            }
+        let put = |(&number, &version): (&u32, &Version)| {
+            let (client, path) = (self.client.clone(), format!("{}{number}", self.prefix));
+            let value = fill::value(number, 1, self.size);
+            self.writes.spawn(async move {
+                match client.config(path).timeout(WRITE_TIMEOUT).expecting(version).put(CONTENT_TYPE, &value).await {
+                    // Another generator has been faster.
+                    Ok(_) | Err(ConfigError::VersionMismatch { .. }) => Ok(()),
+                    Err(error) => Err(error),
+                }
+            })
         };
         let mut stored = stream::iter(&self.missing).map(put).buffer_unordered(AT_ONCE).enumerate();
         let mut progress = Progress::new("values", self.count().into());
         while let Some((done, result)) = stored.next().await {
-            result.context("a value cannot be stored")?;
+            result?.context("a value cannot be stored")?;
             progress.at(done as u64 + 1);
         }
         progress.end();
@@ -117,10 +121,9 @@ impl Values {
 
     /// Removes those that were stored.
     pub(super) async fn remove(&self) -> anyhow::Result<usize> {
-        let is_stored = |number| self.missing.contains_key(&number);
-        let at_once = remove(&self.client, &self.prefix, is_stored).await?;
-        tokio::time::sleep(IN_FLIGHT).await;
-        Ok(at_once + remove(&self.client, &self.prefix, is_stored).await?)
+        self.writes.close();
+        self.writes.wait().await;
+        remove(&self.client, &self.prefix, |number| self.missing.contains_key(&number)).await
     }
 }
 

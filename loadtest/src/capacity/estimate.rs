@@ -5,12 +5,18 @@
 
 use std::fmt;
 
-use super::{layout::Shape, measurement::Measurement, state::StateSize};
+use super::{
+    layout::{Busiest, Shape},
+    measurement::Measurement,
+    state::StateSize,
+};
 
 /// The part of a gain from less work for each node that is real: its batches get smaller.
 const NODE_GAIN: f64 = 0.75;
 /// The same for further cores.
 const CORE_GAIN: f64 = 0.5;
+/// A follower's work compared with its leader's, if all operations are reads. With only writes it counts as the same.
+const FOLLOWER_WORK: f64 = 0.375;
 /// What is left of the rate when a node has twice the replicas, ten times the connections, or any larger state.
 const PER_TWICE_THE_REPLICAS: f64 = 0.85;
 const PER_TENFOLD_CONNECTIONS: f64 = 0.75;
@@ -59,8 +65,13 @@ impl Estimate {
         }
         let shared = [cores(measured, wanted), connections(measured, wanted)];
         let for_routers = shared.iter().flatten().map(|factor| factor.low.min(1.0)).product();
-        let others =
-            [nodes(measured, wanted), replicas(measured, wanted), writes(measured, wanted), state(measured, wanted)];
+        let (then, now) = (measured.shape.busiest(), wanted.shape.busiest());
+        let others = [
+            nodes(measured, wanted, then, now),
+            replicas(then.hosts, now.hosts_later),
+            writes(measured, wanted),
+            state(measured, wanted),
+        ];
         let mut estimate = Estimate { low, high, for_routers, rows };
         for Factor { low, high, why } in others.into_iter().chain(shared).flatten() {
             estimate.low *= low;
@@ -90,14 +101,16 @@ fn discounted(factor: f64, part: f64) -> f64 {
     factor.min(1.0 + part * (factor - 1.0))
 }
 
-/// The busiest node's work follows the share of the shards that it leads, or the share that it hosts, or a mix of both.
-fn nodes(measured: &Measurement, wanted: &Wanted) -> Option<Factor> {
-    let (then, now) = (measured.shape.busiest(), wanted.shape.busiest());
+/// The busiest node's work follows the share of the shards that it leads, and the share that it hosts.
+fn nodes(measured: &Measurement, wanted: &Wanted, then: Busiest, now: Busiest) -> Option<Factor> {
     let (shards_then, shards) = (measured.shape.shards, wanted.shape.shards);
-    let gain = |then: u32, now: u32| f64::from(then * shards) / f64::from(now * shards_then);
-    let by_leads = gain(then.leads, now.leads);
-    let low = by_leads.min(gain(then.hosts, now.hosts_later));
-    let high = by_leads.max(gain(then.hosts, now.hosts));
+    let gain = |then: f64, now: f64| then * f64::from(shards) / (now * f64::from(shards_then));
+    let writes = 1.0 - wanted.reads.unwrap_or(measured.report.workload.reads) / 100.0;
+    let follower = FOLLOWER_WORK + (1.0 - FOLLOWER_WORK) * writes;
+    let work = |leads: u32, hosts: u32| f64::from(leads) + follower * f64::from(hosts - leads);
+    let by_leads = gain(then.leads.into(), now.leads.into());
+    let low = by_leads.min(gain(work(then.leads, then.hosts), work(now.leads, now.hosts_later)));
+    let high = by_leads.max(gain(then.hosts.into(), now.hosts.into()));
     let why = format!(
         "the busiest node leads {} of {shards} shards and hosts up to {}; the measured one led {} of {shards_then} and hosted {}",
         now.leads, now.hosts_later, then.leads, then.hosts
@@ -106,8 +119,7 @@ fn nodes(measured: &Measurement, wanted: &Wanted) -> Option<Factor> {
 }
 
 /// Each replica has its own log entries.
-fn replicas(measured: &Measurement, wanted: &Wanted) -> Option<Factor> {
-    let (then, now) = (measured.shape.busiest().hosts, wanted.shape.busiest().hosts_later);
+fn replicas(then: u32, now: u32) -> Option<Factor> {
     let low = PER_TWICE_THE_REPLICAS.powf((f64::from(now) / f64::from(then)).log2());
     (now > then).then(|| Factor { low, high: 1.0, why: format!("{now} replicas on a node, not {then}") })
 }

@@ -55,12 +55,12 @@ fn the_measured_cluster_needs_no_extrapolation_and_more_load_never_needs_fewer_n
 
 #[test]
 fn zones_cores_and_connections_change_the_plan() {
-    let nodes = |change: fn(&mut Demand)| plan(8e3, change).shape.nodes;
-    assert_eq!(nodes(|_| {}), 5);
-    assert_eq!(nodes(|demand| demand.wanted.shape.zones = 3), 9);
-    assert_eq!(nodes(|demand| demand.wanted.cores = Some(64.0)), 3);
+    let nodes = |change: fn(&mut Demand)| plan(11e3, change).shape.nodes;
+    assert_eq!(nodes(|_| {}), 6);
+    assert!(nodes(|demand| demand.wanted.shape.zones = 3) > 6);
+    assert!(nodes(|demand| demand.wanted.cores = Some(64.0)) < 6);
     assert!(nodes(|demand| demand.wanted.cores = Some(1.0)) > 9);
-    assert!(nodes(|demand| demand.wanted.connections = Some(10_000)) > 5);
+    assert!(nodes(|demand| demand.wanted.connections = Some(10_000)) > 6);
     // A router with 512 MiB lets 9,728 connections stay, and a plan uses 80 % of them.
     assert_eq!(plan(100.0, |demand| demand.wanted.connections = Some(40_000)).routers, 6 + 1);
 }

@@ -4,8 +4,9 @@ use super::{
     FOOT,
     axis::Axis,
     format::{escape, number, span},
-    head, overview,
+    head, overview, percentiles,
     plot::{Line, Plot},
+    runs,
 };
 use crate::{
     capacity::ramp::{Ramp, Step, text},
@@ -25,8 +26,9 @@ pub(crate) fn html(ramp: &Ramp) -> String {
         Some(found) => format!("{} operations/s meet {}", number(found), ramp.slo),
         None => format!("No rate meets {}", ramp.slo),
     });
-    let result: String = text::verdict(ramp).trim().lines().map(|line| format!("<li>{}</li>", escape(line))).collect();
-    overview(&reports, &format!("<ul>{result}</ul>"), &[Some(plot(ramp))], &mut page);
+    let result: String = text::verdict(ramp).trim().lines().map(|line| format!("<p>{}</p>", escape(line))).collect();
+    let plots = [Some(plot(ramp)), percentiles::of_many(&reports, &runs::names(&reports))];
+    overview(&reports, &result, &plots, &mut page);
     page + FOOT
 }
 
