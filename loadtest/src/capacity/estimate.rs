@@ -19,8 +19,10 @@ const CORE_GAIN: f64 = 0.5;
 const FOLLOWER_WORK: f64 = 0.375;
 /// What is left of the rate when a node has twice the replicas, ten times the connections, or any larger state.
 const PER_TWICE_THE_REPLICAS: f64 = 0.85;
-const PER_TENFOLD_CONNECTIONS: f64 = 0.75;
+const PER_TENFOLD_CONNECTIONS: f64 = 0.45;
 const LARGER_STATE: f64 = 0.8;
+/// Once each call has system calls of its own, further connections cost little.
+const MANY_CONNECTIONS: f64 = 0.15;
 /// A difference in the state below this many bytes costs nothing.
 const SMALL_STATE: f64 = 10e6;
 
@@ -151,7 +153,7 @@ fn cores(measured: &Measurement, wanted: &Wanted) -> Option<Factor> {
 /// Calls that share a connection also share its system calls.
 fn connections(measured: &Measurement, wanted: &Wanted) -> Option<Factor> {
     let (then, now) = (measured.report.workload.connections.max(1), wanted.connections?);
-    let low = PER_TENFOLD_CONNECTIONS.powf((f64::from(now) / f64::from(then)).log10());
+    let low = PER_TENFOLD_CONNECTIONS.powf((f64::from(now) / f64::from(then)).log10()).max(MANY_CONNECTIONS);
     (now > then).then(|| Factor { low, high: 1.0, why: format!("{now} connections, not {then}") })
 }
 
