@@ -91,7 +91,8 @@ pub(crate) async fn pace(
         lateness.worst = lateness.worst.max(late);
         lateness.wakes += 1;
         lateness.late += u64::from(late > Duration::from_millis(5));
-        dropped(pool.offer(arrivals.until(now.min(end))));
+        // An operation that is due at the end belongs to no measurement.
+        dropped(pool.offer(arrivals.until(now.min(end - Duration::from_nanos(1)))));
         if now >= end {
             return Ok(lateness);
         }
