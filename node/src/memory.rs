@@ -83,9 +83,9 @@ impl Default for Memory {
 impl Memory {
     /// Sets the limit of the process, and the budget if it is not the default.
     pub(crate) fn set(&self, limit: Option<u64>, budget: Option<u64>) {
-        let limit = limit.unwrap_or(UNLIMITED);
-        self.limit.store(limit, Relaxed);
-        self.budget.store(budget.unwrap_or(default_budget(limit)).clamp(1, UNLIMITED), Relaxed);
+        let budget = budget.or(limit.map(default_budget)).unwrap_or(UNLIMITED);
+        self.limit.store(limit.unwrap_or(UNLIMITED), Relaxed);
+        self.budget.store(budget.clamp(1, UNLIMITED), Relaxed);
     }
 
     /// Logs the budget, and adapts it whenever the limit changes. Never returns.
@@ -191,6 +191,14 @@ mod tests {
     use wardlock_wire::internal::RequestOutcome;
 
     use super::*;
+
+    #[test]
+    fn a_node_whose_limit_is_lifted_has_the_budget_of_one_that_never_had_one() {
+        let memory = Memory::default();
+        memory.set(None, Some(1));
+        memory.set(None, None);
+        assert_eq!(memory.budget(), Memory::default().budget(), "the planner would give it fewer replicas");
+    }
 
     #[test]
     fn a_full_budget_is_not_the_callers_fault_as_a_quota_is() {
