@@ -117,11 +117,6 @@ impl Snapshot {
         self.processes.iter().filter(|process| process.is_node())
     }
 
-    /// Whether anything of the cluster has answered.
-    pub(crate) fn has_answers(&self) -> bool {
-        self.shape.is_some() || !self.processes.is_empty() || self.failures.iter().any(|why| why.contains(" answers "))
-    }
-
     /// The reason, if no node's metrics are known.
     pub(crate) fn why_no_nodes(&self) -> Option<&str> {
         self.nodes().next().is_none().then(|| self.failures.first().map_or("no node was found", String::as_str))

@@ -102,10 +102,7 @@ impl Guest {
             let size = StateSize { values, value_size: load.value_size, held_locks: most_held(&workload) };
             first.check_room(size, workload.sessions)?;
         }
-        // A cluster that cannot be reached at all gets the driver's error.
-        if let Some(why) = first.why_no_nodes().filter(|_| first.has_answers()) {
-            eprintln!("note: the nodes' memory and load are not watched, because their metrics cannot be read: {why}");
-        }
+        let unwatched = monitor.as_ref().and(first.why_no_nodes()).map(str::to_owned);
         let guard = Guard { signals: Signals::listen()?, monitor, is_forced: args.force, last: first.clone(), first };
         let mut guest = Guest { bench: None, values, guard };
         let Guest { bench, values, guard } = &mut guest;
@@ -120,7 +117,14 @@ impl Guest {
             stop = guard.watch(None, || false) => Err((&stop).into()),
         };
         match prepared {
-            Ok(()) => Ok(guest),
+            Ok(()) => {
+                if let Some(why) = unwatched {
+                    eprintln!(
+                        "note: the nodes' memory and load are not watched, because their metrics cannot be read: {why}"
+                    );
+                }
+                Ok(guest)
+            }
             Err(error) => {
                 guest.close(false).await;
                 Err(error)
@@ -151,7 +155,6 @@ impl Guest {
     pub(crate) async fn measure(&mut self, workload: ResolvedWorkload) -> anyhow::Result<Measured> {
         let bench = self.bench.as_ref().expect("it has connected");
         let guard = &mut self.guard;
-        guard.first = Snapshot::default();
         let is_over_quota = || bench.load.state().recorder.failures.contains_key(Failure::OVER_QUOTA);
         let mut stop = None;
         let length = workload.warmup + workload.duration;
@@ -194,26 +197,26 @@ impl Guard {
         let Guard { signals, monitor, is_forced, first, last } = self;
         let polling = async {
             let Some(monitor) = monitor else { return pending().await };
+            *first = monitor.read().await;
+            *last = first.clone();
+            let mut harm = Harm::find(first, first);
             let mut was_overloaded = false;
+            let mut is_calm = false;
             loop {
-                let now = monitor.read().await;
-                let is_first = !first.has_answers();
-                let harm = Harm::find(if is_first { &now } else { last }, &now);
-                if is_first {
-                    *first = now.clone();
-                }
-                let is_calm = !is_first && harm.is_none() && !now.is_near_a_limit(last);
-                *last = now;
                 // A single second of overload can be a hiccup.
                 let is_overloaded = matches!(harm, Some(Harm::Overload(_)));
-                let harm = harm.filter(|_| !is_overloaded || was_overloaded);
+                let lasting = harm.filter(|_| !is_overloaded || was_overloaded);
                 was_overloaded = is_overloaded;
-                if let Some(harm) = harm.or(is_over_quota().then_some(Harm::Quota)).filter(|_| !*is_forced) {
+                if let Some(harm) = lasting.or(is_over_quota().then_some(Harm::Quota)).filter(|_| !*is_forced) {
                     return harm;
                 }
                 let pause = if is_calm && end.is_some() { POLL } else { SHORT_POLL };
                 let until_last = end.and_then(|end| end.checked_duration_since(Instant::now() + LAST_POLL));
                 tokio::time::sleep(until_last.map_or(pause, |until| until.min(pause))).await;
+                let now = monitor.read().await;
+                harm = Harm::find(last, &now);
+                is_calm = harm.is_none() && !now.is_near_a_limit(last);
+                *last = now;
             }
         };
         tokio::select! {

@@ -1,7 +1,7 @@
 //! Scales a measured rate to another cluster, by factors that a reader can check.
 //!
 //! Each difference between the two gives a factor for the rate to count on, and one for the most that can be hoped for.
-//! The constants are rounded from loadtest/FIGURES.md towards the safe side.
+//! The constants are cautious estimates from the measurements in loadtest/FIGURES.md, which are those of one machine.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ const NODE_GAIN: f64 = 0.75;
 const CORE_GAIN: f64 = 0.5;
 /// A follower's work compared with its leader's, if all operations are reads. With only writes it counts as the same.
 const FOLLOWER_WORK: f64 = 0.375;
-/// What is left of the rate when a node has twice the replicas, ten times the connections, or any larger state.
+/// Factors for the rate when a node has twice the replicas, ten times the connections, or a larger state.
 const PER_TWICE_THE_REPLICAS: f64 = 0.85;
 const PER_TENFOLD_CONNECTIONS: f64 = 0.45;
 const LARGER_STATE: f64 = 0.8;

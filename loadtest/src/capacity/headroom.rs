@@ -22,7 +22,7 @@ use crate::{
 /// It only reads metrics, which needs a client certificate and `read cluster`. The limit of the rate comes from a ramp,
 /// because a cluster batches more as its load rises, and so its CPU usage says little.
 ///
-/// Exit status: 0, 1 if a limit would be exceeded, or 2 if the cluster or the ramp cannot be read.
+/// Exit status: 0, 1 if a limit would be exceeded or a node is down, or 2 if the cluster or the ramp cannot be read.
 #[derive(clap::Args)]
 #[command(
     after_help = "Example:\n  wardlock-loadtest headroom --ramp ramp.json --metrics http://router-1:7409,router-2:7409",
@@ -91,6 +91,12 @@ pub(crate) async fn command(options: &HeadroomArgs) -> anyhow::Result<ExitCode> 
     let exceeded = rows.iter().filter(|row| row.limit.is_some_and(|limit| row.used > limit));
     let mut failures = Vec::from_iter(exceeded.map(|row| format!("no headroom for {}", row.what)));
     failures.extend((shape.nodes < 3).then(|| "fewer than three nodes do not survive the loss of one".to_owned()));
+    // During an outage the rate falls, which would look like headroom.
+    let is_leaderless = now.nodes().any(|node| node.get("shards_without_leader") > Some(0.0));
+    failures.extend(
+        (shape.down > 0 || is_leaderless)
+            .then(|| "a node is down or a shard has no leader already: see `wardlock doctor`".to_owned()),
+    );
     failures.iter().for_each(|failure| println!("FAILED: {failure}"));
     Ok(ExitCode::from(u8::from(!failures.is_empty())))
 }

@@ -22,7 +22,7 @@ use crate::{
 /// The objective of a file that names none.
 const DEFAULT_SLO: &str = "p99<10ms,errors<0.1%";
 
-/// What the user asks of a measurement. The rest is as it was measured.
+/// The objective and the load by which a run is chosen. A field that is `None` keeps the file's own setting.
 #[derive(Default)]
 pub(super) struct Question {
     pub(super) p99_ms: Option<f64>,

@@ -143,7 +143,7 @@ pub(crate) struct Ramp {
     pub(crate) found_ops_per_s: Option<f64>,
     /// The reason why the rate is not higher.
     pub(super) limit: Limit,
-    /// What limited the lowest rate that failed.
+    /// The part of the cluster or the generator that made the lowest failing rate fail.
     pub(super) bottleneck: Option<Bottleneck>,
     /// The measurement at 70 % of the highest rate.
     pub(crate) soak: Option<Step>,

@@ -96,7 +96,8 @@ impl Report {
     /// others, and divides them between reads and writes as the workload does.
     pub(super) fn with_all_failures(mut self) -> Report {
         let failed = self.errors.saturating_add(self.generator.dropped);
-        if !self.run.is_empty() || failed == 0 {
+        let has_them = self.latency_ms.all.failed > 0 || self.latency_ms.keep_alive.failed > 0;
+        if has_them || failed == 0 {
             return self;
         }
         self.errors = failed;

@@ -81,7 +81,7 @@ pub(super) fn merge(reports: &[Report]) -> Report {
     let sum = |of: fn(&Report) -> Option<f64>| reports.iter().map(of).sum::<Option<f64>>();
     let max = |of: fn(&Report) -> Option<f64>| reports.iter().filter_map(of).reduce(f64::max);
     let mut all = reports[0].clone();
-    all.run = Vec::from_iter(reports.iter().map(|report| report.run.as_str())).join("+") + "+";
+    all.run = Vec::from_iter(reports.iter().map(|report| report.run.as_str())).join("+");
     all.stopped = reports.iter().find_map(|report| report.stopped.clone());
     all.seconds = max(|it| Some(it.seconds)).unwrap_or_default();
     all.throughput_ops_per_s = sum(|it| Some(it.throughput_ops_per_s * it.seconds)).unwrap_or_default() / all.seconds;

@@ -46,7 +46,7 @@ impl Slo {
         limits.min_by(|a, b| a.1.total_cmp(&b.1))
     }
 
-    /// What is left of the objective if further delays take so many milliseconds.
+    /// Lowers each latency limit by `delay_ms`, to leave time for delays that a measurement did not have.
     pub(crate) fn less(&self, delay_ms: f64) -> Slo {
         let less = |condition: &Condition| match *condition {
             Condition::Latency { metric, below_ms } => Condition::Latency { metric, below_ms: below_ms - delay_ms },

@@ -48,7 +48,7 @@ pub(super) struct Plan {
     state: f64,
     pub(super) routers: u32,
     pub(super) estimate: Estimate,
-    /// What it lacks, if it does not suffice.
+    /// `memory` or `capacity`, if the cluster has too little of it for the demand.
     pub(super) shortage: Option<&'static str>,
 }
 

@@ -68,7 +68,7 @@ pub fn added_memory(command: &Command) -> usize {
     }
 }
 
-/// What [`memory_bytes`] counts for one item with a name of ordinary length and no metadata.
+/// The bytes that one item adds to [`memory_bytes`], if it has a name of ordinary length and no metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct ItemBytes {
     /// A configuration value.
