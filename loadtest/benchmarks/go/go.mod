@@ -90,4 +90,4 @@ require (
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
 
-replace example.invalid/wardlock/router/clients/go => ../../router/clients/go
+replace example.invalid/wardlock/router/clients/go => ../../../router/clients/go

@@ -40,7 +40,7 @@ def enter_namespace(tools: Path) -> None:
     """Builds the tools, and starts this program again in a network namespace of its own."""
     if INSIDE not in os.environ:
         subprocess.run([SOURCES / "go/build", tools], check=True)
-        for source in (SOURCES / "measuring/slow_link.c", SOURCES / "src/cluster/slow_disk.c"):
+        for source in (SOURCES / "measuring/slow_link.c", SOURCES.parent / "src/cluster/slow_disk.c"):
             output("cc", "-O", "-o", str(tools / source.stem), str(source))
         user = ["--map-root-user"] if os.getuid() else []
         direct = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}

@@ -118,13 +118,16 @@ impl Connections {
             loop {
                 buffer.reserve(READ_BYTES);
                 let closed = stream.read_buf(buffer).await.map_err(lost)? == 0;
+                if buffer.len() > BYTES {
+                    return Err(Failure::new("answer cut off"));
+                }
                 match parse(buffer, closed)? {
                     Some(Parsed { answer, is_reusable }) => {
                         *kept = is_reusable.then_some(stream);
                         return Ok(answer);
                     }
                     None if buffer.is_empty() => return Err(Failure::new("connection lost")),
-                    None if closed || buffer.len() > BYTES => return Err(Failure::new("answer cut off")),
+                    None if closed => return Err(Failure::new("answer cut off")),
                     None => {}
                 }
             }
