@@ -48,6 +48,23 @@
 //! The message leaves after the call. A round that was under way when a read arrived never serves it: the next one
 //! does.
 //!
+//! # Reads with a witness
+//! Step 3 needs only that each vote of `S` was read after the *client's* call began, no matter who reads it. So a node
+//! that forwards a read sends the durable vote of its own replica along: a [`Witness`]. If that replica and `L` are a
+//! quorum of `C`, as they are among three voters, `L` reads its own vote and answers without a round.
+//!
+//! - **Retries.** Each attempt reads the vote anew. An attempt that is delayed or duplicated still has a vote from after
+//!   its call began, and its answer goes to no other call.
+//! - **Membership changes.** `L` reads `C` when the call has arrived, so later than the witness's vote. The order does
+//!   not matter: whatever `L` commits, at any time, is in the log of the leader of `T'`, so `C` never gets further
+//!   than one membership beyond `C'`. A learner, a removed replica, or a voter of only one half is no quorum with `L`,
+//!   and the read then waits for a round.
+//! - **Who may be a witness.** Only the node that `C` names for the replica, over its own connection, as with the
+//!   answer to a round. Clients and routers are refused, and a relayed call has no witness.
+//! - **Keep-alives** always wait for a round. They renew a session from their arrival at `L`, and a witness says nothing
+//!   about that moment.
+//!
+//! # Cost
 //! A round asks only as many replicas as a quorum needs, on the nodes that have answered first lately. So with three
 //! replicas it costs one message and its answer, with some ten bytes for each group, and no disk access, task or timer
 //! for each group. The [pacer](crate::pacer) decides when groups ask, and rounds may overlap.
@@ -70,7 +87,7 @@ use wardlock_machine::Term;
 use wardlock_placement::{GroupId, NodeId, ReplicaId};
 use wardlock_wire::{
     Lane, LeadershipClaim,
-    internal::{Body, Refusal, Response},
+    internal::{Body, Refusal, Response, Witness},
     raft::Vote,
 };
 
@@ -99,6 +116,23 @@ pub struct Question {
     pub members: Arc<StoredMembership>,
     /// The replica's log, which has its own vote.
     pub log: GroupLog,
+}
+
+impl Question {
+    fn vote(&self) -> Vote {
+        Vote { term: self.term.0, replica: self.replica, committed: true }
+    }
+
+    /// Reads the leader's own durable vote.
+    pub(crate) fn own_vote_stands(&self) -> bool {
+        stands(self.log.vote().map(|vote| vote_to_wire(&vote)), self.vote()) == Standing::Stands
+    }
+
+    /// Whether a witness that `sender` has sent makes a quorum with the leader, whose own vote must stand.
+    pub(crate) fn is_confirmed_by(&self, sender: NodeId, witness: Witness) -> bool {
+        stands(Some(witness.vote), self.vote()) == Standing::Stands
+            && round::is_quorum_of_two(self.members.membership(), self.replica, witness.replica, sender)
+    }
 }
 
 struct Pending {
@@ -235,7 +269,7 @@ impl Questions {
         let mut by_node: BTreeMap<NodeId, (Vec<Claimed>, Vec<LeadershipClaim>)> = BTreeMap::new();
         for (index, open) in self.questions.iter_mut().enumerate() {
             let Some((Pending { question, .. }, round)) = open else { continue };
-            let vote = Vote { term: question.term.0, replica: question.replica, committed: true };
+            let vote = question.vote();
             while let Some((replica, node)) = round.ask_next(quickest, all) {
                 let (claimed, claims) = by_node.entry(node).or_default();
                 claimed.push((index, replica));
@@ -261,13 +295,8 @@ impl Questions {
     /// Answers the question once there is a quorum, or none is possible. The own vote is read here, last.
     fn answer_if_decided(&mut self, index: usize) {
         let Some((Pending { question, .. }, round)) = &self.questions[index] else { return };
-        let own = || {
-            let vote = question.log.vote().map(|vote| vote_to_wire(&vote));
-            let claim = Vote { term: question.term.0, replica: question.replica, committed: true };
-            stands(vote, claim)
-        };
         let verdict = match () {
-            () if round.has_quorum() && own() == Standing::Stands => Ok(()),
+            () if round.has_quorum() && question.own_vote_stands() => Ok(()),
             () if round.has_quorum() || round.is_lost() => Err(Refusal::NotLeader { hint: None }),
             () => return,
         };

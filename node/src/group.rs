@@ -39,8 +39,8 @@ use std::{
 use tokio_util::sync::CancellationToken;
 use wardlock_link::Replier;
 use wardlock_machine::{Usage, UsageScan};
-use wardlock_placement::{GroupId, ReplicaId};
-use wardlock_wire::internal::Op;
+use wardlock_placement::{GroupId, NodeId, ReplicaId};
+use wardlock_wire::internal::{Op, Witness};
 
 pub use self::{freshness::Freshness, inbox::Inbox};
 #[doc(hidden)]
@@ -61,6 +61,15 @@ pub(crate) struct ShardRequest {
     pub(crate) until: Duration,
     /// The way back to the caller.
     pub(crate) reply: Replier,
+    /// The vote that came with a read, and the node that sent it.
+    pub(crate) witness: Option<(NodeId, Witness)>,
+}
+
+impl ShardRequest {
+    /// A request without a witness.
+    pub(crate) fn new(op: Op, until: Duration, reply: Replier) -> ShardRequest {
+        ShardRequest { op, until, reply, witness: None }
+    }
 }
 
 /// A handle on a running replica.

@@ -58,6 +58,7 @@ mod stale;
 mod status;
 mod succession;
 mod trouble;
+mod witness;
 mod workers;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -148,6 +149,8 @@ pub struct Host {
     relay: Relay,
     large_answers: Arc<large_answers::LargeAnswers>,
     map_waits: Arc<Semaphore>,
+    /// The runtime of the host's own tasks.
+    runtime: Handle,
 }
 
 /// The reasons why a host cannot start or open a group.
@@ -190,6 +193,7 @@ impl Host {
         if let Some(policy) = disk::policy::load(&cx.parts.snapshots)? {
             cx.gate.install(policy);
         }
+        witness::install(&cx);
         let succession = Arc::new(Succession::new(cx.clone()));
         let address = Arc::new(AddressCheck::new(cx.clone(), succession.clone()));
         let placement = Arc::new(PlacementLeader::new(cx.clone(), address.clone()));
@@ -224,6 +228,7 @@ impl Host {
             stale,
             large_answers,
             map_waits,
+            runtime: Handle::current(),
         }))
     }
 

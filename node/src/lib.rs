@@ -68,9 +68,13 @@ pub mod internal {
         Box::pin(writer.run_with_latency(usize::MAX, Box::new(fsync)))
     }
 
-    /// Adds a thread to a host's load. The function returns its total busy time.
-    pub fn watch_thread(host: &Host, busy: Box<dyn FnMut() -> Duration + Send>) {
-        host.load().watch(busy);
+    /// Adds a thread to a host's load. The function returns its total busy time, part of which is spent
+    /// waiting for a core.
+    pub fn watch_thread(host: &Host, mut busy: Box<dyn FnMut() -> Duration + Send>) {
+        host.load().watch(Box::new(move || {
+            let busy = busy();
+            crate::pacer::load::Times { running: busy / 2, waiting: busy / 4 }
+        }));
     }
 
     /// Sets the memory limit of a host's process and its budget, in bytes.

@@ -5,8 +5,8 @@
 //!
 //! A node runs on the runtime that starts it, best a current-thread one of its own: a saturated multi-threaded runtime
 //! adds tens of milliseconds at the 99th percentile. The log's writer and the HTTP gateway have threads of their own,
-//! because neither the disk nor the parsing of requests may delay heartbeats. On a larger machine the shards get
-//! [threads](crate::threads), too.
+//! because neither the disk nor the parsing of requests may delay heartbeats. On a larger machine the shards and
+//! the connections get [threads](crate::threads), too.
 
 mod arrival;
 mod listeners;
@@ -59,7 +59,7 @@ use crate::{
     host::{Host, HostError, HostService, Parts, Start},
     memory, metrics,
     pacer::load,
-    threads::Workers,
+    threads::{self, Workers},
 };
 
 /// The page cache of the snapshots' file.
@@ -82,6 +82,7 @@ pub struct Node {
     draining: CancellationToken,
     stop: CancellationToken,
     _workers: Workers,
+    _link_threads: Workers,
     _gauges: metrics::Source,
     _findings: Vec<findings::Source>,
     // Dropped last, because it holds the lock on the directory.
@@ -174,6 +175,9 @@ impl Node {
             Arc::clone(&service) as _,
             LinkConfig::default(),
         )?);
+        let link_threads = Workers::named("links", threads::for_links(settings.threads))
+            .map_err(|source| StartError::Io { what: "the threads of the connections".to_owned(), source })?;
+        endpoint.set_threads(link_threads.handles().to_vec());
         let seen = endpoint.remember_starts(disk::starts::seen(&settings.data_dir));
         match disk::starts::record(&settings.data_dir, wardlock_link::random::any()) {
             Ok(starts) => endpoint.set_starts(starts),
@@ -240,7 +244,7 @@ impl Node {
         spawn(Box::pin(Arc::clone(host.memory()).follow_limit(settings.memory_budget)));
         host.load().set_background_percent(settings.keys.background_percent.unwrap_or(load::BACKGROUND_PERCENT));
         host.load().watch(load::this_thread());
-        for worker in workers.handles() {
+        for worker in workers.handles().iter().chain(link_threads.handles()) {
             let load = Arc::clone(host.load());
             worker.spawn(async move { load.watch(load::this_thread()) });
         }
@@ -323,6 +327,7 @@ impl Node {
             draining,
             stop,
             _workers: workers,
+            _link_threads: link_threads,
             _gauges: gauges,
             _findings: findings,
             dir,

@@ -2,7 +2,7 @@
 //!
 //! An entry or a round costs nearly the same whatever it carries, and those that start together share datagrams,
 //! wake-ups and a commit of the log. So a runner with work waits for the next wave. [`schedule`] decides when that is:
-//! at once while the node has CPU time to spare.
+//! at once, unless the node's threads are short of cores.
 //!
 //! A wave only delays a start. A read round still begins after its reads have arrived.
 
@@ -97,7 +97,7 @@ impl Pacer {
                         continue;
                     }
 
-                    if self.schedule().start(now, self.load.utilization(now)) == Wave::Full {
+                    if self.schedule().start(now, self.load.shares(now)) == Wave::Full {
                         self.full_wave.notify_waiters();
                     }
                     self.any_wave.notify_waiters();

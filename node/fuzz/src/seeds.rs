@@ -17,7 +17,7 @@ use wardlock_wire::{
     access::{AccessCall, Credential, PolicySync, Proof},
     backup::{BackupAnswer, BackupCall, BackupId},
     frame::write,
-    internal::{Body, Message, Op, Refusal, Response},
+    internal::{Body, Message, Op, Refusal, RelayCall, Response, Witness},
     policy::{Edit, RulesFile},
     raft::{Entry, LogPos, Members, Payload, RaftReply, RaftRequest, SnapshotMeta, Vote},
 };
@@ -105,6 +105,8 @@ fn all_messages() -> Vec<Message> {
     bodies.extend([shard(Op::KeepAlive { session }), change].map(|body| body.on_behalf_of(&credential.clone().into())));
     bodies.push(Body::PolicySync(PolicySync { known: 1, used: vec![[1; 6]] }));
     let (from, to) = (ReplicaId(7), ReplicaId(8));
+    let read = RelayCall::of(shard(Op::Read(Query::Session { session })));
+    bodies.extend(read.map(|read| Body::Witnessed(Witness { replica: from, vote: VOTE }, read)));
     bodies.extend(requests().into_iter().map(|request| Body::Raft { group, from, to, request }));
 
     let furnished = machine::furnished();

@@ -167,6 +167,7 @@ impl Machine {
             }
 
             Command::AdmitSession { session, holder } => self.admit_session(session, holder),
+            Command::AdmitAtHome { session, shard } => self.admit_at_home(session, shard),
             Command::AdmitOwnedSession { session, holder, owner } => self.admit_owned_session(session, holder, owner),
             Command::BeginAttach { session } => self.begin_attach(session),
             Command::FinishAttach { session, nonce, holder } => self.finish_attach(session, nonce, holder),

@@ -14,7 +14,7 @@ pub mod stale;
 pub mod tellers;
 pub mod watchers;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future;
 
@@ -23,6 +23,7 @@ use tokio::{sync::watch, time::sleep};
 use wardlock_client::{BootTime, Client, Session, SessionState};
 use wardlock_link::memory::MemoryNetwork;
 use wardlock_machine::{Key, LockId, Name, Object, internal::Query};
+use wardlock_placement::NodeId;
 
 use crate::{
     clock::{DRIFT_PPM, Drifting},
@@ -50,6 +51,8 @@ pub struct ClientContext {
     pub network: MemoryNetwork,
     /// The addresses where it looks for the shard map.
     pub seeds: Vec<String>,
+    /// The own clients of the running nodes.
+    pub in_nodes: watch::Receiver<BTreeMap<NodeId, Client>>,
     /// The number of names that all clients share.
     pub names: u32,
     /// The log of the run.
@@ -246,6 +249,7 @@ impl ClientContext {
             number: self.number,
             network: self.network.clone(),
             seeds: self.seeds.clone(),
+            in_nodes: self.in_nodes.clone(),
             names: self.names,
             run_log: Arc::clone(&self.run_log),
             phase: self.phase.clone(),

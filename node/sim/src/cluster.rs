@@ -12,6 +12,7 @@ use std::{
 
 use rand::{RngExt, rngs::StdRng};
 use tokio::sync::{mpsc, watch};
+use wardlock_client::Client;
 use wardlock_link::{Transport, memory::MemoryNetwork};
 use wardlock_machine::{
     SessionView,
@@ -91,6 +92,8 @@ pub struct Cluster {
     pub network: MemoryNetwork,
     /// The nodes.
     pub nodes: BTreeMap<NodeId, SimNode>,
+    /// The own client of each running node. Like a gateway's, its reads bring a witness.
+    pub own_clients: watch::Sender<BTreeMap<NodeId, Client>>,
     /// The newest map that any node has had.
     pub map: Arc<ShardMap>,
     /// The node and the disk on which each replica has run.
@@ -124,7 +127,8 @@ impl Cluster {
         let nodes = (1..=shape.nodes).map(|node| (NodeId(node), SimNode::new(random))).collect();
         let operator = network.attach_client(OPERATOR);
         let (map, homes, last_node, failed) = (Arc::default(), BTreeMap::new(), shape.nodes, mpsc::unbounded_channel());
-        Cluster { shape, network, nodes, map, homes, last_node, run_log, operator, failed }
+        let own_clients = watch::Sender::default();
+        Cluster { shape, network, nodes, own_clients, map, homes, last_node, run_log, operator, failed }
     }
 
     /// Starts a further machine, which joins. `None`: all numbers are used.
@@ -233,7 +237,7 @@ impl Cluster {
             timing: self.shape.timing,
             clock: Arc::clone(&machine.clock) as _,
             transport,
-            client,
+            client: client.clone(),
             log: log.clone(),
             snapshots: Arc::new(snapshots),
             disk_low: Arc::new(|| false),
@@ -247,6 +251,7 @@ impl Cluster {
             Ok(host) => {
                 internal::watch_thread(&host, hardware::busy_time());
                 service.open(Arc::clone(&host));
+                self.own_clients.send_modify(|clients| drop(clients.insert(node, client)));
                 let running = Running { host, log, dead };
                 self.machine(node).running = Some(running);
             }
@@ -259,6 +264,7 @@ impl Cluster {
     /// Ends the process of a node, if it runs.
     pub async fn stop(&mut self, node: NodeId, how: Stop, random: &mut StdRng) {
         let Some(running) = self.nodes.get_mut(&node).and_then(|machine| machine.running.take()) else { return };
+        self.own_clients.send_modify(|clients| drop(clients.remove(&node)));
         let lives = how == Stop::Drain && !running.dead.load(Relaxed);
         if lives {
             running.host.shutdown().await;

@@ -123,6 +123,7 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
         number,
         network: cluster.network.clone(),
         seeds: cluster.seeds().collect(),
+        in_nodes: cluster.own_clients.subscribe(),
         names,
         run_log: Arc::clone(&run_log),
         phase: phase.subscribe(),

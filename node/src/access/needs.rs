@@ -136,6 +136,7 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::ExpireSessions { .. }
         | Command::Checkpoint { .. }
         | Command::Attach { .. }
+        | Command::AdmitAtHome { .. }
         | Command::Detached { .. }
         | Command::BeginAttach { .. }
         | Command::FinishAttach { .. }

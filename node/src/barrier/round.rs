@@ -5,6 +5,8 @@
 //! 2. Only voters count, each once. The asking replica counts, too: the caller reads its vote.
 //! 3. An answer is never taken back.
 
+use std::collections::BTreeSet;
+
 use wardlock_placement::{NodeId, ReplicaId};
 pub use wardlock_wire::Standing;
 use wardlock_wire::raft::Vote;
@@ -19,6 +21,16 @@ pub fn stands(vote: Option<Vote>, claim: Vote) -> Standing {
         Some(vote) if vote.term > claim.term => Standing::Deposed,
         _ => Standing::Unknown,
     }
+}
+
+/// Whether the replicas `own` and `other` are a quorum, and `other` is on `node`. Unlike a [`Round`], it does not allocate.
+pub(super) fn is_quorum_of_two(members: &Membership, own: ReplicaId, other: ReplicaId, node: NodeId) -> bool {
+    let halves = members.get_joint_config();
+    let has_majority =
+        |half: &BTreeSet<u64>| 2 * half.iter().filter(|id| [own.0, other.0].contains(id)).count() > half.len();
+    members.get_node(&other.0).is_some_and(|known| known.0 == node)
+        && !halves.is_empty()
+        && halves.iter().all(has_majority)
 }
 
 /// A voter in one half of the membership.
@@ -84,5 +96,29 @@ impl Round {
     fn is_quorum(&self, counts: impl Fn(&Voter) -> bool) -> bool {
         let mut halves = self.voters.chunk_by(|a, b| a.half == b.half);
         halves.all(|half| 2 * half.iter().filter(|voter| counts(voter)).count() > half.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::raft::types::ReplicaNode;
+
+    #[test]
+    fn a_witness_makes_a_quorum_exactly_if_its_answer_to_a_round_would() {
+        let nodes: BTreeMap<u64, ReplicaNode> = (1..=5).map(|id| (id, ReplicaNode(NodeId(id as u32)))).collect();
+        let half = |bits: u32| BTreeSet::from_iter((1..=5).filter(|id| bits & 1 << (id - 1) != 0));
+        let joint = (1..32).flat_map(|old| (1..32).map(move |new| vec![half(old), half(new)]));
+        for halves in (1..32).map(|bits| vec![half(bits)]).chain(joint) {
+            let members = Membership::new(halves, nodes.clone()).unwrap();
+            for other in 1..=5 {
+                let mut round = Round::new(&members, ReplicaId(1));
+                round.heard(ReplicaId(other.into()), Standing::Stands);
+                let from = |node| is_quorum_of_two(&members, ReplicaId(1), ReplicaId(other.into()), NodeId(node));
+                assert_eq!((from(other), from(other + 1)), (round.has_quorum(), false), "{other} in {members:?}");
+            }
+        }
     }
 }

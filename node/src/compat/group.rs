@@ -51,12 +51,12 @@ pub struct GroupRequest {
 }
 
 impl GroupRequest {
-    fn of(ShardRequest { op, until, reply }: ShardRequest) -> GroupRequest {
+    fn of(ShardRequest { op, until, reply, .. }: ShardRequest) -> GroupRequest {
         GroupRequest { op: frozen(op), until, reply }
     }
 
     fn successor(self) -> ShardRequest {
-        ShardRequest { op: self.op.into(), until: self.until, reply: self.reply }
+        ShardRequest::new(self.op.into(), self.until, self.reply)
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //! 1. Time stamps rise: each is the last applied stamp when the term began, plus the time since.
-//! 2. Only a round that began after a read or a keep-alive arrived can answer it.
+//! 2. Only a round that began after a read or a keep-alive arrived can answer it, or a read's own witness.
 //! 3. An acquire or a registration is proposed only if its session is attached here, or behind the command that
 //!    attaches it.
 //! 4. The leader sends the end of a session to each of the session's shards until the shard acknowledges it.
@@ -23,7 +23,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use wardlock_link::Replier;
 use wardlock_machine::{
-    ClientInfo, Machine, Millis, RequestId, SessionId, Stamp, Term, TxnId, WallMs,
+    ClientInfo, Machine, Millis, RequestId, SessionId, ShardId, Stamp, Term, TxnId, WallMs,
     internal::{Command, Effects, Outcome},
     limits,
 };
@@ -121,6 +121,8 @@ pub struct Leader {
     pub level: Level,
     /// Its commits since it took over.
     pub commits: Commits,
+    /// Its shard, once the runner has named it.
+    pub(super) shard: Option<ShardId>,
     /// The last applied stamp when the leader began.
     base: Stamp,
     began: Duration,
@@ -135,6 +137,8 @@ pub struct Leader {
     reads: Vec<PendingRead>,
     /// The weight of the reads.
     reads_bytes: usize,
+    /// The reads of this turn that need no round.
+    witnessed: Vec<PendingRead>,
     /// An empty list, whose memory the next reads use.
     spare: Vec<PendingRead>,
     /// Expensive reads whose round is complete, and that wait for a later turn of the node.
@@ -174,6 +178,7 @@ impl Leader {
             term,
             level: Level::FIRST,
             commits: Commits::default(),
+            shard: None,
             base: machine.now(),
             began: now,
             backlog: Backlog::default(),
@@ -184,6 +189,7 @@ impl Leader {
             backups: backups::Backups::default(),
             reads: Vec::new(),
             reads_bytes: 0,
+            witnessed: Vec::new(),
             spare: Vec::new(),
             deferred: VecDeque::new(),
             shard_calls: ShardCalls::default(),

@@ -357,16 +357,15 @@ impl Runner {
         self.pacer.round(reads.len());
         state.rounds += 1;
         state.reads += reads.len();
-        let question = Question {
-            group: self.group.id,
-            replica: self.group.replica_id,
-            term: leader.term,
-            members: self.group.raft.membership(),
-            log: self.group.log.clone(),
-        };
+        let question = self.question(leader.term);
         let (confirmed, number) = (self.barrier.confirm(question), state.leader);
         let began = self.clock.now();
         state.running.push(Box::pin(confirmed.map(move |confirmed| (number, Event::Round(began, reads, confirmed)))));
+    }
+
+    fn question(&self, term: Term) -> Question {
+        let Group { id, replica_id, raft, log, .. } = &self.group;
+        Question { group: *id, replica: *replica_id, term, members: raft.membership(), log: log.clone() }
     }
 
     fn start_shard_calls(&mut self, state: &mut State) {

@@ -75,6 +75,7 @@ impl Context {
             | Body::Condition(_)
             | Body::Relayed(..)
             | Body::RelayClosed(_)
+            | Body::Witnessed(..)
             | Body::PolicySync(_) => return Err(only_nodes()),
         }
         reply.set_audience(caller);

@@ -1,4 +1,6 @@
 //! Dispatches incoming calls: each goes to its group, or gets its answer at once.
+//!
+//! A call arrives on the thread of its connection, or of the node's gateway. Only [reports](is_report) change threads.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -12,7 +14,7 @@ use wardlock_placement::{GroupId, Level, MapVersion, NodeId, PLACEMENT, ReplicaI
 use wardlock_wire::{
     LeaderAnswer, LeaderQuery, LeadershipClaim, Standing,
     backup::BackupCall,
-    internal::{Body, Op, Refusal, Response, legacy, log_level},
+    internal::{Body, Op, Refusal, Response, Witness, legacy, log_level},
     raft::{Payload, RaftReply, RaftRequest},
 };
 
@@ -49,6 +51,10 @@ impl CallHandler for HostService {
 
     fn handle(&self, peer: &Peer, body: Body, reply: Replier) {
         match self.0.get() {
+            Some(host) if is_report(&body) && !host.cx.parts.workers.is_empty() => {
+                let (own, peer) = (Arc::clone(host), peer.clone());
+                host.runtime.spawn(async move { own.dispatch(&peer, body, reply) });
+            }
             Some(host) => host.dispatch(peer, body, reply),
             None => reply.answer(Err(Refusal::NoReplica { map: MapVersion(0) })),
         }
@@ -72,6 +78,10 @@ impl Host {
     }
 
     fn dispatch(&self, peer: &Peer, body: Body, mut reply: Replier) {
+        let (witness, body) = match (body, peer.node) {
+            (Body::Witnessed(witness, call), Some(node)) => (Some((node, witness)), call.into()),
+            (body, _) => (None, body),
+        };
         let (credential, purpose, mut body) = match legacy::read_credential(body) {
             Body::For(credential, call) => (Some(credential), Purpose::Any, Body::from(*call)),
             Body::Finish(credential, call) => (Some(credential), Purpose::Finish, Body::from(*call)),
@@ -98,13 +108,14 @@ impl Host {
         culprits::count_caller(&self.cx, &body, peer, credential.as_deref(), &reply);
         match body {
             Body::Shard { group: PLACEMENT, op: Op::Backup(BackupCall::Describe), .. } => reply.answer(self.describe()),
-            Body::Shard { group, timeout_ms, op, .. } => self.shard(group, timeout_ms, op, reply),
+            Body::Shard { group, timeout_ms, op, .. } => self.shard(group, timeout_ms, op, witness, reply),
             Body::Raft { .. } | Body::Report(_) | Body::Presence(_) | Body::Confirm(_) | Body::Hibernating(_)
                 if peer.node.is_none() =>
             {
                 reply.answer(Err(only_nodes()));
             }
             Body::Relayed(..) | Body::RelayClosed(_) if peer.node.is_none() => reply.answer(Err(only_nodes())),
+            Body::Witnessed(..) => reply.answer(Err(only_nodes())),
             Body::Relay(to, call) => self.relay.pass_on(peer, to, call, reply),
             Body::Relayed(caller, call) => {
                 let caller = self.relay.caller(peer, *caller, &call);
@@ -214,7 +225,7 @@ impl Host {
         self.cx.groups.get(&id).filter(|group| group.replica_id == replica).map(|group| group.raft.clone())
     }
 
-    fn shard(&self, id: GroupId, timeout_ms: u32, op: Op, mut reply: Replier) {
+    fn shard(&self, id: GroupId, timeout_ms: u32, op: Op, witness: Option<(NodeId, Witness)>, mut reply: Replier) {
         if self.cx.stop.is_cancelled() {
             return reply.answer(Err(Refusal::Stopping));
         }
@@ -253,7 +264,7 @@ impl Host {
             };
         }
         let until = self.cx.parts.clock.now() + timeout;
-        group.inbox.enqueue(ShardRequest { op, until, reply });
+        group.inbox.enqueue(ShardRequest { op, until, witness, reply });
     }
 
     fn answer_map(&self, known: MapVersion, wait_ms: u32, reply: Replier) {
@@ -312,6 +323,21 @@ fn malformed(peer: &Peer, id: GroupId, op: &Op) -> Option<Result<Response, Refus
         _ => return None,
     };
     Some(Err(refusal))
+}
+
+/// Whether a call changes the state of the host's own tasks. It runs on their thread, so it never comes between two of
+/// their steps.
+fn is_report(body: &Body) -> bool {
+    matches!(
+        body,
+        Body::Report(_)
+            | Body::Presence(_)
+            | Body::Condition(_)
+            | Body::Memory(_)
+            | Body::PolicySync(_)
+            | Body::DialBack(_)
+            | Body::Findings(_)
+    )
 }
 
 /// The node that a report is about.

@@ -54,7 +54,7 @@ pub(super) fn threads() -> String {
 fn serving_thread(task: &Path) -> Option<(String, [f64; 2])> {
     let is_main = task.ends_with(std::process::id().to_string());
     let name = if is_main { "main".to_owned() } else { fs::read_to_string(task.join("comm")).ok()?.trim().to_owned() };
-    ["main", "shards-", "node-", "http", "redis", "etcd"].iter().find(|known| name.starts_with(*known))?;
+    ["main", "shards-", "links-", "node-", "http", "redis", "etcd"].iter().find(|known| name.starts_with(*known))?;
     let times = fs::read_to_string(task.join("schedstat")).ok()?;
     let mut seconds = times.split(' ').map_while(|nanos| nanos.parse::<f64>().ok()).map(|nanos| nanos / 1e9);
     Some((name, [seconds.next()?, seconds.next()?]))

@@ -20,29 +20,45 @@ pub(super) const STEP_MAX: Duration = Duration::from_millis(250);
 const SAMPLE: Duration = Duration::from_millis(20);
 const SMOOTHING: Duration = Duration::from_millis(200);
 
-/// Returns the total time for which a thread has been running or waiting for a core.
-pub(crate) type BusyTime = Box<dyn FnMut() -> Duration + Send>;
+/// The total time for which a thread has been running, and for which it has waited for a core.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Times {
+    pub(crate) running: Duration,
+    pub(crate) waiting: Duration,
+}
+
+/// Returns the times of one thread.
+pub(crate) type ThreadTimes = Box<dyn FnMut() -> Times + Send>;
+
+/// The recent shares of time of the busiest threads, from 0 to 1.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Shares {
+    /// Running or waiting for a core.
+    pub(crate) busy: f64,
+    /// Waiting for a core.
+    pub(crate) waiting: f64,
+}
 
 /// The load of one node. Without threads to watch, it is idle.
 pub(crate) struct Load(Mutex<State>);
 
 struct State {
     /// Each with its last sample.
-    threads: Vec<(BusyTime, Duration)>,
+    threads: Vec<(ThreadTimes, Times)>,
     sampled: Instant,
-    utilization: f64,
+    shares: Shares,
     background_percent: u8,
 }
 
 impl Default for Load {
     fn default() -> Load {
         let (threads, sampled) = (Vec::new(), Instant::now());
-        Load(Mutex::new(State { threads, sampled, utilization: 0.0, background_percent: BACKGROUND_PERCENT }))
+        Load(Mutex::new(State { threads, sampled, shares: Shares::default(), background_percent: BACKGROUND_PERCENT }))
     }
 }
 
 impl Load {
-    pub(crate) fn watch(&self, mut thread: BusyTime) {
+    pub(crate) fn watch(&self, mut thread: ThreadTimes) {
         let first = thread();
         locked(&self.0).threads.push((thread, first));
     }
@@ -51,25 +67,34 @@ impl Load {
         locked(&self.0).background_percent = percent;
     }
 
-    /// The recent utilization of the busiest thread, from 0 to 1. It is sampled on demand, so an idle node needs no timer.
-    pub(crate) fn utilization(&self, now: Instant) -> f64 {
+    /// The recent load. It is sampled on demand, so an idle node needs no timer.
+    pub(crate) fn shares(&self, now: Instant) -> Shares {
         let mut state = locked(&self.0);
         let elapsed = now - state.sampled;
         if elapsed >= SAMPLE {
-            let busy = state.threads.iter_mut().map(|(thread, last)| {
+            let mut busy = Duration::ZERO;
+            let mut waiting = Duration::ZERO;
+            for (thread, last) in &mut state.threads {
                 let before = std::mem::replace(last, thread());
-                last.saturating_sub(before)
-            });
-            let sample = busy.max().unwrap_or_default().div_duration_f64(elapsed).min(1.0);
-            state.utilization += (sample - state.utilization) * elapsed.div_duration_f64(SMOOTHING).min(1.0);
+                let ran = last.running.saturating_sub(before.running);
+                let waited = last.waiting.saturating_sub(before.waiting);
+                // A wait counts twice: the gateway and the log lack a core, too, and this thread idles until they answer.
+                busy = busy.max(ran + 2 * waited);
+                waiting = waiting.max(waited);
+            }
+            let weight = elapsed.div_duration_f64(SMOOTHING).min(1.0);
+            let smooth =
+                |share: f64, time: Duration| share + (time.div_duration_f64(elapsed).min(1.0) - share) * weight;
+            state.shares =
+                Shares { busy: smooth(state.shares.busy, busy), waiting: smooth(state.shares.waiting, waiting) };
             state.sampled = now;
         }
-        state.utilization
+        state.shares
     }
 
     /// The rest after a step of background work that took this long.
     pub(crate) fn rest_after(&self, step: Duration) -> Duration {
-        let idle = 1.0 - self.utilization(Instant::now());
+        let idle = 1.0 - self.shares(Instant::now()).busy;
         let share = (IDLE_SHARE * idle).max(f64::from(locked(&self.0).background_percent) / 100.0);
         step.min(STEP_MAX).mul_f64(1.0 / share - 1.0)
     }
@@ -81,23 +106,22 @@ impl fmt::Debug for Load {
     }
 }
 
-/// The busy time of the thread that runs the current task. Without Linux's scheduler statistics it is the runtime's own
-/// count, which misses the wait for a core after a wake-up.
-pub(crate) fn this_thread() -> BusyTime {
-    fn read(file: &File) -> Option<Duration> {
+/// The times of the thread that runs the current task. Without Linux's scheduler statistics they are the runtime's own
+/// count, which knows no wait for a core.
+pub(crate) fn this_thread() -> ThreadTimes {
+    fn read(file: &File) -> Option<Times> {
         let mut line = [0; 64];
         let length = file.read_at(&mut line, 0).ok()?;
         let mut times = str::from_utf8(&line[..length])
             .ok()?
             .split(' ')
             .map_while(|nanos| nanos.parse().ok().map(Duration::from_nanos));
-        let (running, waiting) = (times.next()?, times.next()?);
-        // A wait counts twice: the gateway and the log lack a core, too, and this thread then idles until they answer.
-        Some(running + 2 * waiting)
+        Some(Times { running: times.next()?, waiting: times.next()? })
     }
     let (file, runtime) = (File::open("/proc/thread-self/schedstat").ok(), Handle::current().metrics());
     Box::new(move || {
-        file.as_ref().and_then(read).filter(|it| !it.is_zero()).unwrap_or_else(|| runtime.worker_total_busy_duration(0))
+        let counted = || Times { running: runtime.worker_total_busy_duration(0), waiting: Duration::ZERO };
+        file.as_ref().and_then(read).filter(|times| !times.running.is_zero()).unwrap_or_else(counted)
     })
 }
 
@@ -110,12 +134,22 @@ mod tests {
         let (load, began) = (Load::default(), Instant::now());
         let rest_ms = || (load.rest_after(Duration::from_millis(2)).as_secs_f64() * 1e3).round();
         for (utilization, expected) in [(0.0, 6.0), (0.5, 14.0), (1.0, 23.0)] {
-            load.watch(Box::new(move || began.elapsed().mul_f64(utilization)));
+            load.watch(Box::new(move || Times { running: began.elapsed().mul_f64(utilization), ..Times::default() }));
             tokio::time::sleep(SMOOTHING).await;
             assert_eq!(rest_ms(), expected);
         }
         load.set_background_percent(100);
         assert_eq!(rest_ms(), 0.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_a_core_is_told_apart_from_work() {
+        let (load, began) = (Load::default(), Instant::now());
+        load.watch(Box::new(move || Times { running: began.elapsed(), waiting: Duration::ZERO }));
+        load.watch(Box::new(move || Times { running: Duration::ZERO, waiting: began.elapsed() / 4 }));
+        tokio::time::sleep(SMOOTHING).await;
+        let Shares { busy, waiting } = load.shares(Instant::now());
+        assert_eq!((busy, waiting), (1.0, 0.25));
     }
 
     #[tokio::test]
@@ -124,6 +158,7 @@ mod tests {
         let (before, began) = (busy(), Instant::now());
         while began.elapsed() < 5 * SAMPLE {}
         tokio::time::sleep(SAMPLE).await;
-        assert!(busy() > before + SAMPLE);
+        let after = busy();
+        assert!(after.running + after.waiting > before.running + before.waiting + SAMPLE);
     }
 }

@@ -1,15 +1,20 @@
 //! Decides when a node's next wave starts, and whether it has entries.
 //!
 //! A pause makes the next wave larger, and so saves CPU time. It helps with nothing else: entries and rounds overlap on
-//! the network and on the disk. So there is none while the node has CPU time to spare. Beyond that it grows with the
-//! [load](super::load), and with the size of the last wave, because a lone client that waits would only slow down.
+//! the network and on the disk, and a thread that is merely busy makes larger waves by itself. So there is a pause only
+//! while threads are busy *and* wait for a core. It grows with the [load](super::load), and with the size of the last
+//! wave, because a lone client that waits would only slow down.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::load::Shares;
+
 /// The utilization above which a node pauses.
 const BUSY: f64 = 0.6;
+/// A node gets the full pause only if a thread waits for a core for this share of the time.
+const STARVED: f64 = 0.25;
 /// The pause of a saturated node for each operation in the last wave. It is about the CPU time of a wave.
 const PAUSE_PER_OPERATION: Duration = Duration::from_micros(500);
 /// The longest pause between read rounds, and between entries, which cost more.
@@ -60,11 +65,11 @@ impl Schedule {
     }
 
     /// Starts a wave, and returns its kind.
-    pub(super) fn start(&mut self, now: Instant, utilization: f64) -> Wave {
+    pub(super) fn start(&mut self, now: Instant, load: Shares) -> Wave {
         self.last = if self.earliest(Wave::Full) <= now { Wave::Full } else { Wave::Reads };
         self.wanted[..=self.last as usize].fill(false);
         self.started[..=self.last as usize].fill((now, 0));
-        self.pressure = ((utilization - BUSY) / (1.0 - BUSY)).clamp(0.0, 1.0);
+        self.pressure = ((load.busy - BUSY) / (1.0 - BUSY)).min(load.waiting / STARVED).clamp(0.0, 1.0);
         self.last
     }
 
@@ -84,10 +89,12 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    fn pause_ms(kind: Wave, utilization: f64, operations: usize) -> u128 {
+    const SATURATED: Shares = Shares { busy: 1.0, waiting: 0.5 };
+
+    fn pause_ms(kind: Wave, load: Shares, operations: usize) -> u128 {
         let now = Instant::now();
         let mut schedule = Schedule::new(now);
-        schedule.start(now, utilization);
+        schedule.start(now, load);
         schedule.add(kind, operations);
         schedule.want(kind);
         (schedule.due().unwrap() - now).as_millis()
@@ -95,18 +102,27 @@ mod tests {
 
     #[test]
     fn only_a_busy_node_pauses_and_never_for_a_lone_client() {
-        assert_eq!([0.0, 0.6, 0.81, 1.0].map(|utilization| pause_ms(Wave::Full, utilization, 1_000)), [0, 0, 4, 8]);
-        assert_eq!([1, 4, 1_000].map(|operations| pause_ms(Wave::Reads, 1.0, operations)), [0, 2, 4]);
+        assert_eq!(
+            [0.0, 0.6, 0.81, 1.0].map(|busy| pause_ms(Wave::Full, Shares { busy, ..SATURATED }, 1_000)),
+            [0, 0, 4, 8]
+        );
+        assert_eq!([1, 4, 1_000].map(|operations| pause_ms(Wave::Reads, SATURATED, operations)), [0, 2, 4]);
+    }
+
+    #[test]
+    fn a_busy_thread_with_a_core_of_its_own_does_not_pause() {
+        let pause = |waiting| pause_ms(Wave::Full, Shares { waiting, ..SATURATED }, 1_000);
+        assert_eq!([0.0, 0.03, 0.125, 0.25].map(pause), [0, 0, 4, 8]);
     }
 
     #[test]
     fn reads_neither_wait_for_the_pause_of_entries_nor_extend_it() {
         let now = Instant::now();
         let mut schedule = Schedule::new(now);
-        schedule.start(now, 1.0);
+        schedule.start(now, SATURATED);
         schedule.add(Wave::Full, 1_000);
         assert!(schedule.want(Wave::Full) && schedule.want(Wave::Reads));
-        assert_eq!((schedule.due(), schedule.start(now + PAUSE_MAX[0], 1.0)), (Some(now), Wave::Reads));
+        assert_eq!((schedule.due(), schedule.start(now + PAUSE_MAX[0], SATURATED)), (Some(now), Wave::Reads));
         assert_eq!(schedule.due(), Some(now + PAUSE_MAX[1]));
     }
 }

@@ -33,4 +33,5 @@ mod support;
 mod takeover;
 mod transactions;
 mod versions;
+mod witnesses;
 mod workers;

@@ -3,20 +3,40 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, sleep};
+use wardlock_client::{Client, internal::session_id_for};
 use wardlock_link::memory::LinkConditions;
-use wardlock_machine::internal::{Command, Outcome};
+use wardlock_machine::{
+    ClientInfo, Metadata, Millis, SessionId,
+    internal::{Command, Outcome},
+};
+use wardlock_placement::{hash_name, hash_session};
 
 use crate::support::{Cluster, TIMEOUT, acquire, holder_count, key, open_session, paused};
 
+/// Opens a session whose home is the shard of `{a}`, or another one.
+async fn open_with_home(client: &Client, is_at_home: bool) -> SessionId {
+    let map = client.raw().shard_map();
+    let shard = map.owner(hash_name(&map.hash_key, "{a}"));
+    let draw = || client.raw().new_session_id();
+    let session = match is_at_home {
+        true => session_id_for(&map, &key("{a}").name, draw),
+        false => std::iter::repeat_with(draw).find(|id| map.owner(hash_session(&map.hash_key, id.0)) != shard).unwrap(),
+    };
+    let holder = ClientInfo { client_id: "test".to_owned(), ttl: Millis(600_000), metadata: Metadata::new() };
+    client.shards().write(Command::OpenSession { session, holder }, TIMEOUT).await.unwrap();
+    session
+}
+
 #[test]
-fn a_single_client_never_waits_and_its_first_contact_takes_two_entries() {
+fn a_single_client_never_waits_and_its_first_contact_takes_a_second_entry_only_away_from_home() {
     paused(async {
         let cluster = Cluster::start().await;
         sleep(Duration::from_secs(10)).await;
         let client = cluster.client().await;
         let entries = || cluster.calls.appends.load(Ordering::Relaxed) / 2;
         for round in 0..5 {
-            let session = open_session(&client, 600_000).await;
+            let is_at_home = round % 2 == 0;
+            let session = open_with_home(&client, is_at_home).await;
             client.raw().keep_alive(session, TIMEOUT).await.expect("an answer");
             let before = entries();
             client
@@ -24,7 +44,7 @@ fn a_single_client_never_waits_and_its_first_contact_takes_two_entries() {
                 .write(acquire(&client, session, &format!("{{a}}/{round}"), 0), TIMEOUT)
                 .await
                 .expect("a grant");
-            assert_eq!(entries() - before, 2);
+            assert_eq!(entries() - before, if is_at_home { 1 } else { 2 });
             let (name, began) = (format!("{{a}}/{round}/next"), Instant::now());
             let outcome = client.shards().write(acquire(&client, session, &name, 0), TIMEOUT).await;
             assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
@@ -94,17 +114,22 @@ fn a_call_costs_only_its_round_trips_and_fsyncs_alone_and_among_others() {
             for round in 0..5 {
                 let (name, holder, waiter) = (
                     format!("{{a}}/{round}"),
-                    open_session(&client, 600_000).await,
+                    open_with_home(&client, round % 2 == 0).await,
                     open_session(&client, 600_000).await,
                 );
-                // The session's home is one more round trip away, unless the same node leads it.
+                // Another home is one more round trip away, unless the same node leads it.
+                let expected: &[_] = if round % 2 == 0 { &[(2, 1)] } else { &[(3, 2), (4, 2)] };
                 let (first_use, _) = cost(write(acquire(&client, holder, "{a}", 0))).await;
-                assert!([(3, 2), (4, 2)].contains(&first_use), "{first_use:?}");
+                assert!(expected.contains(&first_use), "{first_use:?}");
                 let (acquired, Outcome::Granted(grant)) = cost(write(acquire(&client, holder, &name, 0))).await else {
                     panic!()
                 };
                 assert_eq!(acquired, (2, 1));
                 assert_eq!(cost(holder_count(&client, &name)).await, ((2, 0), 1));
+                for gateway in cluster.own_clients.values() {
+                    holder_count(gateway, &name).await;
+                    assert_eq!(cost(holder_count(gateway, &name)).await, ((1, 0), 1));
+                }
                 let mut waiting = Box::pin(write(acquire(&client, waiter, &name, 10_000)));
                 assert!(tokio::time::timeout(8 * ROUND_TRIP, &mut waiting).await.is_err());
                 let release = Command::Release {

@@ -84,6 +84,8 @@ pub struct CallCounts {
     pub install_delay: Mutex<Duration>,
     /// Appends of both kinds, by their receiver.
     pub appends_to: Mutex<BTreeMap<NodeId, u64>>,
+    /// A node whose replicas hear nothing of Raft. Other calls still reach it.
+    pub without_raft: Mutex<Option<NodeId>>,
 }
 
 struct CountingTransport {
@@ -96,6 +98,12 @@ impl Transport for CountingTransport {
     wardlock_link::internal::released_methods!(Transport);
 
     fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+        let without_raft = *self.calls.without_raft.lock().unwrap();
+        if matches!(body, Body::Raft { .. } | Body::Hibernating(_))
+            && [Some(self.node), Some(to)].contains(&without_raft)
+        {
+            return PendingReply::failed(wardlock_link::internal::CallError::Lost);
+        }
         let count = match &body {
             _ if to == self.node => None,
             Body::Raft { request: RaftRequest::Append { entries, .. }, .. } if entries.is_empty() => {
@@ -154,6 +162,8 @@ pub struct Cluster {
     /// The calls between the nodes so far.
     pub calls: Arc<CallCounts>,
     pub hosts: BTreeMap<NodeId, (Arc<Host>, SharedLog)>,
+    /// The own client of each running node, which its gateway would use.
+    pub own_clients: BTreeMap<NodeId, Client>,
     /// Gets the reason why a node's process would stop.
     pub on_fatal: wardlock_node::disk::OnFatal,
     /// The runtimes for the shards of all nodes. They need a real clock, so by default there are none.
@@ -199,6 +209,7 @@ impl Cluster {
             disks: (1..=nodes).map(|n| (NodeId(n), Default::default())).collect(),
             calls: Arc::default(),
             hosts: BTreeMap::new(),
+            own_clients: BTreeMap::new(),
             on_fatal: log_support::never(),
             workers: Vec::new(),
             fsync: Duration::ZERO,
@@ -235,6 +246,7 @@ impl Cluster {
         let transport: Arc<dyn Transport> = Arc::new(CountingTransport { node, inner, calls: Arc::clone(&self.calls) });
         let seeds = self.seeds();
         let client = environment::client(Arc::clone(&transport), seeds, Arc::clone(&self.clock));
+        self.own_clients.insert(node, client.clone());
         let nodes: BTreeSet<NodeId> = (1..=self.nodes).map(NodeId).collect();
         let parts = Parts {
             cluster: "test".to_owned(),
@@ -265,6 +277,7 @@ impl Cluster {
     /// Stops a node like a process that ends: only its disks remain.
     pub async fn stop_node(&mut self, node: NodeId) {
         let (host, log) = self.hosts.remove(&node).expect("it runs");
+        self.own_clients.remove(&node);
         self.network.detach(node);
         host.halt().await;
         log.close();

@@ -34,6 +34,7 @@ mod settings;
 #[cfg(target_os = "linux")]
 mod socket;
 mod table;
+mod threads;
 mod tunnel;
 
 use std::{
@@ -97,6 +98,7 @@ struct Shared {
     is_tunneled: bool,
     dialing: Fresh<quinn::ClientConfig>,
     runtime: Handle,
+    threads: threads::Threads,
     table: PeerTable,
     duplicates: duplicates::Duplicates,
     /// The node's calls to itself.
@@ -220,6 +222,7 @@ impl Endpoint {
             is_tunneled,
             dialing,
             runtime: Handle::current(),
+            threads: threads::Threads::default(),
             table: PeerTable::new(node),
             duplicates: duplicates::Duplicates::default(),
             own: Pending::new(),
@@ -235,6 +238,13 @@ impl Endpoint {
             shared.runtime.spawn(accept::accept(shared.clone(), Arc::new(accepting)));
         }
         Ok(Endpoint(shared))
+    }
+
+    /// Runs the connections that begin from now on on these runtimes, so the service is called there. Each must have a
+    /// timer. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_threads(&self, threads: Vec<Handle>) {
+        self.0.threads.set(threads);
     }
 
     /// Sets the starts of this node's data directory, which its hellos name from now on. Only the first call counts.

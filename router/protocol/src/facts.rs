@@ -67,7 +67,9 @@ impl Command {
 
             Command::OpenSession { session, .. } => CLIENT.session(*session).grows(),
             Command::CloseSession { session } => CLIENT.session(*session),
-            Command::Attach { session, .. } | Command::BeginAttach { session } => LEADER.session(*session).grows(),
+            Command::Attach { session, .. }
+            | Command::AdmitAtHome { session, .. }
+            | Command::BeginAttach { session } => LEADER.session(*session).grows(),
             Command::OpenOwnedSession { session, .. } => LEADER.session(*session).grows(),
             Command::Detached { session, .. }
             | Command::FinishAttach { session, .. }
@@ -154,6 +156,7 @@ impl Command {
             | Command::Tick
             | Command::CloseSession { .. }
             | Command::Attach { .. }
+            | Command::AdmitAtHome { .. }
             | Command::Detached { .. }
             | Command::BeginAttach { .. }
             | Command::AbortAttach { .. }
@@ -265,6 +268,7 @@ impl Command {
             | Command::ExpireSessions { .. }
             | Command::Checkpoint { .. }
             | Command::Attach { .. }
+            | Command::AdmitAtHome { .. }
             | Command::Detached { .. }
             | Command::BeginAttach { .. }
             | Command::AbortAttach { .. }

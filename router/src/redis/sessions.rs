@@ -18,7 +18,8 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
 };
-use wardlock_placement::{GroupId, ShardMap, hash_name, hash_session};
+use wardlock_client::internal::session_id_for;
+use wardlock_placement::{GroupId, ShardMap, hash_name};
 use wardlock_protocol::{
     ClientInfo, Metadata, Millis, Name, RequestId, SessionId,
     internal::{Command, Outcome},
@@ -39,8 +40,6 @@ const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(600);
 const BUSY: usize = 1_024;
 /// How long a session that was full gets no new locks.
 const FULL_FOR: Duration = Duration::from_secs(30);
-/// Maximum number of random ids for each shard of the cluster, among which one has the wanted home.
-const DRAWS: usize = 32;
 /// The client id of the sessions, which lists show as the holder.
 const CLIENT_ID: &str = "redis";
 
@@ -126,9 +125,7 @@ impl<B: Backend> Sessions<B> {
                 }
             }
         };
-        let draw = || caller.backend().new_session_id();
-        let mut ids = std::iter::repeat_with(draw).take(DRAWS * map.groups.len());
-        let id = ids.find(|id| map.owner(hash_session(&map.hash_key, id.0)) == shard).unwrap_or_else(draw);
+        let id = session_id_for(&map, key, || caller.backend().new_session_id());
         let (alive_at, mut ttl) = (Instant::now(), SESSION_TTL);
         loop {
             let holder = ClientInfo { client_id: CLIENT_ID.to_owned(), ttl, metadata: Metadata::new() };

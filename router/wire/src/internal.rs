@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use wardlock_placement::Lineage;
 
 pub use self::{
-    call::{Body, ClientCall, MemoryReport, Op, RelayCall, RelayedPeer, is_urgent, operation, shard_call},
+    call::{Body, ClientCall, MemoryReport, Op, RelayCall, RelayedPeer, Witness, is_urgent, operation, shard_call},
     level::log_level,
     reply::{Delays, Refusal, Response},
     requests::{BUDGET_REACHED, ClientRates, CommitTiming, FinishedRequest, RequestKind, RequestOutcome, RequestTrace},

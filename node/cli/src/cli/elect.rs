@@ -185,7 +185,7 @@ pub(super) async fn run(args: ElectArgs) -> Result<ExitCode, Failure> {
 async fn campaign(args: Campaign, server: &Server) -> Result<ExitCode, Failure> {
     let (candidate, candidacy) = (args.candidacy.id()?, args.candidacy);
     let mut signals = Signals::to_stop()?;
-    let (client, session) = hold::connect(server, candidacy.ttl, None, &mut signals).await?;
+    let (client, session) = hold::connect(server, &args.name, candidacy.ttl, None, &mut signals).await?;
     let key = Key::election(args.name.clone());
     let election = session.election(args.name.as_str()).candidate(candidate.as_str()).priority(candidacy.priority);
     let campaign = hold::requeue(candidacy.wait.length(), |wait| election.clone().campaign(wait), |error| error);

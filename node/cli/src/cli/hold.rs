@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use wardlock_client::{Client, Error, Guard, LockError, Session, WatchError};
+use wardlock_client::{Client, Error, Guard, LockError, Session, WatchError, internal::session_for};
 use wardlock_machine::internal::*;
 use wardlock_wire::KeptAlive;
 
@@ -25,30 +25,36 @@ use crate::common::{
 /// How long a command may take to close its session.
 const LEAVING: Duration = Duration::from_secs(2);
 
-/// Connects and opens a session that this process keeps alive.
+/// Connects and opens a session for `name` that this process keeps alive.
 ///
 /// # Errors
 /// If the cluster does not answer or refuses the session, or a signal comes.
 pub(super) async fn connect(
     server: &Server,
+    name: &Name,
     ttl: Duration,
     reason: Option<&str>,
     signals: &mut Signals,
 ) -> Result<(Client, Session), Failure> {
     let opening = async {
         let client = server.connect().await?;
-        let session = open(&client, ttl, reason).await?;
+        let session = open(&client, name, ttl, reason).await?;
         Ok((client, session))
     };
     signals.interrupt(opening).await
 }
 
-/// Opens a session that this process keeps alive.
+/// Opens a session for `name` that this process keeps alive.
 ///
 /// # Errors
 /// If the cluster does not answer or refuses the session.
-pub(super) async fn open(client: &Client, ttl: Duration, reason: Option<&str>) -> Result<Session, Failure> {
-    let mut opening = client.session(connect::client_id()).ttl(ttl);
+pub(super) async fn open(
+    client: &Client,
+    name: &Name,
+    ttl: Duration,
+    reason: Option<&str>,
+) -> Result<Session, Failure> {
+    let mut opening = session_for(client.session(connect::client_id()), name.clone()).ttl(ttl);
     for (key, value) in connect::metadata(reason)? {
         opening = opening.metadata(key, value);
     }
@@ -165,11 +171,11 @@ async fn ended(client: &Client, key: &Key, lock_id: LockId) {
 /// If the cluster does not answer or refuses the session.
 pub(super) async fn open_unattended(
     client: &Client,
+    session: SessionId,
     client_id: String,
     ttl: Duration,
     metadata: Metadata,
 ) -> Result<SessionId, Failure> {
-    let session = client.raw().new_session_id();
     let holder = ClientInfo { client_id, ttl: millis(ttl), metadata };
     match client.shards().write(Command::OpenSession { session, holder }, TIMEOUT).await.map_err(Failure::error)? {
         Outcome::Opened { .. } => Ok(session),

@@ -127,7 +127,8 @@ pub(super) async fn run(args: SessionArgs) -> Result<ExitCode, Failure> {
             if open.serial {
                 metadata.insert(SERIAL.to_owned(), "true".to_owned());
             }
-            let session = hold::open_unattended(&client, client_id.clone(), open.ttl, metadata).await?;
+            let id = client.raw().new_session_id();
+            let session = hold::open_unattended(&client, id, client_id.clone(), open.ttl, metadata).await?;
             let ttl = documents::seconds(remote::millis(open.ttl));
             let document = || json!({ "sessionId": session.to_string(), "clientId": client_id, "ttl": ttl });
             output::show(output, document, || session.to_string())

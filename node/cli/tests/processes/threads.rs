@@ -24,8 +24,9 @@ fn gateway_threads(pid: u32) -> usize {
 #[test]
 fn a_cluster_with_workers_keeps_its_tokens_in_order_through_a_crash() {
     let _place = place();
-    let mut dev = Dev::anywhere(&["--processes", "--shards", "4", "--threads", "2", "--http-threads", "3"]);
-    assert_eq!(workers(dev.nodes[&1].0).len(), 2);
+    let mut dev = Dev::anywhere(&["--processes", "--shards", "4", "--threads", "3", "--http-threads", "3"]);
+    assert_eq!(workers(dev.nodes[&1].0).len(), 3);
+    assert!(thread_names(dev.nodes[&1].0).contains(&"links-2".to_owned()));
     assert!(gateway_threads(dev.child.id()) >= 3);
     let last = Mutex::new([0; 3]);
     let contend = |dev: &Dev, number: usize| {

@@ -34,6 +34,7 @@ pub(super) fn all_commands() -> Vec<Command> {
         Command::ExpireSessions { sessions: vec![session, machine::session(2)], term: Term(1) },
         Command::Checkpoint { sessions: vec![(session, Some(Millis(1_000))), (machine::session(2), None)] },
         Command::Attach { session, shard: ShardId(3) },
+        Command::AdmitAtHome { session, shard: ShardId(3) },
         Command::Detached { session, shard: ShardId(3) },
         Command::AdmitSession { session: machine::session(8), holder: holder.clone() },
         Command::OpenOwnedSession { session: machine::session(7), holder: holder.clone(), owner: key.name.clone() },

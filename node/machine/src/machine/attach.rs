@@ -33,6 +33,16 @@ impl Machine {
         outcome
     }
 
+    /// Attaches a session to its own home, the shard `own`. A session that has closed is not attached.
+    pub(crate) fn admit_at_home(&mut self, session: SessionId, own: ShardId) -> Outcome {
+        match self.home.attach(session, own) {
+            Some(Outcome::Attached(holder)) => self.admit_session(session, holder),
+            Some(Outcome::AttachedOwned(holder, owner)) => self.admit_owned_session(session, holder, owner),
+            Some(refusal) => refusal,
+            None => self.home.gone(session, self.incarnation()),
+        }
+    }
+
     /// Records that the session's home is asked.
     pub(crate) fn begin_attach(&mut self, session: SessionId) -> Outcome {
         let manager = &mut self.manager;

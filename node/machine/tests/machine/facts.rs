@@ -192,6 +192,7 @@ fn commands() -> Vec<Command> {
         },
         Command::RecordKey { request, key: key() },
         Command::TrimHistory { keep: u64::MAX },
+        Command::AdmitAtHome { session, shard: ShardId(u32::MAX) },
     ]
 }
 

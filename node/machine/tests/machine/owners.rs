@@ -57,3 +57,36 @@ fn an_owner_never_changes_and_outlives_a_snapshot() {
     }
     restore_damaged(&machine.snapshot(), drop);
 }
+
+#[test]
+fn an_admission_at_home_equals_its_two_steps_and_needs_an_open_session() {
+    let holder = || ClientInfo { client_id: "worker".into(), ttl: Millis(10_000), metadata: Metadata::new() };
+    let (session, shard) = (SESSION, ShardId(1));
+    let range = Command::SetRange { first: 0, last: u64::MAX, epoch: RangeEpoch(1), incarnation: Incarnation(1) };
+    let after = |commands: &[Command]| {
+        let mut machine = Machine::new();
+        let outcomes = [&range].into_iter().chain(commands).map(|command| apply(&mut machine, command.clone()));
+        (outcomes.last().unwrap(), machine)
+    };
+    let (attach, at_home) = (Command::Attach { session, shard }, Command::AdmitAtHome { session, shard });
+    let open = Command::OpenSession { session, holder: holder() };
+    for (open, admit) in [
+        (open.clone(), Command::AdmitSession { session, holder: holder() }),
+        (
+            Command::OpenOwnedSession { session, holder: holder(), owner: name("a") },
+            Command::AdmitOwnedSession { session, holder: holder(), owner: name("a") },
+        ),
+    ] {
+        let (outcome, machine) = after(&[open.clone(), at_home.clone()]);
+        assert_eq!((outcome, machine.snapshot()), (Outcome::Done, after(&[open, attach.clone(), admit]).1.snapshot()));
+    }
+    let close = Command::CloseSession { session };
+    for (before, refusal) in [
+        (vec![], Outcome::UnknownSession),
+        (vec![open.clone(), close.clone()], Outcome::Ended),
+        (vec![open, attach, close], Outcome::Closing),
+    ] {
+        let (outcome, machine) = after(&[before, vec![at_home.clone()]].concat());
+        assert_eq!((outcome, machine.attachment(session)), (refusal, Attachment::None));
+    }
+}

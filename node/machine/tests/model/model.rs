@@ -193,6 +193,7 @@ impl Model {
             Command::OpenOwnedSession { .. } | Command::AdmitOwnedSession { .. } | Command::SetOwnedHook { .. } => {
                 unreachable!("owners have tests of their own")
             }
+            Command::AdmitAtHome { .. } => unreachable!("`machine::owners` compares it with its two steps"),
             Command::DropHook { request, key } => self.drop_hook(*request, key),
             Command::RecordKey { request, .. } => self.record_key(*request),
             // The histories keep less than any trim does. `machine::memory` and the scripts test larger ones.

@@ -78,8 +78,11 @@ pub async fn read_on(mut ctx: ClientContext) {
     let (client, own) = connect(&mut ctx);
     while ctx.goes_on() {
         let number = ctx.random.random_range(0..ctx.names);
-        if ctx.random.random_bool(0.2) {
-            read(&client, &ctx.run_log, &name(number), TIMEOUT).await;
+        if ctx.random.random_bool(0.4) {
+            let mut readers = Vec::from_iter(ctx.in_nodes.borrow().values().cloned());
+            readers.push(client.clone());
+            let reader = &readers[ctx.random.random_range(0..readers.len())];
+            read(reader, &ctx.run_log, &name(number), TIMEOUT).await;
         } else {
             read_at(&mut ctx, &client, &*own, &name(number)).await;
         }

@@ -47,7 +47,8 @@ impl Leader {
         self.sessions.heard(session, now, wall);
     }
 
-    /// Takes a request. The answer goes to its `reply`, now or later.
+    /// Takes a request. The answer goes to its `reply`, now or later. A read has a witness only if that confirms this
+    /// leadership, and [`Leader::serve_witnessed`] must then follow.
     pub(crate) fn admit_request(&mut self, machine: &Machine, request: ShardRequest, now: Duration, wall: WallMs) {
         self.admit_since(machine, request, now, now, wall);
     }
@@ -64,7 +65,7 @@ impl Leader {
         if self.backups.holds_back(machine, &request.op) {
             return self.backups.hold(request);
         }
-        let ShardRequest { op, until, reply } = request;
+        let ShardRequest { op, until, reply, witness } = request;
         let bytes = weight::of(&op);
         let (count, queued) = match op {
             Op::KeepAlive { .. } => (0, 0),
@@ -84,14 +85,11 @@ impl Leader {
         };
         match blocked {
             Some(Outcome::Locked(by)) => {
-                let request = HeldRequest::Write(ShardRequest { op, until, reply });
+                let request = HeldRequest::Write(ShardRequest::new(op, until, reply));
                 return self.txn_waiters.hold_request(by, request, since, now);
             }
             Some(outcome) => return reply.answer(response_to(outcome)),
             None => {}
-        }
-        if matches!(op, Op::Read(_) | Op::Marked(_) | Op::ReadIndex) {
-            self.reads_bytes += bytes;
         }
         if let Op::Write(command) = &op {
             self.inherit_retried(machine, command, now);
@@ -111,8 +109,8 @@ impl Leader {
             }
             Op::Write(command) if is_large(&command) => self.large.push(command, reply, until),
             Op::Write(command) => self.enqueue(owned(command, Caller::of(&reply)), Recipient::Reply(reply)),
-            Op::Read(query) => self.reads.push(PendingRead::Query(query, reply)),
-            Op::Marked(query) => self.reads.push(PendingRead::Marked(query, reply)),
+            Op::Read(query) => self.queue_read(PendingRead::Query(query, reply), bytes, witness.is_some()),
+            Op::Marked(query) => self.queue_read(PendingRead::Marked(query, reply), bytes, witness.is_some()),
             Op::KeepAlive { session } => match self.keep_alive(machine, session, now, wall) {
                 Heard::Round | Heard::Unknown => self.reads.push(PendingRead::KeepAlive(session, reply)),
                 Heard::Expiry => self.sessions.park(session, reply),
@@ -126,7 +124,7 @@ impl Leader {
             Op::Watch { query, wait_ms } => {
                 self.watches.add_poll(machine, query, Duration::from_millis(u64::from(wait_ms)), now, reply);
             }
-            Op::ReadIndex => self.reads.push(PendingRead::Index(reply)),
+            Op::ReadIndex => self.queue_read(PendingRead::Index(reply), bytes, false),
             Op::Recall(query) => {
                 let answer = self.answer_from_memory(machine, query, Caller::viewer(&reply), now);
                 reply.answer(Ok(Response::Recalled(answer)));
@@ -201,7 +199,7 @@ impl Leader {
             }
             None => {
                 if self.unattached.hold_command(session, (command, reply, until)) {
-                    self.shard_calls.attach(session);
+                    self.begin_contact(machine, session);
                 }
             }
         }

@@ -49,7 +49,7 @@ impl LargeWrites {
         let (taken, kept): (VecDeque<_>, _) = self.waiting.drain(..).partition(|(command, ..)| matches(command));
         self.waiting = kept;
         self.bytes -= taken.iter().map(|(command, ..)| command.size()).sum::<usize>();
-        taken.into_iter().map(|(command, reply, until)| ShardRequest { op: Op::Write(command), until, reply }).collect()
+        taken.into_iter().map(|(command, reply, until)| ShardRequest::new(Op::Write(command), until, reply)).collect()
     }
 
     pub(super) fn refuse_all(&mut self, refusal: &Refusal) {

@@ -90,6 +90,26 @@ impl Leader {
         !self.reads.is_empty()
     }
 
+    pub(super) fn queue_read(&mut self, read: PendingRead, bytes: usize, is_witnessed: bool) {
+        if is_witnessed {
+            self.witnessed.push(read);
+        } else {
+            self.reads_bytes += bytes;
+            self.reads.push(read);
+        }
+    }
+
+    /// Answers the reads whose witnesses have confirmed this leadership, and returns their number.
+    pub(crate) fn serve_witnessed(&mut self, machine: &Machine, now: Duration) -> usize {
+        let mut reads = std::mem::take(&mut self.witnessed);
+        let count = reads.len();
+        self.answer_confirmed(machine, None, &mut reads, now);
+        if reads.capacity() <= SPARE_READS {
+            self.witnessed = reads;
+        }
+        count
+    }
+
     /// The reads for the next round.
     pub(crate) fn take_round(&mut self) -> Vec<PendingRead> {
         self.reads_bytes = 0;
@@ -98,24 +118,35 @@ impl Leader {
     }
 
     /// Answers reads after a round that began when they had arrived. The state has every write that was acknowledged
-    /// before them, and the log at least up to the index `applied`. Expensive reads beyond about a page of work are
-    /// left for [`Leader::serve_deferred`], so that the node's heartbeats and keep-alives do not wait for them.
+    /// before them, and the log at least up to the index `applied`.
     pub(crate) fn serve_round(&mut self, machine: &Machine, applied: u64, mut reads: Vec<PendingRead>, now: Duration) {
+        self.answer_confirmed(machine, Some(applied), &mut reads, now);
+        // A burst must not keep its memory for ever.
+        if reads.capacity() <= SPARE_READS {
+            self.spare = reads;
+        }
+    }
+
+    /// Expensive reads beyond about a page of work are left for [`Leader::serve_deferred`], so that the node's
+    /// heartbeats and keep-alives do not wait for them.
+    fn answer_confirmed(
+        &mut self,
+        machine: &Machine,
+        applied: Option<u64>,
+        reads: &mut Vec<PendingRead>,
+        now: Duration,
+    ) {
         let mut left = if self.deferred.is_empty() { limits::PAGE } else { 0 };
         for read in reads.drain(..) {
             let cost = read.cost(machine);
             if cost == 0 || left > 0 {
                 left = left.saturating_sub(cost);
-                self.answer(machine, Some(applied), cost, read, now, now);
+                self.answer(machine, applied, cost, read, now, now);
             } else if self.deferred.len() < DEFERRED {
                 self.deferred.push_back(read);
             } else {
                 read.into_reply().answer(Err(Refusal::Overloaded));
             }
-        }
-        // A burst must not keep its memory for ever.
-        if reads.capacity() <= SPARE_READS {
-            self.spare = reads;
         }
     }
 

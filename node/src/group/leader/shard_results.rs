@@ -2,7 +2,7 @@
 
 use wardlock_link::Replier;
 use wardlock_machine::{
-    AckTxn, ClientInfo, DecisionNotice, SessionId,
+    AckTxn, ClientInfo, DecisionNotice, Machine, SessionId,
     internal::{Command, Outcome},
 };
 use wardlock_placement::Level;
@@ -16,6 +16,16 @@ use super::{
 use crate::{access::Caller, group::ShardRequest};
 
 impl Leader {
+    /// Begins a session's first contact. If this shard is its home, there is nobody to ask.
+    pub(super) fn begin_contact(&mut self, machine: &Machine, session: SessionId) {
+        match self.shard {
+            Some(shard) if self.level >= Level::EXTENSIBLE && machine.session_ttl(session).is_some() => {
+                self.attach(session, Command::AdmitAtHome { session, shard });
+            }
+            _ => self.shard_calls.attach(session),
+        }
+    }
+
     /// Acts on the answer of a session's home. `None`: the home did not answer.
     fn home_answered(&mut self, session: SessionId, outcome: Option<Outcome>) {
         match outcome {
@@ -58,7 +68,7 @@ impl Leader {
         self.enqueue(command, Recipient::Attach(session));
         // They have not counted towards the size of an entry or the memory yet.
         for (command, reply, until) in requests.into_iter().rev() {
-            self.backlog.put_back(ShardRequest { op: Op::Write(command), until, reply });
+            self.backlog.put_back(ShardRequest::new(Op::Write(command), until, reply));
         }
         true
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wardlock_machine::{Incarnation, RangeEpoch, internal::Command};
+use wardlock_machine::{Incarnation, RangeEpoch, ShardId, internal::Command};
 use wardlock_wire::internal::Refusal;
 
 use super::{
@@ -88,6 +88,7 @@ impl Runner {
             let page = self.group.replica.environment().takeover_page;
             let mut leader = Leader::with_page(machine, term, now, self.metrics.clone(), page);
             leader.level = self.maps.borrow().roster.level;
+            leader.shard = Some(ShardId(self.group.id.0));
             leader.drop_earlier_sessions(machine, self.group.id);
             match (machine.range(), self.set_range()) {
                 (None, Some(set_range)) => leader.enqueue(set_range, Recipient::Range),

@@ -13,7 +13,7 @@ use super::{
     super::{ShardRequest, leader::Leader, range_check, room::Room},
     PROPOSALS, Role, Runner, State,
 };
-use crate::{access::Caller, metrics::ShardMetrics};
+use crate::{access::Caller, barrier::Question, metrics::ShardMetrics};
 
 /// How long requests wait for a new leader's first entry before they are refused.
 const ESTABLISHING: Duration = Duration::from_millis(250);
@@ -64,15 +64,25 @@ impl Runner {
             leader.level = map.roster.level;
             let has_quorum = self.has_quorum();
             let room = Room::of(&self.group, (self.disk_low)(), &state.reserved);
+            // The requests have arrived, so the own vote is read after their witnesses' votes.
+            let has_witnesses = state.drained.requests.iter().any(|request| request.witness.is_some());
+            let claim = has_witnesses.then(|| self.question(leader.term)).filter(Question::own_vote_stands);
             self.group.replica.machine(|machine| {
                 let checks =
                     Checks { machine, map, room, has_quorum, now, wall: self.clock.wall(), metrics: &self.metrics };
-                for request in state.drained.requests.drain(..) {
+                for mut request in state.drained.requests.drain(..) {
+                    request.witness = request.witness.filter(|(node, witness)| {
+                        claim.as_ref().is_some_and(|claim| claim.is_confirmed_by(*node, *witness))
+                    });
                     self.metrics.count_client(machine, &request.op, now);
                     match &request.op {
                         Op::Write(command) if command.is_public() && has_quorum => leader.backlog.push(request, now),
                         _ => checks.admit(leader, request),
                     }
+                }
+                let served = leader.serve_witnessed(machine, now);
+                if served > 0 {
+                    self.pacer.round(served);
                 }
                 let has_memory = self.group.replica.memory.has_room_for_requests();
                 self.metrics.shed(leader.backlog.shed(machine, leader.window.room(), has_memory, now));

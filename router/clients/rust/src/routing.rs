@@ -19,6 +19,7 @@ pub(crate) mod retry_budget;
 pub(crate) mod route_table;
 pub(crate) mod token_reader;
 pub(crate) mod unpack;
+pub(crate) mod witness;
 
 use std::{
     collections::BTreeMap,
@@ -140,6 +141,7 @@ pub(crate) struct Routing {
     routes: RwLock<Arc<RouteTable>>,
     /// The node that this client runs in, if any, and the address at which others reach it.
     home: OnceLock<(NodeId, String)>,
+    witnesses: OnceLock<witness::Witnesses>,
     /// The address that the dialer has for each node.
     peers: Mutex<BTreeMap<NodeId, String>>,
     relays: detour::Relays,
@@ -176,6 +178,7 @@ impl ShardRouter {
             retry_budget: RetryBudget::default(),
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
             home: OnceLock::new(),
+            witnesses: OnceLock::new(),
             peers: Mutex::default(),
             relays: detour::Relays::new(),
             reporting: measure::Reporting::default(),

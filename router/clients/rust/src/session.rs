@@ -2,6 +2,7 @@
 
 pub(crate) mod cleanup;
 pub(crate) mod held_grants;
+pub(crate) mod home;
 pub(crate) mod keep_alive;
 pub(crate) mod liveness;
 pub(crate) mod request_ids;
@@ -18,7 +19,7 @@ use std::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wardlock_protocol::{
-    ClientInfo, Limit, Metadata, Millis, SERIAL, SessionId,
+    ClientInfo, Limit, Metadata, Millis, Name, SERIAL, SessionId,
     internal::{Command, Outcome},
 };
 use wardlock_wire::internal::Op;
@@ -73,13 +74,20 @@ pub struct SessionBuilder {
     client_id: String,
     ttl: Duration,
     metadata: Metadata,
+    made_for: Option<Name>,
 }
 
 impl Client {
     /// Prepares a session for the client called `client_id`, which other clients see as `holder`.
     pub fn session(&self, client_id: impl Into<String>) -> SessionBuilder {
         let client_id = client_id.into();
-        SessionBuilder { client: self.clone(), client_id, ttl: self.inner.defaults.ttl, metadata: Metadata::new() }
+        SessionBuilder {
+            client: self.clone(),
+            client_id,
+            ttl: self.inner.defaults.ttl,
+            metadata: Metadata::new(),
+            made_for: None,
+        }
     }
 
     /// Returns the name that others see for the locks of [`Client::lock`]: see [`Client::with_client_id`].
@@ -130,7 +138,8 @@ impl SessionBuilder {
         let ttl = Duration::from_millis(u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX));
         let holder =
             ClientInfo { client_id: self.client_id, ttl: Millis(ttl.as_millis() as u64), metadata: self.metadata };
-        let id = client.raw().new_session_id();
+        let draw = || client.raw().new_session_id();
+        let id = self.made_for.map_or_else(draw, |name| home::session_id_for(&client.raw().shard_map(), &name, draw));
         let sent = client.router().clock.now();
         let open = Command::OpenSession { session: id, holder: holder.clone() };
         match client.shards().write(open, TIMEOUT).await.map_err(Error::into_released)? {

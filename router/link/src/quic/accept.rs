@@ -11,6 +11,7 @@ use super::{
     dial::CloseOnDrop,
     hello::{self, Unacceptable},
     renewal::Certificates,
+    threads::{Driver, with_driver},
 };
 use crate::{
     ClientPeer, Peer,
@@ -62,9 +63,10 @@ async fn accept_peer(
     incoming: Incoming,
 ) -> Result<(), DialError> {
     let (config, shown) = accepting.get_with_identity().await;
-    let quic = incoming.accept_with(config)?.await?;
+    let (connecting, driver) = with_driver(|| incoming.accept_with(config));
+    let quic = connecting?.await?;
     let guard = CloseOnDrop(Some(quic.clone()));
-    match start(shared, quic.clone(), shown).await {
+    match start(shared, quic.clone(), driver, shown).await {
         Ok(()) => guard.defuse(),
         // Not a refusal of this side. A dialer closes a connection that it does not need, because it has another.
         Err(_) if matches!(quic.close_reason(), Some(ConnectionError::ApplicationClosed(_))) => {}
@@ -73,7 +75,12 @@ async fn accept_peer(
     Ok(())
 }
 
-async fn start(shared: &Arc<Shared>, quic: quinn::Connection, shown: Identity) -> Result<(), DialError> {
+async fn start(
+    shared: &Arc<Shared>,
+    quic: quinn::Connection,
+    driver: Driver,
+    shown: Identity,
+) -> Result<(), DialError> {
     let node = match hello::certified(&quic) {
         Ok(node) => node,
         Err(error) => return Err(hello::refuse(&quic, Unacceptable(CloseCode::Identity, error.to_string()))),
@@ -91,7 +98,7 @@ async fn start(shared: &Arc<Shared>, quic: quinn::Connection, shown: Identity) -
     let address = quic.remote_address().ip().to_canonical();
     let client = node.is_none().then(|| Arc::new(ClientPeer::new(hello::identity(&quic), Some(address))));
     let peer = Peer { node, connection: shared.number(), client };
-    Connection::start(shared, quic, peer, false, handshake, certificates, slot).await.map(drop)
+    Connection::start(shared, (quic, driver), peer, false, handshake, certificates, slot).await.map(drop)
 }
 
 /// Takes one of the places for clients.

@@ -31,6 +31,7 @@ use super::{
     peer_timeout::PeerTimeout,
     renewal::Certificates,
     settings,
+    threads::Driver,
 };
 use crate::{
     Peer, Replier,
@@ -79,7 +80,7 @@ impl Connection {
     /// Opens the other lanes, registers the connection and starts its tasks.
     pub(super) async fn start(
         shared: &Arc<Shared>,
-        quic: quinn::Connection,
+        (quic, driver): (quinn::Connection, Driver),
         peer: Peer,
         dialed: bool,
         handshake: Handshake,
@@ -120,12 +121,13 @@ impl Connection {
             slot,
         });
         shared.table.insert(shared, &connection);
+        let runtime = shared.threads.assign(driver, connection.peer.node).unwrap_or_else(|| shared.runtime.clone());
         for (outgoing, stream) in writers {
             let writer = batched(lane::write(outgoing, stream, connection.timeout.clone()));
-            shared.writers.spawn_on(writer, &shared.runtime);
+            shared.writers.spawn_on(writer, &runtime);
         }
         let running = run(shared.clone(), connection.clone(), handshake.receiving, handshake.buffer);
-        shared.runtime.spawn(running);
+        runtime.spawn(running);
         Ok(connection)
     }
 

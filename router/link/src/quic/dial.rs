@@ -11,6 +11,7 @@ use super::{
     connection::Connection,
     hello, probe,
     renewal::{Certificates, Renewal},
+    threads::{Driver, with_driver},
     tunnel,
 };
 use crate::{
@@ -134,12 +135,12 @@ async fn connect(
     let handshake = async {
         let name = node.map_or(SEED_NAME.to_owned(), node_name);
         let (config, shown) = shared.dialing.get_with_identity().await;
-        let connecting = shared.quic.connect_with(config, address, &name);
-        Ok((connecting.map_err(|error| DialError::Unreachable(error.to_string()))?.await?, shown))
+        let (connecting, driver) = with_driver(|| shared.quic.connect_with(config, address, &name));
+        Ok((connecting.map_err(|error| DialError::Unreachable(error.to_string()))?.await?, driver, shown))
     };
     match tokio::time::timeout(timeout, handshake).await.ok()? {
-        Ok((quic, shown)) => {
-            tokio::time::timeout(shared.config.handshake_timeout, greet(shared, quic, shown, mode)).await.ok()
+        Ok((quic, driver, shown)) => {
+            tokio::time::timeout(shared.config.handshake_timeout, greet(shared, quic, driver, shown, mode)).await.ok()
         }
         Err(error) => Some(Err(error)),
     }
@@ -149,6 +150,7 @@ async fn connect(
 async fn greet(
     shared: &Arc<Shared>,
     quic: quinn::Connection,
+    driver: Driver,
     shown: Identity,
     mode: Dial,
 ) -> Result<NodeId, DialError> {
@@ -167,7 +169,7 @@ async fn greet(
     let certificates = Certificates::new(shared, &quic, shown)?;
     let handshake = hello::dialed(&quic, shared, certified).await?;
     let peer = Peer { node: Some(certified), connection: shared.number(), client: None };
-    Connection::start(shared, quic, peer, true, handshake, certificates, None).await?;
+    Connection::start(shared, (quic, driver), peer, true, handshake, certificates, None).await?;
     guard.defuse();
     Ok(certified)
 }

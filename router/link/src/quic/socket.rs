@@ -26,7 +26,10 @@ use quinn::{
     AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime, UdpPoller,
     udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState},
 };
-use tokio::io::{Interest, unix::AsyncFd};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    runtime::Handle,
+};
 
 use crate::{LogThrottle, log_queue};
 
@@ -46,13 +49,13 @@ impl Runtime for LinkRuntime {
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        TokioRuntime.spawn(future);
+        super::threads::spawn(future);
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         let state = UdpSocketState::new((&socket).into())?;
-        let io = Arc::new(registered(socket, Interest::READABLE)?);
-        Ok(Arc::new(Socket { state, io, full: Arc::default() }))
+        let io = registered(socket, Interest::READABLE)?;
+        Ok(Arc::new(Socket { state, io, full: AtomicBool::new(false), runtime: Handle::current() }))
     }
 
     fn now(&self) -> Instant {
@@ -62,15 +65,17 @@ impl Runtime for LinkRuntime {
 
 #[derive(Debug)]
 struct Socket {
-    io: Arc<AsyncFd<UdpSocket>>,
+    io: AsyncFd<UdpSocket>,
     state: UdpSocketState,
     /// Whether a send has found the socket full since the last wait.
-    full: Arc<AtomicBool>,
+    full: AtomicBool,
+    /// The runtime that polls the socket. That of a connection may have no I/O driver.
+    runtime: Handle,
 }
 
 impl AsyncUdpSocket for Socket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Writable { io: self.io.clone(), full: self.full.clone(), waiting: None })
+        Box::pin(Writable { socket: self, waiting: None })
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -140,18 +145,17 @@ fn registered(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSo
 
 /// Waits until a datagram can be sent. Nearly always it can, and this only reads a flag.
 struct Writable {
-    io: Arc<AsyncFd<UdpSocket>>,
-    full: Arc<AtomicBool>,
+    socket: Arc<Socket>,
     waiting: Option<Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>>,
 }
 
 impl UdpPoller for Writable {
     fn poll_writable(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.waiting.is_none() && !self.full.load(Relaxed) {
+        if self.waiting.is_none() && !self.socket.full.load(Relaxed) {
             return Poll::Ready(Ok(()));
         }
-        let (io, full) = (self.io.clone(), self.full.clone());
-        let waiting = self.waiting.get_or_insert_with(|| Box::pin(room(io, full)));
+        let socket = self.socket.clone();
+        let waiting = self.waiting.get_or_insert_with(|| Box::pin(room(socket)));
         let ready = waiting.as_mut().poll(context);
         if ready.is_ready() {
             self.waiting = None;
@@ -161,10 +165,13 @@ impl UdpPoller for Writable {
 }
 
 /// Completes when the kernel has space. A duplicate of the descriptor is registered for that time.
-async fn room(io: Arc<AsyncFd<UdpSocket>>, full: Arc<AtomicBool>) -> io::Result<()> {
-    let own = io.get_ref().try_clone().and_then(|own| registered(own, Interest::WRITABLE));
+async fn room(socket: Arc<Socket>) -> io::Result<()> {
+    let own = socket.io.get_ref().try_clone().and_then(|own| {
+        let _entered = socket.runtime.enter();
+        registered(own, Interest::WRITABLE)
+    });
     // Clear the flag before the wait: a send that finds the socket full sets it again.
-    full.store(false, Relaxed);
+    socket.full.store(false, Relaxed);
     match own {
         Ok(own) => own.writable().await.map(drop),
         // There are no more descriptors. An error would end the connection's driver without closing the connection.
@@ -177,6 +184,6 @@ async fn room(io: Arc<AsyncFd<UdpSocket>>, full: Arc<AtomicBool>) -> io::Result<
 
 impl fmt::Debug for Writable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Writable").field(&self.io).finish()
+        f.debug_tuple("Writable").field(&self.socket.io).finish()
     }
 }

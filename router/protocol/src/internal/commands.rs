@@ -341,4 +341,12 @@ pub enum Command {
         /// About the bytes that each kind of history keeps.
         keep: u64,
     },
+    /// Attaches a session to its own home: [`Command::Attach`] and the admission in one step. Only the shard's leader
+    /// proposes this.
+    AdmitAtHome {
+        /// The session.
+        session: SessionId,
+        /// This shard.
+        shard: ShardId,
+    },
 }

@@ -13,7 +13,7 @@ use crate::{
     Finding, IdleGroup, LeaderQuery, LeadershipClaim, Presence, Report,
     access::{AccessCall, Credential, PolicySync},
     backup::BackupCall,
-    raft::RaftRequest,
+    raft::{RaftRequest, Vote},
 };
 
 /// The request.
@@ -102,6 +102,18 @@ pub enum Body {
     BusiestClients,
     /// Asks for a node's metrics, without the buckets of histograms and the series of single shards.
     Metrics,
+    /// A linearizable read with a vote of the sender's replica, which can spare the leader a read round. Only nodes
+    /// send it.
+    Witnessed(Witness, RelayCall),
+}
+
+/// The durable vote that a replica had at some moment after a read began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Witness {
+    /// The replica.
+    pub replica: ReplicaId,
+    /// Its vote.
+    pub vote: Vote,
 }
 
 /// An operation on a shard.
@@ -173,7 +185,7 @@ pub enum ClientCall {
     Metrics,
 }
 
-/// A call on its way through another node.
+/// A call of a client inside another message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RelayCall {
     /// The caller's own call.
@@ -291,6 +303,7 @@ impl Body {
             | Body::Relay(..)
             | Body::Relayed(..)
             | Body::RelayClosed(_)
+            | Body::Witnessed(..)
             | Body::PolicySync(_) => return Err(self),
         };
         Ok(Box::new(call))
@@ -331,7 +344,7 @@ pub fn shard_call(body: &Body) -> Option<(GroupId, &Op)> {
     let call = match body {
         Body::Shard { group, op, .. } => return Some((*group, op)),
         Body::For(_, call) | Body::Finish(_, call) => call,
-        Body::Relay(_, relayed) | Body::Relayed(_, relayed) => relayed.call(),
+        Body::Relay(_, inner) | Body::Relayed(_, inner) | Body::Witnessed(_, inner) => inner.call(),
         _ => return None,
     };
     match call {

@@ -35,7 +35,9 @@ impl Body {
             Body::Finalize | Body::Condition(_) | Body::RelayClosed(_) | Body::BusiestClients | Body::Metrics => {
                 Level::EXTENSIBLE
             }
-            Body::Relay(_, relayed) | Body::Relayed(_, relayed) => relayed.call().level().max(Level::EXTENSIBLE),
+            Body::Relay(_, inner) | Body::Relayed(_, inner) | Body::Witnessed(_, inner) => {
+                inner.call().level().max(Level::EXTENSIBLE)
+            }
         }
     }
 }
@@ -85,6 +87,7 @@ impl Op {
 pub fn log_level(command: &Command) -> Level {
     match command {
         Command::Acquire(ask) if !ask.spaced => Level::FIRST,
+        Command::AdmitAtHome { .. } => Level::EXTENSIBLE,
         // Their earlier forms use up the lease.
         Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } if ask.lease.is_some() => Level::EXTENSIBLE,
         Command::Acquire(_)

@@ -108,7 +108,7 @@ async fn campaign(
     again: bool,
 ) -> Result<End, Failure> {
     let (key, ttl) = (Key::election(args.name.clone()), args.candidacy.ttl);
-    let session = signals.interrupt(hold::open(client, ttl, None)).await?;
+    let session = signals.interrupt(hold::open(client, &args.name, ttl, None)).await?;
     let election = session.election(args.name.as_str()).candidate(candidate).priority(args.candidacy.priority);
     let campaign = hold::requeue(args.candidacy.wait.length(), |wait| election.clone().campaign(wait), |error| error);
     let not_elected = |e| match e {

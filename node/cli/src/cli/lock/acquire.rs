@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::Value;
 use wardlock_client::{
     Client, Error,
+    internal::session_id_for,
     raw::{AcquireSetError, AcquiredSet, LockSetRequest},
 };
 use wardlock_machine::internal::*;
@@ -85,7 +86,8 @@ pub(super) async fn run(args: AcquireArgs, server: &Server) -> Result<ExitCode, 
     let (session, opened) = match args.session {
         Some(session) => (session, None),
         None => {
-            let session = hold::open_unattended(client, connect::client_id(), args.ttl, metadata.clone()).await?;
+            let id = session_id_for(&client.raw().shard_map(), &args.name, || client.raw().new_session_id());
+            let session = hold::open_unattended(client, id, connect::client_id(), args.ttl, metadata.clone()).await?;
             (session, Some(session))
         }
     };

@@ -81,7 +81,7 @@ pub(super) struct Run {
 pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure> {
     let names = args.also.with(&args.name)?;
     let mut signals = Signals::to_forward()?;
-    let (client, session) = hold::connect(server, args.ttl, args.reason.as_deref(), &mut signals).await?;
+    let (client, session) = hold::connect(server, &args.name, args.ttl, args.reason.as_deref(), &mut signals).await?;
     let (name, key) = (args.name.as_str(), Key::lock(args.name.clone()));
     let wait = if args.at_least.is_some() { Duration::ZERO } else { args.wait.length() };
     let guarded = GuardedCommand { key: key.clone(), called: "lock", ttl: args.ttl, grace: Duration::ZERO };

@@ -164,7 +164,7 @@ impl Instance {
     }
 
     async fn register(&self, client: &Client) -> Result<Registration, Failure> {
-        let session = hold::open(client, self.ttl, None).await?;
+        let session = hold::open(client, &self.service, self.ttl, None).await?;
         let spec = &self.spec;
         let new = session.register(self.service.as_str(), self.id.as_str());
         let new = new.address(spec.address.as_str()).port(spec.port).weight(spec.weight).health(self.health);

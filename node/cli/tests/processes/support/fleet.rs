@@ -96,7 +96,7 @@ impl Fleet {
             .command(words)
             .envs(SLOW_RAFT)
             // Machines with four cores run workers by default, so every other node does here.
-            .envs(node.is_multiple_of(2).then_some(("WARDLOCK_THREADS", "2")))
+            .envs(node.is_multiple_of(2).then_some(("WARDLOCK_THREADS", "3")))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)

@@ -208,7 +208,8 @@ impl ShardRouter {
         let lane = if request.is_keep_alive() { Lane::Urgent } else { Lane::Client };
         request.note_attempt(group, node, began);
         let body = request.address(group, epoch, deadline.saturating_duration_since(began));
-        let direct = self.send_attempt(node, lane, body, is_retry);
+        let witnessed = self.witnessed(node, body);
+        let direct = self.send_attempt(node, lane, witnessed.as_ref().unwrap_or(body), is_retry);
         let (detour, reply, hops) = match self.detour(&direct, routes.map(), node, lane, body, is_retry) {
             Some((detour, reply)) => (Some(detour), reply, 2),
             None => (None, direct, 1),

@@ -1,0 +1,24 @@
+//! Gives the node's own client the votes of the node's replicas, so that its reads need no [round](crate::barrier).
+
+use std::sync::Arc;
+
+use wardlock_client::internal::set_witnesses;
+use wardlock_placement::{GroupId, Level, NodeId};
+use wardlock_wire::internal::Witness;
+
+use super::context::Context;
+use crate::raft::types::vote_to_wire;
+
+pub(super) fn install(cx: &Arc<Context>) {
+    // The context owns the client.
+    let weak = Arc::downgrade(cx);
+    set_witnesses(&cx.parts.client, Box::new(move |group, to| witness(&*weak.upgrade()?, group, to)));
+}
+
+fn witness(cx: &Context, group: GroupId, to: NodeId) -> Option<Witness> {
+    if to == cx.parts.node || cx.parts.transport.level(to)? < Level::EXTENSIBLE {
+        return None;
+    }
+    let group = cx.groups.get(&group)?;
+    Some(Witness { replica: group.replica_id, vote: vote_to_wire(&group.log.vote()?) })
+}

@@ -1,0 +1,28 @@
+//! Lets a node's own client send the vote of the node's replica with each linearizable read.
+//!
+//! The leader then needs no read round. The proof is in the node's `barrier.rs`, and requires that the vote is read
+//! after the call has begun. So each attempt reads it anew.
+
+use wardlock_placement::{GroupId, NodeId};
+use wardlock_wire::internal::{Body, Op, RelayCall, Witness, shard_call};
+
+use super::Routing;
+use crate::Client;
+
+/// Returns the present vote of the node's replica of a group, if the given node can use it.
+pub(crate) type Witnesses = Box<dyn Fn(GroupId, NodeId) -> Option<Witness> + Send + Sync>;
+
+/// Gives a node's own client the votes of the node's replicas. Only the first call counts.
+pub fn set_witnesses(client: &Client, witnesses: Witnesses) {
+    let _ = client.router().witnesses.set(witnesses);
+}
+
+impl Routing {
+    /// Returns the call with a witness, if it is a linearizable read and there is one.
+    pub(super) fn witnessed(&self, to: NodeId, body: &Body) -> Option<Body> {
+        let witnesses = self.witnesses.get()?;
+        let (group, Op::Read(_) | Op::Marked(_)) = shard_call(body)? else { return None };
+        let witness = witnesses(group, to)?;
+        Some(Body::Witnessed(witness, RelayCall::of(body.clone())?))
+    }
+}
