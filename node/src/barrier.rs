@@ -53,16 +53,16 @@
 //! that forwards a read sends the durable vote of its own replica along: a [`Witness`]. If that replica and `L` are a
 //! quorum of `C`, as they are among three voters, `L` reads its own vote and answers without a round.
 //!
-//! - **Retries.** Each attempt reads the vote anew. An attempt that is delayed or duplicated still has a vote from after
-//!   its call began, and its answer goes to no other call.
+//! - **Retries.** Each attempt reads the vote anew. An attempt that is delayed or duplicated still has a vote from
+//!   after its call began, and its answer goes to no other call.
 //! - **Membership changes.** `L` reads `C` when the call has arrived, so later than the witness's vote. The order does
 //!   not matter: whatever `L` commits, at any time, is in the log of the leader of `T'`, so `C` never gets further
 //!   than one membership beyond `C'`. A learner, a removed replica, or a voter of only one half is no quorum with `L`,
 //!   and the read then waits for a round.
 //! - **Who may be a witness.** Only the node that `C` names for the replica, over its own connection, as with the
 //!   answer to a round. Clients and routers are refused, and a relayed call has no witness.
-//! - **Keep-alives** always wait for a round. They renew a session from their arrival at `L`, and a witness says nothing
-//!   about that moment.
+//! - **Keep-alives** always wait for a round. They renew a session from their arrival at `L`, and a witness says
+//!   nothing about that moment.
 //!
 //! # Cost
 //! A round asks only as many replicas as a quorum needs, on the nodes that have answered first lately. So with three

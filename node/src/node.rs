@@ -6,7 +6,7 @@
 //! A node runs on the runtime that starts it, best a current-thread one of its own: a saturated multi-threaded runtime
 //! adds tens of milliseconds at the 99th percentile. The log's writer and the HTTP gateway have threads of their own,
 //! because neither the disk nor the parsing of requests may delay heartbeats. On a larger machine the shards and
-//! the connections get [threads](crate::threads), too.
+//! the connections get [threads], too.
 
 mod arrival;
 mod listeners;
@@ -177,7 +177,7 @@ impl Node {
         )?);
         let link_threads = Workers::named("links", threads::for_links(settings.threads))
             .map_err(|source| StartError::Io { what: "the threads of the connections".to_owned(), source })?;
-        endpoint.set_threads(link_threads.handles().to_vec());
+        wardlock_link::internal::set_threads(&endpoint, link_threads.handles().to_vec());
         let seen = endpoint.remember_starts(disk::starts::seen(&settings.data_dir));
         match disk::starts::record(&settings.data_dir, wardlock_link::random::any()) {
             Ok(starts) => endpoint.set_starts(starts),

@@ -33,7 +33,8 @@ storage:
   # Empty for the default class. Every write waits for an fsync.
   className: ""
 
-# Of each node. There is no CPU limit, because a throttled leader misses its heartbeats.
+# Of each node. There is no CPU limit, because a throttled leader misses its heartbeats. For 100,000 operations/s,
+# request 8 CPUs (CONFIG.md, "Threads").
 resources:
   requests: {cpu: "1", memory: 2Gi}
   limits: {memory: 2Gi}

@@ -4,6 +4,7 @@ import contextlib
 import json
 import re
 import socket
+import ssl
 import subprocess
 import tempfile
 import time
@@ -35,6 +36,8 @@ class Cluster:
     redis: list[str] = field(default_factory=list)
     # The QUIC addresses that others dial, if known.
     quic: list[str] = field(default_factory=list)
+    # The client's side of TLS, if the gateways have it.
+    tls: ssl.SSLContext | None = None
 
     @property
     def target(self) -> str:
@@ -50,6 +53,10 @@ class Cluster:
         # Status 1 says that a node has just deleted a file.
         sizes = output("du", "--summarize", "--block-size=1", *map(str, self.data_dirs), accept=(0, 1))
         return max(int(line.split()[0]) for line in sizes.splitlines()) / 1e6
+
+    def metrics(self) -> list[str]:
+        """The metrics of each gateway."""
+        return [get(f"{gateway}/metrics", self.tls).decode() for gateway in self.gateways]
 
     def has_socket(self) -> bool:
         """Whether the build has `/api/v1/socket`, which refuses a plain request with 426."""
@@ -94,8 +101,9 @@ def nodes(
     has_redis: bool = False,
     nice: int = 0,
     delays: Delays = LOOPBACK,
+    has_tls: bool = False,
 ) -> Iterator[Cluster]:
-    """Runs nodes with a gateway each."""
+    """Runs nodes with a gateway each. With TLS they listen on all addresses, so that needs a network namespace."""
     quic, tcp = free_addresses(socket.SOCK_DGRAM, count), free_addresses(socket.SOCK_STREAM, 2 * count)
     http, redis = {node: tcp[node] for node in quic}, {node: tcp[count + node] for node in quic if has_redis}
     peers = "".join(f'{node} = "{delays.far(address)}"\n' for node, address in quic.items())
@@ -107,6 +115,8 @@ def nodes(
             settings = {"cluster": "figures", "node": node, "shards": shards, "certs": str(certs)}
             settings |= {"data_dir": str(directory / str(node)), "listen_http": http[node]}
             settings |= {"listen_quic": delays.near(quic[node]), "advertise_quic": delays.far(quic[node])}
+            if has_tls:
+                settings |= {"listen_http": http[node].replace("127.0.0.1", "0.0.0.0"), "advertise_http": http[node]}
             settings |= {"redis_listen": redis[node]} if has_redis else {}
             config = directory / f"{node}.toml"
             lines = "".join(f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in settings.items())
@@ -117,7 +127,11 @@ def nodes(
             # The data is thrown away, so draining would only cost time.
             stack.callback(process.kill)
             processes.append(process)
-        cluster = Cluster([f"http://{address}" for address in http.values()], [process.pid for process in processes])
+        scheme = "https" if has_tls else "http"
+        cluster = Cluster([f"{scheme}://{address}" for address in http.values()], [process.pid for process in processes])
+        if has_tls:
+            cluster.tls = ssl.create_default_context(cafile=certs / "ca.pem")
+            cluster.tls.load_cert_chain(certs / "client.pem", certs / "client.key")
         cluster.data_dirs, cluster.redis = [directory / str(node) for node in quic], list(redis.values())
         cluster.quic = [delays.far(address) for address in quic.values()]
         deadline = time.monotonic() + READY
@@ -187,10 +201,10 @@ def is_ready(cluster: Cluster, shards: int) -> bool:
     """Whether all nodes are ready, know all shards, and lead equal shares of them."""
     try:
         for gateway in cluster.gateways:
-            get(f"{gateway}/readyz")
-            if json.loads(get(f"{gateway}/api/v1/cluster"))["shards"] != shards:
+            get(f"{gateway}/readyz", cluster.tls)
+            if json.loads(get(f"{gateway}/api/v1/cluster", cluster.tls))["shards"] != shards:
                 return False
-        listed = json.loads(get(f"{cluster.gateways[0]}/api/v1/cluster/shards"))
+        listed = json.loads(get(f"{cluster.gateways[0]}/api/v1/cluster/shards", cluster.tls))
     except OSError:
         return False
     led = Counter(shard["leader"] for shard in listed["shards"])
@@ -198,9 +212,10 @@ def is_ready(cluster: Cluster, shards: int) -> bool:
     return sum(counts) == shards and max(counts) - min(counts) <= 1
 
 
-def get(url: str) -> bytes:
+def get(url: str, tls: ssl.SSLContext | None = None) -> bytes:
     """Returns the body of a successful response. A proxy in the environment must not get requests for loopback."""
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=10) as response:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+    with opener.open(url, timeout=10) as response:
         return bytes(response.read())
 
 

@@ -36,10 +36,12 @@ class Delays:
 LOOPBACK = Delays()
 
 
-def enter_namespace(tools: Path) -> None:
+def enter_namespace(tools: Path, with_etcd: bool = True) -> None:
     """Builds the tools, and starts this program again in a network namespace of its own."""
     if INSIDE not in os.environ:
-        subprocess.run([SOURCES / "go/build", tools], check=True)
+        tools.mkdir(parents=True, exist_ok=True)
+        if with_etcd:
+            subprocess.run([SOURCES / "go/build", tools], check=True)
         for source in (SOURCES / "measuring/slow_link.c", SOURCES.parent / "src/cluster/slow_disk.c"):
             output("cc", "-O", "-o", str(tools / source.stem), str(source))
         user = ["--map-root-user"] if os.getuid() else []

@@ -23,7 +23,7 @@ pub fn stands(vote: Option<Vote>, claim: Vote) -> Standing {
     }
 }
 
-/// Whether the replicas `own` and `other` are a quorum, and `other` is on `node`. Unlike a [`Round`], it does not allocate.
+/// Whether the replicas `own` and `other` are a quorum, and `other` is on `node`. It does not allocate.
 pub(super) fn is_quorum_of_two(members: &Membership, own: ReplicaId, other: ReplicaId, node: NodeId) -> bool {
     let halves = members.get_joint_config();
     let has_majority =

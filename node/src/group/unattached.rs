@@ -1,8 +1,8 @@
 //! A session's first contact with a shard. Its requests wait here while the session's home is asked.
 //!
 //! The contact takes two log entries: `Attach` at the home, then `AdmitSession` here, together with the requests. The
-//! question itself is only in this leader's memory. If this shard is the home, `AdmitAtHome` does both in the entry of the
-//! requests, and checks by itself that the session is open.
+//! question itself is only in this leader's memory. If this shard is the home, `AdmitAtHome` does both in the entry of
+//! the requests, and checks by itself that the session is open.
 //!
 //! # Why an ended session is never admitted
 //! The home sends `DropSession` until this shard acknowledges it, and then forgets the session. So a session that was

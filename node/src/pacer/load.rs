@@ -78,7 +78,7 @@ impl Load {
                 let before = std::mem::replace(last, thread());
                 let ran = last.running.saturating_sub(before.running);
                 let waited = last.waiting.saturating_sub(before.waiting);
-                // A wait counts twice: the gateway and the log lack a core, too, and this thread idles until they answer.
+                // A wait counts twice: the gateway and the log lack a core, too, and this thread waits for them.
                 busy = busy.max(ran + 2 * waited);
                 waiting = waiting.max(waited);
             }

@@ -44,6 +44,7 @@ pub use self::compat::{CallError, CallResult, PendingReply};
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::quic::threads::set_threads;
     pub use crate::{
         __released_methods as released_methods,
         log_queue::internal::write_log_on_this_thread,

@@ -34,7 +34,7 @@ mod settings;
 #[cfg(target_os = "linux")]
 mod socket;
 mod table;
-mod threads;
+pub(crate) mod threads;
 mod tunnel;
 
 use std::{
@@ -238,13 +238,6 @@ impl Endpoint {
             shared.runtime.spawn(accept::accept(shared.clone(), Arc::new(accepting)));
         }
         Ok(Endpoint(shared))
-    }
-
-    /// Runs the connections that begin from now on on these runtimes, so the service is called there. Each must have a
-    /// timer. Only the first call counts.
-    #[doc(hidden)]
-    pub fn set_threads(&self, threads: Vec<Handle>) {
-        self.0.threads.set(threads);
     }
 
     /// Sets the starts of this node's data directory, which its hellos name from now on. Only the first call counts.

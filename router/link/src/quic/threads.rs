@@ -16,6 +16,7 @@ use futures_util::future::{BoxFuture, Either, select};
 use tokio::{runtime::Handle, sync::oneshot};
 use wardlock_placement::NodeId;
 
+use super::Endpoint;
 use crate::wakeups::batched;
 
 thread_local! {
@@ -36,10 +37,6 @@ pub(super) struct Threads {
 pub(super) struct Driver(oneshot::Sender<Handle>);
 
 impl Threads {
-    pub(super) fn set(&self, handles: Vec<Handle>) {
-        let _ = self.handles.set(handles);
-    }
-
     /// Moves the driver of a new connection to the thread for this peer, and returns that thread. `None`: there are no
     /// threads.
     pub(super) fn assign(&self, driver: Driver, node: Option<NodeId>) -> Option<Handle> {
@@ -57,6 +54,12 @@ impl Threads {
         let _ = driver.0.send(handle.clone());
         Some(handle)
     }
+}
+
+/// Runs the connections that begin from now on on these runtimes, so the service is called there. Each must have a
+/// timer. Only the first call counts.
+pub fn set_threads(endpoint: &Endpoint, threads: Vec<Handle>) {
+    let _ = endpoint.0.threads.handles.set(threads);
 }
 
 /// Calls `connect`, in which the QUIC library spawns the driver of a connection. The peer is known only after the
