@@ -51,7 +51,8 @@ impl CallHandler for HostService {
 
     fn handle(&self, peer: &Peer, body: Body, reply: Replier) {
         match self.0.get() {
-            Some(host) if is_report(&body) && !host.cx.parts.workers.is_empty() => {
+            // Only for nodes, because a client could queue tasks without limit.
+            Some(host) if peer.node.is_some() && is_report(&body) && !host.cx.parts.workers.is_empty() => {
                 let (own, peer) = (Arc::clone(host), peer.clone());
                 host.runtime.spawn(async move { own.dispatch(&peer, body, reply) });
             }
@@ -336,7 +337,6 @@ fn is_report(body: &Body) -> bool {
             | Body::Memory(_)
             | Body::PolicySync(_)
             | Body::DialBack(_)
-            | Body::Findings(_)
     )
 }
 
