@@ -446,6 +446,26 @@ tests:
     promql_expr_test:
       - {eval_time: 30m, expr: *fired, exp_samples: []}
 
+  - name: a job fails, its shard changes its leader, and it succeeds again
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_job_failures{job="wardlock", cluster="c", instance="n1", name="cron/report"}'
+        values: 0x8 2x8 stale
+      - series: 'wardlock_job_failures{job="wardlock", cluster="c", instance="n2", name="cron/report"}'
+        values: _x19 2x8 0x20
+    promql_expr_test:
+      - {eval_time: 1m, expr: *fired, exp_samples: []}
+    alert_rule_test:
+      - eval_time: 4m30s
+        alertname: WardlockJobFails
+        exp_alerts:
+          - exp_labels: {cluster: c, name: cron/report, severity: warn}
+            exp_annotations:
+              summary: 'The job "cron/report" of c has not succeeded in its last 2 runs'
+              runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockjobfails
+      - {eval_time: 9m, alertname: WardlockJobFails, exp_alerts: []}
+
   - name: one client sends 90 % of the acquires
     interval: 15s
     input_series:

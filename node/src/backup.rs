@@ -1,8 +1,8 @@
 //! Backups of a whole cluster, and new clusters from them.
 //!
 //! A backup holds the configuration with its history, the webhooks and the policy of access control, as of one moment
-//! of all shards. It holds no sessions, and so no locks, leaders or service instances: their holders are gone by the
-//! time of a restore, and a lock that came back would block its successors.
+//! of all shards, and the records of jobs from just before. It holds no sessions, and so no locks, leaders or service
+//! instances: their holders are gone by the time of a restore, and a lock that came back would block its successors.
 //!
 //! | module | job |
 //! |---|---|

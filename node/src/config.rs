@@ -103,7 +103,8 @@ pub fn check_environment<'a>(
     names: impl IntoIterator<Item = &'a str>,
     known: &std::collections::BTreeSet<String>,
 ) -> Result<(), Error> {
-    const OTHERS: [&str; 9] = [
+    const OTHERS: [&str; 10] = [
+        "WARDLOCK_BINARY",
         "WARDLOCK_SERVER",
         "WARDLOCK_CERTS",
         "WARDLOCK_OUTPUT",
@@ -118,7 +119,7 @@ pub fn check_environment<'a>(
         // For a service with the name `wardlock`, Kubernetes sets WARDLOCK_SERVICE_HOST, WARDLOCK_PORT,
         // WARDLOCK_PORT_7401_UDP_ADDR and so on.
         let service_link = name.ends_with("_PORT") || name.contains("_PORT_") || name.contains("_SERVICE_");
-        let other = service_link || OTHERS.contains(&name);
+        let other = service_link || name.starts_with("WARDLOCK_TEST_") || OTHERS.contains(&name);
         if name.starts_with("WARDLOCK_") && !other && !known.contains(name) {
             return Err(Error::Environment(name.to_owned()));
         }

@@ -1,6 +1,7 @@
 //! The metrics that a node exports. Their names and labels are public: deploy/MONITORING.md lists them.
 //!
 //! The number of locks and clients is not bounded, so a label names one only while it is the culprit of an alert.
+//! Of the jobs, a fixed number has series.
 //!
 //! [`events`] are counted when they happen. Gauges are read when a server asks for them ([`sample`]), so they cost
 //! nothing between two scrapes.
@@ -59,10 +60,15 @@ pub fn install() -> &'static Exporter {
     EXPORTER.get_or_init(|| Exporter { recorded: start(), sources: Sources::default(), started: SystemTime::now() })
 }
 
-/// The samples of the process's metrics without buckets and shards, so that their size does not grow with the cluster.
+/// The samples of the process's metrics without buckets, shards and jobs, so that their size does not grow with the cluster.
 pub(crate) fn summary() -> String {
     let all = EXPORTER.get().map(Exporter::render).unwrap_or_default();
-    let is_detail = |line: &str| line.starts_with('#') || line.contains("_bucket{") || line.contains("shard=");
+    let is_detail = |line: &str| {
+        line.starts_with('#')
+            || line.starts_with("wardlock_job_")
+            || line.contains("_bucket{")
+            || line.contains("shard=")
+    };
     all.split_inclusive('\n').filter(|line| !is_detail(line)).collect()
 }
 

@@ -47,7 +47,12 @@ mod table;
 pub(crate) mod types;
 mod write_window;
 
-use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -70,7 +75,7 @@ use self::{
     callers::{Acting, Callers},
     capacity::Capacity,
     durations::Durations,
-    handlers::watch,
+    handlers::{cluster::ClientCertificate, watch},
     read_window::ReadWindows,
     write_window::{WriteSlot, WriteWindow},
 };
@@ -146,6 +151,8 @@ struct Shared<B> {
     connections: Arc<Connections>,
     /// The allowed targets of webhooks.
     targets: Targets,
+    /// The certificate that any caller gets, if the gateway is open to all.
+    open: OnceLock<ClientCertificate>,
 }
 
 impl<B: Backend> Api<B> {
@@ -164,8 +171,19 @@ impl<B: Backend> Api<B> {
             watches: Capacity::new(watch::WATCHES),
             connections: Connections::new("http_connections"),
             targets,
+            open: OnceLock::new(),
         };
         Api { shared: Arc::new(shared), acting: Acting::new(backend) }
+    }
+
+    /// Lets the fronts listen beyond loopback without TLS, and gives every caller this certificate.
+    pub(crate) fn open_to_all(&self, certificate: ClientCertificate) {
+        let _ = self.shared.open.set(certificate);
+    }
+
+    /// The certificate of a gateway that is open to all.
+    pub(crate) fn open_certificate(&self) -> Option<&ClientCertificate> {
+        self.shared.open.get()
     }
 
     /// Waits until a value of this length may be written. If that takes longer than `timeout`, the value is refused,

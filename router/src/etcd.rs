@@ -94,7 +94,7 @@ impl<B: Backend> Server<B> {
         listener: TcpListener,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), ServeError> {
-        server::check(listener.local_addr()?, self.config.tls.as_ref())?;
+        server::check_for(&self.api, &listener, &self.config)?;
         SockRef::from(&listener).listen(BACKLOG)?;
         let mut connections = JoinSet::new();
         let connect = |tcp, from, login| Arc::clone(&self).connect(tcp, from, login);

@@ -11,10 +11,11 @@ use tokio::io::DuplexStream;
 use wardlock_protocol::Metadata;
 use wardlock_wire::access::{Credential, Proof};
 
+pub use crate::api::handlers::cluster::ClientCertificate;
 use crate::{
     Client,
     api::{Api, Caller, GatewayInfo},
-    http::{ServerConfig, socket},
+    http::{Gateway, ServerConfig, socket},
     redis,
     webhook::Targets,
 };
@@ -61,6 +62,12 @@ impl Fronts {
         self.api.stopping().cancel();
         self.etcd.stopping.cancel();
     }
+}
+
+/// For `wardlock dev --insecure`: lets the fronts listen beyond loopback without TLS, and gives every caller this
+/// certificate.
+pub fn open_to_all(gateway: &Gateway<Client>, certificate: ClientCertificate) {
+    gateway.api().open_to_all(certificate);
 }
 
 /// How many connections a gateway with this much memory lets stay open by default.

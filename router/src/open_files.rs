@@ -26,8 +26,6 @@ const PROCESS_FILES: usize = 48;
 const NODE_FILES: usize = 24;
 /// No [`Cap`] takes more than one in this many files.
 const SHARE: usize = 32;
-/// The highest soft limit that [`raise`] sets. It is the kernel's default maximum.
-const HIGHEST: u64 = 1 << 20;
 
 /// The maximum number of sockets for one purpose.
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +76,7 @@ pub fn limit() -> usize {
 /// this, never a command that starts a user's program.
 pub fn raise() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted = maximum.unwrap_or(HIGHEST).min(HIGHEST);
+    let wanted = maximum.unwrap_or(u64::MAX).min(crate::os::system().max_open_files());
     if current.is_some_and(|current| current < wanted)
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum })
     {

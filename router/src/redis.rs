@@ -102,7 +102,7 @@ impl<B: Backend> Server<B> {
         listener: TcpListener,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), ServeError> {
-        server::check(listener.local_addr()?, self.config.tls.as_ref())?;
+        server::check_for(&self.api, &listener, &self.config)?;
         SockRef::from(&listener).listen(BACKLOG)?;
         let refusals = Arc::clone(&self.refusals);
         let _findings = Findings::process().add_source(move || refusals.findings());

@@ -12,6 +12,7 @@ mod access;
 pub mod args;
 mod audit;
 mod backup;
+mod breaking;
 pub mod certs;
 mod check;
 mod cluster;
@@ -26,6 +27,7 @@ mod help;
 mod history;
 mod hold;
 mod init;
+mod job;
 mod kubernetes;
 mod lock;
 mod log_format;
@@ -93,6 +95,7 @@ enum Command {
     Kubernetes(kubernetes::KubernetesArgs),
     Lock(lock::LockArgs),
     Elect(elect::ElectArgs),
+    Job(job::JobArgs),
     Config(config::ConfigArgs),
     Txn(Box<txn::TxnArgs>),
     Service(service::ServiceArgs),
@@ -145,6 +148,7 @@ fn run() -> Result<ExitCode, Failure> {
         Command::Kubernetes(args) => block_on(kubernetes::run(args)),
         Command::Lock(args) => block_on(lock::run(args)),
         Command::Elect(args) => block_on(elect::run(args)),
+        Command::Job(args) => block_on(job::run(args)),
         Command::Config(args) => block_on(config::run(args)),
         Command::Txn(args) => block_on(txn::run(*args)),
         Command::Service(args) => block_on(service::run(args)),

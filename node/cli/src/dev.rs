@@ -8,7 +8,7 @@
 //! 1. The commands that it prints work when you paste them.
 //! 2. The processes that it starts end with it, however it ends. A temporary directory is removed unless it was
 //!    killed.
-//! 3. Nothing listens beyond loopback.
+//! 3. Nothing listens beyond loopback, except the fronts and DNS with `--insecure`.
 //! 4. With `--output json`, stdout gets one line when the cluster is ready, and nothing else.
 
 mod description;
@@ -45,6 +45,7 @@ use wardlock_router::{
         console::{Console, ConsoleMode, Doctor},
         server::CONNECTIONS,
     },
+    internal::ClientCertificate,
     open_files,
     open_files::Beside,
     webhook::{Origin, Targets},
@@ -69,9 +70,10 @@ use crate::common::{
     signals::Signals,
 };
 
-/// The default addresses of the gateway and of DNS. The nodes take the ports after the gateway's.
+/// The default address of the gateway. The nodes take the ports after it.
 const HTTP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
-const DNS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7453);
+/// The default port of DNS.
+const DNS_PORT: u16 = 7453;
 
 /// How long the cluster may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -87,6 +89,7 @@ Examples:
   wardlock dev
   wardlock dev --nodes 5 --data-dir ./cluster
   wardlock dev --webhook-targets http://127.0.0.1:9000
+  wardlock dev --insecure       # in a container, for clients outside it
   wardlock dev --observe        # with dashboards and alerts
   wardlock dev --processes      # then kill -9 a node, and paste its line to restart it
   wardlock dev -o json --exit-with-stdin --listen-http 127.0.0.1:0    # in a test fixture")]
@@ -106,8 +109,13 @@ pub struct DevArgs {
 
     /// Listen address of the gateway. The nodes use the UDP ports that follow it; port 0 picks free ports for all.
     #[arg(long = "listen-http", alias = "http", value_name = "IP:PORT", default_value_t = HTTP,
-          value_parser = gateway::loopback)]
+          default_value_if("insecure", "true", "0.0.0.0:7400"), value_parser = gateway::address)]
     http: SocketAddr,
+
+    /// Allow listen addresses beyond loopback, without TLS or authentication, for a cluster in a container. Anyone who
+    /// reaches them has all rights. The gateway and DNS then listen on 0.0.0.0 by default.
+    #[arg(long)]
+    insecure: bool,
 
     /// Maximum number of connections to the gateway. A low hard limit on open files (`ulimit -Hn`) reduces it.
     #[arg(long, env = "WARDLOCK_HTTP_CONNECTIONS", value_name = "COUNT", default_value_t = CONNECTIONS, value_parser = connections::parse)]
@@ -127,15 +135,15 @@ pub struct DevArgs {
     http_origin: Vec<Origin>,
 
     /// Listen address for DNS service discovery, UDP and TCP. [default: 127.0.0.1:7453, unless --listen-http is given]
-    #[arg(long, value_name = "IP:PORT", value_parser = gateway::loopback)]
+    #[arg(long, value_name = "IP:PORT", value_parser = gateway::address)]
     dns_listen: Option<SocketAddr>,
 
     /// Listen address for Redis lock clients, such as 127.0.0.1:6379. [default: none]
-    #[arg(long, value_name = "IP:PORT", value_parser = gateway::loopback)]
+    #[arg(long, value_name = "IP:PORT", value_parser = gateway::address)]
     redis_listen: Option<SocketAddr>,
 
     /// Listen address for etcd lock and election clients, such as 127.0.0.1:2379. [default: none]
-    #[arg(long, value_name = "IP:PORT", value_parser = gateway::loopback)]
+    #[arg(long, value_name = "IP:PORT", value_parser = gateway::address)]
     etcd_listen: Option<SocketAddr>,
 
     /// Directory for data and certificates. [default: a temporary directory, removed on exit]
@@ -182,6 +190,29 @@ pub struct DevArgs {
     // WARDLOCK_OUTPUT has no effect here: released fixtures inherit it from the user's shell, and read the text.
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t, hide_possible_values = true)]
     output: Format,
+}
+
+impl DevArgs {
+    /// Refuses an address beyond loopback, or warns of it with `--insecure`.
+    fn check_addresses(&self) -> Result<(), Failure> {
+        let addresses = [Some(self.http), self.dns_listen, self.redis_listen, self.etcd_listen];
+        let Some(open) = addresses.into_iter().flatten().find(|at| !at.ip().is_loopback()) else { return Ok(()) };
+        if !self.insecure {
+            return Err(Failure::usage(format!(
+                "{} is not a loopback address; add --insecure in a container, or use `wardlock router`, which has TLS",
+                open.ip()
+            )));
+        }
+        output::complain(&format!(
+            "wardlock: warning: --insecure: anyone who reaches {open} can read and change everything in this cluster\n"
+        ));
+        Ok(())
+    }
+}
+
+/// The address with this port on loopback.
+fn on_loopback(at: SocketAddr) -> SocketAddr {
+    if at.ip().is_loopback() { at } else { SocketAddr::new(HTTP.ip(), at.port()) }
 }
 
 /// The directory of the cluster.
@@ -233,6 +264,7 @@ impl Directory {
 /// # Errors
 /// A message about the cause.
 pub fn run(args: &DevArgs, doctor: Doctor) -> Result<ExitCode, Failure> {
+    args.check_addresses()?;
     if args.observe {
         log::start("error,openraft=off,wardlock_link::requests=warn");
     } else if !args.processes || std::env::var_os("WARDLOCK_LOG").is_some() {
@@ -259,18 +291,19 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     let program = std::env::current_exe().map_err(Failure::error)?;
     // Bind the gateway first, because its port is the one that people type.
     let listener = gateway::bind(Front::Http(Console::new(args.console, Some(doctor))), args.http, None).await?;
-    let http = listener.address();
+    let http = gateway::dialable(listener.address());
+    let local = on_loopback(args.http);
     let (mut listeners, mut redis_at, mut etcd_at) = (vec![listener], None, None);
     for (front, address, bound) in
         [(Front::Redis, args.redis_listen, &mut redis_at), (Front::Etcd, args.etcd_listen, &mut etcd_at)]
     {
         let Some(address) = address else { continue };
         let listener = gateway::bind(front, address, None).await?;
-        *bound = Some(listener.address());
+        *bound = Some(gateway::dialable(listener.address()));
         listeners.push(listener);
     }
     let size = Size::of(args.nodes, args.shards, plan::founded(&directory.path)?);
-    let quic = plan::addresses(args.http, size.nodes)?;
+    let quic = plan::addresses(local, size.nodes)?;
     let mut plan = Plan::new(&directory.path, &quic, size.shards);
     plan.threads = args.threads.unwrap_or(plan.threads);
     for node in &mut plan.nodes {
@@ -282,7 +315,7 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
         node.fields.election_max_ms = args.election_max_ms;
     }
     if args.processes {
-        let probes = plan::tcp_addresses(args.http, (1..).take(plan.nodes.len()))?;
+        let probes = plan::tcp_addresses(local, (1..).take(plan.nodes.len()))?;
         plan.nodes.iter_mut().zip(probes).for_each(|(node, at)| node.fields.listen_probes = Some(at));
     }
     if directory.temporary.is_some() {
@@ -290,6 +323,7 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     }
     plan.write()?;
     make_certificates(&plan)?;
+    let open = args.insecure.then(|| client_certificate(&plan)).transpose()?;
 
     let mut nodes = match args.processes {
         true => Nodes::Processes(Processes::start(&plan, &program)?),
@@ -335,13 +369,14 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     let beside = Beside { nodes: if args.processes { 0 } else { plan.nodes.len() }, webhooks: !targets.is_empty() };
     let limit = ConnectionLimit::new(args.http_connections, beside);
     let (origins, cluster) = (args.http_origin.clone(), CLUSTER.to_owned());
-    let router = Router { listeners, limit, origins, cluster, certs_hint: Some(plan.certs()), targets };
+    let certs_hint = open.is_none().then(|| plan.certs());
+    let router = Router { listeners, limit, origins, cluster, certs_hint, open, targets };
     let serving = router.serve(client, stopping.clone());
     tokio::pin!(serving);
-    let at = dns.as_ref().map(DnsThread::address);
+    let at = dns.as_ref().map(|dns| gateway::dialable(dns.address()));
     let mut observers = Observers::default();
     let running = async {
-        let mut lines = if args.observe { observers.start(&plan, args.http, http).await? } else { String::new() };
+        let mut lines = if args.observe { observers.start(&plan, local, http).await? } else { String::new() };
         let endpoints = Endpoints {
             http,
             dns: at,
@@ -392,9 +427,11 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
 
 /// Starts DNS. If its default port is taken, the cluster runs without DNS.
 fn start_dns(args: &DevArgs, client: Client) -> Result<Option<DnsThread>, Failure> {
-    let default = (args.http == HTTP).then_some(DNS);
+    let is_default = on_loopback(args.http) == HTTP;
+    let default = is_default.then(|| SocketAddr::new(args.http.ip(), DNS_PORT));
     let Some(listen) = args.dns_listen.or(default) else { return Ok(None) };
-    let settings = dns::Settings::new(listen, dns::ZONE, 0, false).map_err(|e| Failure::usage(e.to_string()))?;
+    let settings =
+        dns::Settings::new(listen, dns::ZONE, 0, args.insecure).map_err(|e| Failure::usage(e.to_string()))?;
     match DnsThread::start(settings, client) {
         Ok(dns) => Ok(Some(dns)),
         Err(_) if args.dns_listen.is_none() => {
@@ -460,6 +497,15 @@ fn make_certificates(plan: &Plan) -> Result<(), Failure> {
     let mut wanted: Vec<_> = plan.nodes.iter().map(|node| (Holder::Node(node.id), hosts(node))).collect();
     wanted.push((Holder::Client, Vec::new()));
     certs::make(&plan.certs(), &wanted, Existing::Keep).map_err(|e| Failure::error(chain(&e)))
+}
+
+/// The certificate for clients outside the container, which cannot read its directory.
+fn client_certificate(plan: &Plan) -> Result<ClientCertificate, Failure> {
+    let read = |name: &str| {
+        let path = plan.certs().join(name);
+        std::fs::read_to_string(&path).map_err(|e| Failure::error(format!("cannot read {}: {e}", path.display())))
+    };
+    Ok(ClientCertificate { ca: read("ca.pem")?, certificate: read("client.pem")?, key: read("client.key")? })
 }
 
 async fn connect_client(plan: &Plan) -> Result<Client, Failure> {

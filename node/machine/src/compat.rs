@@ -60,7 +60,7 @@ impl From<Effects> for effects::Effects {
     fn from(released: Effects) -> Self {
         let Effects { settled, lost, held, opened, closing, ended, hooks, transactions, aborted, contended } = released;
         let settled = settled.into_iter().map(Into::into).collect();
-        Self { settled, lost, held, opened, closing, ended, hooks, transactions, aborted, contended }
+        Self { settled, lost, held, opened, closing, abandoned: 0, ended, hooks, transactions, aborted, contended }
     }
 }
 
@@ -88,7 +88,10 @@ impl Machine {
         let mut new_outcomes = Vec::new();
         let mut new_effects = effects::Effects::default();
         self.apply_entry(term, batch.into(), &mut new_outcomes, &mut new_effects);
-        outcomes.extend(new_outcomes.into_iter().map(released::<Outcome, _>));
+        outcomes.extend(new_outcomes.into_iter().map(|outcome| match outcome {
+            wardlock_protocol::internal::Outcome::Cleared => Outcome::Broken(Vec::new()),
+            outcome => released(outcome),
+        }));
         new_effects.add_to_released(effects);
     }
 

@@ -10,6 +10,7 @@ pub(crate) const WAITER: usize = 600;
 pub(crate) const LOCK_DELAY: usize = 400;
 pub(crate) const TREE_NODE: usize = 900;
 pub(crate) const ATTACHMENT: usize = 200;
+pub(crate) const JOB: usize = 700;
 pub(crate) const ENDED_SESSION: usize = 96;
 pub(crate) const NUMBERED_OUTCOME: usize = 48;
 pub(crate) const KEYED_OUTCOME: usize = 192;

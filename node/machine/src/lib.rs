@@ -59,6 +59,8 @@
 //! 17. In a hierarchy, a session's grant is compatible with the grants of other sessions at the node, above it and below
 //!     it; and no waiter waits that could be granted.
 //! 18. The owner of a session or a webhook never changes.
+//! 19. While a job has a record, a run starts only if its caller's minimum has passed since the last run began.
+//! 20. The session of a running job is attached, and the run ends with the attachment.
 //!
 //! # Cost
 //!
@@ -76,14 +78,14 @@
 //!
 //! Names are not hashed: the leader checks that they are in the shard's range, and `apply` that the range has not changed
 //! since. Deadlines of sessions are not logged, because keep-alives are not; the leader of a session's home watches them.
-//! Wall time decides nothing.
+//! Wall time decides only whether a job is due after a change of leaders.
 //!
 //! # Modules
 //!
 //! Each module uses only modules before it in this list; `tests/machine/order.rs` checks that.
 //!
 //! - shared parts: `collections` `counters` `effects` `budget` `heap` `viewer` `backup`
-//! - state: `sessions` `events` `config` `hooks` `locks` `services`
+//! - state: `sessions` `events` `config` `hooks` `jobs` `locks` `services`
 //! - the whole, with the code behind each command and query: `machine`
 //! - the types and methods of earlier releases: `compat`
 //!
@@ -101,6 +103,7 @@ mod effects;
 mod events;
 mod heap;
 mod hooks;
+mod jobs;
 mod locks;
 mod machine;
 mod services;
@@ -122,11 +125,15 @@ pub use wardlock_protocol::*;
 /// change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use wardlock_protocol::internal::{Acquire, Answer, Batch, CREATE_REVISION, Command, Outcome, Query};
+    pub use wardlock_protocol::internal::{
+        Acquire, Answer, Batch, CREATE_REVISION, Command, FinishRun, JOB_NAME_BYTES, JOB_PAGE, JOBS, JOBS_KEPT,
+        JobRecord, Outcome, Query, RunOutcome, Skip, StartRun, job_key, job_name,
+    };
 
     pub use crate::{
         effects::{AnsweredWaiter, Effects},
         machine::{
+            jobs::{add_saved_jobs, job_records},
             memory::{ItemBytes, MemoryUsers, added_memory, client_id, history_bytes, memory_bytes, name_prefix},
             restore_from,
             usage::longest_blocking,

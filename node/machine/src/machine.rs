@@ -11,6 +11,7 @@ use crate::{
     counters::Counters,
     effects::{ApplyContext, Effects},
     hooks::{HookWork, Hooks},
+    jobs::Jobs,
     locks::{
         index::Locks,
         manager::{LockEntry, LockManager},
@@ -29,6 +30,7 @@ mod etcd;
 mod floor;
 mod grants;
 mod holdings;
+pub(crate) mod jobs;
 mod lazy_outcome;
 pub(crate) mod memory;
 mod numbered;
@@ -62,6 +64,7 @@ pub struct Machine {
     pub(crate) services: Services,
     pub(crate) hooks: Hooks,
     pub(crate) txns: Txns,
+    pub(crate) jobs: Jobs,
 }
 
 /// The state of a session's attachment to this shard.
@@ -141,16 +144,20 @@ impl Machine {
             Command::OpenOwnedSession { session, holder, owner } => {
                 self.home.open(session, holder, Some(owner), incarnation, cx)
             }
-            Command::CloseSession { session } => self
-                .home
-                .close(session, EndReason::SessionClosed, cx)
-                .unwrap_or_else(|| self.home.gone(session, incarnation)),
+            Command::CloseSession { session } => {
+                self.jobs.abandoned.remove(&session);
+                let closed = self.home.close(session, EndReason::SessionClosed, cx);
+                closed.unwrap_or_else(|| self.home.gone(session, incarnation))
+            }
             Command::ExpireSessions { sessions, term } => {
                 if term != cx.term {
                     return Outcome::StaleTerm.into();
                 }
                 for session in sessions {
                     self.home.close(session, EndReason::SessionExpired, cx);
+                    if self.jobs.abandoned.remove(&session) {
+                        cx.note(|effects| effects.abandoned += 1);
+                    }
                 }
                 Outcome::Done
             }
@@ -242,6 +249,10 @@ impl Machine {
                 Outcome::Done
             }
             Command::AckTxn(ask) => self.ack_txn(&ask),
+
+            Command::StartRun(ask) => self.start_run(ask, cx),
+            Command::FinishRun(report) => self.finish_run(report, cx),
+            Command::MarkAbandoned { session } => self.mark_abandoned(session),
         };
         outcome.into()
     }
@@ -277,6 +288,7 @@ impl Machine {
             }
             counters.incarnation = incarnation;
             self.home.close_older(incarnation, cx);
+            self.jobs.abandoned.retain(|session| session.incarnation() >= incarnation);
         }
         Outcome::Done
     }
@@ -340,10 +352,10 @@ impl Machine {
         [self.manager.deadlines.next(), self.txns.next_deadline()].into_iter().flatten().min()
     }
 
-    /// Whether a lease, a wait, a lock-delay or a silent session runs by the shard's clock. The leader must then log
-    /// the clock every few seconds.
+    /// Whether a lease, a wait, a lock-delay, a silent session or the minimum of a job runs by the shard's clock. The
+    /// leader must then log the clock every few seconds.
     pub fn keeps_time(&self) -> bool {
-        self.manager.deadlines.keeps_time() || self.home.keeps_time()
+        self.manager.deadlines.keeps_time() || self.home.keeps_time() || self.jobs.keeps_time(self.now())
     }
 
     /// The state of a session's attachment to this shard.

@@ -29,9 +29,10 @@ pub(crate) fn may_send(caller: &Identified, command: &Command, machine: &Machine
     let is_recent = caller.expires.is_none_or(|expires| now.0 < expires.0.saturating_add(GRACE.0));
     let may_name = |request: &RequestId| is_recent || matches!(request, RequestId::Keyed { .. });
     match command {
-        Command::Release { .. } | Command::CloseSession { .. } | Command::Deregister { session: Some(_), .. } => {
-            is_recent
-        }
+        Command::Release { .. }
+        | Command::FinishRun(_)
+        | Command::CloseSession { .. }
+        | Command::Deregister { session: Some(_), .. } => is_recent,
         Command::Cancel { request, .. } | Command::Withdraw { request, .. } | Command::Claim { request, .. } => {
             may_name(request)
         }

@@ -5,7 +5,7 @@
 
 use wardlock_machine::{
     Act, Key, Mode, Name, Pattern, SessionId, Txn,
-    internal::{Command, Query},
+    internal::{Command, FinishRun, Query, StartRun},
 };
 use wardlock_wire::{LeaderQuery, internal::Op};
 
@@ -76,6 +76,7 @@ pub(crate) fn own_thing(op: &Op) -> Option<Own<'_>> {
             | Command::Renew { .. }
             | Command::Cancel { .. }
             | Command::Withdraw { .. }
+            | Command::FinishRun(_)
             | Command::ReportHealth { .. }),
         ) => command.session().map(Own::Session),
         // A heartbeat over HTTP reads its instance first.
@@ -113,6 +114,9 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::NumberWaiter { key, .. }
         | Command::Claim { key, .. }
         | Command::Withdraw { key, .. } => Demand::One(Need::on(Write, key)),
+        Command::StartRun(StartRun { key, .. }) | Command::FinishRun(FinishRun { key, .. }) => {
+            Demand::One(Need::on(Write, key))
+        }
         Command::Break { key, .. } | Command::BreakGrant { key, .. } => Demand::One(Need::on(Break, key)),
         Command::Configure(ask) => Demand::One(named(Write, Config, &ask.key)),
         Command::Register(ask) => Demand::One(named(Write, Service, &ask.key)),
@@ -138,6 +142,7 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::Attach { .. }
         | Command::AdmitAtHome { .. }
         | Command::Detached { .. }
+        | Command::MarkAbandoned { .. }
         | Command::BeginAttach { .. }
         | Command::FinishAttach { .. }
         | Command::AbortAttach { .. }
@@ -184,6 +189,8 @@ fn of_query(query: &Query) -> Demand<'_> {
         Query::List { kind, prefix, .. } => Demand::One(Need::any(Read, kind_of(*kind), prefix)),
         Query::Configs { prefix, .. } => Demand::One(Need::any(Read, Config, prefix)),
         Query::Services { prefix, .. } => Demand::One(Need::any(Read, Service, prefix)),
+        Query::Jobs { prefix, .. } => Demand::One(Need::any(Read, Lock, prefix)),
+        Query::JobsToSave { .. } => Demand::One(ADMINISTER),
         Query::Tree { key } => Demand::One(Need::any(Read, Lock, key.name.as_str())),
         Query::Waits { .. } => Demand::Either(Need::any(Read, Lock, ""), Need::any(Read, Election, "")),
         Query::Events { patterns, .. } if patterns.is_empty() => Demand::One(READ_CLUSTER),

@@ -1,7 +1,7 @@
 //! The format of a backup file. It is written and read as a stream.
 //!
 //! ```text
-//! file   = "WARDLOCK-BACKUP\n" ‖ format (u32) ‖ header ‖ saved* ‖ trailer ‖ SHA-256 of all bytes before it
+//! file   = "WARDLOCK-BACKUP\n" ‖ format (u32) ‖ header ‖ job* ‖ saved* ‖ trailer ‖ SHA-256 of all bytes before it
 //! record = length (u32) ‖ CRC-32C of the length and the body (u32) ‖ body (postcard)
 //! ```
 //!
@@ -15,12 +15,15 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde::{Deserialize, Serialize};
-use wardlock_machine::{Blob, HolderTimes, Saved, WallMs};
+use wardlock_machine::{Blob, HolderTimes, Saved, WallMs, internal::JobRecord};
 use wardlock_placement::{Lineage, MapVersion, limits};
 use wardlock_wire::policy::Policy;
 
 const MAGIC: &[u8; 16] = b"WARDLOCK-BACKUP\n";
-const FORMAT: u32 = 1;
+/// The format of a backup with jobs.
+const FORMAT: u32 = 2;
+/// The format of any other backup, which releases up to 0.4.0 read too.
+const JOBLESS: u32 = 1;
 /// Maximum size of a record's body. The largest value, webhook or policy takes less than half of it.
 const RECORD_BYTES: usize = 4 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
@@ -107,6 +110,7 @@ enum Record {
     Header(Header),
     Saved(Saved),
     Trailer(Counts, HolderTimes),
+    Job(JobRecord),
 }
 
 /// The reason why bytes are not a complete backup.
@@ -125,7 +129,9 @@ pub enum FileError {
     #[error("not a Wardlock backup but {0} data: pipe it through `{0} -d`, and give - as the file")]
     Wrapped(&'static str),
     /// The input has this format number.
-    #[error("the backup has format {0}, and this version of Wardlock reads format {FORMAT}: use a newer version")]
+    #[error(
+        "the backup has format {0}, and this version of Wardlock reads formats up to {FORMAT}: use a newer version"
+    )]
     Newer(u32),
     /// The input ends after this many bytes.
     #[error("the backup is truncated: it ends after {0} bytes, before its final checksum")]
@@ -149,14 +155,16 @@ pub(super) struct Writer<W: Write> {
 }
 
 impl<W: Write> Writer<W> {
-    pub(super) fn new(output: W, header: Header) -> io::Result<Writer<W>> {
+    pub(super) fn new(output: W, header: Header, jobs: Vec<JobRecord>) -> io::Result<Writer<W>> {
         let (counts, holders) = Default::default();
         let summary = Summary { header: header.clone(), counts, holders, bytes: 0 };
         let output = BufWriter::with_capacity(BUFFER_BYTES, output);
         let mut writer = Writer { output, digest: Context::new(&SHA256), body: Vec::new(), summary };
         writer.bytes(MAGIC)?;
-        writer.bytes(&FORMAT.to_le_bytes())?;
+        let format = if jobs.is_empty() { JOBLESS } else { FORMAT };
+        writer.bytes(&format.to_le_bytes())?;
         writer.record(&Record::Header(header))?;
+        jobs.into_iter().try_for_each(|job| writer.record(&Record::Job(job)))?;
         Ok(writer)
     }
 
@@ -204,12 +212,16 @@ fn checksum(length: [u8; 4], body: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(&length), body).to_le_bytes()
 }
 
-/// Reads a backup to its end, and passes each record to `each`. Act on the records only after this has succeeded.
+/// Reads a backup to its end, and passes each value and webhook to `each`. Act on them only after this has succeeded.
 pub fn read(mut input: impl Read, mut each: impl FnMut(Saved)) -> Result<Summary, FileError> {
-    read_dyn(&mut input, &mut each)
+    read_with_jobs(&mut input, &mut each, &mut drop)
 }
 
-fn read_dyn(input: &mut dyn Read, each: &mut dyn FnMut(Saved)) -> Result<Summary, FileError> {
+pub(super) fn read_with_jobs(
+    input: &mut dyn Read,
+    each: &mut dyn FnMut(Saved),
+    each_job: &mut dyn FnMut(JobRecord),
+) -> Result<Summary, FileError> {
     let input = BufReader::with_capacity(BUFFER_BYTES, input);
     let mut reader = Reader { input, digest: Context::new(&SHA256), buffer: Vec::new(), at: 0 };
     reader.preamble()?;
@@ -224,6 +236,7 @@ fn read_dyn(input: &mut dyn Read, each: &mut dyn FnMut(Saved)) -> Result<Summary
                 counts.add(&saved);
                 each(saved);
             }
+            (_, Record::Job(job)) => each_job(job),
             (_, Record::Trailer(expected, holders)) if expected == counts => {
                 reader.end()?;
                 return Ok(Summary { header, counts, holders, bytes: reader.at });
@@ -252,7 +265,7 @@ impl<R: Read> Reader<R> {
             return Err(wrapper.map_or(FileError::Foreign, |(_, tool)| FileError::Wrapped(tool)));
         }
         match u32::from_le_bytes(self.word()?) {
-            FORMAT => Ok(()),
+            JOBLESS..=FORMAT => Ok(()),
             0 => Err(FileError::Damaged { at: MAGIC.len() as u64, why: "the format number is invalid" }),
             newer => Err(FileError::Newer(newer)),
         }

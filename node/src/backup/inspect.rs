@@ -4,13 +4,15 @@ use std::{collections::BTreeSet, io::Read};
 
 use wardlock_machine::{Incarnation, Machine, Name, RangeEpoch, Saved, fields};
 
-use super::{Backup, FileError, RestoreError, Summary, spread::Spread};
+use super::{Backup, FileError, RestoreError, Summary, file::read_with_jobs, spread::Spread};
 
 /// The result of reading an intact backup.
 #[derive(Debug)]
 pub struct Inspection {
     /// The backup's description.
     pub summary: Summary,
+    /// The number of jobs.
+    pub jobs: u64,
     /// The smallest number of shards that a restore can rely on, or the reason why none would succeed.
     pub min_shards: Result<u32, RestoreError>,
 }
@@ -18,14 +20,21 @@ pub struct Inspection {
 /// Reads a backup to its end. It refuses the same records as [`Backup::check`], which the fuzz target verifies.
 pub fn inspect(input: &mut dyn Read) -> Result<Inspection, FileError> {
     let (mut spread, mut hooks, mut verdict) = (Spread::new(), BTreeSet::new(), Ok(()));
-    let summary = super::read(input, |saved| {
+    let mut jobs = 0;
+    let mut are_jobs_valid = true;
+    let mut each = |saved| {
         if verdict.is_ok() {
             verdict = check(saved, &mut spread, &mut hooks);
         }
+    };
+    let summary = read_with_jobs(input, &mut each, &mut |job| {
+        jobs += 1;
+        are_jobs_valid &= job.is_within_bounds();
     })?;
+    let verdict = if are_jobs_valid { verdict } else { Err("a job is outside the limits") };
     let verdict = verdict.map_err(|why| RestoreError::Invalid(why.to_owned()));
     let verdict = verdict.and_then(|()| Backup::without_records(summary.clone()).check());
-    Ok(Inspection { summary, min_shards: verdict.map(|()| spread.enough_shards(1)) })
+    Ok(Inspection { summary, jobs, min_shards: verdict.map(|()| spread.enough_shards(1)) })
 }
 
 fn check(saved: Saved, spread: &mut Spread, hooks: &mut BTreeSet<Name>) -> Result<(), &'static str> {

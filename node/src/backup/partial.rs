@@ -7,12 +7,13 @@
 use std::{
     fs::{self, File},
     io::{self, Seek, Write},
-    os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags};
+use rustix::fs::{AtFlags, CWD};
 use tempfile::TempPath;
+use wardlock_router::os;
 
 use super::{SaveError, Target};
 
@@ -31,9 +32,7 @@ impl PartialFile {
     /// Creates the file in the directory of `path`.
     pub fn create(path: &Path) -> io::Result<PartialFile> {
         delete_abandoned(path)?;
-        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-        let unnamed = rustix::fs::open(directory(path), flags, Mode::RUSR | Mode::WUSR).map(File::from);
-        let (file, hidden) = match unnamed.ok().filter(|file| proc_path(file).exists()) {
+        let (file, hidden) = match os::system().unnamed_file(directory(path)) {
             Some(file) => (file, None),
             None => {
                 let create = |at: &Path| File::options().read(true).write(true).create_new(true).mode(0o600).open(at);
@@ -66,7 +65,10 @@ impl PartialFile {
     /// Like [`PartialFile::publish`], for a backup that is already checked, or that another process has written.
     pub fn publish_unchecked(self) -> io::Result<()> {
         self.file.sync_all()?;
-        let link = |at: &Path| Ok(rustix::fs::linkat(CWD, proc_path(&self.file), CWD, at, AtFlags::SYMLINK_FOLLOW)?);
+        let link = |at: &Path| {
+            let unnamed = os::system().path_of(&self.file).ok_or(io::ErrorKind::NotFound)?;
+            Ok(rustix::fs::linkat(CWD, unnamed, CWD, at, AtFlags::SYMLINK_FOLLOW)?)
+        };
         match self.hidden {
             Some(hidden) => hidden.persist(&self.path)?,
             // A link cannot replace a file.
@@ -76,11 +78,6 @@ impl PartialFile {
         }
         File::open(directory(&self.path))?.sync_all()
     }
-}
-
-/// The only path by which an unprivileged process can link an unnamed file.
-fn proc_path(file: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 fn hidden_prefix(path: &Path) -> io::Result<String> {

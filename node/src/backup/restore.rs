@@ -8,7 +8,10 @@
 use std::{collections::BTreeMap, io::Read, path::Path};
 
 use wardlock_link::random;
-use wardlock_machine::{Footprint, Incarnation, Machine, Name, RangeEpoch, Saved, SavedHook, SavedValue, WallMs};
+use wardlock_machine::{
+    Footprint, Incarnation, Machine, Name, RangeEpoch, Saved, SavedHook, SavedValue, WallMs,
+    internal::{JobRecord, add_saved_jobs, job_key},
+};
 use wardlock_placement::{
     Epoch, Group, GroupId, HashKey, Level, MapVersion, Node, NodeId, PLACEMENT, Range, ReplicaId, Roster, ShardMap,
     equal_ranges, hash_name,
@@ -17,6 +20,7 @@ use wardlock_wire::raft::LogPos;
 
 use super::{
     Draft, FileError, RestoreError, Summary,
+    file::read_with_jobs,
     floor::{check_clock, floor},
     new_cluster::{JUMP, NewCluster, next_incarnation},
     spread::Spread,
@@ -43,6 +47,7 @@ pub struct Backup {
     /// Sorted by path and version.
     values: Vec<SavedValue>,
     hooks: Vec<SavedHook>,
+    jobs: Vec<JobRecord>,
 }
 
 impl Backup {
@@ -53,17 +58,19 @@ impl Backup {
 
     fn read_dyn(input: &mut dyn Read) -> Result<Backup, FileError> {
         let (mut values, mut hooks) = (Vec::new(), Vec::new());
-        let summary = super::read(input, |saved| match saved {
+        let mut jobs = Vec::new();
+        let mut add = |saved| match saved {
             Saved::Value(value) => values.push(value),
             Saved::Hook(hook) => hooks.push(*hook),
-        })?;
+        };
+        let summary = read_with_jobs(input, &mut add, &mut |job| jobs.push(job))?;
         values.sort_unstable_by(|a: &SavedValue, b| (&a.path, a.version).cmp(&(&b.path, b.version)));
-        Ok(Backup { summary, values, hooks })
+        Ok(Backup { summary, values, hooks, jobs })
     }
 
     /// A backup whose [check](Backup::check) concerns only the header.
     pub(super) fn without_records(summary: Summary) -> Backup {
-        Backup { summary, values: Vec::new(), hooks: Vec::new() }
+        Backup { summary, values: Vec::new(), hooks: Vec::new(), jobs: Vec::new() }
     }
 
     /// The smallest number of shards that a restore can rely on.
@@ -132,7 +139,14 @@ pub struct Restore {
 /// The records of the shards that are not built yet.
 struct Shards {
     floor: u64,
-    records: BTreeMap<GroupId, (Vec<SavedValue>, Vec<SavedHook>)>,
+    records: BTreeMap<GroupId, Records>,
+}
+
+#[derive(Default)]
+struct Records {
+    values: Vec<SavedValue>,
+    hooks: Vec<SavedHook>,
+    jobs: Vec<JobRecord>,
 }
 
 impl Restore {
@@ -155,9 +169,13 @@ impl Restore {
         };
 
         let id_of = |name: &Name| GroupId(shard_of(name, &hash_key, &ranges) as u32 + 1);
-        let mut records: BTreeMap<GroupId, (Vec<_>, Vec<_>)> = BTreeMap::new();
-        backup.values.into_iter().for_each(|value| records.entry(id_of(&value.path)).or_default().0.push(value));
-        backup.hooks.into_iter().for_each(|hook| records.entry(id_of(&hook.name)).or_default().1.push(hook));
+        let mut records: BTreeMap<GroupId, Records> = BTreeMap::new();
+        backup.values.into_iter().for_each(|value| records.entry(id_of(&value.path)).or_default().values.push(value));
+        backup.hooks.into_iter().for_each(|hook| records.entry(id_of(&hook.name)).or_default().hooks.push(hook));
+        for job in backup.jobs {
+            let key = job_key(&job.name).ok_or_else(|| RestoreError::Invalid("a job's name is too long".to_owned()))?;
+            records.entry(id_of(&key.name)).or_default().jobs.push(job);
+        }
 
         let group = |range: Option<Range>| Group { range, epoch: Epoch(range.is_some().into()), replicas: Vec::new() };
         let groups = (1..).map(GroupId).zip(ranges.iter().map(|range| group(Some(*range))));
@@ -205,10 +223,12 @@ impl Restore {
 
 impl Shards {
     fn build(&mut self, map: &ShardMap, id: GroupId) -> Result<Machine, RestoreError> {
-        let (group, (values, hooks)) = (&map.groups[&id], self.records.remove(&id).unwrap_or_default());
+        let group = &map.groups[&id];
+        let Records { values, hooks, jobs } = self.records.remove(&id).unwrap_or_default();
         let Range { first, last } = group.range.expect("a shard has a range");
         let (epoch, incarnation) = (RangeEpoch(group.epoch.0), Incarnation(map.incarnation));
         Machine::from_backup((first, last), epoch, incarnation, self.floor, values, hooks)
+            .and_then(|mut machine| add_saved_jobs(&mut machine, jobs).map(|()| machine))
             .map_err(|why| RestoreError::Invalid(why.to_string()))
     }
 }

@@ -9,11 +9,14 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep, sleep_until};
 use wardlock_client::{Client, Error};
 use wardlock_link::random;
-use wardlock_machine::{Blob, CutPage, HolderTimes};
+use wardlock_machine::{
+    Blob, CutPage, HolderTimes,
+    internal::{Answer, JOB_PAGE, JobRecord, Query},
+};
 use wardlock_placement::{GroupId, PLACEMENT, ShardMap};
 use wardlock_wire::{
     backup::{BackupAnswer, BackupCall, BackupId, Description},
-    internal::{Op, Response},
+    internal::{Op, Response, legacy::TOO_OLD},
 };
 
 use super::file::{FileError, Header, Summary, Writer};
@@ -118,8 +121,9 @@ struct Attempt<'a> {
 
 impl Attempt<'_> {
     async fn run(&self, target: impl Write, progress: impl Fn(Progress)) -> Result<Summary, SaveError> {
+        let jobs = try_join_all(self.shards().map(|shard| self.jobs(shard))).await?.concat();
         let (total, highest) = self.cut().await?;
-        let mut writer = Writer::new(target, self.header(highest).await?)?;
+        let mut writer = Writer::new(target, self.header(highest).await?, jobs)?;
         let (began, mut holders) = (Instant::now(), HolderTimes::default());
         // The shards take turns, so that none of them waits long enough to forget the backup.
         let mut unread: Vec<GroupId> = self.shards().collect();
@@ -142,6 +146,26 @@ impl Attempt<'_> {
             }
         }
         Ok(writer.finish(holders)?)
+    }
+
+    /// Reads the jobs of a shard. Each record stands alone, so they need no common moment.
+    async fn jobs(&self, shard: GroupId) -> Result<Vec<JobRecord>, SaveError> {
+        let mut jobs: Vec<JobRecord> = Vec::new();
+        loop {
+            let query = Query::JobsToSave { after: jobs.last().map(|job| job.name.to_string()) };
+            let page = match self.client.shards().call(shard, Op::Read(query), TIMEOUT).await {
+                Ok(Response::Answer(Answer::Jobs(page))) => page,
+                Ok(_) => return Err(unexpected(shard)),
+                // A cluster with such a node has no records.
+                Err(Error::NotAllowed(why)) if why == TOO_OLD => Vec::new(),
+                Err(error) => return Err(failed(shard, error)),
+            };
+            let is_last = page.len() < JOB_PAGE;
+            jobs.extend(page);
+            if is_last {
+                return Ok(jobs);
+            }
+        }
     }
 
     /// Cuts all shards at one moment. Returns the number of their values, and the highest number that they have issued.
@@ -210,10 +234,13 @@ impl Attempt<'_> {
             Ok(Response::Backup(answer)) if *answer == BackupAnswer::Interrupted => Err(SaveError::Interrupted(group)),
             Ok(Response::Backup(answer)) => Ok(Some(*answer)),
             Ok(_) => Err(unexpected(group)),
-            Err(error) if error.is_access_error() => Err(SaveError::Cluster(error)),
-            Err(source) => Err(SaveError::Group { group, source }),
+            Err(error) => Err(failed(group, error)),
         }
     }
+}
+
+fn failed(group: GroupId, source: Error) -> SaveError {
+    if source.is_access_error() { SaveError::Cluster(source) } else { SaveError::Group { group, source } }
 }
 
 fn unexpected(group: GroupId) -> SaveError {

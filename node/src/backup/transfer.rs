@@ -14,10 +14,7 @@ use std::{
     time::Duration,
 };
 
-use rustix::{
-    fs::{MemfdFlags, memfd_create},
-    process::{Pid, Signal, kill_process_group},
-};
+use rustix::process::{Pid, Signal, kill_process_group};
 
 /// Stands for the backup's file name in the arguments of an upload.
 const NAME: &str = "{name}";
@@ -92,7 +89,7 @@ impl Transfer {
 
 /// Creates a file that needs no writable directory, and that disappears with its last handle.
 pub fn memory_file() -> io::Result<File> {
-    Ok(memfd_create("wardlock-backup", MemfdFlags::CLOEXEC)?.into())
+    wardlock_router::os::system().memory_file()
 }
 
 fn check_status(status: ExitStatus, stderr: &str) -> io::Result<()> {

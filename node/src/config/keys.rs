@@ -46,8 +46,8 @@ pub struct Keys {
     #[arg(long, env = "WARDLOCK_LISTEN_HTTP", value_name = "IP:PORT")]
     pub listen_http: Option<SocketAddr>,
 
-    /// Address at which others can reach `listen_http`. Required if that is a wildcard such as 0.0.0.0. [default:
-    /// `listen_http`]
+    /// Address at which others can reach `listen_http`. [default: `listen_http`, with the host of `advertise_quic` in
+    /// place of a wildcard such as 0.0.0.0]
     #[arg(long, env = "WARDLOCK_ADVERTISE_HTTP", value_name = "HOST:PORT")]
     pub advertise_http: Option<String>,
 
@@ -111,7 +111,8 @@ pub struct Keys {
     #[serde(deserialize_with = "duration::deserialize_seconds")]
     pub replace_after_s: Option<u64>,
 
-    /// Directory with `ca.pem`, `node-N.pem` and `node-N.key`, as written by `wardlock certs`. Required.
+    /// Directory with `ca.pem`, `node-N.pem` and `node-N.key`, as written by `wardlock certs`. [default: `certs` beside
+    /// the configuration file]
     #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR")]
     pub certs: Option<PathBuf>,
 
@@ -297,11 +298,17 @@ impl Keys {
         }
         let reachable = self.listen_quic.filter(|at| !at.ip().is_unspecified());
         self.advertise_quic = self.advertise_quic.or(reachable.map(|at| at.to_string()));
-        if self.advertise_http.is_none() {
-            let reachable = self.listen_http.filter(|at| !at.ip().is_unspecified() && at.port() != 0);
-            self.advertise_http = reachable.map(|at| at.to_string());
-        }
+        self.advertise_http = self.advertise_http.take().or_else(|| self.reachable_http());
         self
+    }
+
+    fn reachable_http(&self) -> Option<String> {
+        let listen = self.listen_http.filter(|at| at.port() != 0)?;
+        if !listen.ip().is_unspecified() {
+            return Some(listen.to_string());
+        }
+        let (host, _) = self.advertise_quic.as_deref()?.rsplit_once(':')?;
+        Some(format!("{host}:{}", listen.port()))
     }
 
     /// The configuration file with the same settings.

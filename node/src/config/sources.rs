@@ -21,7 +21,9 @@ impl Keys {
     /// [`Error::File`] or [`Error::Shape`].
     #[inline]
     pub fn layer(self, file: Option<&Path>) -> Result<Keys, Error> {
-        self.layer_text(&read(file)?)
+        let mut keys = self.layer_text(&read(file)?)?;
+        keys.certs = keys.certs.or_else(|| Some(file?.with_file_name("certs")).filter(|dir| dir.is_dir()));
+        Ok(keys)
     }
 
     /// Like [`Keys::layer`], with the text of the file.

@@ -5,14 +5,9 @@
 //! Applications Recover from fsync Failures?", USENIX ATC 2020). A process cannot know whether that has happened. So
 //! each start compares the cache with the disk, and writes the pages that differ again.
 
-use std::{
-    fs::File,
-    io,
-    os::unix::fs::{FileExt, OpenOptionsExt},
-    path::Path,
-};
+use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
-use rustix::{fs::OFlags, io::Errno};
+use wardlock_router::os;
 
 /// Direct reads are aligned to this, in the file and in memory.
 const PAGE: usize = 4_096;
@@ -66,11 +61,8 @@ pub fn write_back(file: &impl CachedFile) -> io::Result<u64> {
 
 /// Does [`write_back`] for `file`, which is open at `path`.
 pub(super) fn write_back_file(path: &Path, file: &File) -> io::Result<()> {
-    let direct = match File::options().read(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path) {
-        // File systems without direct reads, such as ramfs and older ZFS, do not write back through the page cache.
-        Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => return Ok(()),
-        opened => opened?,
-    };
+    // File systems without direct reads, such as ramfs and older ZFS, do not write back through the page cache.
+    let Some(direct) = os::system().open_direct(path)? else { return Ok(()) };
     let pages = write_back(&RealFile { cached: file, direct })?;
     if pages > 0 {
         tracing::warn!("{pages} pages of {} had not reached the disk, and were written again", path.display());

@@ -27,9 +27,13 @@ pub(super) fn find(commands: &[Command]) -> Vec<Break> {
     breaks.collect()
 }
 
-/// Logs the breaks that have ended a grant.
+/// Logs the breaks that have changed something.
 pub(super) fn log(breaks: &[Break], outcomes: &[Outcome]) {
     for Break { at, key, reason } in breaks {
+        if outcomes.get(*at) == Some(&Outcome::Cleared) {
+            let (name, reason) = (key.name.as_str(), reason.as_str());
+            tracing::warn!(name, reason, "an operator has ended a lock delay or reset a job");
+        }
         let Some(Outcome::Broken(grants)) = outcomes.get(*at) else { continue };
         let Some(first) = grants.first() else { continue };
         let holders: Vec<&str> = grants.iter().take(limits::SHOWN).map(|grant| grant.holder.as_str()).collect();

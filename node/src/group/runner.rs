@@ -370,6 +370,7 @@ impl Runner {
 
     fn start_shard_calls(&mut self, state: &mut State) {
         let Role::Leading(leader) = &mut state.role else { return };
+        leader.send_reports(&self.client);
         for call in leader.take_shard_calls() {
             let (client, own, number) = (self.client.clone(), self.group.id, state.leader);
             state.shard_calls.push(Box::pin(async move {

@@ -9,7 +9,10 @@ use std::{
 
 use futures_util::FutureExt;
 use wardlock_link::{CallHandler, Peer, Replier};
-use wardlock_machine::{Limit, Machine, internal::Outcome};
+use wardlock_machine::{
+    Limit, Machine,
+    internal::{Command, Outcome},
+};
 use wardlock_placement::{GroupId, Level, MapVersion, NodeId, PLACEMENT, ReplicaId};
 use wardlock_wire::{
     LeaderAnswer, LeaderQuery, LeadershipClaim, Standing,
@@ -242,7 +245,9 @@ impl Host {
             && level >= Level::BUDGET
             && level > self.cx.level()
         {
-            return reply.answer(match cluster_version::ask_for(&self.cx, level) {
+            // A job has another way to run, and must not end the chance of a rollback.
+            let is_needed = !matches!(command, Command::StartRun(_) | Command::FinishRun(_));
+            return reply.answer(match is_needed && cluster_version::ask_for(&self.cx, level) {
                 // The client retries this.
                 true => Err(Refusal::NoQuorum),
                 false => Ok(Response::Outcome(Outcome::Unsupported)),

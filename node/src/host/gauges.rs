@@ -52,6 +52,7 @@ impl Host {
             {
                 group.replica.machine(|machine| {
                     sample_shard(sample, machine, usage, view, now);
+                    culprits::sample_jobs(&self.cx, sample, machine);
                     if let Some(view) = view {
                         culprits::sample_blocking(&self.cx, sample, group.id, view, machine, &scan);
                     }

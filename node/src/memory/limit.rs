@@ -1,20 +1,16 @@
 //! Finds out how much memory this process may use.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
+use wardlock_router::os;
 
 /// The least of the machine's RAM, the limits of the process's cgroups, and its resource limits, in bytes.
 pub(crate) fn limit() -> u64 {
-    let machine = rustix::system::sysinfo();
-    let ram = machine.totalram as u64 * u64::from(machine.mem_unit);
-    [getrlimit(Resource::Data).current, getrlimit(Resource::As).current, of_files(|file| fs::read_to_string(file).ok())]
+    [getrlimit(Resource::Data).current, getrlimit(Resource::As).current, of_files(|file| os::kernel_text(file))]
         .into_iter()
         .flatten()
-        .fold(ram, u64::min)
+        .fold(os::system().total_memory(), u64::min)
 }
 
 fn of_files(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {

@@ -70,6 +70,7 @@ pub struct ShardMetrics {
     fences: [(bool, Counter); 2],
     lost: [(EndReason, Counter); 5],
     ended: [(EndReason, Counter); 2],
+    abandoned: Counter,
     clients: Arc<BusiestClients>,
 }
 
@@ -100,6 +101,7 @@ impl ShardMetrics {
             holds: histogram!("wardlock_lock_hold_seconds"),
             lost: lost.map(|why| (why, counter!("wardlock_lock_lost_total", "reason" => why.name()))),
             ended: ended.map(|why| (why, counter!("wardlock_session_expired_total", "reason" => why.name()))),
+            abandoned: counter!("wardlock_session_expired_total", "reason" => "abandoned"),
             clients: Arc::default(),
         }
     }
@@ -186,8 +188,11 @@ impl ShardMetrics {
             counter.increment(effects.lost.iter().filter(|lost| *lost == why).count() as u64);
         }
         for (why, counter) in &self.ended {
-            counter.increment(effects.closing.iter().filter(|(_, closing)| closing == why).count() as u64);
+            let all = effects.closing.iter().filter(|(_, closing)| closing == why).count();
+            let abandoned = if *why == EndReason::SessionExpired { effects.abandoned } else { 0 };
+            counter.increment(all.saturating_sub(abandoned) as u64);
         }
+        self.abandoned.increment(effects.abandoned as u64);
     }
 }
 

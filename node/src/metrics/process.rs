@@ -9,12 +9,13 @@ use rustix::{
     process::{Resource, getrlimit},
     time::{ClockId, clock_gettime},
 };
+use wardlock_router::os;
 
 /// The metrics in the text format, without those that the system does not provide.
 pub(super) fn render(started: SystemTime) -> String {
     let cpu = clock_gettime(ClockId::ProcessCPUTime);
     let cpu = Some(cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9);
-    let open = fs::read_dir("/proc/self/fd").ok().map(|files| files.count() as f64);
+    let open = entries("/proc/self/fd").map(|files| files.count() as f64);
     let most = getrlimit(Resource::Nofile).current.map(|most| most as f64);
     let started = started.duration_since(SystemTime::UNIX_EPOCH).ok().map(|since| since.as_secs_f64());
     let metrics = [
@@ -35,7 +36,7 @@ pub(super) fn render(started: SystemTime) -> String {
 pub(super) fn threads() -> String {
     let metric = "wardlock_thread_busy_seconds_total";
     let mut by_name = BTreeMap::<String, Vec<[f64; 2]>>::new();
-    for task in fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {
+    for task in entries("/proc/self/task").into_iter().flatten().flatten() {
         if let Some((name, seconds)) = serving_thread(&task.path()) {
             by_name.entry(name).or_default().push(seconds);
         }
@@ -60,7 +61,11 @@ fn serving_thread(task: &Path) -> Option<(String, [f64; 2])> {
     Some((name, [seconds.next()?, seconds.next()?]))
 }
 
+fn entries(dir: &str) -> Option<fs::ReadDir> {
+    fs::read_dir(os::kernel_path(dir)?).ok()
+}
+
 fn resident_bytes() -> Option<f64> {
-    let pages: f64 = fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
+    let pages: f64 = os::kernel_text("/proc/self/statm")?.split(' ').nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as f64)
 }

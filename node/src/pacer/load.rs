@@ -118,7 +118,8 @@ pub(crate) fn this_thread() -> ThreadTimes {
             .map_while(|nanos| nanos.parse().ok().map(Duration::from_nanos));
         Some(Times { running: times.next()?, waiting: times.next()? })
     }
-    let (file, runtime) = (File::open("/proc/thread-self/schedstat").ok(), Handle::current().metrics());
+    let file = wardlock_router::os::kernel_path("/proc/thread-self/schedstat").and_then(|path| File::open(path).ok());
+    let runtime = Handle::current().metrics();
     Box::new(move || {
         let counted = || Times { running: runtime.worker_total_busy_duration(0), waiting: Duration::ZERO };
         file.as_ref().and_then(read).filter(|times| !times.running.is_zero()).unwrap_or_else(counted)

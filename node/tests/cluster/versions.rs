@@ -151,3 +151,26 @@ fn commands_mean_the_same_in_their_earlier_forms() {
         });
     }
 }
+
+#[test]
+fn a_job_runs_once_at_every_version_and_never_raises_it() {
+    paused(async {
+        let cluster = Cluster::with_third_node_at(Level::BUDGET).await;
+        let client = cluster.client().await;
+        let ran = async || client.once("job", Duration::from_secs(600), async |_| ()).await.unwrap().is_some();
+        assert_eq!((ran().await, ran().await), (true, false));
+        cluster.set_level(THIRD, Level::LATEST).await;
+        sleep(TIMEOUT).await;
+        assert!(!ran().await);
+        assert_eq!(level(&cluster), Level::BUDGET);
+
+        finalize(&client, TIMEOUT).await.unwrap();
+        sleep(TIMEOUT).await;
+        assert!(!ran().await, "the lock delay of the earlier run counts");
+        sleep(Duration::from_secs(600)).await;
+        assert_eq!((ran().await, ran().await), (true, false));
+        let query = Query::Jobs { prefix: String::new(), after: None, limit: 9 };
+        let listed = client.shards().read(query, TIMEOUT).await.unwrap();
+        assert!(matches!(&listed, Answer::Jobs(jobs) if jobs[0].outcome == RunOutcome::Succeeded), "{listed:?}");
+    });
+}

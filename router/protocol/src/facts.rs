@@ -72,6 +72,7 @@ impl Command {
             | Command::BeginAttach { session } => LEADER.session(*session).grows(),
             Command::OpenOwnedSession { session, .. } => LEADER.session(*session).grows(),
             Command::Detached { session, .. }
+            | Command::MarkAbandoned { session }
             | Command::FinishAttach { session, .. }
             | Command::AdmitOwnedSession { session, .. }
             | Command::AdmitSession { session, .. }
@@ -96,6 +97,9 @@ impl Command {
                 members: &ask.members,
                 ..CLIENT.session(ask.session).grows()
             },
+
+            Command::StartRun(ask) => CLIENT.key(&ask.key).session(ask.lock_id.session).grows(),
+            Command::FinishRun(ask) => CLIENT.key(&ask.key).session(ask.lock_id.session),
 
             Command::Configure(ask) => CommandFacts { grows: ask.change != Change::Delete, ..CLIENT.key(&ask.key) },
 
@@ -158,6 +162,7 @@ impl Command {
             | Command::Attach { .. }
             | Command::AdmitAtHome { .. }
             | Command::Detached { .. }
+            | Command::MarkAbandoned { .. }
             | Command::BeginAttach { .. }
             | Command::AbortAttach { .. }
             | Command::DropSession { .. }
@@ -174,6 +179,8 @@ impl Command {
                 name(&ask.key) + metadata(&ask.metadata) + text(&ask.value)
             }
             Command::Convert(ask) => name(&ask.key),
+            Command::StartRun(ask) => name(&ask.key),
+            Command::FinishRun(ask) => name(&ask.key) + ask.detail.len(),
             Command::Release { key, .. }
             | Command::Renew { key, .. }
             | Command::Cancel { key, .. }
@@ -246,6 +253,8 @@ impl Command {
             Command::Reserve(ask) => fields::reserve(ask),
             Command::Renew { lease, .. } => fields::lease(*lease),
             Command::Convert(ask) => fields::convert(ask),
+            Command::StartRun(ask) => ask.is_within_bounds(),
+            Command::FinishRun(ask) => ask.is_within_bounds(),
             Command::Break { reason, .. } | Command::BreakGrant { reason, .. } => fields::label(reason),
             Command::Proclaim { key, value, .. } => fields::proclaim(key, value),
             Command::BreakDeadlock(ask) => fields::break_deadlock(ask),
@@ -270,6 +279,7 @@ impl Command {
             | Command::Attach { .. }
             | Command::AdmitAtHome { .. }
             | Command::Detached { .. }
+            | Command::MarkAbandoned { .. }
             | Command::BeginAttach { .. }
             | Command::AbortAttach { .. }
             | Command::DropSession { .. }
@@ -322,6 +332,8 @@ impl Query {
             | Query::Events { .. }
             | Query::Services { .. }
             | Query::Hooks { .. }
+            | Query::Jobs { .. }
+            | Query::JobsToSave { .. }
             | Query::Waits { .. } => QueryTarget::Each,
         }
     }
@@ -347,8 +359,9 @@ impl Query {
             Query::Instance { key, instance } => name(key) + instance.as_str().len(),
             Query::List { prefix, after, .. }
             | Query::Configs { prefix, after, .. }
+            | Query::Jobs { prefix, after, .. }
             | Query::Services { prefix, after, .. } => prefix.len() + text(after),
-            Query::Hooks { after, .. } => text(after),
+            Query::Hooks { after, .. } | Query::JobsToSave { after } => text(after),
             Query::Waits { after } => after.as_ref().map_or(0, name),
             Query::Fence { checks } => checks.iter().map(|(key, _)| limits::REQUEST_FIXED_BYTES + name(key)).sum(),
             Query::Events { patterns, .. } => {
@@ -365,8 +378,9 @@ impl Query {
         match self {
             Query::List { prefix, after, .. }
             | Query::Configs { prefix, after, .. }
+            | Query::Jobs { prefix, after, .. }
             | Query::Services { prefix, after, .. } => prefix.len() <= limits::NAME_BYTES && name(after),
-            Query::Hooks { after, .. } => name(after),
+            Query::Hooks { after, .. } | Query::JobsToSave { after } => name(after),
             Query::Service { tag, after, .. } => tag.as_deref().is_none_or(fields::label) && name(after),
             Query::Fence { checks } => checks.len() <= limits::FENCE_CHECKS,
             Query::Events { patterns, .. } => {

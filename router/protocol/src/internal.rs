@@ -6,12 +6,14 @@
 mod acquire;
 mod commands;
 mod encoding;
+mod jobs;
 mod outcomes;
 mod queries;
 
 pub use self::{
     acquire::Acquire,
     commands::{Batch, Command},
+    jobs::*,
     outcomes::Outcome,
     queries::{Answer, Query},
 };

@@ -109,6 +109,8 @@ codes! {
         "The election has no leader now.";
     NoSuchInstance = "no-such-instance", NOT_FOUND, No, "Unknown instance",
         "The service has no instance with this id.";
+    NoSuchJob = "no-such-job", NOT_FOUND, No, "Unknown job",
+        "The job has no record: it has not run, or was reset.";
     NoSuchPath = "no-such-path", NOT_FOUND, No, "The path has no value",
         "The configuration path has no value.";
     NoSuchVersion = "no-such-version", NOT_FOUND, No, "Unknown version",
@@ -151,6 +153,8 @@ codes! {
         "The retry came too late, and the first result is no longer stored: read the current state.";
     SessionBound = "session-bound", CONFLICT, No, "The instance takes no heartbeats",
         "The instance lives as long as `sessionId`, so it takes no heartbeats.";
+    Skipped = "skipped", CONFLICT, No, "The job is skipped",
+        "The last run began less than `atLeast` ago. The next is due at `dueAt`.";
     VersionMismatch = "version-mismatch", CONFLICT, No, "The path has another version",
         "The path is at `currentVersion`, not at `expectedVersion`: read it again.";
     WaitTimeout = "wait-timeout", CONFLICT, No, "The wait for the lock timed out",

@@ -6,7 +6,8 @@ use serde::Serialize;
 use serde_json::Value;
 use wardlock_protocol::{
     ConfigView, Configured, DeadLetter, Grant, HookView, InstanceView, Limit, Millis, Name, Object, Revision,
-    ServiceView, SessionView, Trail, TreeView, Txn, WallMs, internal::Outcome,
+    ServiceView, SessionView, Trail, TreeView, Txn, WallMs,
+    internal::{JobRecord, Outcome},
 };
 use wardlock_wire::{Heat, Hottest, Outstanding, Pulse};
 
@@ -19,6 +20,7 @@ use crate::{
             elections::LeaderDoc,
             events::EventDoc,
             history::{History, HotLocks},
+            jobs::JobDoc,
             locks::{Granted, HolderDoc, LockDoc, LockNow},
             services::{InstanceDoc, ServiceDoc},
             sessions::SessionDoc,
@@ -40,6 +42,7 @@ pub(crate) mod elections;
 pub(crate) mod events;
 pub mod exact;
 pub(crate) mod history;
+pub(crate) mod jobs;
 pub(crate) mod locks;
 pub(crate) mod moves;
 pub(crate) mod services;
@@ -87,6 +90,12 @@ pub fn lock_now(trail: &Trail, now: WallMs) -> Value {
 /// The current and the earlier holders of a lock, or leaders of an election.
 pub fn history(name: &Name, trail: &Trail) -> Value {
     document(&History::new(name, trail))
+}
+
+/// A job with its last run.
+#[doc(hidden)]
+pub fn job(job: &JobRecord) -> Value {
+    document(&JobDoc::from(job))
 }
 
 /// The most contended locks.

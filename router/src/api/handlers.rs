@@ -7,6 +7,7 @@ pub(crate) mod deadlocks;
 pub(crate) mod elections;
 pub(crate) mod fence;
 pub(crate) mod history;
+pub(crate) mod jobs;
 pub(crate) mod leader_stream;
 pub(crate) mod locks;
 pub(crate) mod members;

@@ -93,9 +93,14 @@ pub(crate) fn refusal(outcome: Outcome) -> Problem {
             Code::Unavailable,
             "this needs a higher cluster version: upgrade all nodes, and start those that are down",
         ),
+        Outcome::TooManyJobs => {
+            refused(Code::Quota, "the shard has its maximum number of jobs that are not due yet").with("limit", "jobs")
+        }
         Outcome::Done
         | Outcome::Numbered { .. }
         | Outcome::KeyRecorded
+        | Outcome::Cleared
+        | Outcome::Skipped { .. }
         | Outcome::Reserved
         | Outcome::Claimed(_)
         | Outcome::Transacted { .. }

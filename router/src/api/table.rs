@@ -16,8 +16,8 @@ use super::openapi::Operation;
 use super::{
     Api, Backend, Call, CallResult, Problem,
     handlers::{
-        batch, cluster, config, elections, fence, history, locks, members, services, sessions, sets, trees, txn, watch,
-        webhooks,
+        batch, cluster, config, elections, fence, history, jobs, locks, members, services, sessions, sets, trees, txn,
+        watch, webhooks,
     },
     input::{self, EmptyRequest},
     path::{Captures, PREFIX, Unroutable},
@@ -161,6 +161,18 @@ calls! {
         GET "/leader" as "elections"
             => Elections, elections::list_elections(query: elections::ListElectionsRequest);
     }
+    "jobs" {
+        POST "/jobs/{*jobName}/start" as "start_run"
+            => StartRun(name: Name), jobs::start_run(body: jobs::StartRunRequest);
+        POST "/jobs/{*jobName}/finish" as "finish_run"
+            => FinishRun(name: Name), jobs::finish_run(body: jobs::FinishRunRequest);
+        GET "/jobs" as "jobs"
+            => Jobs, jobs::list_jobs(query: jobs::ListJobsRequest);
+        GET "/jobs/{*jobName}" as "job"
+            => Job(name: Name), jobs::get_job(query: EmptyRequest);
+        DELETE "/jobs/{*jobName}" as "reset_job"
+            => ResetJob(name: Name), jobs::reset_job(query: EmptyRequest);
+    }
     "configuration" {
         GET "/config" as "configs"
             => Configs, config::list_configs(query: config::ListConfigsRequest);
@@ -286,8 +298,18 @@ impl Route {
 
     /// Whether the call is an operator's, whose audit record has the client's address.
     pub(super) fn is_audited(&self) -> bool {
-        use Route::{Activate, Break, Drain, MoveReplica, RemoveNode, SetReplicas, Transfer};
-        matches!(self, Break(_) | Transfer(_) | MoveReplica(_) | Drain(_) | Activate(_) | RemoveNode(_) | SetReplicas)
+        use Route::{Activate, Break, Drain, MoveReplica, RemoveNode, ResetJob, SetReplicas, Transfer};
+        matches!(
+            self,
+            Break(_)
+                | ResetJob(_)
+                | Transfer(_)
+                | MoveReplica(_)
+                | Drain(_)
+                | Activate(_)
+                | RemoveNode(_)
+                | SetReplicas
+        )
     }
 
     /// The reason why a batch cannot contain the call, if there is one.

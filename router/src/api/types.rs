@@ -19,7 +19,7 @@ use utoipa::openapi::{KnownFormat, RefOr, Schema, SchemaFormat};
 use wardlock_protocol::{
     self as machine,
     EndReason::{Broken, Converted, LeaseExpired, Released, SessionClosed, SessionExpired, Unfetched},
-    Health, InstanceSpec, Millis, TreeMode, limits,
+    Health, InstanceSpec, Millis, TreeMode, internal, limits,
 };
 use wardlock_wire::Heat;
 
@@ -172,6 +172,8 @@ scalars! {
     Wait(Millis) = duration(Millis(0), limits::LEASE_MAX);
     /// The time for which a lock stays closed if its holder loses it instead of releasing it, in seconds.
     LockDelay(Millis) = duration(Millis(0), limits::LEASE_MAX);
+    /// The minimum time since the start of the job's last run, in seconds.
+    AtLeast(Millis) = duration(limits::LEASE_MIN, limits::LEASE_MAX);
     /// The time that the call may take beyond its `wait`, in seconds; by default 5.
     Timeout(Millis) = duration(Millis(100), Millis(60_000));
     /// Maximum time to wait for a page of events, in seconds.
@@ -212,6 +214,8 @@ scalars! {
         ["granted", "ended", "enrolled", "proclaimed", "put", "deleted", "registered", "deregistered", "health"],
         |name| name,
     );
+    /// `timed-out`: the run was stopped at its time limit. `lost`: it has lost its lock.
+    RunOutcome(internal::RunOutcome) = one_of(internal::RunOutcome::ENDS, internal::RunOutcome::name);
     /// All but `critical` count as healthy.
     InstanceHealth(Health) = one_of(Health::ALL, Health::name);
     /// `waits`: by the number of requests that found the lock held. `waited`: by the time that requests waited.

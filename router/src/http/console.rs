@@ -123,7 +123,7 @@ impl Console {
         shutdown: impl Future<Output = ()>,
         config: ServerConfig,
     ) -> Result<(), ServeError> {
-        server::check(listener.local_addr()?, config.tls.as_ref())?;
+        server::check_for(gateway.api(), &listener, &config)?;
         let limit = gateway.api().size_for(config.connections);
         let handler = ConsoleHandler {
             console: self,

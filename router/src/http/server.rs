@@ -3,7 +3,7 @@
 //! # Promises
 //! 1. Beyond loopback it only serves TLS, to clients with a certificate. While the cluster has access control, a token
 //!    can take its place: without a valid one, a request is refused before its body is read. A connection ends when
-//!    its client's certificate expires, or its CA is removed.
+//!    its client's certificate expires, or its CA is removed. Only `wardlock dev --insecure` is exempt.
 //! 2. A new connection is closed if its first head, or its TLS handshake, takes longer than
 //!    [`ServerConfig::header_timeout`]. Each later head may take [`ServerConfig::idle_timeout`], the silence before it
 //!    included. The gateway limits the time for bodies.
@@ -52,7 +52,7 @@ use wardlock_wire::access::Proof;
 use self::{read_timer::ReadTimer, slots::Slots, stall::Measured};
 use crate::{
     LogThrottle,
-    api::{Backend, Caller, Code, Problem, capacity::Capacity},
+    api::{Api, Backend, Caller, Code, Problem, capacity::Capacity},
     connections::Connections,
     http::{
         Gateway, Sites, Visitor,
@@ -203,6 +203,18 @@ pub fn check(addr: SocketAddr, tls: Option<&MutualTls>) -> Result<(), ServeError
     }
 }
 
+/// Like [`check`], but a gateway that is open to all may listen anywhere.
+pub(crate) fn check_for<B: Backend>(
+    api: &Api<B>,
+    listener: &TcpListener,
+    config: &ServerConfig,
+) -> Result<(), ServeError> {
+    match api.open_certificate() {
+        Some(_) => Ok(()),
+        None => check(listener.local_addr()?, config.tls.as_ref()),
+    }
+}
+
 /// Marks a request whose connection is in the reserve.
 #[derive(Clone, Copy)]
 pub(crate) struct InReserve;
@@ -319,7 +331,7 @@ pub async fn serve<B: Backend>(
     shutdown: impl Future<Output = ()>,
     config: ServerConfig,
 ) -> Result<(), ServeError> {
-    check(listener.local_addr()?, config.tls.as_ref())?;
+    check_for(gateway.api(), &listener, &config)?;
     let limit = gateway.api().size_for(config.connections);
     listen(listener, GatewayHandler::new(gateway, &config), limit, shutdown, config).await;
     Ok(())

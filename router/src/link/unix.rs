@@ -8,7 +8,7 @@
 use std::{
     fs::{self, File, Permissions},
     io,
-    os::{fd::AsRawFd, unix::fs::PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -31,7 +31,7 @@ use wardlock_wire::{
 };
 
 use super::{Transport, pending::Pending};
-use crate::{Dialer, connections::Connections, open_files};
+use crate::{Dialer, connections::Connections, open_files, os};
 
 /// The two sides agree on no level, and may be of different releases. So they use the earlier forms where there are any.
 const LEVEL: Level = Level::BUDGET;
@@ -43,15 +43,24 @@ const LONGEST: Duration = Duration::from_secs(70);
 /// The pause after an error of the socket.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A path of the socket that fits the 108 bytes of a socket's address. It is valid while `dir` is open.
-fn short_path(dir: &File) -> PathBuf {
-    format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()).into()
+/// The path of the socket. On Linux it fits the 108 bytes of a socket's address, however long the directory's path is.
+struct Address {
+    path: PathBuf,
+    /// The path is valid while the directory is open.
+    _dir: File,
+}
+
+impl Address {
+    fn in_dir(path: &Path) -> io::Result<Address> {
+        let dir = File::open(path)?;
+        let short = os::system().path_of(&dir);
+        Ok(Address { path: short.as_deref().unwrap_or(path).join(SOCKET), _dir: dir })
+    }
 }
 
 /// Serves the console of the node `own` in `dir`, until the future is dropped. The caller has locked the directory.
 pub async fn serve(dir: &Path, own: NodeId, transport: &dyn Transport) -> io::Result<()> {
-    let dir = File::open(dir)?;
-    let path = short_path(&dir);
+    let Address { path, _dir } = Address::in_dir(dir)?;
     // The socket of the last process may be there.
     let _ = fs::remove_file(&path);
     let listener = UnixListener::bind(&path)?;
@@ -122,27 +131,27 @@ async fn write(stream: &mut UnixStream, message: &Message) -> io::Result<()> {
 
 /// The client's side of a console.
 pub struct Console {
-    dir: Arc<File>,
+    address: Arc<Address>,
     pending: Arc<Pending>,
 }
 
 impl Console {
     /// Opens the console in a node's data directory.
     pub async fn open(dir: &Path) -> io::Result<Console> {
-        let dir = Arc::new(File::open(dir)?);
-        connect(&dir).await?;
-        Ok(Console { dir, pending: Pending::new() })
+        let address = Arc::new(Address::in_dir(dir)?);
+        connect(&address).await?;
+        Ok(Console { address, pending: Pending::new() })
     }
 }
 
-async fn connect(dir: &File) -> io::Result<(UnixStream, NodeId)> {
-    let mut stream = UnixStream::connect(short_path(dir)).await?;
+async fn connect(address: &Address) -> io::Result<(UnixStream, NodeId)> {
+    let mut stream = UnixStream::connect(&address.path).await?;
     let node = NodeId(stream.read_u32().await?);
     Ok((stream, node))
 }
 
-async fn exchange(dir: &File, to: NodeId, body: Body) -> CallResult {
-    let (mut stream, _) = connect(dir).await.map_err(|error| CallError::NotSent(error.to_string()))?;
+async fn exchange(address: &Address, to: NodeId, body: Body) -> CallResult {
+    let (mut stream, _) = connect(address).await.map_err(|error| CallError::NotSent(error.to_string()))?;
     let answered = async {
         stream.write_u32(to.0).await?;
         let body = legacy::write_call(&body).unwrap_or(body);
@@ -163,8 +172,8 @@ impl Transport for Console {
             Ok(waiting) => waiting,
             Err(error) => return PendingReply::failed(error),
         };
-        let (dir, pending, id) = (Arc::clone(&self.dir), Arc::clone(&self.pending), waiting.id());
-        tokio::spawn(async move { pending.settle(id, exchange(&dir, to, body).await) });
+        let (address, pending, id) = (Arc::clone(&self.address), Arc::clone(&self.pending), waiting.id());
+        tokio::spawn(async move { pending.settle(id, exchange(&address, to, body).await) });
         PendingReply::sent(waiting)
     }
 }
@@ -173,7 +182,7 @@ impl Dialer for Console {
     fn set_peer(&self, _: NodeId, _: String) {}
 
     fn connect_seed<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>> {
-        let connected = connect(&self.dir);
+        let connected = connect(&self.address);
         connected
             .map(|done| {
                 done.map(|(_, node)| node).map_err(|error| wardlock_link::CallError::NotSent(error.to_string()))

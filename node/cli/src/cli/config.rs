@@ -16,7 +16,7 @@ use wardlock_machine::{
 };
 use wardlock_router::http::documents;
 
-use self::entry::{existing, guess, path, say, unchanged, version, versions};
+use self::entry::{existing, guess, path, say, unchanged, version, versions, warn_of_invalid_json};
 use super::{
     args,
     connect::Server,
@@ -232,6 +232,7 @@ async fn set(set: Set, server: &Server) -> Result<ExitCode, Failure> {
             None => guess(&value).to_owned(),
         },
     };
+    warn_of_invalid_json(&set.path, &content_type, &value);
     let config = set.expect.on(path(&client, &set.path));
     let done = config.put(content_type, &value).await.map_err(unchanged)?;
     say(&set.path, &done, server.output, &format!("{} bytes", value.len()))

@@ -17,6 +17,7 @@ use wardlock_machine::{
 use self::candidacy::Candidacy;
 use super::{
     args,
+    breaking::BreakArgs,
     connect::{Server, TIMEOUT},
     history, hold, refusals, remote, view,
 };
@@ -45,6 +46,7 @@ enum ElectCommand {
     Leader(Leader),
     Proclaim(Proclaim),
     Resign(Resign),
+    Break(Break),
     History(History),
 }
 
@@ -146,6 +148,23 @@ struct Resign {
     lock_id: LockId,
 }
 
+/// Forcibly take the leadership from a leader that hangs.
+///
+/// The next candidate is elected at once. The old leader is notified, but one that is paused or disconnected may still
+/// write. Have the resource check the fencing token.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  wardlock elect break scheduler --reason 'web1 hangs'")]
+struct Break {
+    /// Election name.
+    #[arg(value_parser = args::name)]
+    name: Name,
+
+    #[command(flatten)]
+    options: BreakArgs,
+}
+
 /// Show past leaders: when each was elected, for how long, and why its term ended.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -175,6 +194,7 @@ pub(super) async fn run(args: ElectArgs) -> Result<ExitCode, Failure> {
             let limit = limits::ENDS_PER_LOCK as u32;
             history::show(&server.connect().await?, Key::election(name), limit, server.output).await
         }
+        ElectCommand::Break(args) => args.options.run(server, Key::election(args.name)).await,
         ElectCommand::Resign(resign) => {
             let client = server.connect().await?;
             remote::release(&client, Key::election(resign.name), resign.lock_id, server.output).await

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Try it", &["dev"]),
     (
         "Use it from applications and scripts",
-        &["lock", "elect", "session", "config", "txn", "service", "watch", "webhook", "redis"],
+        &["lock", "elect", "job", "session", "config", "txn", "service", "watch", "webhook", "redis"],
     ),
     ("Deploy a cluster", &["init", "certs", "node", "router", "kubernetes"]),
     ("Operate a cluster", &["doctor", "console", "cluster", "backup", "access", "audit", "support-bundle"]),

@@ -74,6 +74,12 @@ pub(super) fn run(args: &InitArgs) -> Result<ExitCode, Failure> {
     text += &format!("clients use WARDLOCK_SERVER={}, and ca.pem, client.pem and client.key\n", urls.join(","));
     text += "keep ca.key secret: with it, anyone can join the cluster\n";
     output::print(&text)?;
+    if hosts.len() < 3 {
+        output::complain(
+            "wardlock: warning: with fewer than three hosts each shard has one replica (replicas = 1), so the failure \
+             of any host stops its shards, and the loss of its disk loses their data; use three hosts in production\n",
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -92,9 +98,9 @@ fn config(InitArgs { shards, hosts, .. }: &InitArgs) -> String {
         (1..).zip(hosts).map(|(node, host)| format!("{node} = \"{}\"\n", address(host, 7401))).collect();
     format!(
         r#"# The same on all hosts; wardlock.env has what differs. `wardlock node --help` lists all settings.
+# The certificates are in `certs`, beside this file.
 cluster = "production"
 data_dir = "/var/lib/wardlock"
-certs = "/etc/wardlock/certs"
 listen_quic = "{any}:7401"
 listen_http = "{any}:7400"
 shards = {shards}

@@ -17,6 +17,7 @@ use wardlock_router::http::documents;
 
 use super::{
     args,
+    breaking::BreakArgs,
     connect::{Server, TIMEOUT},
     refusals::{refused, subject},
     remote,
@@ -141,7 +142,7 @@ struct Ls {
 ///
 /// The holders are notified, but one that is paused or disconnected may still write. Have the resource check the
 /// fencing token, which is higher for the next holder. With --lock-id, only that grant is broken, so a client that has
-/// acquired the lock since keeps it.
+/// acquired the lock since keeps it. Without it, a lock delay ends too.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -152,13 +153,8 @@ struct Break {
     #[arg(value_parser = args::name)]
     name: Name,
 
-    /// Reason to record in the lock's history and in the log of the shard's leader.
-    #[arg(long, value_name = "TEXT")]
-    reason: String,
-
-    /// Break only this grant. `lock history -o json` shows the ids.
-    #[arg(long, value_name = "LOCK_ID")]
-    lock_id: Option<LockId>,
+    #[command(flatten)]
+    options: BreakArgs,
 }
 
 /// Runs the command.
@@ -183,7 +179,7 @@ pub(super) async fn run(args: LockArgs) -> Result<ExitCode, Failure> {
         LockCommand::Tree(tree) => tree::show(&server.connect().await?, tree, output).await,
         LockCommand::Convert(convert) => tree::convert(&server.connect().await?, convert, output).await,
         LockCommand::Modes(modes) => modes::run(modes, output),
-        LockCommand::Break(args) => break_lock(&server.connect().await?, args, output).await,
+        LockCommand::Break(args) => args.options.run(server, Key::lock(args.name)).await,
     }
 }
 
@@ -247,32 +243,4 @@ async fn deadlocks(client: &Client, output: Format) -> Result<ExitCode, Failure>
         table.lines()
     };
     output::show(output, || documents::deadlocks(&found, &waits), text)
-}
-
-async fn break_lock(client: &Client, args: Break, output: Format) -> Result<ExitCode, Failure> {
-    if args.reason.is_empty() || args.reason.len() > limits::LABEL_BYTES {
-        return Err(Failure::usage(format!("--reason must be 1 to {} bytes long", limits::LABEL_BYTES)));
-    }
-    let (key, reason) = (Key::lock(args.name), args.reason);
-    let subject = subject(&key);
-    let command = match args.lock_id {
-        Some(lock_id) => Command::BreakGrant { key, lock_id, reason },
-        None => Command::Break { key, reason },
-    };
-    let holders = |grants: &[Grant]| {
-        output::printable(&grants.iter().map(|grant| grant.holder.as_str()).collect::<Vec<_>>().join(", "))
-    };
-    match client.shards().write(command, TIMEOUT).await.map_err(Failure::error)? {
-        Outcome::Broken(grants) if grants.is_empty() => Err(Failure::error(format!("{subject} is not held"))),
-        Outcome::Broken(grants) => {
-            let broken = || grants.iter().map(documents::holder).collect::<Vec<Value>>();
-            let document = || json!({ "success": true, "broken": broken() });
-            output::show(output, document, || format!("taken from {}", holders(&grants)))
-        }
-        Outcome::Held(by) => Err(Failure::error(format!(
-            "that grant has ended, and {subject} is now held by {}; nothing was changed",
-            holders(&by.holders)
-        ))),
-        outcome => Err(refused(&subject, outcome)),
-    }
 }

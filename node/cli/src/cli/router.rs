@@ -214,8 +214,15 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let stopping = CancellationToken::new();
     let targets = Targets::new(args.webhook_target, []);
     let limit = ConnectionLimit::new(args.http_connections, Beside::default());
-    let router =
-        Router { listeners, limit, origins: args.http_origin, cluster: args.cluster, certs_hint: None, targets };
+    let router = Router {
+        listeners,
+        limit,
+        origins: args.http_origin,
+        cluster: args.cluster,
+        certs_hint: None,
+        open: None,
+        targets,
+    };
     let serving = router.serve(client, stopping.clone());
     tokio::pin!(serving);
     // A router has no files, so its log is where a bug report finds these.

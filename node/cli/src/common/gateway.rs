@@ -1,6 +1,11 @@
 //! Runs the HTTP gateway over a client, for `wardlock router`, `wardlock dev` and `wardlock console`.
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -14,6 +19,7 @@ use wardlock_router::{
     findings::Findings,
     front::Front,
     http::{Gateway, GatewayInfo, MutualTls, console::Console},
+    internal::{ClientCertificate, open_to_all},
     webhook::{Origin, Targets},
 };
 
@@ -22,9 +28,23 @@ use super::failure::{Failure, chain};
 /// The time that requests may take after a shutdown has begun.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Parses a listen address.
+pub(crate) fn address(text: &str) -> Result<SocketAddr, String> {
+    text.parse().map_err(|_| format!("{text:?} is not IP:PORT"))
+}
+
+/// The address by which this machine reaches a listener.
+pub(crate) fn dialable(mut address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        // `[::]` accepts IPv4 too, and not every host has `::1`.
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    address
+}
+
 /// Parses a listen address that must be loopback.
 pub(crate) fn loopback(text: &str) -> Result<SocketAddr, String> {
-    let address: SocketAddr = text.parse().map_err(|_| format!("{text:?} is not IP:PORT"))?;
+    let address = address(text)?;
     match address.ip().is_loopback() {
         true => Ok(address),
         false => Err(format!("{} is not a loopback address; use `wardlock router` for other addresses", address.ip())),
@@ -57,13 +77,15 @@ pub(crate) struct Router {
     pub(crate) origins: Vec<Origin>,
     pub(crate) cluster: String,
     pub(crate) certs_hint: Option<PathBuf>,
+    /// The certificate that every caller gets from `wardlock dev --insecure`.
+    pub(crate) open: Option<ClientCertificate>,
     pub(crate) targets: Targets,
 }
 
 impl Router {
     /// Serves until `stop`, then drains.
     pub(crate) async fn serve(self, client: Client, stop: CancellationToken) -> Result<(), Failure> {
-        let Router { listeners, limit, origins, cluster, certs_hint, targets } = self;
+        let Router { listeners, limit, origins, cluster, certs_hint, open, targets } = self;
         mark_as_gateway(&client);
         let known = client.clone();
         let ready = move || match known.raw().shard_map().shards().next() {
@@ -75,6 +97,9 @@ impl Router {
         let info = GatewayInfo { cluster, certs_hint, ready: Arc::new(ready), metrics };
         let _reports = AbortOnDropHandle::new(tokio::spawn(Findings::process().report(client.clone())));
         let gateway = Gateway::with_webhooks(client, info, targets);
+        if let Some(certificate) = open {
+            open_to_all(&gateway, certificate);
+        }
         let mut options = Options::new(limit);
         (options.origins, options.drain) = (origins, DRAIN_TIMEOUT);
         let mut fronts = Fronts::start(gateway, listeners, options, Findings::process()).map_err(Failure::error)?;
@@ -121,5 +146,5 @@ pub async fn run(
     let mut listeners = vec![listener(Front::Http(console), http, tls)?];
     listeners.extend(redis.map(|(socket, tls)| listener(Front::Redis, socket, tls)).transpose()?);
     listeners.extend(probes.map(|socket| listener(Front::Probes, socket, None)).transpose()?);
-    Router { listeners, limit, origins, cluster, certs_hint, targets }.serve(client, stop).await
+    Router { listeners, limit, origins, cluster, certs_hint, open: None, targets }.serve(client, stop).await
 }

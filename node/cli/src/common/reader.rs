@@ -61,8 +61,12 @@ async fn closed(output: impl AsFd + Send + 'static) {
 fn hangs_up(output: impl AsFd) -> bool {
     loop {
         // No event is requested: the system reports errors and hang-ups in any case.
-        match poll(&mut [PollFd::new(output.as_fd(), PollFlags::empty())], PollTimeout::NONE) {
-            Ok(_) => return true,
+        let mut files = [PollFd::new(output.as_fd(), PollFlags::empty())];
+        match poll(&mut files, PollTimeout::NONE) {
+            // macOS reports POLLNVAL for a device that it cannot poll.
+            Ok(_) => {
+                return files[0].revents().is_some_and(|got| got.intersects(PollFlags::POLLHUP | PollFlags::POLLERR));
+            }
             Err(Errno::EINTR) => {}
             Err(_) => return false,
         }

@@ -16,6 +16,7 @@ use std::{
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as Blockable};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
+use wardlock_router::os::system;
 
 use super::{failure::Failure, stderr};
 
@@ -47,7 +48,7 @@ impl Signals {
     /// # Errors
     /// If the system refuses a handler.
     pub fn to_clean_up() -> Result<Signals, Failure> {
-        let others = [Signal::HUP, Signal::QUIT].into_iter().filter(|kind| !contains(ignored(), *kind));
+        let others = [Signal::HUP, Signal::QUIT].into_iter().filter(|kind| !system().ignores(*kind));
         Signals::catch(STOP.into_iter().chain(others))
     }
 
@@ -57,8 +58,7 @@ impl Signals {
     /// # Errors
     /// If the system refuses a handler.
     pub fn to_forward() -> Result<Signals, Failure> {
-        let ignored = ignored();
-        let wanted = |kind: &Signal| !contains(ignored, *kind);
+        let wanted = |kind: &Signal| !system().ignores(*kind);
         let signals = Signals::catch(FORWARDED.into_iter().filter(wanted))?;
         // The handlers stay when the streams are dropped.
         drop(Signals::catch(SUSPENDING.into_iter().filter(wanted))?);
@@ -142,33 +142,4 @@ fn ttou() -> SigSet {
     let mut set = SigSet::empty();
     set.add(Blockable::SIGTTOU);
     set
-}
-
-/// The signals that this process ignores, one bit each. None if `/proc` cannot be read.
-fn ignored() -> u64 {
-    parse_ignored(&std::fs::read_to_string("/proc/self/status").unwrap_or_default())
-}
-
-fn parse_ignored(status: &str) -> u64 {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
-}
-
-fn contains(mask: u64, signal: Signal) -> bool {
-    u32::try_from(signal.as_raw() - 1).is_ok_and(|bit| mask.checked_shr(bit).unwrap_or(0) & 1 == 1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ignored_signals_are_read_from_proc() {
-        let mask = parse_ignored("Name:\tx\nSigBlk:\t0000000000000002\nSigIgn:\t0000000000001001\n");
-        assert!(contains(mask, Signal::HUP) && contains(mask, Signal::PIPE));
-        assert!(!contains(mask, Signal::INT) && !contains(mask, Signal::TERM));
-        assert_eq!(parse_ignored(""), 0);
-        // The standard library ignores PIPE in every program.
-        assert!(contains(ignored(), Signal::PIPE));
-    }
 }

@@ -137,7 +137,8 @@ fn the_gateway_flags_of_0_2_0_are_aliases() {
 #[test]
 fn the_same_thing_has_the_same_flag() {
     /// The flags of the commands with a gateway that are no settings of a node.
-    const OWN: [&str; 8] = ["nodes", "processes", "observe", "output", "read-only", "no-open", "server", "token-file"];
+    const OWN: [&str; 9] =
+        ["nodes", "processes", "insecure", "observe", "output", "read-only", "no-open", "server", "token-file"];
     let commands: BTreeMap<String, Command> = commands().into_iter().collect();
     let of_node = |flag: &str| commands["wardlock node"].get_arguments().find(|arg| arg.get_long() == Some(flag));
     let (mut by_variable, mut short_forms) = (BTreeMap::new(), BTreeMap::new());

@@ -353,17 +353,6 @@ fn however_a_holder_ends_nothing_that_it_started_meets_the_next_one() {
 }
 
 #[test]
-fn a_scheduled_job_is_skipped_after_it_has_run_even_if_it_failed() {
-    let _place = place();
-    let dir = tempfile::tempdir().unwrap();
-    let dev = Dev::start(&dir.path().join("data"), &["--shards", "4"]);
-    assert_eq!(run(&dev, &["run", "--at-least", "1h", "job", "--", "false"]).0, Some(1));
-    let (code, said) = run(&dev, &["run", "--at-least", "1h", "job", "--", "true"]);
-    assert!(code == Some(75) && said.contains("already run"), "{said}");
-    assert_eq!(run(&dev, &["run", "job", "--", "true"]).0, Some(0));
-}
-
-#[test]
 fn a_waiter_that_loses_its_place_queues_again() {
     let _place = place();
     let dev = Dev::anywhere(&[]);

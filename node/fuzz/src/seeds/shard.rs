@@ -14,6 +14,7 @@ pub(super) fn all_commands() -> Vec<Command> {
         metadata: Metadata::from([("host".to_owned(), "h".to_owned())]),
     };
     let election = machine::key(5);
+    let job = job_key(&key.name).expect("the name is short");
     let leads = LockId::new(session, Token(1), &election);
     let request = RequestId::Native { seq: 3, low: 2 };
     let acquire = |n: u8| Acquire {
@@ -36,6 +37,14 @@ pub(super) fn all_commands() -> Vec<Command> {
         Command::Attach { session, shard: ShardId(3) },
         Command::AdmitAtHome { session, shard: ShardId(3) },
         Command::Detached { session, shard: ShardId(3) },
+        Command::StartRun(StartRun { key: job.clone(), lock_id, at_least: Millis(1_000) }),
+        Command::FinishRun(FinishRun {
+            key: job,
+            lock_id,
+            outcome: RunOutcome::Failed,
+            detail: "exit status 3".into(),
+        }),
+        Command::MarkAbandoned { session },
         Command::AdmitSession { session: machine::session(8), holder: holder.clone() },
         Command::OpenOwnedSession { session: machine::session(7), holder: holder.clone(), owner: key.name.clone() },
         Command::AdmitOwnedSession { session: machine::session(7), holder: holder.clone(), owner: key.name.clone() },
@@ -151,6 +160,8 @@ pub(super) fn all_queries() -> Vec<Query> {
         Query::Tree { key: machine::key(machine::TREE) },
         Query::Waits { after: Some(machine::key(0)) },
         Query::Trail { key: machine::key(0), limit: 9 },
+        Query::Jobs { prefix: "k".into(), after: Some("k0".into()), limit: 9 },
+        Query::JobsToSave { after: None },
         Query::Fence { checks: vec![(machine::key(0), Token(1)), (machine::key(1), Token(9))] },
     ]
 }

@@ -57,7 +57,10 @@ impl Machine {
                 Outcome::Cancelled.into()
             }
             Some((at, place)) => self.replace_waiter(at, place, acquire, attachment_at, cx),
-            None => self.acquire_new(at, acquire, attachment_at, cx),
+            None => match self.job_started_by(&acquire) {
+                Some(job) => self.acquire_for_run(job, at, acquire, attachment_at, cx),
+                None => self.acquire_new(at, acquire, attachment_at, cx),
+            },
         }
     }
 
@@ -170,7 +173,7 @@ impl Machine {
     }
 
     /// Handles a request of a session that neither holds the lock nor waits for it.
-    fn acquire_new(
+    pub(super) fn acquire_new(
         &mut self,
         at: Option<LockHandle>,
         acquire: Acquire,

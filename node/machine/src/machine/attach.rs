@@ -87,8 +87,8 @@ impl Machine {
         Outcome::Done
     }
 
-    /// Drops everything that the session has here, one page at a time: waits, grants, instances, and last the
-    /// attachment. From the first page on, its requests get nothing new.
+    /// Drops everything that the session has here, one page at a time: waits, grants, instances, runs, and last
+    /// the attachment. From the first page on, its requests get nothing new.
     pub(crate) fn drop_session(&mut self, session: SessionId, reason: EndReason, cx: &mut ApplyContext<'_>) -> Outcome {
         self.manager.pending.remove(&session);
         let Some(attachment_at) = self.manager.attached.find(&session) else { return Outcome::Dropped { more: false } };
@@ -125,7 +125,7 @@ impl Machine {
             self.manager.attached[attachment_at].remove_instance(service, id);
             self.remove_instance_of(&Key::service(service.clone()), id, session, reason, cx);
         }
-        if all >= limits::PAGE {
+        if all >= limits::PAGE || self.jobs.lose_runs(session, reason, cx.wall) {
             return Outcome::Dropped { more: true };
         }
         // A grant on which a transaction relies ends after the transaction. The sender must wait and repeat the

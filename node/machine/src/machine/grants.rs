@@ -171,17 +171,23 @@ impl Machine {
         self.store_outcome(attachment, request, stored, &key)
     }
 
-    /// Ends all grants and reservations of a lock, and its lock-delay, because the operator has decided that it is
-    /// free. The outcome lists a page of the grants.
+    /// Ends all grants and reservations of a lock, its lock-delay and the record of its job, because the operator has
+    /// decided that it is free. The outcome lists a page of the grants.
     pub(crate) fn break_open(&mut self, key: Key, reason: String, cx: &mut ApplyContext<'_>) -> Outcome {
         if !fields::label(&reason) {
             return Outcome::Limit(Limit::Field);
         }
-        let Some(at) = self.locks.find(&key) else { return Outcome::Broken(Vec::new()) };
-        let broken = self.with_lock(at, |manager, entry| {
+        let had_record = job_name(&key).is_some_and(|job| self.jobs.forget(&job));
+        let had_delay = self.locks.get(&key).is_some_and(|lock| lock.closed.is_some());
+        let broken = self.locks.find(&key).map_or_else(Vec::new, |at| self.break_all(at, &reason, cx));
+        if broken.is_empty() && (had_record || had_delay) { Outcome::Cleared } else { Outcome::Broken(broken) }
+    }
+
+    fn break_all(&mut self, at: LockHandle, reason: &str, cx: &mut ApplyContext<'_>) -> Vec<Grant> {
+        self.with_lock(at, |manager, entry| {
             let grants = manager.show_all(entry.lock.holders().take(limits::PAGE), &mut AnswerBudget::default());
             while let Some(token) = entry.lock.last_token() {
-                manager.break_grant(entry, token, &reason, cx);
+                manager.break_grant(entry, token, reason, cx);
             }
             let reserved: Vec<QueueOrder> = entry.lock.reservations().map(|first| first.place).collect();
             for place in reserved {
@@ -193,8 +199,7 @@ impl Machine {
             manager.end_lock_delay(entry);
             manager.grant_next(entry, cx);
             grants
-        });
-        Outcome::Broken(broken)
+        })
     }
 
     /// Ends one grant, if it still exists. The next waiter gets the lock in the same apply.

@@ -13,11 +13,11 @@ const TRAIL_OVERHEAD: usize = 3;
 
 /// The estimated memory of the whole state, in bytes. It takes O(1).
 pub fn memory_bytes(machine: &Machine) -> usize {
-    let Machine { manager, home, configs, services, hooks, txns, .. } = machine;
+    let Machine { manager, home, configs, services, hooks, txns, jobs, .. } = machine;
     let locks = manager.heap_bytes + manager.trees.heap_bytes + 2 * manager.sets.bytes();
     let outcomes = manager.deadlines.answer_count() * heap::KEYED_OUTCOME;
     let values = heap::allocation(configs.bytes().0) + configs.live() * heap::CONFIG_PATH;
-    let others = home.heap_bytes() + services.heap_bytes + hooks.heap_bytes() + 2 * txns.bytes;
+    let others = home.heap_bytes() + services.heap_bytes + hooks.heap_bytes() + jobs.heap_bytes + 2 * txns.bytes;
     locks + outcomes + values + others + history_bytes(machine).iter().sum::<usize>()
 }
 
@@ -63,6 +63,7 @@ pub fn added_memory(command: &Command) -> usize {
         Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => lock(&ask.key, ask.mode, &ask.metadata),
         Command::Reserve(ask) => ask.members.iter().map(|member| lock(&member.key, member.mode, &ask.metadata)).sum(),
         Command::OpenSession { holder, .. } => heap::session(holder),
+        Command::StartRun(ask) => heap::JOB + heap::name(&ask.key.name),
         Command::Register(ask) => heap::instance(&ask.key.name, &ask.instance, &ask.spec),
         other => heap::CONFIG_PATH + heap::allocation(other.size()),
     }
@@ -114,7 +115,7 @@ pub fn name_prefix(name: &Name) -> &str {
 /// Estimated bytes by client id, and by the kind and the prefix of names.
 #[derive(Debug, Default)]
 pub struct MemoryUsers {
-    /// Values and webhooks belong to no client.
+    /// Values, webhooks and jobs belong to no client.
     pub clients: BTreeMap<String, usize>,
     /// Sessions have no name.
     pub prefixes: BTreeMap<(Kind, String), usize>,
@@ -123,7 +124,7 @@ pub struct MemoryUsers {
 impl MemoryUsers {
     /// Adds a shard, from a sample of about a page of each kind of entry.
     pub fn add(&mut self, machine: &Machine) {
-        let Machine { locks, manager, home, configs, services, hooks, .. } = machine;
+        let Machine { locks, manager, home, configs, services, hooks, jobs, .. } = machine;
         let client = |session| client_id(machine, session);
         for (place, scale) in sample(0..manager.grants.places(), manager.grants.places()) {
             let Some((token, at)) = manager.grants.at_places(place).next().flatten() else { continue };
@@ -152,6 +153,9 @@ impl MemoryUsers {
         for ((service, (id, instance)), scale) in sample(instances, services.tally().total() as usize) {
             let bytes = heap::instance(service, id, &instance.spec);
             self.count(client(instance.session), Some((Kind::Service, service)), scale * bytes);
+        }
+        for (job, scale) in sample(jobs.range(Unbounded), jobs.len()) {
+            self.count(None, Some((Kind::Lock, &job.name)), scale * jobs.heap_bytes / jobs.len());
         }
         for (name, _) in hooks.revised() {
             self.count(None, Some((Kind::Hook, name)), hooks.heap_bytes() / hooks.len());

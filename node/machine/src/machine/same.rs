@@ -10,6 +10,7 @@ use wardlock_protocol::*;
 use crate::{
     config::{txns::Txns, values::Configs},
     hooks::Hooks,
+    jobs::Jobs,
     locks::{
         awaited::Awaited,
         deadlines::Deadlines,
@@ -41,6 +42,7 @@ struct Indexes<'a> {
     /// The members of sets in all queues, each with its role.
     sets: BTreeSet<(SessionId, &'a Key, SetRole)>,
     txns: &'a Txns,
+    jobs: &'a Jobs,
     trails: (usize, usize),
     heap_bytes: usize,
 }
@@ -78,6 +80,7 @@ impl Machine {
             hooks: &self.hooks,
             sets: sets.collect(),
             txns: &self.txns,
+            jobs: &self.jobs,
             trails: self.manager.trails.size(),
             heap_bytes: self.manager.heap_bytes,
         }

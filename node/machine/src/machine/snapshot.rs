@@ -20,6 +20,7 @@ use crate::{
     counters::Counters,
     events::Events,
     hooks::Hooks,
+    jobs::Jobs,
     locks::{
         attached_session::AttachedSession,
         grant::{LockRequest, Short},
@@ -35,8 +36,10 @@ use crate::{
     sessions::home::HomeSessions,
 };
 
+/// The version of a state with [`Jobs`], which follow the [`Owners`].
+const VERSION: u16 = 8;
 /// The version of a state with [`Owners`], which follow the [`Times`].
-const VERSION: u16 = 7;
+const OWNED: u16 = 7;
 /// The version of a state without owners. Only a cluster whose nodes all read owners makes any.
 const OWNERLESS: u16 = 6;
 /// The oldest version that is read. It has no [`Times`].
@@ -98,8 +101,8 @@ impl Machine {
     }
 
     /// Appends a snapshot in the form that the first release reads. A machine that is restored from it has the lengths
-    /// of grants by wall clocks, no reasons of breaks, and later ends of silent sessions. Owners prove that no
-    /// such release is in the cluster, so a state with owners gets the newest form.
+    /// of grants by wall clocks, no reasons of breaks, and later ends of silent sessions. Owners and jobs prove that
+    /// no such release is in the cluster, so a state with them gets a later form.
     pub fn oldest_snapshot_into(&self, mut buffer: Vec<u8>) -> Vec<u8> {
         self.to_frozen().encode_oldest(&mut |piece: &[u8]| buffer.extend_from_slice(piece));
         buffer
@@ -124,7 +127,8 @@ impl Machine {
         }
         let restored: Restored = steps.decode()?;
         let times = (version > OLDEST).then(|| steps.decode::<Times<String>>()).transpose()?;
-        let owners = if version == VERSION { steps.decode()? } else { Owners::default() };
+        let owners = if version >= OWNED { steps.decode()? } else { Owners::default() };
+        let mut jobs = if version == VERSION { steps.decode()? } else { Jobs::default() };
         if steps.left > 0 {
             return Err(RestoreError::Trailing(steps.left));
         }
@@ -152,7 +156,11 @@ impl Machine {
         ensure(hooks.restore(manager.counters.now), "the webhooks")?;
         manager.trails = trails.restore(ended, &manager.counters).map_err(RestoreError::Broken)?;
         ensure(total >= manager.grants.len() as u64, "fewer grants were given than are held")?;
-        let mut machine = Machine { locks, manager, home, configs, services, hooks, txns };
+        let is_attached = |session| manager.attached.find(&session).is_some();
+        ensure(version < VERSION || jobs.restore(manager.counters.now, is_attached), "the jobs")?;
+        let mut machine = Machine { locks, manager, home, configs, services, hooks, txns, jobs };
+        let is_open = |session: &SessionId| machine.session_ttl(*session).is_some();
+        ensure(machine.jobs.abandoned.iter().all(is_open), "the abandoned sessions")?;
         ensure(machine.restore_txns(), "the transactions")?;
         ensure(machine.restore_owners(owners).is_some(), "invariant 18: the owners")?;
         Ok(machine)

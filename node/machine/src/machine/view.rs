@@ -136,6 +136,8 @@ impl Machine {
             Query::TxnEnded { id, .. } => Answer::TxnEnded(self.under_way(*id).is_none()),
             Query::Sample { key, count, seed } => Answer::Sample(self.sample(key, *count, *seed)),
             Query::Trail { key, limit } => self.trail(key, viewer, page(*limit)),
+            Query::Jobs { prefix, after, limit } => self.job_page(prefix, after.as_deref(), viewer, page(*limit)),
+            Query::JobsToSave { after } => self.job_page("", after.as_deref(), &SeesAll, JOB_PAGE),
         }
     }
 

@@ -193,6 +193,9 @@ fn commands() -> Vec<Command> {
         Command::RecordKey { request, key: key() },
         Command::TrimHistory { keep: u64::MAX },
         Command::AdmitAtHome { session, shard: ShardId(u32::MAX) },
+        Command::StartRun(StartRun { key: key(), lock_id: lock_id(), at_least: hour }),
+        Command::FinishRun(FinishRun { key: key(), lock_id: lock_id(), outcome: RunOutcome::Failed, detail: text() }),
+        Command::MarkAbandoned { session },
     ]
 }
 
@@ -227,6 +230,8 @@ fn queries() -> Vec<Query> {
         Query::Tree { key: key() },
         Query::TxnEnded { key: key(), id: TxnId(u128::MAX) },
         Query::Trail { key: key(), limit },
+        Query::Jobs { prefix: text(), after: after(), limit },
+        Query::JobsToSave { after: after() },
     ]
 }
 

@@ -10,6 +10,7 @@ mod damage;
 mod events;
 mod facts;
 mod hooks;
+mod jobs;
 mod memory;
 mod order;
 mod owners;

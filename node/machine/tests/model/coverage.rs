@@ -328,9 +328,7 @@ impl Coverage {
             (Command::Release { .. }, Outcome::Released) if granted > 0 => self.count("release → handed over"),
             (Command::Release { .. }, Outcome::Released) if granted > 1 => self.count("release → handed over to many"),
             (Command::Break { .. }, Outcome::Broken(grants)) if grants.len() > 1 => self.count("broken, many"),
-            (Command::Break { .. }, Outcome::Broken(grants)) if grants.is_empty() && self.closed => {
-                self.count("broken, in its delay");
-            }
+            (Command::Break { .. }, Outcome::Cleared) => self.count("broken, in its delay"),
             (Command::Renew { .. }, Outcome::Renewed(_)) if self.overdue > 0 => {
                 self.count("renewed while others are overdue")
             }

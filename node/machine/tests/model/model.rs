@@ -211,6 +211,9 @@ impl Model {
             | Command::CheckTxnStatus(_)
             | Command::FinishTxn(_)
             | Command::AckTxn(_) => panic!("the test `txns` has the model of transactions"),
+            Command::StartRun(_) | Command::FinishRun(_) | Command::MarkAbandoned { .. } => {
+                unreachable!("`machine::jobs` has the model of jobs")
+            }
         }
     }
 

@@ -117,6 +117,8 @@ impl Model {
             | Query::Waits { .. }
             | Query::Tree { .. }
             | Query::Trail { .. }
+            | Query::Jobs { .. }
+            | Query::JobsToSave { .. }
             | Query::TxnEnded { .. } => {
                 panic!("these are compared by themselves")
             }

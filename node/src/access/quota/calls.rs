@@ -25,10 +25,14 @@ pub(super) fn counts(op: &Op, covers: impl Fn(Option<&str>) -> bool, owns: impl 
         Op::Watch { .. } | Op::Recall(_) | Op::KeepAlive { .. } | Op::ReadIndex | Op::Backup(_) => return false,
     };
     match (query, query.target()) {
-        (Query::TxnEnded { .. } | Query::Waits { after: Some(_) }, _) => false,
-        (Query::List { prefix, .. } | Query::Configs { prefix, .. } | Query::Services { prefix, .. }, _) => {
-            of_all(Some(prefix))
-        }
+        (Query::TxnEnded { .. } | Query::Waits { after: Some(_) } | Query::JobsToSave { .. }, _) => false,
+        (
+            Query::List { prefix, .. }
+            | Query::Configs { prefix, .. }
+            | Query::Services { prefix, .. }
+            | Query::Jobs { prefix, .. },
+            _,
+        ) => of_all(Some(prefix)),
         (Query::Events { patterns, .. }, _) => {
             let first = patterns.iter().map(|pattern| pattern.name.as_str()).find(|name| covers(Some(name)));
             of_all(first)

@@ -49,7 +49,7 @@ fn wrong_values_name_their_field() {
         ("listen_quic", |f| f.listen_quic = Some(SocketAddr::from(([0, 0, 0, 0], 0)))),
         ("advertise_quic", |f| f.advertise_quic = Some("b:7401".to_owned())),
         ("advertise_http", |f| f.advertise_http = Some("a:7400".to_owned())),
-        ("advertise_http", |f| f.listen_http = Some(SocketAddr::from(([0, 0, 0, 0], 7400)))),
+        ("advertise_http", |f| f.listen_http = Some(SocketAddr::from(([0, 0, 0, 0], 0)))),
         ("http_origins", |f| f.http_origins = Some(vec!["http://a/path".to_owned()])),
         ("listen_probes", |f| {
             f.listen_http = Some(SocketAddr::from(([127, 0, 0, 1], 7400)));

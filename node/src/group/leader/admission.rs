@@ -5,9 +5,10 @@ use std::{collections::BTreeSet, time::Duration};
 use wardlock_link::Replier;
 use wardlock_machine::{
     Attachment, Limit, Machine, Millis, Register, Reserve, SessionId, Viewer, WallMs,
-    internal::{Acquire, Answer, Command, Outcome, Query},
+    internal::{Acquire, Answer, Command, Outcome, Query, StartRun},
     limits,
 };
+use wardlock_placement::Level;
 use wardlock_wire::{
     LeaderAnswer, LeaderQuery, ShardLoad, Tight,
     internal::{Op, Refusal, Response},
@@ -102,6 +103,9 @@ impl Leader {
                 | command @ Command::Register(Register { session, .. })
                 | command @ Command::Reserve(Reserve { session, .. }),
             ) => self.queue_when_attached(machine, session, command, reply, until),
+            Op::Write(command @ Command::StartRun(StartRun { lock_id, .. })) => {
+                self.queue_when_attached(machine, lock_id.session, command, reply, until);
+            }
             Op::Write(command @ Command::Convert(_)) => self.queue_for_client(command, reply),
             Op::Write(command @ Command::DropSession { session, .. }) => {
                 self.unattached.dropped(session);
@@ -207,6 +211,12 @@ impl Leader {
 
     /// Queues a client's command. If it may wait for a lock, its way back goes among the waiters.
     pub(super) fn queue_for_client(&mut self, command: Command, reply: Replier) {
+        if let Command::Acquire(acquire) = &command
+            && self.level >= Level::EXTENSIBLE
+            && acquire.started_job().is_some()
+        {
+            self.shard_calls.report_abandoned(acquire.session);
+        }
         let (session, request, key, wait) = match &command {
             Command::Acquire(acquire) => (acquire.session, acquire.request, &acquire.key, acquire.wait),
             Command::Reserve(reserve) if !reserve.members.is_empty() => {

@@ -1,5 +1,6 @@
 //! Results of a leader's calls to other shards: sessions get attached and dropped, transactions end.
 
+use wardlock_client::Client;
 use wardlock_link::Replier;
 use wardlock_machine::{
     AckTxn, ClientInfo, DecisionNotice, Machine, SessionId,
@@ -81,6 +82,11 @@ impl Leader {
     pub(super) fn admitted(&mut self, session: SessionId) {
         let waiting = self.unattached.take_remaining(session);
         assert!(waiting.is_empty(), "invariant 3: the requests of session {session} follow its admission");
+    }
+
+    /// Sends the reports of abandoned sessions to their homes.
+    pub(in crate::group) fn send_reports(&mut self, client: &Client) {
+        self.shard_calls.send_reports(client);
     }
 
     /// Runs a failed call again, after its pause.

@@ -1,11 +1,14 @@
 //! The rights that the etcd front's commands and the newer calls need.
 
+use std::time::Duration;
+
 use wardlock_client::{
-    AdminError,
+    AdminError, Client, LockError,
     internal::{busiest_clients, delays, finalize},
 };
 use wardlock_machine::internal::*;
 use wardlock_placement::{GroupId, NodeId};
+use wardlock_wire::internal::Op;
 
 use super::{Error, Guarded, TEAMS, hold};
 use crate::support::{TIMEOUT, key, lock_request, open_session, paused};
@@ -53,5 +56,33 @@ fn keys_trims_and_operators_calls_need_their_rights() {
         busiest_clients(&guarded.admin, 1, TIMEOUT).await.unwrap();
         finalize(&guarded.admin, TIMEOUT).await.unwrap();
         delays(&guarded.admin, NodeId(1), TIMEOUT).await.unwrap();
+    });
+}
+
+#[test]
+fn a_job_has_the_rights_of_its_two_locks() {
+    paused(async {
+        let only_the_lock = "[role.c]\nmembers = [\"c\"]\nrules = [\"write lock a/job\"]\n";
+        let guarded = Guarded::on(&format!("{TEAMS}{only_the_lock}")).await;
+        let (a, b, c) = (guarded.client("a").await, guarded.client("b").await, guarded.client("c").await);
+        let once = async |client: &Client| client.once("a/job", Duration::from_secs(600), async |_| ()).await;
+        let is_denied = |error| matches!(error, LockError::Call(Error::Denied(_)));
+        assert!(once(&c).await.is_err_and(is_denied));
+        assert_eq!(once(&a).await, Ok(Some(())));
+
+        let query = Query::Jobs { prefix: String::new(), after: None, limit: 9 };
+        for (client, seen) in [(&a, 1), (&b, 0)] {
+            let listed = client.shards().read(query.clone(), TIMEOUT).await.unwrap();
+            assert!(matches!(&listed, Answer::Jobs(jobs) if jobs.len() == seen), "{listed:?}");
+        }
+        let saved = b.shards().call(GroupId(1), Op::Read(Query::JobsToSave { after: None }), TIMEOUT).await;
+        assert!(matches!(saved, Err(Error::Denied(_))), "{saved:?}");
+        let session = open_session(&a, 600_000).await;
+        let marked = a.shards().write(Command::MarkAbandoned { session }, TIMEOUT).await;
+        assert!(matches!(marked, Err(Error::NotAllowed(_))), "{marked:?}");
+
+        assert!(a.reset_job("a/job").await.is_err_and(is_denied));
+        guarded.admin.reset_job("a/job").await.unwrap();
+        assert_eq!(once(&a).await, Ok(Some(())));
     });
 }

@@ -161,13 +161,19 @@ impl Client {
     /// candidate of [`Client::election`]. The default is the host name and the process id.
     pub fn with_client_id(&self, client_id: impl Into<String>) -> Client {
         let client_id = Some(Arc::from(client_id.into()));
-        self.derive(Arc::clone(self.router()), SessionDefaults { client_id, ttl: self.inner.defaults.ttl })
+        self.derive(Arc::clone(self.router()), SessionDefaults { client_id, ..self.inner.defaults.clone() })
     }
 
     /// Returns a client whose sessions have this [TTL](crate::SessionBuilder::ttl), unless they set their own. The locks
     /// of a dead process are free after this time. The default is 10 s.
     pub fn with_session_ttl(&self, ttl: Duration) -> Client {
         self.derive(Arc::clone(self.router()), SessionDefaults { ttl, ..self.inner.defaults.clone() })
+    }
+
+    /// Returns a client whose sessions keep their locks for this long after a [close](Client::close), if guarded work
+    /// still runs. They then release them, with a warning in the log. The default is 10 s.
+    pub fn with_stop_timeout(&self, stop_timeout: Duration) -> Client {
+        self.derive(Arc::clone(self.router()), SessionDefaults { stop_timeout, ..self.inner.defaults.clone() })
     }
 
     pub(crate) fn with_credentials(&self, credentials: Credentials) -> Client {

@@ -28,8 +28,8 @@ pub(crate) struct Closing {
 
 impl Client {
     /// Marks all guards and sessions of this client as lost, and then ends the sessions, which frees their locks.
-    /// In between it waits up to 10 s until the work of [`Lock::run`](crate::Lock::run),
-    /// [`Election::lead`](crate::Election::lead) and [`Client::once`] is dropped.
+    /// In between it waits until the work of [`Lock::run`](crate::Lock::run), [`Election::lead`](crate::Election::lead)
+    /// and [`Client::job`] is dropped, up to the [stop timeout](Client::with_stop_timeout).
     ///
     /// Waiting acquires, watches, caches and all later calls fail with [`Error::Closed`]. Any other call in flight can
     /// still get its answer, but is not retried. This applies to every client that shares these connections: the clones,

@@ -60,6 +60,7 @@ pub mod deadlock;
 mod election;
 mod error;
 mod guard;
+mod job;
 mod lock;
 mod lock_set;
 mod pool;
@@ -97,6 +98,7 @@ pub use self::{
     election::{Candidate, Election, Leader, LeaderWatch, Leadership},
     error::Error,
     guard::Guard,
+    job::Job,
     lock::{Lock, LockError},
     lock_set::{Guards, LockSet, SetError},
     raw::Raw,
@@ -124,12 +126,12 @@ pub mod internal {
             source::{ElectionSource, EventSource},
         },
         error::text::{blocked_text, limit_text},
+        job::{Run, Start, lacks_jobs, record_run, start_by_lock_delay, start_run},
         routing::{measure::mark_as_gateway, retry_budget::failing_fast, witness::set_witnesses},
         session::home::{session_for, session_id_for},
         shards::Shards,
         watch::backlog::set_watch_memory,
         watch::pattern_index::PatternIndex,
-        work::record_run,
     };
 }
 

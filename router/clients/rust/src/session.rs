@@ -18,6 +18,7 @@ use std::{
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use wardlock_link::log_queue;
 use wardlock_protocol::{
     ClientInfo, Limit, Metadata, Millis, Name, SERIAL, SessionId,
     internal::{Command, Outcome},
@@ -35,7 +36,7 @@ use crate::{Client, Error, clock::BootTime, error::text::limit_text, routing::re
 const TTL: Duration = Duration::from_secs(10);
 /// The timeout of opening and of closing a session.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The time for which a closed session keeps its locks for work that has not been dropped.
+/// The default time for which a closed session keeps its locks for work that has not been dropped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of the sessions that a client opens by itself.
@@ -43,11 +44,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct SessionDefaults {
     pub(crate) client_id: Option<Arc<str>>,
     pub(crate) ttl: Duration,
+    pub(crate) stop_timeout: Duration,
 }
 
 impl Default for SessionDefaults {
     fn default() -> SessionDefaults {
-        SessionDefaults { client_id: None, ttl: TTL }
+        SessionDefaults { client_id: None, ttl: TTL, stop_timeout: STOP_TIMEOUT }
     }
 }
 
@@ -283,10 +285,16 @@ impl Session {
                 tokio::time::sleep(self.ttl() / 8).await;
             }
         };
+        let limit = self.client().inner.defaults.stop_timeout;
         tokio::select! {
             biased;
-            _ = tokio::time::timeout(STOP_TIMEOUT, self.inner.work.closed()) => {}
+            _ = tokio::time::timeout(limit, self.inner.work.closed()) => {}
             () = keeping_alive => {}
+        }
+        if !self.inner.work.is_closed() {
+            log_queue::emit(move || {
+                tracing::warn!("guarded work still runs {limit:?} after the close; its locks are released anyway");
+            });
         }
         self.end_now().await
     }

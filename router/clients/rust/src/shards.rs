@@ -86,6 +86,7 @@ impl<'a> Shards<'a> {
             | Query::List { .. }
             | Query::Configs { .. }
             | Query::Services { .. }
+            | Query::Jobs { .. }
             | Query::Hooks { .. } => Either::Right(self.read_page(query, timeout)),
             Query::Fence { ref checks } if checks.is_empty() => {
                 Either::Right(ready(Ok(Answer::Fence(Vec::new()))).boxed())

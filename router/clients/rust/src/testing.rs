@@ -30,14 +30,20 @@ const POLL: Duration = Duration::from_millis(10);
 /// ```
 #[derive(Debug)]
 pub struct DevCluster {
-    process: Child,
+    /// `None` for a cluster that was running already.
+    process: Option<Child>,
     url: String,
 }
 
 impl DevCluster {
     /// Runs the program that `WARDLOCK_BINARY` names, or else `wardlock` from `PATH`. Blocks until the cluster is ready,
     /// which takes about a second.
+    ///
+    /// If `WARDLOCK_TEST_SERVER` has the URL of a running `wardlock dev`, this uses that cluster, and leaves it running.
     pub fn start() -> io::Result<DevCluster> {
+        if let Some(url) = env::var("WARDLOCK_TEST_SERVER").ok().filter(|url| !url.is_empty()) {
+            return Ok(DevCluster { process: None, url });
+        }
         DevCluster::start_with(env::var_os("WARDLOCK_BINARY").unwrap_or_else(|| "wardlock".into()))
     }
 
@@ -60,7 +66,7 @@ impl DevCluster {
         });
         let line = lines.recv_timeout(TIMEOUT).unwrap_or_default();
         let url = line.strip_prefix("Wardlock is ready at ").unwrap_or_default();
-        let cluster = DevCluster { process, url: url.to_owned() };
+        let cluster = DevCluster { process: Some(process), url: url.to_owned() };
         if url.is_empty() {
             return Err(io::Error::other(format!("`{} dev` did not start, and printed {line:?}", binary.display())));
         }
@@ -80,14 +86,15 @@ impl DevCluster {
 
 impl Drop for DevCluster {
     fn drop(&mut self) {
-        drop(self.process.stdin.take());
+        let Some(process) = &mut self.process else { return };
+        drop(process.stdin.take());
         for _ in 0..TIMEOUT.as_millis() / POLL.as_millis() {
-            if !matches!(self.process.try_wait(), Ok(None)) {
+            if !matches!(process.try_wait(), Ok(None)) {
                 return;
             }
             thread::sleep(POLL);
         }
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        let _ = process.kill();
+        let _ = process.wait();
     }
 }

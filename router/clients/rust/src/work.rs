@@ -2,29 +2,24 @@
 
 use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
-use wardlock_link::random;
-use wardlock_protocol::{
-    ClientInfo, Key, Metadata, Millis, Name,
-    internal::{Acquire, Command, Outcome},
-};
+use tokio::time::Instant;
+use wardlock_link::{log_queue, random};
 
-use crate::{
-    Client, Election, Error, Guard, Leadership, Lock, LockError, SessionState,
-    guard::TIMEOUT,
-    lock::{Owner, to_millis},
-};
+use crate::{Election, Error, Guard, Leadership, Lock, LockError, SessionState, lock::Owner};
 
 /// The wait of one campaign of [`Election::lead`]: the longest that the cluster takes.
 const MAX_WAIT: Duration = Duration::from_secs(30 * 86_400);
-const MIN_LEASE: Millis = Millis(100);
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// Minimum time between two warnings that a candidate cannot campaign.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Lock<'_> {
     /// Acquires the lock, runs `work`, and releases the lock.
     ///
     /// If the lock is lost or the client is closed, `work` is dropped at its current `await`, and this fails with
     /// [`LockError::SessionLost`] or [`LockError::Expired`]. Tasks and threads that `work` has spawned are not stopped.
+    /// A [lease](Lock::lease) limits the run time in the same way.
     ///
     /// ```no_run
     /// # async fn example(client: wardlock_client::Client) -> Result<(), wardlock_client::LockError> {
@@ -43,6 +38,7 @@ impl Election<'_> {
     /// It fails when the client is closed, when an explicit session is lost, or when no retry can cure a refusal.
     pub async fn lead<T>(self, work: impl AsyncFnOnce(&Leadership) -> T + Clone) -> Result<T, LockError> {
         let (mut has_led, mut backoff) = (false, MIN_BACKOFF);
+        let mut warned_at: Option<Instant> = None;
         loop {
             // With `AsyncFnMut`, the compiler could not prove this future `Send`.
             let work = work.clone();
@@ -62,70 +58,18 @@ impl Election<'_> {
             if is_stranded || !is_retried(&error, has_led) {
                 return Err(error);
             }
+            if matches!(error, LockError::Call(_)) && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+                warned_at = Some(Instant::now());
+                let election = self.lock.name.to_owned();
+                log_queue::emit(move || tracing::warn!(election, %error, "cannot campaign, and keeps trying"));
+            }
             tokio::time::sleep(random::within(backoff / 2..=backoff)).await;
             backoff = MAX_BACKOFF.min(2 * backoff);
         }
     }
 }
 
-impl Client {
-    /// Runs a scheduled job on one of the hosts that call this, as [`Lock::run`] does. The others get `None`.
-    ///
-    /// The job is skipped while another run holds the lock, and until `at_least` has passed since the last run began, even
-    /// if that run has failed or its process has exited. Choose `at_least` longer than the hosts' clocks differ, and
-    /// shorter than the job's period. This also uses the lock `NAME:once`.
-    pub async fn once<T>(
-        &self,
-        name: &str,
-        at_least: Duration,
-        work: impl AsyncFnOnce(&Guard) -> T,
-    ) -> Result<Option<T>, LockError> {
-        if to_millis(at_least) < MIN_LEASE || at_least > MAX_WAIT {
-            return Err(Error::Malformed("at_least must be between 100 ms and 30 days".into()).into());
-        }
-        let refusal = match self.lock(name).try_acquire().await {
-            Ok(guard) => match record_run(&guard, at_least).await {
-                Ok(()) => return run(guard, work).await.map(Some),
-                Err(error) => {
-                    // The process may exit before a release in the background.
-                    let _ = guard.release().await;
-                    error
-                }
-            },
-            Err(error) => error,
-        };
-        if matches!(refusal, LockError::Held(_)) { Ok(None) } else { Err(refusal) }
-    }
-}
-
-/// Records that the job under `guard` begins, or fails with [`LockError::Held`] if it has begun within `at_least`.
-///
-/// The record is a lock that expires at once and leaves a lock delay, which needs neither a process nor a long session.
-/// Its session is left to expire, because closing it could count as a release.
-pub async fn record_run(guard: &Guard, at_least: Duration) -> Result<(), LockError> {
-    let (owner, key) = (guard.session(), Key::lock(Name::new(&format!("{}:once", guard.name()))?));
-    let raw = owner.client().raw();
-    let session = raw.new_session_id();
-    let holder =
-        ClientInfo { client_id: owner.client_id().to_owned(), ttl: to_millis(owner.ttl()), metadata: Metadata::new() };
-    let acquire = Acquire {
-        lease: Some(MIN_LEASE),
-        lock_delay: to_millis(at_least),
-        ..Acquire::new(session, raw.new_request_id(), key)
-    };
-    for command in [Command::OpenSession { session, holder }, Command::Acquire(acquire)] {
-        match owner.client().shards().write(command, TIMEOUT).await.map_err(crate::Error::into_released)? {
-            // The retry of a granted request finds it expired.
-            Outcome::Opened { .. } | Outcome::Granted(_) | Outcome::Expired => {}
-            // This says nothing about the session of the guard.
-            Outcome::Closing | Outcome::Ended | Outcome::UnknownSession => return Err(LockError::SessionLost),
-            other => return Err(owner.refused(other)),
-        }
-    }
-    Ok(())
-}
-
-async fn run<T>(guard: Guard, work: impl AsyncFnOnce(&Guard) -> T) -> Result<T, LockError> {
+pub(crate) async fn run<T>(guard: Guard, work: impl AsyncFnOnce(&Guard) -> T) -> Result<T, LockError> {
     let result = while_held(&guard, async { work(&guard).await }).await?;
     unless_lost(guard.release().await).map(|()| result)
 }

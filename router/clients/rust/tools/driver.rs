@@ -119,6 +119,7 @@ async fn connect_through_relays(command: &Value) -> Result<Client, Failure> {
     client.ready(Duration::from_secs(10)).await?;
     let ttl = millis(command, "ttlMs").expect("a TTL");
     let client = client.with_client_id(text(command, "clientId")).with_session_ttl(ttl);
+    let client = millis(command, "stopTimeoutMs").map_or(client.clone(), |limit| client.with_stop_timeout(limit));
     Ok(match command["tokenFile"].as_str().map(str::to_owned) {
         Some(file) => client.with_token_source(move || fs::read_to_string(&file)),
         None => client,
@@ -131,6 +132,7 @@ async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
     let entry = client.config(path).timeout(TIMEOUT);
     Ok(match text(command, "op") {
         "close" => client.close().await.map(|()| json!({}))?,
+        "resetJob" => client.reset_job(text(command, "name")).await.map(|()| json!({}))?,
         "run" | "lead" | "once" => {
             // The work blocks its thread while it stops.
             let (client, command, runtime) = (client.clone(), command.clone(), tokio::runtime::Handle::current());
@@ -208,7 +210,16 @@ async fn guarded(client: &Client, command: &Value) -> Result<Value, LockError> {
     match text(command, "op") {
         "run" => client.lock(name).wait(DAY).run(async |_| work(client, command).await).await,
         "lead" => client.election(name).lead(async |_| work(client, command).await).await,
-        _ => Ok(json!({"ran": client.once(name, at_least, async |_| work(client, command).await).await?.is_some()})),
+        _ => {
+            let job = client.job(name, at_least);
+            let job = millis(command, "atMostMs").into_iter().fold(job, |job, limit| job.at_most(limit));
+            let result = if command["fails"] == true { Err(()) } else { Ok(()) };
+            let ran = job.run(async |_| {
+                work(client, command).await;
+                result
+            });
+            Ok(json!({"ran": ran.await?.is_some()}))
+        }
     }
 }
 

@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Acquire;
 #[cfg(doc)]
 use super::Outcome;
+use super::{Acquire, FinishRun, StartRun};
 use crate::{command::*, ids::*, instance::Health, terms::*, waits::BreakDeadlock};
 
 /// One log entry of a shard: commands that one leader proposed together.
@@ -140,7 +140,8 @@ pub enum Command {
         /// The new lease; `None` keeps its present length.
         lease: Option<Millis>,
     },
-    /// Ends all grants of a lock, at an operator's request.
+    /// Ends all grants of a lock and its lock-delay, at an operator's request. It also deletes the record of a job with
+    /// this key.
     Break {
         /// The lock.
         key: Key,
@@ -348,5 +349,16 @@ pub enum Command {
         session: SessionId,
         /// This shard.
         shard: ShardId,
+    },
+
+    // Scheduled jobs.
+    /// Starts a run. The outcome is [`Outcome::Done`], or [`Outcome::Skipped`] if none is due.
+    StartRun(StartRun),
+    /// Reports the end of a run.
+    FinishRun(FinishRun),
+    /// Tells the home of a session that a client up to 0.4.0 has opened it to start a job, and leaves it to expire.
+    MarkAbandoned {
+        /// The session.
+        session: SessionId,
     },
 }

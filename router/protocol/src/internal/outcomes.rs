@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::JobRecord;
 use crate::{command::*, ids::*, terms::*, waits::Circle};
 
 /// The result of a command, identical on every replica. An answer, not an error.
@@ -163,6 +164,17 @@ pub enum Outcome {
     KeyRecorded,
     /// The cluster version is too low for the command, and cannot rise now; nothing changed.
     Unsupported,
+    /// The broken lock had no holder, but a lock-delay or the record of a job, which is gone now.
+    Cleared,
+    /// No run of the job is due.
+    Skipped {
+        /// The time at which one is.
+        until: WallMs,
+        /// The job. Without one, a client of an earlier release has left a lock-delay in its place.
+        job: Option<Box<JobRecord>>,
+    },
+    /// The shard has [`JOBS`](super::JOBS) records, and none of these jobs is due; nothing changed.
+    TooManyJobs,
 }
 
 impl Outcome {

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::JobRecord;
 use crate::{
     command::{DeadLetter, TxnId},
     event::{EventPage, NoEvents, Pattern},
@@ -160,6 +161,20 @@ pub enum Query {
         /// The most ended grants.
         limit: u32,
     },
+    /// A page of the jobs, in the order of their names.
+    Jobs {
+        /// The beginning of the names.
+        prefix: String,
+        /// Only names after this one.
+        after: Option<String>,
+        /// Maximum number of entries, at most [`JOB_PAGE`](super::JOB_PAGE).
+        limit: u32,
+    },
+    /// A full page of the jobs for a backup, whose right does not depend on their names. The answer is [`Answer::Jobs`].
+    JobsToSave {
+        /// Only names after this one.
+        after: Option<String>,
+    },
 }
 
 /// The answer to a [`Query`] of the same name.
@@ -211,4 +226,6 @@ pub enum Answer {
     Tree(TreeView),
     /// Empty for an unknown lock.
     Trail(Box<Trail>),
+    /// In the order of names.
+    Jobs(Vec<JobRecord>),
 }

@@ -41,6 +41,7 @@ impl<B: Backend> Api<B> {
             shards: shards(&map).count(),
             nodes: map.nodes.iter().map(|(id, node)| Address::new(*id, node)).collect(),
             certs: self.info().certs_hint.as_deref().filter(|_| !call.is_remote),
+            client_certificate: self.open_certificate(),
         })
     }
 
@@ -148,6 +149,20 @@ pub(crate) struct ClusterDoc<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<String>))]
     certs: Option<&'a Path>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_certificate: Option<&'a ClientCertificate>,
+}
+
+/// The files with which a client reaches the nodes, in PEM. Only `wardlock dev --insecure` hands them out.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct ClientCertificate {
+    /// The content of `ca.pem`.
+    pub ca: String,
+    /// The content of `client.pem`.
+    pub certificate: String,
+    /// The content of `client.key`.
+    pub key: String,
 }
 
 #[derive(Serialize)]

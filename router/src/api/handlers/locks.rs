@@ -179,6 +179,7 @@ impl<B: Backend> Api<B> {
         };
         match self.backend().execute(command, call.timeout).await? {
             Outcome::Broken(grants) if grants.is_empty() => Err(not_held(&name)),
+            Outcome::Cleared => Reply::ok(&Broken { success: true, broken: Vec::new() }),
             Outcome::Held(by) => {
                 let detail = "this grant has ended, and other sessions hold the lock now; nothing was changed";
                 Err(outcome::refused(Code::Held, detail).blocked_by(by))

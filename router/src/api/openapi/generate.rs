@@ -8,10 +8,11 @@ use super::{Operation, problems};
 use crate::api::table::ROWS;
 
 /// The groups of calls.
-pub(super) const TAGS: [(&str, &str); 11] = [
+pub(super) const TAGS: [(&str, &str); 12] = [
     ("locks", "Exclusive, shared and semaphore locks with fair queues, leases and fencing tokens."),
     ("sessions", "One for each client, for the whole cluster. When it expires or is closed, its locks are released."),
     ("elections", "Leaders, and the queues of candidates."),
+    ("jobs", "Scheduled jobs that run on one of many hosts, and the record of each one's last run."),
     ("configuration", "Values by path, with versions, compare-and-set, history and rollback."),
     ("services", "Instances that are registered as long as they send heartbeats, or as long as a session lives."),
     ("events", "Changes, each once and in order, from any watch token on."),

@@ -96,6 +96,8 @@ pub(super) fn schemas() -> [(String, Value); 2] {
             "queuePosition": {"type": "integer", "minimum": 0},
             "currentVersion": {"type": "integer", "minimum": 0},
             "leaderId": {"type": ["string", "null"]},
+            "dueAt": {"type": ["string", "null"], "format": "date-time"},
+            "job": {"anyOf": [{"$ref": "#/components/schemas/Job"}, {"type": "null"}]},
             "resume": {"type": "string", "description": "The watch token from which to continue the watch."},
         },
     });

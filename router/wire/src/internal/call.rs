@@ -323,6 +323,7 @@ pub fn is_urgent(op: &Op) -> bool {
             | Command::Claim { .. }
             | Command::Break { .. }
             | Command::BreakGrant { .. }
+            | Command::FinishRun(_)
             | Command::Deregister { .. }
             | Command::DecideTxn(_),
         ) => true,

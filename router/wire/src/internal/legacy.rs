@@ -5,6 +5,7 @@
 //! | [`Acquire::spaced`], [`Command::NumberWaiter`], [`Command::ReplaceHolder`] | an acquire with an impossible lease |
 //! | [`Outcome::Numbered`], [`Outcome::Unsupported`] | `Pending`, and the refusal of that lease |
 //! | [`Command::RecordKey`], [`Outcome::KeyRecorded`] | the deletion of a webhook that does not exist, and `NoHook` |
+//! | [`Outcome::Cleared`] | a break that has ended no grant |
 //! | [`Command::TrimHistory`] | bytes after an empty batch |
 //! | [`Body::Finish`] | a prefix before the bearer token |
 //! | [`Body::Memory`], [`Response::Delays`] | JSON in a finding |
@@ -228,6 +229,7 @@ pub(crate) fn write_outcome(outcome: Outcome) -> Outcome {
         Outcome::Numbered { number } => Outcome::Pending { nonce: Nonce(number) },
         Outcome::KeyRecorded => Outcome::NoHook,
         Outcome::Unsupported => Outcome::Limit(Limit::Field),
+        Outcome::Cleared => Outcome::Broken(Vec::new()),
         other => other,
     }
 }

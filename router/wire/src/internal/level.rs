@@ -87,7 +87,9 @@ impl Op {
 pub fn log_level(command: &Command) -> Level {
     match command {
         Command::Acquire(ask) if !ask.spaced => Level::FIRST,
-        Command::AdmitAtHome { .. } => Level::EXTENSIBLE,
+        Command::AdmitAtHome { .. } | Command::StartRun(_) | Command::FinishRun(_) | Command::MarkAbandoned { .. } => {
+            Level::EXTENSIBLE
+        }
         // Their earlier forms use up the lease.
         Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } if ask.lease.is_some() => Level::EXTENSIBLE,
         Command::Acquire(_)
@@ -161,6 +163,7 @@ fn query_level(query: &Query) -> Level {
         | Query::Tree { .. }
         | Query::TxnEnded { .. }
         | Query::Trail { .. } => Level::FIRST,
+        Query::Jobs { .. } | Query::JobsToSave { .. } => Level::EXTENSIBLE,
     }
 }
 

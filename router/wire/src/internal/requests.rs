@@ -184,7 +184,7 @@ impl Response {
         match outcome {
             Outcome::StaleEpoch { .. } => None,
             Outcome::Limit(Limit::Field) | Outcome::KeyReused => Some(RequestOutcome::ClientError),
-            Outcome::Limit(_) | Outcome::Unsupported => Some(RequestOutcome::Refused),
+            Outcome::Limit(_) | Outcome::Unsupported | Outcome::TooManyJobs => Some(RequestOutcome::Refused),
             Outcome::NotAttached => Some(RequestOutcome::Failed),
             _ => Some(RequestOutcome::Served),
         }

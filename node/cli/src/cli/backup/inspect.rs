@@ -39,11 +39,12 @@ pub(super) struct InspectArgs {
 
 pub(super) fn run(InspectArgs { input }: &InspectArgs, server: &Server) -> Result<ExitCode, Failure> {
     let Unpacked { mut content, is_compressed, is_encrypted } = input.open()?;
-    let Inspection { summary, min_shards } = inspect(&mut content).map_err(|error| input.failure(error))?;
+    let Inspection { summary, jobs, min_shards } = inspect(&mut content).map_err(|error| input.failure(error))?;
     input.check_cluster(&summary.header, server)?;
     let min_shards = min_shards.map_err(|error| input.failure(error))?;
     let json = || {
         let mut document = document(&summary);
+        document["jobs"] = jobs.into();
         document["minShards"] = min_shards.into();
         document["compressed"] = is_compressed.into();
         document["encrypted"] = is_encrypted.into();
@@ -51,7 +52,7 @@ pub(super) fn run(InspectArgs { input }: &InspectArgs, server: &Server) -> Resul
     };
     let layers =
         [if is_compressed { " before compression" } else { "" }, if is_encrypted { ", encrypted" } else { "" }];
-    output::show(server.output, json, || text(&summary, min_shards, &layers.concat()))
+    output::show(server.output, json, || text(&summary, jobs, min_shards, &layers.concat()))
 }
 
 /// The description of a backup as JSON. It has no secret.
@@ -69,7 +70,7 @@ pub(super) fn document(Summary { header, counts, holders, bytes }: &Summary) -> 
     })
 }
 
-fn text(Summary { header, counts, holders, bytes }: &Summary, min_shards: u32, layers: &str) -> String {
+fn text(Summary { header, counts, holders, bytes }: &Summary, jobs: u64, min_shards: u32, layers: &str) -> String {
     let policy = header.policy().map(|policy| format!("version {}, mode {}", policy.version, policy.mode.name()));
     let rows = [
         ("backup", format!("intact, {}{layers}, written by Wardlock {}", size(*bytes), header.written_by)),
@@ -85,6 +86,7 @@ fn text(Summary { header, counts, holders, bytes }: &Summary, min_shards: u32, l
         ),
         ("values", format!("{}, and {}", counts.values, count(counts.old_versions, "old version"))),
         ("webhooks", counts.webhooks.to_string()),
+        ("jobs", jobs.to_string()),
         ("policy", policy.unwrap_or_else(|| "none".to_owned())),
         ("wait", format!("{} at a restore; {}", length(default_wait(holders)), longest(holders))),
     ];

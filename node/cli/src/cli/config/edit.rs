@@ -10,7 +10,7 @@ use clap::Args;
 use wardlock_client::Client;
 use wardlock_machine::{Name, Version, limits};
 
-use super::entry::{guess, path, say, unchanged};
+use super::entry::{guess, path, say, unchanged, warn_of_invalid_json};
 use crate::{
     cli::args,
     common::{
@@ -84,6 +84,7 @@ pub(super) async fn run(edit: &Edit, client: &Client, format: Format) -> Result<
         let document = || serde_json::json!({ "success": true, "changed": false });
         return output::show(format, document, || "unchanged".to_owned());
     }
+    warn_of_invalid_json(&edit.path, &content_type, &after);
     match path(client, &edit.path).expecting(at).put(content_type, &after).await {
         Ok(done) => say(&edit.path, &done, format, &format!("{} bytes", after.len())),
         Err(error) => {

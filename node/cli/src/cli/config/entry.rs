@@ -58,6 +58,19 @@ pub(super) fn guess(value: &[u8]) -> &'static str {
     if std::str::from_utf8(value).is_ok() { "text/plain; charset=utf-8" } else { "application/octet-stream" }
 }
 
+/// Warns if the type or the path says JSON, and the value is not. The cluster stores any bytes.
+pub(super) fn warn_of_invalid_json(path: &Name, content_type: &str, value: &[u8]) {
+    let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    let is_json = media_type.ends_with("/json")
+        || media_type.ends_with("+json")
+        || path.as_str().to_ascii_lowercase().ends_with(".json");
+    if is_json && let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(value) {
+        let cause =
+            if value.starts_with("\u{feff}".as_bytes()) { "a byte order mark".to_owned() } else { error.to_string() };
+        output::complain(&format!("wardlock: warning: the value is not valid JSON: {cause}\n"));
+    }
+}
+
 pub(super) async fn versions(client: &Client, name: &Name) -> Result<Vec<ConfigView>, Failure> {
     let versions = path(client, name).versions().await.map_err(Failure::error)?;
     match versions.is_empty() {

@@ -1,23 +1,33 @@
 //! `wardlock lock run`: runs a command while it holds a lock.
 
-use std::{ffi::OsString, future::pending, process::ExitCode, time::Duration};
+use std::{ffi::OsString, process::ExitCode, time::Duration};
 
 use clap::Args;
-use wardlock_client::{Guard, LockError, internal::record_run};
-use wardlock_machine::{Key, Name};
+use wardlock_client::{
+    Guard, LockError,
+    internal::{Run as JobRun, Start, start_run},
+};
+use wardlock_machine::{Blocked, Key, Name, internal::RunOutcome};
 
 use crate::{
     cli::{
         args::{self, LockModeArgs, MoreLocksArgs, Wait},
         connect::Server,
-        hold, refusals,
-        supervise::guarded_command::{self, GuardedCommand},
+        hold, job, refusals, remote,
+        supervise::{
+            guarded_command::{self, CommandResult, GuardedCommand},
+            supervisor::Supervisor,
+        },
+        view,
     },
     common::{
         failure::{Code, Failure},
         signals::Signals,
     },
 };
+
+/// The exit status after `--at-most`, as that of `timeout`.
+const TIMED_OUT: u8 = 124;
 
 /// Run a command while holding a lock.
 #[derive(Args, Debug)]
@@ -31,16 +41,16 @@ keep others waiting.
 
 If the lock is about to be lost, or wardlock is killed, the command and all its descendants get SIGTERM, then SIGKILL \
 after a fifth of the TTL (at most 5s). Processes that the command leaves behind are stopped the same way before the \
-lock is released.
+lock is released. On macOS this covers only the command's process group.
 
-Exit status: that of the command (128 + N if signal N killed it), 75 lock not acquired, 76 lock lost, 126 command not \
-executable, 127 command not found.
+Exit status: that of the command (128 + N if signal N killed it), 75 lock not acquired or job skipped, 76 lock lost, \
+124 time limit reached, 126 command not executable, 127 command not found.
 
 A paused or partitioned machine can outlive its lock: have the resource check WARDLOCK_TOKEN.
 
 Examples:
   wardlock lock run nightly-backup -- pg_dump -f /backup/db.sql db
-  wardlock lock run --at-least 5m cron/report -- ./report.sh    # on one host; others exit with 75
+  wardlock lock run --at-least 50m --at-most 20m cron/report -- ./report.sh    # on one host
   wardlock lock run -w 30s --permits 4 gpu -- ./train
   wardlock lock run accounts/7 --also accounts/9 -- ./transfer    # both, or none")]
 pub(super) struct Run {
@@ -57,11 +67,19 @@ pub(super) struct Run {
     #[command(flatten)]
     also: MoreLocksArgs,
 
-    /// Run a scheduled job once: exit with 75 if the lock is held, or if a run with this flag began within DURATION. Choose
-    /// it longer than the hosts' clocks differ, and shorter than the job's period. Also uses the lock NAME:once.
+    /// Run a scheduled job once: exit with 75 if the lock is held, or if the job's last run began within DURATION. Choose
+    /// it a little shorter than the job's period. `wardlock job` shows the runs. Also needs the right to NAME:once.
     #[arg(long, value_name = "DURATION", value_parser = args::lease, allow_negative_numbers = true,
           conflicts_with_all = ["wait", "shared", "permits", "tree", "also"])]
     at_least: Option<Duration>,
+
+    /// Stop the command after this long: SIGTERM, then SIGKILL after a fifth of the TTL (at most 5s). Exit with 124.
+    #[arg(long, value_name = "DURATION", value_parser = args::lease, allow_negative_numbers = true)]
+    at_most: Option<Duration>,
+
+    /// Exit with 0 and print nothing if the job is skipped, unless a run has held the lock for longer than --at-least.
+    #[arg(long, requires = "at_least")]
+    skip_quietly: bool,
 
     /// Session TTL: the lock expires this long after its holder dies. A longer TTL survives longer outages, but keeps
     /// others waiting longer after a crash.
@@ -77,6 +95,14 @@ pub(super) struct Run {
     command: Vec<OsString>,
 }
 
+impl Run {
+    /// Whether `--skip-quietly` hides that the lock is held. A run that outlasts its period may hang.
+    fn hides(&self, blocked: &Blocked) -> bool {
+        let began_after = view::wall_now().0.saturating_sub(remote::millis(self.at_least.unwrap_or_default()).0);
+        self.skip_quietly && blocked.holders.iter().all(|holder| holder.acquired.0 > began_after)
+    }
+}
+
 /// Runs the command.
 pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure> {
     let names = args.also.with(&args.name)?;
@@ -84,20 +110,26 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
     let (client, session) = hold::connect(server, &args.name, args.ttl, args.reason.as_deref(), &mut signals).await?;
     let (name, key) = (args.name.as_str(), Key::lock(args.name.clone()));
     let wait = if args.at_least.is_some() { Duration::ZERO } else { args.wait.length() };
-    let guarded = GuardedCommand { key: key.clone(), called: "lock", ttl: args.ttl, grace: Duration::ZERO };
+    let grace = Supervisor::new(args.ttl).margin();
+    let guarded = GuardedCommand { key: key.clone(), called: "lock", ttl: args.ttl, grace };
     let (done, released) = match names {
         None => {
             let lock = args.mode.on(session.lock(name));
             let acquire = hold::requeue(wait, |wait| lock.clone().wait(wait).acquire(), |error| error);
-            let subject = refusals::subject(&key);
-            let not_acquired = |error| refusals::not_acquired(&subject, error);
-            let acquire = async { hold::queue(&client, &[key], acquire).await.map_err(not_acquired) };
-            let guard = hold::acquire(&session, &mut signals, acquire).await?;
-            if let Some(at_least) = args.at_least {
-                hold::acquire(&session, &mut signals, begin_once(&guard, &subject, at_least)).await?;
-            }
-            let done = guarded.run(&args.command, &[&guard], pending(), &mut signals).await;
-            (done, guarded_command::release(session, guard.release(), guarded.called, &mut signals).await)
+            let start = async { start(&args, hold::queue(&client, &[key], acquire).await).await };
+            let Some((guard, run)) = hold::acquire(&session, &mut signals, start).await? else {
+                hold::leave(session, &mut signals).await;
+                return Ok(ExitCode::SUCCESS);
+            };
+            let done = guarded.run_at_most(&args.command, &[&guard], args.at_most, &mut signals).await;
+            let release = async {
+                if let Some(run) = run {
+                    finish(run, &done).await;
+                }
+                guard.release().await
+            };
+            let released = guarded_command::release(session, release, guarded.called, &mut signals).await;
+            (done, released)
         }
         Some(names) => {
             let keys: Vec<Key> = names.iter().cloned().map(Key::lock).collect();
@@ -110,19 +142,46 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
             // The first guard names the lock and its token for the command.
             let mut held: Vec<&Guard> = guards.iter().collect();
             held.sort_by_key(|guard| guard.name() != name);
-            let done = guarded.run(&args.command, &held, pending(), &mut signals).await;
+            let done = guarded.run_at_most(&args.command, &held, args.at_most, &mut signals).await;
             let release = async { guards.release().await.map_err(|e| e.why) };
             (done, guarded_command::release(session, release, guarded.called, &mut signals).await)
         }
     };
-    done.map(|done| ExitCode::from(if released.held { done.code } else { Code::Lost.status() }))
+    let done = done?;
+    Ok(ExitCode::from(match released.held && !done.lost {
+        false => Code::Lost.status(),
+        true if done.handed_over => TIMED_OUT,
+        true => done.code,
+    }))
 }
 
-async fn begin_once(guard: &Guard, subject: &str, at_least: Duration) -> Result<(), Failure> {
-    record_run(guard, at_least).await.map_err(|error| match error {
-        LockError::Held(_) => {
-            Failure::new(Code::NotAcquired, format!("skipped: the job of {subject} has already run (--at-least)"))
+/// Starts the run of a scheduled job, if the command is one. Returns `None` for a quiet skip.
+async fn start(args: &Run, acquired: Result<Guard, LockError>) -> Result<Option<(Guard, Option<JobRun>)>, Failure> {
+    let not_acquired = |error| refusals::not_acquired(&refusals::subject(&Key::lock(args.name.clone())), error);
+    let guard = match acquired {
+        Err(LockError::Held(blocked)) if args.hides(&blocked) => return Ok(None),
+        acquired => acquired.map_err(not_acquired)?,
+    };
+    let Some(at_least) = args.at_least else { return Ok(Some((guard, None))) };
+    match start_run(&guard, at_least).await.map_err(not_acquired)? {
+        Start::Started(run) => Ok(Some((guard, Some(run)))),
+        Start::Skipped(..) if args.skip_quietly => Ok(None),
+        Start::Skipped(until, job) => {
+            Err(Failure::new(Code::NotAcquired, job::skipped(&args.name, until, job.as_deref())))
         }
-        error => refusals::not_acquired(subject, error),
-    })
+    }
+}
+
+/// Reports how a run has ended. The cluster itself records a run whose session has ended.
+async fn finish(run: JobRun, done: &Result<CommandResult, Failure>) {
+    let (outcome, detail) = match done {
+        Ok(done) if done.lost => (RunOutcome::Lost, "its lock was lost".to_owned()),
+        Ok(done) if done.handed_over => (RunOutcome::TimedOut, String::new()),
+        Ok(CommandResult { code: 0, .. }) => (RunOutcome::Succeeded, String::new()),
+        Ok(CommandResult { code, .. }) => (RunOutcome::Failed, format!("exit status {code}")),
+        Err(_) => (RunOutcome::Failed, "it could not be started".to_owned()),
+    };
+    if let Err(error) = run.finish(outcome, detail).await {
+        drop(guarded_command::say(format!("could not record the end of the run, so it counts as lost: {error}")));
+    }
 }

@@ -7,7 +7,7 @@
 use std::io;
 
 use nix::unistd::{Pid as TerminalPid, getpgrp, tcgetpgrp, tcsetpgrp};
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, waitpid};
 
 use super::{
     guardian::{GUARDIAN, KILL_INTERVAL, own_binary},
@@ -26,6 +26,8 @@ use crate::common::{
 pub struct Running {
     channel: Channel,
     guardian: Pid,
+    /// The command's process group, once it runs.
+    group: Option<Pid>,
     terminal: Option<Terminal>,
     /// The descendants that this process had before, as after `server & exec wardlock …`.
     inherited: Vec<Process>,
@@ -57,15 +59,14 @@ impl Running {
         let spawn = || {
             adopt_orphans()?;
             let (channel, stdin) = Channel::pair()?;
-            let mut guardian = own_binary(GUARDIAN);
+            let mut guardian = own_binary(GUARDIAN)?;
             guardian.envs(environment.iter().map(|(name, value)| (name, value))).stdin(stdin);
             with_ttou(|| guardian.spawn()).flatten().map(|guardian| (channel, Pid::from_child(&guardian)))
         };
-        let (mut channel, guardian) = spawn().map_err(|e| {
-            Failure::new(Code::CannotRun, format!("cannot start the command's guardian from /proc/self/exe: {e}"))
-        })?;
+        let (mut channel, guardian) =
+            spawn().map_err(|e| Failure::new(Code::CannotRun, format!("cannot start the command's guardian: {e}")))?;
         channel.send(start).await;
-        Ok(Running { channel, guardian, terminal, inherited, called })
+        Ok(Running { channel, guardian, group: None, terminal, inherited, called })
     }
 
     /// Sends a request to the guardian.
@@ -85,7 +86,8 @@ impl Running {
         let called = self.called;
         let line = match report {
             Some(Report::WantsTerminal(group)) => {
-                if let Some((terminal, group)) = self.terminal.as_ref().zip(Pid::from_raw(group)) {
+                self.group = Pid::from_raw(group);
+                if let Some((terminal, group)) = self.terminal.as_ref().zip(self.group) {
                     terminal.give_to(group);
                     // The child may have read from the terminal before it was in the foreground, and been stopped.
                     self.request(Request::Signal(Signal::CONT.as_raw())).await;
@@ -113,6 +115,9 @@ impl Running {
 
     /// Kills the processes that a dead guardian has left to this one.
     async fn kill_orphans(&self) -> Exit {
+        if let Some(group) = self.group {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
         loop {
             let orphans = descendants(&self.inherited);
             if orphans.is_empty() {

@@ -1,6 +1,10 @@
 //! Runs a command while a lock or a leadership is held, from its start until the release.
 
-use std::{ffi::OsString, future::Future, time::Duration};
+use std::{
+    ffi::OsString,
+    future::{Future, pending},
+    time::Duration,
+};
 
 use futures_util::future::select_all;
 use serde_json::{Map, Value};
@@ -36,7 +40,7 @@ pub struct GuardedCommand {
     pub called: &'static str,
     /// How long it outlives the last keep-alive of its holder.
     pub ttl: Duration,
-    /// How long the command may take to end when it hands over to another candidate.
+    /// How long the command may take to end for a handover, or at its time limit.
     pub grace: Duration,
 }
 
@@ -47,7 +51,7 @@ pub struct CommandResult {
     pub code: u8,
     /// It had to end because the lock was being lost.
     pub lost: bool,
-    /// It had to end to hand over to another candidate.
+    /// It had to end to hand over to another candidate, or at its time limit.
     pub handed_over: bool,
     /// A signal came with which people end commands.
     pub stopped: bool,
@@ -66,6 +70,37 @@ impl GuardedCommand {
         challenged: impl Future<Output = Candidate>,
         signals: &mut Signals,
     ) -> Result<CommandResult, Failure> {
+        let reason = async {
+            let Candidate { candidate, priority, .. } = challenged.await;
+            format!("{} waits for the {} with priority {priority}", output::printable(&candidate), self.called)
+        };
+        self.run_until(command, guards, reason, signals).await
+    }
+
+    /// Like [`GuardedCommand::run`], but the command has to end after `limit`.
+    pub(in crate::cli) async fn run_at_most(
+        &self,
+        command: &[OsString],
+        guards: &[&Guard],
+        limit: Option<Duration>,
+        signals: &mut Signals,
+    ) -> Result<CommandResult, Failure> {
+        let reason = async {
+            let Some(limit) = limit else { return pending().await };
+            tokio::time::sleep(limit).await;
+            format!("the command has run for {} (--at-most)", humantime::format_duration(limit))
+        };
+        self.run_until(command, guards, reason, signals).await
+    }
+
+    /// `must_end` completes with the reason for which the command has to end.
+    async fn run_until(
+        &self,
+        command: &[OsString],
+        guards: &[&Guard],
+        must_end: impl Future<Output = String>,
+        signals: &mut Signals,
+    ) -> Result<CommandResult, Failure> {
         let guard = guards.first().ok_or_else(|| Failure::error("nothing is held"))?;
         let mut environment = vec![
             ("WARDLOCK_NAME", self.key.name.to_string()),
@@ -80,7 +115,7 @@ impl GuardedCommand {
         }
         let start = Start { command: command.to_vec(), ttl: self.ttl, valid_until: self.deadline(guards) };
         let child = Running::start(&start, &environment, self.called).await?;
-        Ok(self.supervise(child, guards, challenged, signals).await)
+        Ok(self.supervise(child, guards, must_end, signals).await)
     }
 
     /// When the command must have ended, unless a keep-alive is answered.
@@ -93,13 +128,12 @@ impl GuardedCommand {
         &self,
         mut child: Running,
         guards: &[&Guard],
-        challenged: impl Future<Output = Candidate>,
+        must_end: impl Future<Output = String>,
         signals: &mut Signals,
     ) -> CommandResult {
-        let GuardedCommand { called, .. } = self;
         let (mut lost, mut handed_over, mut stopped) = (false, false, false);
         let mut gone = select_all(guards.iter().map(|guard| Box::pin(hold::lost(guard))));
-        tokio::pin!(challenged);
+        tokio::pin!(must_end);
         let mut update = tokio::time::interval((self.ttl / 20).min(UPDATE_INTERVAL));
         update.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -116,10 +150,9 @@ impl GuardedCommand {
                     lost = true;
                     Request::Lost
                 }
-                challenger = &mut challenged, if !handed_over => {
+                reason = &mut must_end, if !handed_over => {
                     handed_over = true;
-                    let (candidate, priority) = (output::printable(&challenger.candidate), challenger.priority);
-                    drop(say(format!("{candidate} waits for the {called} with priority {priority}")));
+                    drop(say(reason));
                     Request::HandOverBy(BootClock.now().0 + self.grace)
                 }
                 _ = update.tick() => Request::ValidUntil(self.deadline(guards)),

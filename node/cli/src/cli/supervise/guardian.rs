@@ -7,6 +7,8 @@
 //! 1. It reports [`Report::Done`] only when it has no descendants. The lock is released after that.
 //! 2. If its parent ends, the lock counts as lost. If its parent is stopped, the deadline passes.
 //! 3. If the guardian is killed, the kernel kills the command, and [its parent](super::child) kills the rest.
+//!
+//! Outside Linux a process cannot adopt orphans, so these promises cover only the command's process group.
 
 use std::{
     ffi::OsString,
@@ -19,13 +21,14 @@ use std::{
 use futures_util::FutureExt;
 use rustix::{
     io::Errno,
-    process::{Pid, Signal, WaitOptions, getppid, kill_process_group, set_parent_process_death_signal, wait},
+    process::{Pid, Signal, WaitOptions, getppid, kill_process_group, test_kill_process_group, wait},
 };
 use tokio::signal::unix::{SignalKind, signal};
 use wardlock_client::{BootClock, Clock};
+use wardlock_router::os::system;
 
 use super::{
-    process_tree::{adopt_orphans, descendants},
+    process_tree::descendants,
     protocol::{Channel, Report, Request, Start},
     supervisor::{Ended, Order, Supervisor, View},
 };
@@ -56,11 +59,11 @@ pub(in crate::cli) fn main() -> Option<Result<ExitCode, Failure>> {
     }
 }
 
-/// This binary under another name, in a new process group. The path works even after an upgrade has replaced the file.
-pub(super) fn own_binary(name: &str) -> Command {
-    let mut command = Command::new("/proc/self/exe");
+/// This binary under another name, in a new process group.
+pub(super) fn own_binary(name: &str) -> io::Result<Command> {
+    let mut command = Command::new(system().own_program()?);
     command.arg0(name).process_group(0);
-    command
+    Ok(command)
 }
 
 /// Becomes the command, which the kernel then kills if the guardian dies. Only a process itself can ask for that.
@@ -68,8 +71,7 @@ fn launch(mut arguments: impl Iterator<Item = OsString>) -> Failure {
     let (Some(guardian), Some(program)) = (arguments.next(), arguments.next()) else {
         return Failure::usage("no command to run");
     };
-    let is_guarded =
-        set_parent_process_death_signal(Some(Signal::KILL)).is_ok() && guardian == *Pid::as_raw(getppid()).to_string();
+    let is_guarded = system().die_with_parent().is_ok() && guardian == *Pid::as_raw(getppid()).to_string();
     let error = match is_guarded {
         true => Command::new(&program).args(arguments).exec(),
         false => io::Error::other("its guardian has ended"),
@@ -82,7 +84,7 @@ fn launch(mut arguments: impl Iterator<Item = OsString>) -> Failure {
 
 async fn guard() -> Result<ExitCode, Failure> {
     // Otherwise `top` shows "exe".
-    let _ = std::fs::write("/proc/self/comm", GUARDIAN);
+    system().set_process_name(GUARDIAN);
     let mut signals = Signals::to_forward()?;
     let mut children = signal(SignalKind::child()).map_err(Failure::error)?;
     let (mut channel, stdin) = Channel::from_stdin().map_err(Failure::error)?;
@@ -91,11 +93,14 @@ async fn guard() -> Result<ExitCode, Failure> {
         channel.send(&Report::Done { code: Code::Lost.status(), lost: true }).await;
         return Ok(ExitCode::SUCCESS);
     }
-    let group = spawn(&start.command, stdin).map_err(|e| Failure::error(format!("cannot start the command: {e}")))?;
+    let cannot_start = |e| Failure::error(format!("cannot start the command: {e}"));
+    let adopts_orphans = system().adopt_orphans().map_err(cannot_start)?;
+    let group = spawn(&start.command, stdin).map_err(cannot_start)?;
     channel.send(&Report::WantsTerminal(group.as_raw_nonzero().get())).await;
     let mut guardian = Guardian {
         channel,
         group,
+        adopts_orphans,
         supervisor: Supervisor::new(start.ttl),
         view: View { now: Duration::ZERO, valid_until: start.valid_until, lost: false },
         is_orphan: false,
@@ -118,8 +123,7 @@ async fn guard() -> Result<ExitCode, Failure> {
 
 /// Starts the command, and returns its process group.
 fn spawn(command: &[OsString], stdin: OwnedFd) -> io::Result<Pid> {
-    adopt_orphans()?;
-    let mut launcher = own_binary(LAUNCHER);
+    let mut launcher = own_binary(LAUNCHER)?;
     launcher.arg(std::process::id().to_string()).args(command).stdin(stdin);
     with_ttou(|| launcher.spawn()).flatten().map(|child| Pid::from_child(&child))
 }
@@ -128,6 +132,7 @@ struct Guardian {
     channel: Channel,
     /// The id of the command, and of its process group.
     group: Pid,
+    adopts_orphans: bool,
     supervisor: Supervisor,
     view: View,
     /// Whether the parent has ended.
@@ -161,7 +166,7 @@ impl Guardian {
             self.take(request);
         }
         // Before the clock is read: if everything had ended by now, the lock still covered its end.
-        let is_empty = self.reap().await;
+        let is_empty = self.reap().await && !self.has_orphans();
         let now = BootClock.now().0;
         self.view.now = now;
         let lingers = self.ended.filter(|_| !is_empty && !self.supervisor.has_signalled()).map(|(_, at)| at + LINGER);
@@ -205,6 +210,13 @@ impl Guardian {
                 self.channel.send(&Report::WantsTerminal(self.group.as_raw_nonzero().get())).await;
             }
         }
+    }
+
+    /// Whether the command's group has processes that this one cannot wait for. Their zombies stay in the group until
+    /// another process reaps them, so after KILL they count only for a while.
+    fn has_orphans(&self) -> bool {
+        let may_live = self.killed_at.is_none_or(|at| self.view.now < at + UNKILLABLE_AFTER);
+        !self.adopts_orphans && may_live && test_kill_process_group(self.group).is_ok()
     }
 
     fn obey(&mut self, order: Order, now: Duration) {

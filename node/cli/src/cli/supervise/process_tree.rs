@@ -1,11 +1,12 @@
-//! Finds the descendants of this process in `/proc`.
+//! Finds the descendants of this process in `/proc`. Other systems than Linux show none.
 //!
 //! A process can leave its group and its session, but not its ancestry: if its parent ends, the nearest *subreaper*
 //! above it adopts it. So the descendants of a subreaper are all that it has ever started and that still exists.
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
-use rustix::process::{Pid, Signal, getpid, kill_process, set_child_subreaper};
+use rustix::process::{Pid, Signal, getpid, kill_process};
+use wardlock_router::os;
 
 /// A process, as `/proc/PID/stat` shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,22 +34,23 @@ impl Process {
     }
 }
 
-/// Makes this process a subreaper.
+/// Makes this process a subreaper, if the system has them.
 ///
 /// # Errors
 /// If the system refuses it.
 pub fn adopt_orphans() -> io::Result<()> {
-    Ok(set_child_subreaper(Some(getpid()))?)
+    os::system().adopt_orphans().map(drop)
 }
 
 /// Returns the descendants of this process, parents first, without the `spared` ones and theirs.
 pub fn descendants(spared: &[Process]) -> Vec<Process> {
     let own = getpid().as_raw_nonzero().get();
+    let Some(proc) = os::kernel_path("/proc") else { return Vec::new() };
     // The `/proc` of another PID namespace has other processes under these ids.
-    if !fs::read_link("/proc/self").is_ok_and(|link| link == Path::new(&own.to_string())) {
+    if !fs::read_link(proc.join("self")).is_ok_and(|link| link == Path::new(&own.to_string())) {
         return Vec::new();
     }
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let entries = fs::read_dir(proc).into_iter().flatten().flatten();
     let numbered = entries.filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
     let all = numbered.filter_map(|entry| Process::parse(&fs::read(entry.path().join("stat")).ok()?));
     below(own, all.filter(|process| spared.iter().all(|spared| spared.pid != process.pid)))

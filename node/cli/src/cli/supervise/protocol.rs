@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
     recvmsg, sendmsg,
@@ -42,7 +43,7 @@ pub enum Request {
     ValidUntil(Duration),
     /// The lock is gone.
     Lost,
-    /// The command must have ended by this time, for another candidate.
+    /// The command must have ended by this time, for another candidate or for its time limit.
     HandOverBy(Duration),
     /// Send this signal to the command's process group.
     Signal(i32),
@@ -103,12 +104,14 @@ impl Channel {
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
-        recvmsg(&socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+        recvmsg(&socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::empty())?;
         let stdin = control.drain().find_map(|message| match message {
             RecvAncillaryMessage::ScmRights(mut files) => files.next(),
             _ => None,
         });
-        Ok((Channel::new(socket)?, stdin.ok_or_else(|| io::Error::other("the command's stdin is missing"))?))
+        let stdin = stdin.ok_or_else(|| io::Error::other("the command's stdin is missing"))?;
+        fcntl_setfd(&stdin, FdFlags::CLOEXEC)?;
+        Ok((Channel::new(socket)?, stdin))
     }
 
     fn new(socket: UnixStream) -> io::Result<Channel> {

@@ -1,9 +1,6 @@
 //! Reads findings, the state of the nodes, and metrics, by whichever way is open.
 
-use std::{
-    collections::BTreeSet,
-    net::{Ipv4Addr, SocketAddr},
-};
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -17,7 +14,7 @@ use crate::{
         connect::{Server, admin_socket},
         doctor,
     },
-    common::cluster_view::Cluster,
+    common::{cluster_view::Cluster, gateway::dialable},
 };
 
 /// Parses the value of `--metrics`.
@@ -120,12 +117,4 @@ fn member_origins(map: &ShardMap, local: &LocalNode) -> Vec<String> {
 
 fn gateway_url(address: &str, is_loopback: bool) -> String {
     format!("{}://{address}", if is_loopback { "http" } else { "https" })
-}
-
-fn dialable(mut address: SocketAddr) -> SocketAddr {
-    if address.ip().is_unspecified() {
-        // `[::]` accepts IPv4 too, and not every host has `::1`.
-        address.set_ip(Ipv4Addr::LOCALHOST.into());
-    }
-    address
 }

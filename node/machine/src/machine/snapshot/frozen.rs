@@ -7,13 +7,14 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use wardlock_protocol::*;
 
-use super::{OLDEST, OWNERLESS, Times, VERSION};
+use super::{OLDEST, OWNED, OWNERLESS, Times, VERSION};
 use crate::{
     collections::{shared_map::SharedMap, table::Entries},
     config::{txns::Txns, values::Configs},
     counters::Counters,
     events::Events,
     hooks::Hooks,
+    jobs::Jobs,
     locks::{attached_session::AttachedSession, lock::Lock, sets::Sets, trail::FrozenTrails},
     machine::{Machine, owners::Owners},
     services::Services,
@@ -56,6 +57,7 @@ pub struct Frozen {
     sets: Sets,
     txns: Txns,
     trails: FrozenTrails,
+    jobs: Jobs,
 }
 
 impl Machine {
@@ -83,6 +85,7 @@ impl Machine {
             sets: manager.sets.clone(),
             txns: self.txns.without_indexes(),
             trails: manager.trails.to_frozen(),
+            jobs: self.jobs.without_indexes(),
         }
     }
 }
@@ -102,11 +105,25 @@ impl Frozen {
     /// Writes tables in the order of their keys, because their own order differs between replicas. Each part is dropped
     /// once it is written, so that the machine stops copying it.
     fn encode_as(self, ownerless: u16, sink: &mut dyn SnapshotSink) {
-        let Frozen { counters, locks, pending, attached, home, configs, events, services, hooks, sets, txns, trails } =
-            self;
+        let Frozen {
+            counters,
+            locks,
+            pending,
+            attached,
+            home,
+            configs,
+            events,
+            services,
+            hooks,
+            sets,
+            txns,
+            trails,
+            jobs,
+        } = self;
         let mut out = Pieces { buffer: Vec::new(), sink };
         let owners = Owners::of(&home, &attached, &hooks);
-        let version = if owners == Owners::default() { ownerless } else { VERSION };
+        let jobless = if owners == Owners::default() { ownerless } else { OWNED };
+        let version = if jobs.is_empty() { jobless } else { VERSION };
         out.put((version, counters));
         let renewed = out.put_locks(locks);
         out.put((pending, attached.sorted()));
@@ -120,8 +137,11 @@ impl Frozen {
         if version > OLDEST {
             out.put(Times { renewed, ended: trails.lengths(), silent });
         }
-        if version == VERSION {
+        if version >= OWNED {
             out.put(owners);
+        }
+        if version == VERSION {
+            out.put(jobs);
         }
         out.flush();
     }

@@ -201,9 +201,10 @@ impl Model {
             self.keep(first.ask.session, first.ask.request, Kept::Lapsed);
             self.leave(&first, Outcome::Lapsed);
         }
+        let had_delay = self.delays.iter().any(|delay| delay.key == *key);
         self.delays.retain(|delay| delay.key != *key);
         self.serve(key);
-        Outcome::Broken(broken)
+        if broken.is_empty() && had_delay { Outcome::Cleared } else { Outcome::Broken(broken) }
     }
 
     /// Ends one grant. Another holder stays.

@@ -3,6 +3,8 @@
 //! `http://host:port` or `https://host:port` is a gateway. It names the nodes and, if it listens on loopback, the
 //! directory of the client's certificates, so that `wardlock dev` needs no setup. It is also the [`fallback`] where UDP
 //! is blocked. `host:port,host:port` are QUIC addresses of nodes; the certificates must then be given.
+//!
+//! `wardlock dev --insecure` hands out the certificates themselves, because its clients are outside its container.
 
 use std::path::{Path, PathBuf};
 
@@ -55,6 +57,8 @@ pub(crate) struct ClusterLocation {
     nodes: Vec<NodeId>,
     cluster: Option<String>,
     certs: Option<PathBuf>,
+    /// The CA, the client's certificate and its key, in PEM.
+    pem: Option<[String; 3]>,
 }
 
 impl Client {
@@ -99,12 +103,17 @@ impl ClientBuilder {
         };
         let identity = gateway.is_tls.then(|| self.load_identity()).transpose();
         let identity = identity.map_err(|source| DiscoverError::Nodes { seeds: server.to_owned(), source })?;
-        let ClusterLocation { mut seeds, nodes, cluster, certs } = find(server, identity.as_ref()).await?;
+        let ClusterLocation { mut seeds, nodes, cluster, certs, pem } = find(server, identity.as_ref()).await?;
         let named = seeds.join(", ");
         // The nodes may move while the client lives, so the gateway stays among the seeds.
         seeds.push(server.to_owned());
         let (is_background, builder) = (self.is_background, self.or_else(cluster, certs));
-        let connecting = Box::pin(async move { fallback::connect(builder, seeds, &gateway, &nodes).await });
+        let connecting = Box::pin(async move {
+            match pem {
+                Some(pem) => fallback::connect_to_open(builder, &pem, &gateway, &nodes).await,
+                None => fallback::connect(builder, seeds, &gateway, &nodes).await,
+            }
+        });
         let connected = match is_background {
             true => in_background(connecting).await.map_err(ConnectError::Thread).flatten(),
             false => connecting.await,
@@ -144,11 +153,16 @@ impl ClusterLocation {
         let nodes = document.get("nodes").and_then(Value::as_array).into_iter().flatten();
         let ids = nodes.clone().filter_map(|node| u32::try_from(node.get("id")?.as_u64()?).ok());
         let seeds = nodes.filter_map(|node| node.get("quic")?.as_str()).filter(|at| split_host_port(at).is_ok());
+        let pem = |part| Some(document.get("clientCertificate")?.get(part)?.as_str()?.to_owned());
         ClusterLocation {
             seeds: seeds.map(str::to_owned).collect(),
             nodes: ids.map(NodeId).collect(),
             cluster: text("cluster").map(str::to_owned),
             certs: text("certs").filter(|_| is_local).map(PathBuf::from),
+            pem: pem("ca")
+                .zip(pem("certificate"))
+                .zip(pem("key"))
+                .map(|((ca, certificate), key)| [ca, certificate, key]),
         }
     }
 }

@@ -74,6 +74,21 @@ pub(super) async fn connect(
     Ok(client)
 }
 
+/// Connects to a `wardlock dev --insecure`, whose nodes listen only inside its container. The builder's own certificates
+/// take precedence over those in `pem`.
+pub(super) async fn connect_to_open(
+    builder: ClientBuilder,
+    [ca, certificate, key]: &[String; 3],
+    gateway: &Gateway,
+    nodes: &[NodeId],
+) -> Result<Client, ConnectError> {
+    let identity = match builder.load_identity() {
+        Err(ConnectError::NoCertificates) => Identity::from_pem(ca.as_bytes(), certificate.as_bytes(), key.as_bytes())?,
+        loaded => loaded?,
+    };
+    through_tunnel(&builder, &identity, gateway, nodes).await.map_err(|why| Error::Unreachable { why }.into())
+}
+
 /// Adds the failure of the tunnel to that of UDP.
 fn with_cause(error: ConnectError, tunnel: &str) -> ConnectError {
     let direct = error.to_string();

@@ -80,7 +80,8 @@ pub(crate) fn break_lock(op: Operation) -> Operation {
         .about(
             "For operators. With `lockId` it ends this grant only, and fails if other sessions hold the lock by \
              now. The reason is stored in the lock's history, and the node that leads the shard logs it. The next \
-             fencing token is higher, as always. The call has no Idempotency-Key: after a 504, read the lock.",
+             fencing token is higher, as always. The call has no Idempotency-Key: after a 504, read the lock. \
+             Without `lockId` it also ends a lock delay.",
         )
         .example(json!({"reason": "its host burned down", "lockId": LOCK_ID}))
         .writes()

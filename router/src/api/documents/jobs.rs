@@ -1,0 +1,66 @@
+//! Documents of scheduled jobs.
+
+use serde::Serialize;
+use wardlock_protocol::{
+    Name,
+    internal::{JobRecord, Skip},
+};
+
+use crate::api::documents::common::{Rfc3339, Seconds};
+#[cfg(test)]
+use crate::api::types;
+
+/// A job with its last run.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Job))]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct JobDoc<'a> {
+    #[cfg_attr(test, schema(value_type = types::Name))]
+    job_name: &'a Name,
+    /// The client id of the last run.
+    host: &'a str,
+    started_at: Rfc3339,
+    #[cfg_attr(test, schema(required))]
+    ended_at: Option<Rfc3339>,
+    /// `running`, an outcome that a client has reported, or `unknown` after a run by a client up to 0.4.0.
+    outcome: &'static str,
+    #[cfg_attr(test, schema(required))]
+    detail: Option<&'a str>,
+    at_least: Seconds,
+    /// The time at which a run is due by `atLeast`. Each caller's own minimum decides.
+    due_at: Rfc3339,
+    #[cfg_attr(test, schema(required))]
+    last_success_at: Option<Rfc3339>,
+    /// The number of runs since then that have failed, timed out or were lost.
+    failures: u32,
+    #[cfg_attr(test, schema(required))]
+    last_skip: Option<SkipDoc<'a>>,
+}
+
+/// The last caller since the last run that came too early.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = JobSkip))]
+struct SkipDoc<'a> {
+    host: &'a str,
+    at: Rfc3339,
+    until: Rfc3339,
+}
+
+impl<'a> From<&'a JobRecord> for JobDoc<'a> {
+    fn from(job: &'a JobRecord) -> JobDoc<'a> {
+        let skip = |Skip { host, at, until }: &'a Skip| SkipDoc { host, at: Rfc3339(*at), until: Rfc3339(*until) };
+        JobDoc {
+            job_name: &job.name,
+            host: &job.host,
+            started_at: Rfc3339(job.started),
+            ended_at: job.ended.map(Rfc3339),
+            outcome: job.outcome.name(),
+            detail: Some(job.detail.as_str()).filter(|detail| !detail.is_empty()),
+            at_least: Seconds(job.at_least),
+            due_at: Rfc3339(job.started.after(job.at_least)),
+            last_success_at: job.succeeded.map(Rfc3339),
+            failures: job.failures,
+            last_skip: job.skipped.as_ref().map(skip),
+        }
+    }
+}
