@@ -25,6 +25,9 @@ type Dialer struct {
 	// TTL is the time after which the cluster frees the locks of a client that has stopped responding: one second to
 	// 24 hours, by default 10 seconds. A shorter TTL survives only shorter outages.
 	TTL time.Duration
+	// StopTimeout is the time for which [Client.Close] keeps the locks of work that has not returned, by default 10
+	// seconds.
+	StopTimeout time.Duration
 
 	// Certs is a directory with ca.pem and, for a client certificate, client.pem and client.key. It is read for each
 	// new connection. The default is $WARDLOCK_CERTS; without it, the client trusts the system's CAs.
@@ -38,7 +41,7 @@ type Dialer struct {
 	// Token takes the place of TokenFile. It is called for each new connection, and may be called concurrently.
 	Token func(context.Context) (string, error)
 
-	// Logger receives broken connections and lost sessions. By default nothing is logged.
+	// Logger receives warnings, such as broken connections and lost sessions. By default nothing is logged.
 	Logger *slog.Logger
 	// OnEvent receives what happens in the client, in order, for metrics and traces. It may use the client.
 	//
@@ -79,6 +82,7 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	host, _ := os.Hostname()
 	d.ClientID = cmp.Or(d.ClientID, fmt.Sprintf("%s:%d", host, os.Getpid()))
 	d.TTL = cmp.Or(d.TTL, 10*time.Second)
+	d.StopTimeout = cmp.Or(d.StopTimeout, 10*time.Second)
 	d.Certs = cmp.Or(d.Certs, os.Getenv("WARDLOCK_CERTS"))
 	d.TokenFile = cmp.Or(d.TokenFile, os.Getenv("WARDLOCK_TOKEN_FILE"))
 	if err := checkTTL(d.TTL); err != nil {
@@ -100,9 +104,9 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	return c, nil
 }
 
-// Close marks all guards lost, waits up to ten seconds for the work of [Client.Do], [Client.Lead] and [Client.Once] to
-// return, and then ends the client's sessions, which releases their locks. If such work calls Close, the last two steps
-// happen in the background. Open and later calls fail with [ErrClosed].
+// Close marks all guards lost, waits up to [Dialer.StopTimeout] for the work of [Client.Do], [Client.Lead] and
+// [Client.Once] to return, and then ends the client's sessions, which releases their locks. If such work calls Close,
+// the last two steps happen in the background. Open and later calls fail with [ErrClosed].
 //
 // Close waits at most five seconds for the cluster; if it returns an error, the locks stay held until the TTL has passed.
 func (c *Client) Close() error {

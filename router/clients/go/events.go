@@ -18,6 +18,8 @@ const (
 	EventLost      ClientEventType = "lost"      // Name, Reason: a guard is lost
 	EventWaited    ClientEventType = "waited"    // Name, Duration, Acquired: an acquire or a campaign has returned
 	EventReleased  ClientEventType = "released"  // Name, Duration: a guard is released after it was held for this long
+	EventRan       ClientEventType = "ran"       // Name, Duration, Reason: a job has run here, with this outcome
+	EventSkipped   ClientEventType = "skipped"   // Name, Reason: a job is running elsewhere, or is not due
 )
 
 // A ClientEvent is something that has happened in the client. See [Dialer.OnEvent].

@@ -12,10 +12,12 @@ const (
 	releaseGrace = 500 * time.Millisecond
 	// maxBackoffDoublings limits the pause between two campaigns to about three seconds.
 	maxBackoffDoublings = 5
+	// warningInterval is the minimum time between two warnings that a candidate cannot campaign.
+	warningInterval = time.Minute
 )
 
 // Do acquires a lock as [Client.Lock] does, runs work, and releases the lock when work returns or panics. The context
-// of work ends with ctx, or when the lock is lost.
+// of work ends with ctx, or when the lock is lost. [WithLease] limits the run time, even if work hangs.
 //
 // Do returns the error of work. If the lock was lost, the error also matches [ErrLost], whatever work has returned.
 // A release that has no answer half a second after the end of ctx goes on in the background.
@@ -37,6 +39,7 @@ func (c *Client) Lead(ctx context.Context, election, candidate string, work func
 	options ...Option) error {
 	var settings acquisition
 	settings.apply(options)
+	var warnedAt time.Time
 	for failures, hasLed := 0, false; ; failures++ {
 		leadership, err := c.Campaign(ctx, election, candidate, options...)
 		switch codeOf(err) {
@@ -59,6 +62,10 @@ func (c *Client) Lead(ctx context.Context, election, candidate string, work func
 		}
 		if settings.session != nil && settings.session.Context().Err() != nil {
 			return err
+		}
+		if leadership == nil && ctx.Err() == nil && time.Since(warnedAt) >= warningInterval {
+			warnedAt = time.Now()
+			c.observer.warn("cannot campaign, and keeps trying", "election", election, "error", err)
 		}
 		select {
 		case <-time.After(backoff() << min(failures, maxBackoffDoublings)):

@@ -215,3 +215,19 @@ func TestASetThatWaitsInASessionLeavesItsOtherNamesFree(t *testing.T) {
 	is(t, held.Unlock())
 	is(t, <-done)
 }
+
+func TestARunAndASkipAreDifferentEvents(t *testing.T) {
+	t.Parallel()
+	events := make(chan wardlock.ClientEvent, 2)
+	client := connect(t, wardlock.Dialer{OnEvent: func(event wardlock.ClientEvent) {
+		if event.Type == wardlock.EventRan || event.Type == wardlock.EventSkipped {
+			events <- event
+		}
+	}})
+	for range 2 {
+		client.Once(ctx, t.Name(), time.Minute, func(context.Context, *wardlock.Lock) error { return io.EOF })
+	}
+	if first, second := receive(t, events), receive(t, events); first.Reason != "failed" || second.Type != wardlock.EventSkipped {
+		t.Errorf("got %v and %v", first, second)
+	}
+}

@@ -5,11 +5,7 @@ import (
 	"net/http"
 	"reflect"
 	"runtime"
-	"time"
 )
-
-// stopTimeout is the time for which a closed session keeps its locks for work that has not returned (rule 9).
-const stopTimeout = 10 * time.Second
 
 // runWork calls work unless the guard is lost, and keeps the session from being deleted meanwhile.
 func (g *guard) runWork(ctx context.Context, work func(context.Context) error) error {
@@ -38,7 +34,8 @@ func (g *guard) runWork(ctx context.Context, work func(context.Context) error) e
 
 // awaitWork keeps a lost session alive in the cluster until its work has returned.
 func (s *Session) awaitWork() {
-	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+	limit := s.client.settings.StopTimeout
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	s.mu.Lock()
 	if s.stopped = cancel; s.working == 0 {
@@ -47,6 +44,9 @@ func (s *Session) awaitWork() {
 	s.mu.Unlock()
 	for link := s.client.link; ctx.Err() == nil; sleep(ctx, s.ttl/4) {
 		link.do(ctx, link.ctx, s.keepAliveRequest(), nil)
+	}
+	if s.hasWork() {
+		s.client.observer.warn("guarded work still runs after the close; its locks are released anyway", "stopTimeout", limit)
 	}
 }
 

@@ -1,7 +1,8 @@
 // Package wardlocktest starts a real Wardlock cluster for tests.
 //
 // It runs the program that $WARDLOCK_BINARY names, or else wardlock from $PATH. The cluster has one node, starts in
-// about a second, and stops even if the test process dies.
+// about a second, and stops even if the test process dies. If $WARDLOCK_TEST_SERVER has the URL of a running
+// "wardlock dev", it uses that cluster instead, and leaves it running.
 //
 //	func TestCheckout(t *testing.T) {
 //		client := wardlocktest.New(t).Client(t)
@@ -56,6 +57,9 @@ func New(t testing.TB) *Server {
 
 // Start starts a cluster that runs until [Server.Close]. Call it in TestMain to share one cluster between tests.
 func Start() (*Server, error) {
+	if url := os.Getenv("WARDLOCK_TEST_SERVER"); url != "" {
+		return &Server{URL: url, stop: func() error { return nil }}, nil
+	}
 	binary := cmp.Or(os.Getenv("WARDLOCK_BINARY"), "wardlock")
 	cmd := exec.Command(binary, "dev", "--nodes", "1", "--http", "127.0.0.1:0", "--exit-with-stdin")
 	var stderr bytes.Buffer

@@ -4,11 +4,12 @@
 
 import asyncio
 import concurrent.futures
+import socket
 
 import pytest
 from support import PATIENCE, eventually, output
 
-from wardlock import LockLost, NotAcquired, testing
+from wardlock import Client, LockLost, NotAcquired, testing
 
 
 def test_gathered_work_runs_under_the_lock_one_call_at_a_time(client, name):
@@ -84,3 +85,49 @@ with contextlib.suppress(wardlock.Closed):
 """
     assert output(python("-c", program)) == ["True"]
     eventually(lambda: client.leader(name) is None)
+
+
+def test_an_async_function_cannot_return_a_generator(client, name):
+    async def rows():
+        yield 1
+
+    @client.lock(name)
+    async def work():
+        return rows()
+
+    with pytest.raises(TypeError, match="after the release"):
+        asyncio.run(work())
+
+
+def test_a_run_and_a_skip_are_different_events(wardlock_url, name):
+    events = []
+    with Client(wardlock_url, on_event=events.append) as client:
+        assert [client.once(name, lambda _: None, at_least=60) for _ in range(2)] == [True, False]
+        eventually(lambda: any(event.kind == "skipped" for event in events))
+    assert [event.reason for event in events if event.kind == "ran"] == ["succeeded"]
+
+
+def test_a_close_that_gives_up_on_work_is_logged(wardlock_url, name, caplog):
+    client = Client(wardlock_url, stop_timeout=0.1)
+
+    def hang(_):
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            pool.submit(client.close).result(PATIENCE)
+
+    with pytest.raises(LockLost):
+        client.lock(name).run(hang)
+    eventually(lambda: "stop_timeout" in caplog.text)
+
+
+def test_a_candidate_without_a_gateway_says_so(name, caplog):
+    with socket.socket() as unused, concurrent.futures.ThreadPoolExecutor() as pool:
+        unused.bind(("127.0.0.1", 0))
+        with Client(f"http://127.0.0.1:{unused.getsockname()[1]}", timeout=1) as client:
+            pool.submit(client.lead, name, lambda _: None)
+            eventually(lambda: "cannot campaign" in caplog.text)
+
+
+def test_the_fixture_uses_a_running_cluster(wardlock_url, monkeypatch):
+    monkeypatch.setenv("WARDLOCK_TEST_SERVER", wardlock_url)
+    with testing.dev_cluster() as url:
+        assert url == wardlock_url

@@ -64,6 +64,10 @@ def view(kind: str, cache: wardlock.Cache[Any]) -> Json:
     return {f"{service}/{each.id}": each.port for service, instances in cache.items() for each in instances}
 
 
+class JobError(Exception):
+    """The failure of a job with `fails`."""
+
+
 async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
     async def work(_: wardlock.Guard) -> None:
         emit(id, event="began", atMs=time.time_ns() // 1_000_000)
@@ -74,6 +78,8 @@ async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
         finally:
             await asyncio.sleep(c["stopMs"] / 1000)
             emit(id, event="finished", atMs=time.time_ns() // 1_000_000)
+        if c.get("fails"):
+            raise JobError
 
     match c["op"]:
         case "run":
@@ -81,7 +87,13 @@ async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
         case "lead":
             await client.lead.aio(c["name"], work)
         case "once":
-            return {"ran": await client.once.aio(c["name"], work, at_least=c["atLeastMs"] / 1000)}
+            at_most = c["atMostMs"] / 1000 if "atMostMs" in c else None
+            try:
+                return {"ran": await client.once.aio(c["name"], work, at_least=c["atLeastMs"] / 1000, at_most=at_most)}
+            except JobError:
+                return {"ran": True}
+        case "resetJob":
+            await client.reset_job.aio(c["name"])
         case "close":
             await client.close.aio()
         case "lock":
@@ -139,6 +151,7 @@ async def run(id: int, c: Json) -> Json:
                 client_id=c["clientId"],
                 ttl=c["ttlMs"] / 1000,
                 timeout=60,
+                stop_timeout=c.get("stopTimeoutMs", 10_000) / 1000,
             )
         case "cancel":
             if command := commands.get(c["of"]):

@@ -23,20 +23,22 @@ pub(crate) enum Transport {
 pub(crate) struct Client {
     pub(crate) name: String,
     pub(crate) folder: PathBuf,
+    pub(crate) checkout: PathBuf,
     pub(crate) transport: Transport,
 }
 
 impl Client {
     /// Returns the clients with these names, or all that have a driver.
     pub(crate) fn select(names: &[String]) -> Result<Vec<Client>> {
-        let root = repository()?.join(CLIENTS);
+        let checkout = repository()?;
+        let root = checkout.join(CLIENTS);
         let mut all = Vec::new();
         for entry in root.read_dir()? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let transport = if name == "rust" { Transport::Quic } else { Transport::Socket };
             if entry.path().join("driver").is_file() {
-                all.push(Client { name, folder: entry.path(), transport });
+                all.push(Client { name, folder: entry.path(), checkout: checkout.clone(), transport });
             }
         }
         all.sort_by(|a, b| a.name.cmp(&b.name));
@@ -53,10 +55,16 @@ impl Client {
         Ok(all)
     }
 
+    /// Returns the same client in another checkout.
+    pub(crate) fn of(&self, checkout: &Path) -> Result<Client> {
+        let checkout = checkout.canonicalize().with_context(|| format!("cannot use {}", checkout.display()))?;
+        Ok(Client { folder: checkout.join(CLIENTS).join(&self.name), checkout, ..self.clone() })
+    }
+
     /// Returns the command for one of the folder's programs.
     pub(crate) fn command(&self, program: &str) -> Result<Command> {
         let mut command = process::command(self.folder.join(program));
-        command.env("WARDLOCK_REPOSITORY", repository()?);
+        command.env("WARDLOCK_REPOSITORY", &self.checkout);
         Ok(command)
     }
 

@@ -1,6 +1,9 @@
 //! Guarded work: the check that no two pieces overlap, and long runs of a leader and of a scheduled job.
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{select_all, try_join_all};
@@ -27,6 +30,9 @@ pub(crate) struct Options {
     /// The number of periods, of 7 s each, in which five processes call `once`
     #[arg(long, default_value_t = 50)]
     periods: u32,
+    /// A checkout of an earlier release, whose clients are two of those five processes
+    #[arg(long, value_name = "DIR")]
+    mix: Option<PathBuf>,
 }
 
 /// Returns the times at which the work of a command began and finished. Work that still runs has no end.
@@ -52,12 +58,15 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
     }
     let mut fleets = Vec::new();
     for client in clients {
-        fleets.push((&client.name, try_join_all((0..5).map(|_| Host::start(client, &cluster))).await?));
+        let old = options.mix.as_deref().map_or_else(|| Ok(client.clone()), |checkout| client.of(checkout))?;
+        old.build().await?;
+        let hosts = [client, &old, client, &old, client].map(|client| Host::start(client, &cluster));
+        fleets.push((&client.name, try_join_all(hosts).await?));
     }
     for period in 0..options.periods {
         let start = Instant::now();
         let killed = if period % 10 == 1 { Some(cluster.kill_leader(period as usize % 3 + 1).await?) } else { None };
-        let runs = fleets.iter().map(|(name, hosts)| run_job(name, hosts, start));
+        let runs = fleets.iter().map(|(name, hosts)| run_job(name, hosts, start, period as usize));
         try_join_all(runs).await.with_context(|| format!("period {period}"))?;
         if let Some(node) = killed {
             eprintln!("period {period} ran while node {node} was killed");
@@ -66,6 +75,11 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
         sleep_until(start + PERIOD).await;
     }
     println!("each job ran once in each of {} periods", options.periods);
+    let findings = cluster.cli(&["doctor"]).await.context("`wardlock doctor` is not content")?;
+    print!("{findings}");
+    let backup = cluster.path("jobs.backup").display().to_string();
+    cluster.cli(&["backup", "save", &backup]).await?;
+    print!("{}", cluster.cli(&["backup", "inspect", &backup]).await?);
     Ok(())
 }
 
@@ -110,9 +124,10 @@ async fn restart_leaders(client: &Client, cluster: &Cluster, restarts: u32) -> R
     overlap(terms).map_or(Ok(()), |why| Err(anyhow::Error::msg(why)))
 }
 
-async fn run_job(name: &str, hosts: &[Host], start: Instant) -> Result<()> {
+/// The hosts take turns at being the first.
+async fn run_job(name: &str, hosts: &[Host], start: Instant, period: usize) -> Result<()> {
     let job = json!({"name": name, "atLeastMs": PERIOD.as_millis() as u64 / 2, "runMs": 20, "stopMs": 0});
-    let calls = hosts.iter().zip(0..).map(async |(host, index)| {
+    let calls = hosts.iter().cycle().skip(period).take(hosts.len()).zip(0..).map(async |(host, index)| {
         sleep_until(start + SKEW * index).await;
         host.call("once", job.clone()).await
     });

@@ -114,8 +114,8 @@ export class Wardlock implements AsyncDisposable {
   }
 
   /**
-   * Marks all guards as lost, and fails all open and later calls with `closed`. It then waits up to 10 seconds for the
-   * callbacks of `request`, `once` and `lead` to settle, and ends the sessions, which frees their locks. For such a
+   * Marks all guards as lost, and fails all open and later calls with `closed`. It then waits up to `stopTimeout` for
+   * the callbacks of `request`, `once` and `lead` to settle, and ends the sessions, which frees their locks. For such a
    * callback it resolves at once, and the rest happens in the background.
    *
    * It never fails: after 5 seconds without a response, it leaves the sessions to expire.

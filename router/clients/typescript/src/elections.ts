@@ -1,11 +1,11 @@
 import { onAbort, pause } from "./abort.js";
 import { acquire, notGranted, type WaitOptions } from "./acquire.js";
-import { hasCode, ignore } from "./errors.js";
+import { hasCode, ignore, messageOf } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
-import { checkOptions } from "./options.js";
+import { checkOptions, warnEachTime } from "./options.js";
 import { route } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
-import { randomBetween } from "./time.js";
+import { now, randomBetween } from "./time.js";
 import type { CallOptions } from "./transport.js";
 import { eagerly, runGuarded } from "./work.js";
 
@@ -15,6 +15,8 @@ const TRANSIENT = ["unavailable", "outcome-unknown", "lock-lost", "disk-full", "
 /** Before the first term, these are more likely a wrong setting than an outage. */
 const REFUSALS = ["tls", "unauthenticated", "credential-expired"];
 const MAX_BACKOFF = 2000;
+/** The minimum time between two warnings that a candidate cannot campaign. */
+const WARNING_INTERVAL = 60_000;
 
 /** The options of a campaign. */
 export interface CampaignOptions extends WaitOptions {
@@ -118,7 +120,7 @@ export class Elections {
 
   /**
    * Runs `callback` whenever you lead. At a loss the leadership's signal aborts, and when the callback has settled, the
-   * client campaigns again, also through outages.
+   * client campaigns again, also through outages, of which it warns.
    *
    * @returns The result or the error of a callback that ends while you still lead. The client resigns first.
    * @example
@@ -133,8 +135,16 @@ export class Elections {
     if (typeof callback !== "function") throw new TypeError("the last argument must be a callback; see also campaign");
     checkOptions("elections.lead", rest[0], LEAD_OPTIONS);
     const { signal, candidate, priority, metadata } = (rest[0] ?? {}) as LeadOptions;
-    for (let failures = 0, retried = TRANSIENT; ; failures++) {
-      const leadership = await this.campaign(name, { signal, candidate, priority, metadata }).catch(ignore(...retried));
+    let retried = TRANSIENT;
+    let warnedAt = Number.NEGATIVE_INFINITY;
+    const tolerate = (error: unknown): undefined => {
+      if (!hasCode(error, ...retried)) throw error;
+      if (now() - warnedAt < WARNING_INTERVAL) return;
+      warnedAt = now();
+      warnEachTime(`cannot campaign in ${JSON.stringify(name)}, and keeps trying: ${messageOf(error)}`);
+    };
+    for (let failures = 0; ; failures++) {
+      const leadership = await this.campaign(name, { signal, candidate, priority, metadata }).catch(tolerate);
       if (leadership) {
         const unsubscribe = onAbort(signal, () => leadership.stop("it was aborted"));
         const term = runGuarded(leadership, () => signal?.aborted || eagerly(callback(leadership)));

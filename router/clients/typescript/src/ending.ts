@@ -1,7 +1,8 @@
 import { onAbort } from "./abort.js";
+import { warnEachTime } from "./options.js";
 import { afterReading, clearInterval, setInterval } from "./time.js";
 import type { Request } from "./transport.js";
-import { STOP_TIMEOUT, type Work } from "./work.js";
+import type { Work } from "./work.js";
 
 /** A session that is closed in the client, and still open in the cluster. */
 export interface Ending {
@@ -13,6 +14,7 @@ export interface Ending {
 /** Keeps the session alive until its callbacks have settled, and then deletes it. If that fails, it expires. */
 export async function endSession(
   { path, ttl, work }: Ending,
+  stopTimeout: number,
   send: (request: Request) => Promise<unknown>,
 ): Promise<void> {
   if (work.isRunning) {
@@ -24,11 +26,14 @@ export async function endSession(
     await new Promise<unknown>((resolve) => {
       onAbort(
         signal,
-        afterReading(STOP_TIMEOUT, () => resolve(undefined)),
+        afterReading(stopTimeout, () => resolve(undefined)),
       );
       onAbort(signal, resolve);
     });
     clearInterval(timer);
+    if (work.isRunning) {
+      warnEachTime(`a callback still runs ${stopTimeout} ms after the close; its locks are released (see stopTimeout)`);
+    }
   }
   await send({ method: "DELETE", path }).catch(() => {});
 }

@@ -1,5 +1,6 @@
 import { AsyncResource } from "node:async_hooks";
 import { type ErrorCode, messageOf } from "./errors.js";
+import type { RunOutcome } from "./jobs.js";
 import { warn } from "./options.js";
 import { now, setImmediate } from "./time.js";
 import { outsideWork } from "./work.js";
@@ -26,7 +27,11 @@ export type ClientEvent =
   /** A request for a lock or a leadership is over, after `duration` milliseconds. */
   | { kind: "waited"; name: string; duration: number; acquired: boolean }
   /** You have released a guard that was still held, after `duration` milliseconds. */
-  | { kind: "released"; name: string; duration: number };
+  | { kind: "released"; name: string; duration: number }
+  /** A scheduled job has run here, for `duration` milliseconds. */
+  | { kind: "ran"; name: string; outcome: RunOutcome; duration: number }
+  /** A scheduled job is running elsewhere, or is not due. */
+  | { kind: "skipped"; name: string; reason: string };
 
 /** Queues an event, for the context of the call that has caused it. */
 export type Report = (event: ClientEvent, context?: AsyncResource) => void;

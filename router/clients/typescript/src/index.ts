@@ -22,6 +22,7 @@ export type { CampaignOptions, Elections, Leader, Leadership, LeadOptions } from
 export { type ErrorCode, findError, hasCode, type Problem, WardlockError } from "./errors.js";
 export type { ClientEvent } from "./events.js";
 export type { Guard, GuardState } from "./guard.js";
+export type { OnceOptions, RunOutcome } from "./jobs.js";
 export type { Listing } from "./lists.js";
 export type { Lock, LockInfo, LockMode, LockOptions, LockSet, Locks, SetMember } from "./locks.js";
 export type { Health, Instance, InstanceSpec, Registration, Services } from "./services.js";

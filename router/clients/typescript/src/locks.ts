@@ -1,7 +1,9 @@
 import { onAbort, within } from "./abort.js";
 import { ANSWER_GRACE, acquire, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
-import { ignore, WardlockError } from "./errors.js";
+import { hasCode, ignore, messageOf, WardlockError } from "./errors.js";
+import { captureContext } from "./events.js";
 import { Guard, PERSISTENT } from "./guard.js";
+import { finishRun, MIN_LEASE, type OnceOptions, type Runner, type RunOutcome, startRun } from "./jobs.js";
 import { type Listing, list } from "./lists.js";
 import { checkOptions } from "./options.js";
 import { route } from "./paths.js";
@@ -11,7 +13,6 @@ import { afterReading, checkDuration, countDown, duration, lessDrift, now } from
 import { type CallOptions, GIVE_UP } from "./transport.js";
 import { eagerly, runGuarded } from "./work.js";
 
-const MIN_LEASE = 100;
 const ACQUIRE_OPTIONS = [
   "signal",
   "wait",
@@ -154,20 +155,10 @@ export class Lock extends Guard {
     });
   }
 
-  /**
-   * @internal Takes a lock that expires at once and leaves a lock delay, which needs neither a process nor a long
-   * session. Its session is left to expire, because closing it could count as a release.
-   */
-  async recordRun(clientId: string, atLeast: number): Promise<true> {
+  /** @internal */
+  asRunner(clientId: string): Runner {
     const { transport, ttl } = this.session;
-    const { sessionId } = await transport.change<{ sessionId: string }>("POST", "/sessions", {
-      clientId,
-      ttl: duration(ttl),
-    });
-    const body = { sessionId, timeout: duration(MIN_LEASE), lockDelay: duration(atLeast) };
-    // The retry of a granted request finds it expired.
-    await transport.change("POST", route`/locks/${`${this.name}:once`}/acquire`, body).catch(ignore("expired"));
-    return true;
+    return { transport, name: this.name, lockId: this.#lockId, clientId, ttl };
   }
 
   /** @internal */
@@ -316,21 +307,49 @@ export class Locks {
    * Runs a scheduled job on one of the hosts that call this, as {@link Locks.request | request} does.
    *
    * The job is skipped while another run holds the lock, and until `atLeast` milliseconds have passed since the last run
-   * began, even if that run has failed or its process has exited. Choose `atLeast` longer than the hosts' clocks differ,
-   * and shorter than the job's period. This also uses the lock `NAME:once`.
+   * began, even if that run has failed or its process has exited. The cluster records whether the callback has thrown.
+   * Access rules must also allow the lock `NAME:once`.
    *
    * @returns Whether the job ran here.
    */
-  async once(name: string, options: { atLeast: number }, callback: (lock: Lock) => unknown): Promise<boolean> {
+  async once(name: string, options: OnceOptions, callback: (lock: Lock) => unknown): Promise<boolean> {
     if (typeof callback !== "function") throw new TypeError("once takes a name, { atLeast }, and a callback");
-    checkOptions("locks.once", options, ["atLeast"]);
-    checkDuration("atLeast", options.atLeast ?? 0, MIN_LEASE);
-    return this.request(name, { ifAvailable: true }, async (lock) => {
-      if (!lock || !(await lock.recordRun(this.#pool.clientId, options.atLeast).catch(ignore("held")))) return false;
-      lock.check();
-      await eagerly(callback(lock));
+    checkOptions("locks.once", options, ["atLeast", "atMost"]);
+    const { atLeast, atMost } = options;
+    checkDuration("atLeast", atLeast ?? 0, MIN_LEASE);
+    checkDuration("atMost", atMost, MIN_LEASE);
+    const { transport, clientId } = this.#pool;
+    const began = now();
+    let started: Lock | undefined;
+    let outcome: RunOutcome = "failed";
+    try {
+      await this.request(name, { wait: 0, lease: atMost }, async (lock) => {
+        await startRun(lock.asRunner(clientId), atLeast);
+        started = lock;
+        lock.check();
+        await eagerly(callback(lock));
+      });
+      outcome = "succeeded";
       return true;
-    });
+    } catch (error) {
+      if (started || !hasCode(error, "held", "skipped")) throw error;
+      transport.report?.({ kind: "skipped", name, reason: messageOf(error) }, captureContext());
+      return false;
+    } finally {
+      if (started) {
+        const took = now() - began;
+        // A guard gives up 1 % of its lease.
+        if (started.interrupted) outcome = atMost && took >= 0.98 * atMost ? "timed-out" : "lost";
+        transport.report?.({ kind: "ran", name, outcome, duration: took }, captureContext());
+        await finishRun(started.asRunner(clientId), outcome);
+      }
+    }
+  }
+
+  /** Deletes the record of a job, so that it is due at once. That needs the right to break `NAME:once`. */
+  async resetJob(name: string, options?: CallOptions): Promise<void> {
+    checkOptions("locks.resetJob", options);
+    await this.#pool.transport.change("DELETE", route`/jobs/${name}`, undefined, options).catch(ignore("no-such-job"));
   }
 
   /**

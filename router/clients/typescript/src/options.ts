@@ -21,5 +21,9 @@ export function checkOptions(owner: string, options: unknown, known: readonly st
 export function warn(message: string): void {
   if (warned.has(message) || warned.size >= MAX_WARNINGS) return;
   warned.add(message);
+  warnEachTime(message);
+}
+
+export function warnEachTime(message: string): void {
   process.emitWarning(message, "WardlockWarning");
 }

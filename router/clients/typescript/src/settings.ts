@@ -7,6 +7,8 @@ import { type ClientEvent, queueEvents, type Report } from "./events.js";
 import { checkOptions } from "./options.js";
 import { checkDuration } from "./time.js";
 
+const CLIENT_OPTIONS = ["clientId", "ttl", "stopTimeout", "certs", "tls", "tokenFile", "token", "onEvent"];
+
 /** The options of a {@link Wardlock} client. */
 export interface ClientOptions {
   /** Others see this as the holder of your locks. By default it is the host name and the process id. */
@@ -16,6 +18,8 @@ export interface ClientOptions {
    * after this time. An outage, or a blocked event loop, of two thirds of it can cost a live process its locks.
    */
   ttl?: number;
+  /** The milliseconds for which `close` keeps the locks of callbacks that have not settled, by default 10,000. */
+  stopTimeout?: number;
   /**
    * A directory with `ca.pem` and, for a client certificate, `client.pem` and `client.key`. It is read for each new
    * connection. The default is `WARDLOCK_CERTS`, or else the CAs that Node.js trusts.
@@ -43,6 +47,7 @@ export class Settings {
   readonly gateways: readonly URL[];
   readonly clientId: string;
   readonly ttl: number;
+  readonly stopTimeout: number;
   readonly report: Report | undefined;
   readonly #options: ClientOptions;
 
@@ -53,11 +58,13 @@ export class Settings {
     if (!Array.isArray(list) || list.length === 0) {
       throw new TypeError("the first argument must be the URL of a gateway, or an array of them");
     }
-    checkOptions("Wardlock", options, ["clientId", "ttl", "certs", "tls", "tokenFile", "token", "onEvent"]);
+    checkOptions("Wardlock", options, CLIENT_OPTIONS);
     checkDuration("ttl", options.ttl, 1000);
+    checkDuration("stopTimeout", options.stopTimeout);
     this.gateways = list.map(parseAddress);
     this.clientId = options.clientId ?? `${hostname()}:${process.pid}`;
     this.ttl = options.ttl ?? 10_000;
+    this.stopTimeout = options.stopTimeout ?? 10_000;
     this.report = options.onEvent ? queueEvents(options.onEvent) : undefined;
     this.#options = {
       ...options,

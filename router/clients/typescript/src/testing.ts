@@ -27,7 +27,8 @@ export interface TestClusterOptions {
 }
 
 /**
- * Starts `wardlock dev` on a free port, and waits until it is ready.
+ * Starts `wardlock dev` on a free port, and waits until it is ready. If `WARDLOCK_TEST_SERVER` has the URL of a running
+ * `wardlock dev` and no option is given, this uses that cluster instead, and leaves it running.
  *
  * @example
  * ```ts
@@ -39,6 +40,11 @@ export interface TestClusterOptions {
  */
 export async function startCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions("startCluster", options, ["binary", "args"]);
+  const running = process.env.WARDLOCK_TEST_SERVER;
+  if (running && !options.binary && !options.args) {
+    const close = async () => {};
+    return { url: running, close, [Symbol.asyncDispose]: close };
+  }
   const { binary = process.env.WARDLOCK_BINARY || "wardlock", args = [] } = options;
   const child = spawn(binary, ["dev", "--nodes", "1", "--http", "127.0.0.1:0", "--exit-with-stdin", ...args]);
   const exited = new Promise((resolve) => child.once("close", resolve));

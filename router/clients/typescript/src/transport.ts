@@ -213,7 +213,7 @@ export class Transport {
   /** Ends a session in the cluster. */
   end(ending: Ending, { background = false } = {}): Promise<void> {
     const options = { retry: "harmless", urgent: true, timeout: GIVE_UP, ending: true, background } as const;
-    const ended = endSession(ending, (request) => this.send({ ...request, ...options }));
+    const ended = endSession(ending, this.#settings.stopTimeout, (request) => this.send({ ...request, ...options }));
     this.#endings.set(ending, ended);
     return ended.finally(() => this.#endings.delete(ending));
   }

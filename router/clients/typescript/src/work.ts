@@ -8,9 +8,6 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { types } from "node:util";
 import type { Guard } from "./guard.js";
 
-/** The time for which a closed session keeps its locks for callbacks that have not settled. */
-export const STOP_TIMEOUT = 10_000;
-
 interface Run {
   readonly work: Work;
   /** The runs from which this one was started. */

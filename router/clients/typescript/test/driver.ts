@@ -48,6 +48,9 @@ interface Command {
   runMs: number;
   stopMs: number;
   atLeastMs: number;
+  atMostMs?: number;
+  fails?: boolean;
+  stopTimeoutMs?: number;
   closes?: boolean;
 }
 
@@ -108,11 +111,20 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
       return client.locks.request(name, work);
     case "lead":
       return client.elections.lead(name, work);
-    case "once":
-      return { ran: await client.locks.once(name, { atLeast: command.atLeastMs }, work) };
+    case "once": {
+      const failure = new Error("the job has failed");
+      const job = async (guard: Guard) => {
+        await work(guard);
+        if (command.fails) throw failure;
+      };
+      const ran = client.locks.once(name, { atLeast: command.atLeastMs, atMost: command.atMostMs }, job);
+      return { ran: await ran.catch((error) => error === failure || Promise.reject(error)) };
+    }
+    case "resetJob":
+      return client.locks.resetJob(name);
     case "connect": {
-      const { addresses, clientId, ttlMs: ttl, certs, tokenFile } = command;
-      objects.set(id, new Wardlock(addresses, { clientId, ttl, certs, tokenFile }));
+      const { addresses, clientId, ttlMs: ttl, stopTimeoutMs: stopTimeout, certs, tokenFile } = command;
+      objects.set(id, new Wardlock(addresses, { clientId, ttl, stopTimeout, certs, tokenFile }));
       return;
     }
     case "close":

@@ -26,7 +26,8 @@ type command struct {
 	TTLMs, LeaseMs, Permits, Port    int
 	WaitMs                           *int
 	RunMs, StopMs, AtLeastMs         int
-	Closes                           bool
+	AtMostMs, StopTimeoutMs          int
+	Closes, Fails                    bool
 	Version                          uint64
 	ExpectedVersion                  *uint64
 }
@@ -93,9 +94,12 @@ func (c command) run(ctx context.Context) (object, error) {
 	case "connect":
 		dialer := wardlock.Dialer{ClientID: c.ClientID, TTL: ms(c.TTLMs), Certs: c.Certs, TokenFile: c.TokenFile}
 		dialer.Logger = slog.With("client", c.ClientID)
+		dialer.StopTimeout = ms(c.StopTimeoutMs)
 		client, err := dialer.Dial(ctx, c.Addresses...)
 		handles.Store(c.ID, client)
 		return object{}, err
+	case "resetJob":
+		return object{}, client.ResetJob(ctx, c.Name)
 	case "close":
 		return object{}, client.Close()
 	case "state":
@@ -292,6 +296,15 @@ func (c command) guarded(ctx context.Context, client *wardlock.Client) (object, 
 			return work(ctx, nil)
 		})
 	}
-	ran, err := client.Once(ctx, c.Name, ms(c.AtLeastMs), work)
+	errJob := errors.New("the job has failed")
+	ran, err := client.OnceWithin(ctx, c.Name, ms(c.AtLeastMs), ms(c.AtMostMs), func(ctx context.Context, lock *wardlock.Lock) error {
+		if work(ctx, lock); c.Fails {
+			return errJob
+		}
+		return nil
+	})
+	if err == errJob {
+		err = nil
+	}
 	return object{"ran": ran}, err
 }

@@ -18,6 +18,7 @@ from ._connect import Settings, StrPath
 from ._core import Core
 from ._errors import Error, Json
 from ._functions import Lead, Once
+from ._job import job_path
 from ._link import Call, Link, query, segment
 from ._pool import Pool
 from ._report import Hook
@@ -48,6 +49,7 @@ class Client(Locker, Closing):
         client_id: The name that others see as the holder of your locks; by default the host name and the process id.
         ttl: The seconds after which the locks of a dead process are free. A shorter TTL survives only shorter outages.
         timeout: The maximum seconds for a call with its retries. An acquire has its `wait` instead.
+        stop_timeout: The seconds for which `close` keeps the locks of guarded functions that have not ended.
         on_event: A function that gets each `ClientEvent`, in order, in a thread of its own. It may use the client,
             block or raise. Events are dropped while it is 4,096 behind.
     """
@@ -62,6 +64,7 @@ class Client(Locker, Closing):
         client_id: str | None = None,
         ttl: Duration = 10,
         timeout: Duration = 30,
+        stop_timeout: Duration = 10,
         on_event: Hook | None = None,
     ) -> None:
         if on_event is not None and (not callable(on_event) or inspect.iscoroutinefunction(on_event)):
@@ -77,6 +80,7 @@ class Client(Locker, Closing):
             certs=certs or os.environ.get("WARDLOCK_CERTS") or None,
             token=token,
             token_file=token_file or os.environ.get("WARDLOCK_TOKEN_FILE") or None,
+            stop_timeout=seconds("stop_timeout", stop_timeout),
         )
         self._client_id, self._ttl, self._timeout = client_id, _valid_ttl(ttl), seconds("timeout", timeout)
         self._on_event = on_event
@@ -137,8 +141,8 @@ class Client(Locker, Closing):
         `await client.lead.aio(name, function)` it is a coroutine function, and a loss cancels it. If it ends while it
         leads, `lead` resigns, and returns its result or raises its exception.
 
-        `lead` waits through outages, and raises `Closed` when the client is closed. It takes the `candidate`,
-        `priority` and `metadata` of `campaign`.
+        `lead` waits through outages, with a warning in the log, and raises `Closed` when the client is closed. It takes
+        the `candidate`, `priority` and `metadata` of `campaign`.
         """
         return Lead(self)
 
@@ -148,10 +152,22 @@ class Client(Locker, Closing):
 
         It calls `function(lock)` as `Request.run` does, and returns whether it has. The job is skipped while another
         run holds the lock, and until `at_least` has passed since the last run began, even if that run has failed or its
-        process has exited. Choose `at_least` longer than the hosts' clocks differ, and shorter than the job's period.
-        This also uses the lock `NAME:once`. For a coroutine function, write `await client.once.aio(…)`.
+        process has exited. Choose `at_least` a little shorter than the job's period. With `at_most=…` the lock is lost
+        after that time, so that a run that hangs does not stop all later ones.
+
+        The cluster records whether the function has raised an exception. Access rules must also allow the lock
+        `NAME:once`. For a coroutine function, write `await client.once.aio(…)`.
         """
         return Once(self)
+
+    @operation
+    async def reset_job(self, name: str) -> None:
+        """Delete the record of a job, so that it is due at once. That needs the right to break `NAME:once`."""
+        try:
+            await self._change("DELETE", job_path(name))
+        except Error as error:
+            if error.code != "no-such-job":
+                raise
 
     @operation
     async def holders(self, name: str) -> tuple[Holder, ...]:
@@ -276,7 +292,7 @@ class Client(Locker, Closing):
     async def close(self) -> None:
         """Mark all guards lost, and then end the sessions, which releases their locks.
 
-        In between it waits up to 10 seconds for the functions of `lead`, `once`, `run` and the decorator to end. If
+        In between it waits up to `stop_timeout` for the functions of `lead`, `once`, `run` and the decorator to end. If
         such a function or its thread is the caller, this returns at once, and the rest happens in the background.
 
         This waits for the cluster for at most 5 seconds. Open and later calls raise `Closed`. Closing twice does no

@@ -34,12 +34,14 @@ _no_log.disabled = True  # The library would log in the I/O thread, and with the
 
 @dataclass(frozen=True, repr=False)
 class Settings:
-    """The gateways and the credentials."""
+    """The gateways, the credentials, and the limit for closing."""
 
     addresses: Sequence[str]
     certs: StrPath | ssl.SSLContext | None
     token: str | Callable[[], str] | None
     token_file: StrPath | None
+    stop_timeout: float = 10
+    """The seconds for which a closed session keeps its locks for functions that have not ended (rule 9)."""
 
     def __post_init__(self) -> None:
         if not self.addresses:

@@ -11,7 +11,6 @@ from ._clock import now
 from ._errors import Closed
 from ._link import GIVE_UP
 from ._pool import Pool
-from ._work import STOP_TIMEOUT
 
 _unclosed: set["Core"] = set()
 """Those of a parent process stay here, because their finalizers would touch the parent's sockets."""
@@ -66,7 +65,7 @@ def _close_all() -> None:
     for core in cores:
         core.runner.call(core.close)
     # A client that was closed by a guarded function may still be ending its sessions.
-    end = now() + STOP_TIMEOUT + GIVE_UP
+    end = now() + max((core.link.settings.stop_timeout for core in _unclosed.copy()), default=0) + GIVE_UP
     while any(core.runner.is_closing() for core in _unclosed.copy()) and now() < end:
         time.sleep(0.01)
     for core in cores:

@@ -5,18 +5,18 @@ import concurrent.futures
 import contextlib
 import inspect
 import logging
+import math
 import random
 import time
-import uuid
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Concatenate, Generic, ParamSpec, TypeVar
 
-from ._clock import Duration, seconds
+from ._clock import Duration, now
 from ._deferred import hold_for
-from ._errors import Error, Json, LockLost, NotAcquired, OutcomeUnknown, Unavailable
-from ._grants import MAX_WAIT, Leadership, Lock
+from ._errors import Error, LockLost, OutcomeUnknown, Unavailable
+from ._grants import Leadership, Lock
 from ._guard import Guard
-from ._link import Call, segment
+from ._job import Job
 from ._work import working
 
 if TYPE_CHECKING:
@@ -27,7 +27,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 MIN_BACKOFF, MAX_BACKOFF = 0.05, 2.0
-MIN_LEASE = 0.1
+WARNING_INTERVAL = 60
+"""The minimum seconds between two warnings that a candidate cannot campaign."""
 OUTAGES = ("lock-lost", "no-socket", "over-quota", "internal")
 """The codes after which `lead` campaigns again, beside those of `Unavailable` and `OutcomeUnknown`."""
 REFUSALS = ("tls", "unauthenticated", "credential-expired")
@@ -67,7 +68,7 @@ class Run(Generic[G]):
     async def aio(self, function: Callable[Concatenate[G, P], Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T:
         async with self._request as guard:
             with working(guard):
-                return await function(guard, *args, **kwargs)
+                return _finished(await function(guard, *args, **kwargs))
 
 
 class Once:
@@ -76,47 +77,43 @@ class Once:
     def __init__(self, client: "Locker") -> None:
         self._client = client
 
-    def __call__(self, name: str, function: Callable[[Lock], object], *, at_least: Duration) -> bool:
+    def __call__(
+        self, name: str, function: Callable[[Lock], object], *, at_least: Duration, at_most: Duration | None = None
+    ) -> bool:
         if inspect.iscoroutinefunction(function):
             raise TypeError("the coroutine would run after the release: use `.aio`")
-        if lock := self._client._runner.call(lambda: self._begin(name, at_least)):
-            with lock, working(lock):
-                _awaited(function(lock))
-        return lock is not None
-
-    async def aio(self, name: str, function: Callable[[Lock], Awaitable[object]], *, at_least: Duration) -> bool:
-        if lock := await self._client._runner.call_async(lambda: self._begin(name, at_least)):
-            async with lock:
-                with working(lock):
-                    await function(lock)
-        return lock is not None
-
-    async def _begin(self, name: str, at_least: Duration) -> Lock | None:
-        if not MIN_LEASE <= (at_least := seconds("at_least", at_least)) <= MAX_WAIT:
-            raise ValueError(f"at_least must be between 0.1 seconds and 30 days, not {at_least!r}")
-        with contextlib.suppress(NotAcquired):
-            lock = await self._client.lock(name)._acquire(0)
-            try:
-                await self._record_run(name, at_least)
-            except BaseException:
-                lock._discard()
-                raise
-            return lock
-        return None
-
-    async def _record_run(self, name: str, at_least: float) -> None:
-        """Take a lock that expires at once and leaves a lock delay, which needs neither a process nor a long session.
-
-        Its session is left to expire, because closing it could count as a release.
-        """
-        pool = self._client._pool
-        opened = await pool.link.send(Call("POST", "/sessions", pool.request, key=uuid.uuid4().hex))
-        body: Json = {"sessionId": opened["sessionId"], "timeout": MIN_LEASE, "lockDelay": at_least}
+        job, runner = Job(self._client, name, at_least, at_most), self._client._runner
         try:
-            await pool.link.send(Call("POST", f"/locks/{segment(name + ':once')}/acquire", body, key=uuid.uuid4().hex))
-        except Error as error:
-            if error.code != "expired":  # The retry of a granted request finds it expired.
-                raise
+            if lock := runner.call(job.start):
+                with lock, working(lock):
+                    _awaited(function(lock))
+                job.succeeded = True
+        finally:
+            if job.lock:
+                with contextlib.suppress(Error):
+                    runner.call(job.finish)
+        return lock is not None
+
+    async def aio(
+        self,
+        name: str,
+        function: Callable[[Lock], Awaitable[object]],
+        *,
+        at_least: Duration,
+        at_most: Duration | None = None,
+    ) -> bool:
+        job, runner = Job(self._client, name, at_least, at_most), self._client._runner
+        try:
+            if lock := await runner.call_async(job.start):
+                async with lock:
+                    with working(lock):
+                        _finished(await function(lock))
+                job.succeeded = True
+        finally:
+            if job.lock:
+                with contextlib.suppress(Error):
+                    await runner.call_async(job.finish)
+        return lock is not None
 
 
 class Lead:
@@ -134,7 +131,8 @@ class Lead:
         priority: int = 0,
         metadata: Mapping[str, str] | None = None,
     ) -> T:
-        request, terms = self._client.campaign(name, candidate, priority=priority, metadata=metadata), _Terms()
+        request = self._client.campaign(name, candidate, priority=priority, metadata=metadata)
+        terms = _Terms(self._client, name)
         while True:
             with terms.next(), request as terms.leadership, working(terms.leadership):
                 return _awaited(function(terms.leadership))
@@ -149,12 +147,13 @@ class Lead:
         priority: int = 0,
         metadata: Mapping[str, str] | None = None,
     ) -> T:
-        request, terms = self._client.campaign(name, candidate, priority=priority, metadata=metadata), _Terms()
+        request = self._client.campaign(name, candidate, priority=priority, metadata=metadata)
+        terms = _Terms(self._client, name)
         while True:
             with terms.next():
                 async with request as terms.leadership:
                     with working(terms.leadership):
-                        return await function(terms.leadership)
+                        return _finished(await function(terms.leadership))
             await asyncio.sleep(terms.backoff())
 
 
@@ -164,6 +163,10 @@ class _Terms:
     leadership: Leadership | None = None
     _backoff = MIN_BACKOFF
     _retried: tuple[str, ...] = OUTAGES
+    _warned_at = -math.inf
+
+    def __init__(self, client: "Locker", name: str) -> None:
+        self._client, self._name = client, name
 
     @contextlib.contextmanager
     def next(self) -> Iterator[None]:
@@ -177,6 +180,10 @@ class _Terms:
                 self.leadership._runner.log(level, "campaigning again after a loss: %r", error)
             elif self.leadership or not self._is_outage(error):
                 raise
+            elif now() - self._warned_at >= WARNING_INTERVAL:
+                self._warned_at = now()
+                message = "cannot campaign in %r, and keeps trying: %s"
+                self._client._runner.log(logging.WARNING, message, self._name, str(error))
         self.leadership = None
 
     def _is_outage(self, error: Exception) -> bool:

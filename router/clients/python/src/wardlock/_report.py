@@ -22,17 +22,18 @@ class ClientEvent:
 
     Attributes:
         kind: What has happened. `waited` ends each acquire, also one that has failed. `released` means that you have
-            given up a guard that was still held.
+            given up a guard that was still held. `ran` or `skipped` ends each call of `once`.
         name: For `jeopardy`, `lost`, `waited` and `released`: the lock, the election, `SERVICE/INSTANCE`, or the locks
-            of a set with commas between them.
+            of a set with commas between them. For `ran` and `skipped`: the job.
         address: For `connected`: the gateway.
         code: For `retry`: the error code of the call or the connection that is tried again.
-        reason: For `lost`: why.
+        reason: For `lost` and `skipped`: why. For `ran`: `succeeded`, `failed`, `timed-out` or `lost`.
         duration: For `waited`: the seconds that the acquire took. For `released`: those for which the guard was held.
+            For `ran`: those of the run.
         acquired: For `waited`: whether it has succeeded.
     """
 
-    kind: Literal["connected", "retry", "jeopardy", "lost", "waited", "released"]
+    kind: Literal["connected", "retry", "jeopardy", "lost", "waited", "released", "ran", "skipped"]
     name: str = ""
     address: str = ""
     code: str = ""

@@ -22,7 +22,6 @@ from ._grants import verify
 from ._guard import Guard, Names
 from ._link import FAILOVER_TIMEOUT, GIVE_UP, Call
 from ._report import ClientEvent
-from ._work import STOP_TIMEOUT
 
 if TYPE_CHECKING:
     from ._pool import Claim, Pool
@@ -155,12 +154,16 @@ class LiveSession:
             with contextlib.suppress(Error):
                 await self.link.send(call, closing=True)
 
-        due, end = now(), now() + STOP_TIMEOUT
+        limit = self.link.settings.stop_timeout
+        due, end = now(), now() + limit
         while self.working and now() < end:
             if now() >= due:
                 due = now() + self.ttl / 4
                 self.link.runner.spawn(keep_alive())
             await asyncio.sleep(0.01)
+        if self.working:
+            message = "guarded work still runs %g s after the close; its locks are released anyway (see stop_timeout)"
+            self.link.runner.log(logging.WARNING, message, limit)
 
     async def _open(self) -> None:
         call = Call("POST", "/sessions", self._pool.request, key=uuid.uuid4().hex, harmless=True, urgent=True)

@@ -8,9 +8,6 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from ._guard import Guard
 
-STOP_TIMEOUT = 10
-"""The seconds for which a closed session keeps its locks for functions that have not ended (rule 9)."""
-
 
 class Caller(NamedTuple):
     """The application's code that waits for an operation."""

@@ -20,10 +20,14 @@ def dev_cluster(*, timeout: float = 60) -> Iterator[str]:
     """Run `wardlock dev` for the duration of the block, and give its URL.
 
     The program is `WARDLOCK_BINARY`, or else `wardlock` from `PATH`. The cluster also stops if this process dies.
+    If `WARDLOCK_TEST_SERVER` has the URL of a running `wardlock dev`, this gives that URL instead.
 
     Raises:
         RuntimeError: The program is missing, has failed, or was not ready within `timeout` seconds.
     """
+    if url := os.environ.get("WARDLOCK_TEST_SERVER"):
+        yield url
+        return
     name = os.environ.get("WARDLOCK_BINARY") or "wardlock"
     if (program := shutil.which(name)) is None:
         raise RuntimeError(f"cannot find the program {name!r}: add wardlock to PATH, or set WARDLOCK_BINARY")

@@ -227,6 +227,8 @@ fn kind_of(call: &Value) -> &'static str {
         ("DELETE", ["sessions", _]) => "close",
         ("POST", ["locks", .., "acquire"]) => "acquire",
         ("POST", ["locks", .., "release"]) => "release",
+        ("POST", ["jobs", .., "start"]) => "start",
+        ("POST", ["jobs", .., "finish"]) => "finish",
         ("PUT", ["config", ..]) => "put",
         ("POST", ["txn"]) => "txn",
         ("GET", ["watch"]) => "watch",

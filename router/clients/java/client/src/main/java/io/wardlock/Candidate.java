@@ -1,9 +1,11 @@
 package io.wardlock;
 
 import io.wardlock.internal.Blocking;
+import java.time.Duration;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 
 /** The loop of {@link Locker#lead}. */
@@ -14,6 +16,7 @@ final class Candidate {
     private static final Set<String> REFUSALS = Set.of("tls", "unauthenticated", "credential-expired");
     private static final long MIN_BACKOFF_MILLIS = 50;
     private static final long MAX_BACKOFF_MILLIS = 1000;
+    private static final Duration WARNING_INTERVAL = Duration.ofMinutes(1);
 
     private record Outcome<T>(T value, Throwable error) {
         @SuppressWarnings("unchecked")
@@ -28,9 +31,11 @@ final class Candidate {
     private Candidate() {
     }
 
-    static <T, E extends Exception> T lead(Supplier<Leadership> campaign, Locker.Work<Leadership, T, E> work) throws E {
+    static <T, E extends Exception> T lead(
+            Supplier<Leadership> campaign, Consumer<WardlockException> warn, Locker.Work<Leadership, T, E> work)
+            throws E {
         for (boolean hasLed = false;; hasLed = true) {
-            var leadership = win(campaign, hasLed);
+            var leadership = win(campaign, warn, hasLed);
             var run = new GuardedRun<>(leadership);
             var outcome = serve(leadership, run, work);
             if (!run.wasLost()) {
@@ -39,13 +44,18 @@ final class Candidate {
         }
     }
 
-    private static Leadership win(Supplier<Leadership> campaign, boolean hasLed) {
+    private static Leadership win(Supplier<Leadership> campaign, Consumer<WardlockException> warn, boolean hasLed) {
+        long nextWarning = System.nanoTime();
         for (long backoff = MIN_BACKOFF_MILLIS;; backoff = Math.min(2 * backoff, MAX_BACKOFF_MILLIS)) {
             try {
                 return campaign.get();
             } catch (WardlockException e) {
                 if (!OUTAGES.contains(e.code()) && !(hasLed && REFUSALS.contains(e.code()))) {
                     throw e;
+                }
+                if (System.nanoTime() - nextWarning >= 0) {
+                    nextWarning = System.nanoTime() + WARNING_INTERVAL.toNanos();
+                    warn.accept(e);
                 }
             }
             try {

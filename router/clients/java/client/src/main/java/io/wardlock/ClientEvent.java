@@ -60,4 +60,23 @@ public interface ClientEvent {
      */
     record Released(String name, Duration duration) implements ClientEvent {
     }
+
+    /**
+     * A scheduled job has run here.
+     *
+     * @param name the name of the job
+     * @param outcome {@code succeeded}, {@code failed}, {@code timed-out} or {@code lost}
+     * @param duration the time that it took
+     */
+    record Ran(String name, String outcome, Duration duration) implements ClientEvent {
+    }
+
+    /**
+     * A scheduled job is running elsewhere, or is not due.
+     *
+     * @param name the name of the job
+     * @param reason an explanation for people
+     */
+    record Skipped(String name, String reason) implements ClientEvent {
+    }
 }

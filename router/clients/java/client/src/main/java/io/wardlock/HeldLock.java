@@ -37,6 +37,10 @@ public final class HeldLock extends Guard {
         return grant.token();
     }
 
+    String lockId() {
+        return grant.lockId();
+    }
+
     /**
      * Sets the lease to {@code lease} from now. The fencing token stays the same.
      *

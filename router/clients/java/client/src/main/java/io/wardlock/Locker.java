@@ -1,6 +1,6 @@
 package io.wardlock;
 
-import com.google.gson.JsonObject;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.LinkedHashMap;
@@ -9,6 +9,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
 import java.util.function.Function;
 
 /**
@@ -199,29 +200,38 @@ public abstract sealed class Locker permits Wardlock, Session {
     public final <T, E extends Exception> T lead(String election, String candidateId, Work<Leadership, T, E> work)
             throws E {
         Objects.requireNonNull(work, "work");
-        return Candidate.lead(() -> campaign(election, candidateId), Deferred.awaiting(work));
+        var warning = "cannot campaign in \"" + election + "\", and keeps trying: ";
+        Consumer<WardlockException> warn = e -> pool().loop.reporter.log(Level.WARNING, warning + e.getMessage(), null);
+        return Candidate.lead(() -> campaign(election, candidateId), warn, Deferred.awaiting(work));
     }
 
     /**
      * Runs a scheduled job on one of the hosts that call this, as {@link #runWithLock} does.
      *
      * <p>The job is skipped while another run holds the lock, and until {@code atLeast} has passed since the last run
-     * began, even if that run has failed or its process has exited. Choose {@code atLeast} longer than the hosts'
-     * clocks differ, and shorter than the job's period. This also uses the lock {@code NAME:once}.
+     * began, even if that run has failed or its process has exited. Choose {@code atLeast} a little shorter than the
+     * job's period. The cluster records whether the job has thrown. Access rules must also allow the lock
+     * {@code NAME:once}.
      *
      * @return whether the job ran here
      */
     public final <E extends Exception> boolean once(String name, Duration atLeast, Action<E> job) throws E {
-        Objects.requireNonNull(job, "job");
-        if (atLeast.compareTo(Duration.ofMillis(100)) < 0 || atLeast.compareTo(Duration.ofDays(30)) > 0) {
-            throw new IllegalArgumentException("atLeast must be between 100 ms and 30 days, not " + atLeast);
-        }
-        try (var lock = tryLock(name).orElse(null)) {
-            return lock != null && recordRun(name, atLeast) && new GuardedRun<>(lock).run(held -> {
-                job.run(held);
-                return true;
-            });
-        }
+        return new Job(this, name).run(atLeast, null, Objects.requireNonNull(job, "job"));
+    }
+
+    /**
+     * Like {@link #once(String, Duration, Action)}, but the lock is lost after {@code atMost}, so that a run that hangs
+     * does not stop all later ones.
+     */
+    public final <E extends Exception> boolean once(String name, Duration atLeast, Duration atMost, Action<E> job)
+            throws E {
+        Objects.requireNonNull(atMost, "atMost");
+        return new Job(this, name).run(atLeast, atMost, Objects.requireNonNull(job, "job"));
+    }
+
+    /** Deletes the record of a job, so that it is due at once. That needs the right to break {@code NAME:once}. */
+    public final void resetJob(String name) {
+        new Job(this, name).reset();
     }
 
     abstract Pool pool();
@@ -241,33 +251,6 @@ public abstract sealed class Locker permits Wardlock, Session {
 
     private <G extends Guard> CompletableFuture<G> acquireAsync(Claim<G> claim) {
         return new Acquisition<>(pool(), claim, pool().loop.workers()).begin();
-    }
-
-    /**
-     * Takes a lock that expires at once and leaves a lock delay, which needs neither a process nor a long session. Its
-     * session is left to expire, because closing it could count as a release.
-     */
-    private boolean recordRun(String name, Duration atLeast) {
-        var opened = post("/sessions", pool().sessionFields());
-        var body = Json.object("sessionId", Json.string(opened, "sessionId"), "timeout", "100ms", "lockDelay", atLeast);
-        try {
-            post(HeldLock.path(name + ":once") + "/acquire", body);
-            return true;
-        } catch (LockHeldException e) {
-            return false;
-        } catch (WardlockException e) {
-            // The retry of a granted request finds it expired.
-            if (e.is("expired")) {
-                return true;
-            }
-            throw e;
-        }
-    }
-
-    private JsonObject post(String path, JsonObject body) {
-        var call = new Call("POST", path, body, pool().timeout).keyed();
-        pool().loop.execute(() -> pool().transport.send(call));
-        return Futures.await(call.result);
     }
 
     private Claim<HeldLock> lockClaim(String name, LockOptions options) {

@@ -1,6 +1,7 @@
 package io.wardlock;
 
 import com.google.gson.JsonObject;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.BitSet;
 import java.util.HashMap;
@@ -24,8 +25,6 @@ final class Pool {
     private static final int MAX_UNANSWERED = 16;
     /** The time that callbacks get to stop the work, before closing frees their locks. */
     private static final Duration CALLBACK_TIMEOUT = Duration.ofSeconds(1);
-    /** The same for the work itself. */
-    private static final Duration STOP_TIMEOUT = Duration.ofSeconds(10);
 
     /** The right of an acquisition to ask the cluster. */
     record Turn(LiveSession session, List<Claim.Key> keys, boolean isTry) {
@@ -48,6 +47,8 @@ final class Pool {
     final Duration timeout;
     /** Completes when it has no session, and never will again. */
     final CompletableFuture<Void> finished = new CompletableFuture<>();
+    /** The time that work gets to stop, before closing frees its locks. */
+    private final Duration stopTimeout;
     private final JsonObject fields;
     private final Duration ttl;
     private final boolean explicit;
@@ -62,9 +63,11 @@ final class Pool {
     private WardlockException refusal;
     private List<LossListener> stopping;
 
-    Pool(Loop loop, Transport transport, Duration timeout, JsonObject fields, Duration ttl, boolean explicit) {
+    Pool(Loop loop, Transport transport, Duration timeout, Duration stopTimeout, JsonObject fields, Duration ttl,
+            boolean explicit) {
         this.loop = loop;
         this.timeout = timeout;
+        this.stopTimeout = stopTimeout;
         this.transport = transport;
         this.fields = fields;
         this.ttl = ttl;
@@ -186,7 +189,7 @@ final class Pool {
             ending.forEach(session -> session.lose("its client or session was closed"));
             // Work that begins after this finds its guard lost.
             stopping = ending.stream().flatMap(session -> session.guards.stream()).flatMap(Guard::listeners).toList();
-            var stopped = CompletableFuture.allOf(endOf(true, STOP_TIMEOUT), endOf(false, CALLBACK_TIMEOUT));
+            var stopped = CompletableFuture.allOf(endOf(true, stopTimeout), endOf(false, CALLBACK_TIMEOUT));
             ending.forEach(session -> session.keepAliveUntil(stopped));
             stopped.thenComposeAsync(done -> Futures.all(ending.stream().map(LiveSession::delete)), loop)
                     .whenComplete((deleted, error) -> finished.complete(null));
@@ -205,7 +208,14 @@ final class Pool {
     private CompletableFuture<Void> endOf(boolean work, Duration limit) {
         var listeners = stopping.stream().filter(listener -> listener instanceof GuardedRun == work);
         var ended = Futures.all(listeners.map(listener -> listener.done));
-        loop.unlessDone(ended, Moment.in(limit), () -> ended.complete(null));
+        loop.unlessDone(ended, Moment.in(limit), () -> {
+            if (work) {
+                var message = "guarded work still runs " + limit.toMillis() + " ms after the close; its locks are "
+                        + "released anyway (see stopTimeout)";
+                loop.reporter.log(Level.WARNING, message, null);
+            }
+            ended.complete(null);
+        });
         return ended;
     }
 

@@ -43,6 +43,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
     private final Pool pool;
     private final String clientId;
     private final Duration timeout;
+    private final Duration stopTimeout;
     /** Whether a gateway has refused {@code forecast=false}, as those of 0.2.0 do. */
     private volatile boolean alwaysForecasts;
 
@@ -53,10 +54,12 @@ public final class Wardlock extends Locker implements AutoCloseable {
     private Wardlock(Builder builder) {
         clientId = builder.clientId != null ? builder.clientId : defaultClientId();
         timeout = builder.timeout;
+        stopTimeout = builder.stopTimeout;
         loop = new Loop(builder.listener, builder.contexts);
         transport = new Transport(loop, new Dialer(loop, builder.addresses(), builder.tls, builder.token));
         rawCalls = new RawCalls(loop, transport);
-        pool = new Pool(loop, transport, timeout, Json.object("clientId", clientId), builder.sessionTtl, false);
+        var fields = Json.object("clientId", clientId);
+        pool = new Pool(loop, transport, timeout, stopTimeout, fields, builder.sessionTtl, false);
         pools.add(pool);
     }
 
@@ -153,7 +156,8 @@ public final class Wardlock extends Locker implements AutoCloseable {
 
     /**
      * Marks all guards as lost, and then ends the sessions, which releases the locks. In between, the work of
-     * {@code withLock}, {@code lead} and {@code once} gets up to 10 seconds to end, and callbacks of a loss get one. If
+     * {@code withLock}, {@code lead} and {@code once} gets the {@linkplain Builder#stopTimeout stop timeout} to end,
+     * and callbacks of a loss get one second. If
      * such work is the caller, this returns at once, and the rest happens in the background.
      *
      * <p>Open and later calls fail with the code {@code closed}. Closing twice does no harm.
@@ -227,7 +231,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
     private Session openSession(Duration ttl, boolean serial) {
         transport.dialer.checkCaller();
         var fields = Json.object("clientId", clientId, "serial", serial);
-        var single = new Pool(loop, transport, timeout, fields, checkTtl(ttl), true);
+        var single = new Pool(loop, transport, timeout, stopTimeout, fields, checkTtl(ttl), true);
         var result = new CompletableFuture<Session>();
         loop.execute(() -> {
             if (closing != null) {
@@ -295,6 +299,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
         private String clientId;
         private Duration sessionTtl = Duration.ofSeconds(10);
         private Duration timeout = Duration.ofSeconds(30);
+        private Duration stopTimeout = Duration.ofSeconds(10);
 
         private Builder() {
             this(System.getenv());
@@ -374,6 +379,15 @@ public final class Wardlock extends Locker implements AutoCloseable {
          */
         public Builder timeout(Duration limit) {
             timeout = checkTimeout(limit);
+            return this;
+        }
+
+        /**
+         * Sets the time for which {@link Wardlock#close} keeps the locks of work that has not ended. The default is 10
+         * seconds.
+         */
+        public Builder stopTimeout(Duration limit) {
+            stopTimeout = checkTimeout(limit);
             return this;
         }
 

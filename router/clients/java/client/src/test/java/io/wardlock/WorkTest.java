@@ -52,6 +52,21 @@ class WorkTest extends ClusterTest {
     }
 
     @Test
+    void aRunAndASkipAreDifferentEvents() throws Exception {
+        var seen = new LinkedBlockingQueue<ClientEvent>();
+        try (var traced = builder(CLUSTER.address()).onEvent(event -> {
+            if (event instanceof ClientEvent.Ran || event instanceof ClientEvent.Skipped) {
+                seen.add(event);
+            }
+        }).build()) {
+            assertTrue(traced.once(name, Duration.ofMinutes(1), HeldLock::check));
+            assertFalse(traced.once(name, Duration.ofMinutes(1), HeldLock::check));
+            assertEquals("succeeded", assertInstanceOf(ClientEvent.Ran.class, seen.take()).outcome());
+            assertInstanceOf(ClientEvent.Skipped.class, seen.take());
+        }
+    }
+
+    @Test
     void aReturnedFutureKeepsTheLock() {
         var rest = new CompletableFuture<String>();
         var result = client.withLock(name, lock -> rest);

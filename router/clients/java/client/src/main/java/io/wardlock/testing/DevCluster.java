@@ -28,12 +28,14 @@ import java.util.concurrent.TimeUnit;
  * </code></pre>
  *
  * <p>The program is the one that {@code WARDLOCK_BINARY} names, or else {@code wardlock} from the {@code PATH}. The
- * cluster also stops if the JVM dies.
+ * cluster also stops if the JVM dies. If {@code WARDLOCK_TEST_SERVER} has the URL of a running {@code wardlock dev},
+ * {@link #start()} uses that cluster instead, and leaves it running.
  */
 public final class DevCluster implements AutoCloseable {
     private static final String READY = "Wardlock is ready at ";
     private static final long TIMEOUT_SECONDS = 60;
 
+    /** Null for a cluster that was running already. */
     private final Process process;
     private final String address;
 
@@ -48,6 +50,10 @@ public final class DevCluster implements AutoCloseable {
      * @throws IllegalStateException if the program is missing or does not start
      */
     public static DevCluster start() {
+        var running = System.getenv().getOrDefault("WARDLOCK_TEST_SERVER", "");
+        if (!running.isEmpty()) {
+            return new DevCluster(null, running);
+        }
         return start(System.getenv().getOrDefault("WARDLOCK_BINARY", "wardlock"));
     }
 
@@ -164,6 +170,9 @@ public final class DevCluster implements AutoCloseable {
     /** Stops the cluster and deletes its data. */
     @Override
     public void close() {
+        if (process == null) {
+            return;
+        }
         // The handle, unlike the process, leaves the pipes open for the last words of the cluster.
         process.toHandle().destroy();
         if (process.onExit().completeOnTimeout(null, TIMEOUT_SECONDS, TimeUnit.SECONDS).join() == null) {

@@ -12,6 +12,7 @@ import io.wardlock.Kind;
 import io.wardlock.Leader;
 import io.wardlock.Leadership;
 import io.wardlock.LockOptions;
+import io.wardlock.Locker;
 import io.wardlock.Mode;
 import io.wardlock.Value;
 import io.wardlock.Wardlock;
@@ -46,7 +47,7 @@ public final class Driver {
             String tokenFile, String name, List<String> names, Long waitMs, String mode, Integer permits, Long leaseMs,
             String candidate, String value, String path, Long expectedVersion, long version, Long guard, String service,
             String instance, String address, int port, String kind, String prefix, String since, long runMs,
-            long stopMs, long atLeastMs, boolean closes) {
+            long stopMs, long atLeastMs, Long atMostMs, Long stopTimeoutMs, boolean closes, boolean fails) {
     }
 
     private record View(Supplier<Map<String, Object>> read) {
@@ -111,7 +112,7 @@ public final class Driver {
             case "get" -> get(c);
             case "run" -> client(c).withLock(c.name(), lock -> work(c));
             case "lead" -> client(c).lead(c.name(), "driver", leadership -> work(c));
-            case "once" -> Map.of("ran", client(c).once(c.name(), Duration.ofMillis(c.atLeastMs()), lock -> work(c)));
+            case "once" -> Map.of("ran", once(c));
             case "txn" -> {
                 var transaction = client(c).transaction().ifVersion(c.path(), c.version());
                 if (c.guard() != null) {
@@ -127,6 +128,23 @@ public final class Driver {
                 yield Map.of();
             }
         };
+    }
+
+    private boolean once(Command c) {
+        var atLeast = Duration.ofMillis(c.atLeastMs());
+        Locker.Action<IOException> job = lock -> {
+            work(c);
+            if (c.fails()) {
+                throw new IOException("the job has failed");
+            }
+        };
+        try {
+            return c.atMostMs() == null
+                    ? client(c).once(c.name(), atLeast, job)
+                    : client(c).once(c.name(), atLeast, Duration.ofMillis(c.atMostMs()), job);
+        } catch (IOException e) {
+            return true;
+        }
     }
 
     private Map<String, ?> work(Command c) {
@@ -149,6 +167,7 @@ public final class Driver {
         switch (c.op()) {
             case "connect" -> objects.put(c.id(), connect(c));
             case "close" -> client(c).close();
+            case "resetJob" -> client(c).resetJob(c.name());
             case "renew" -> ((HeldLock) target).renew(Duration.ofMillis(c.leaseMs()));
             case "proclaim" -> ((Leadership) target).proclaim(c.value());
             case "unlock" -> ((Guard) target).close();
@@ -173,6 +192,9 @@ public final class Driver {
         }
         if (c.tokenFile() != null) {
             builder.tokenFile(Path.of(c.tokenFile()));
+        }
+        if (c.stopTimeoutMs() != null) {
+            builder.stopTimeout(Duration.ofMillis(c.stopTimeoutMs()));
         }
         return builder.connect();
     }
