@@ -2,12 +2,15 @@
 
 Each has the image's files and user, the arguments, variables and mounts that its file gives it, and an address in this
 network namespace in place of 0.0.0.0.
+
+Then it starts the manual's test cluster in a network namespace of its own, and uses it from outside.
 """
 
 import contextlib
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -78,6 +81,29 @@ def compose():
     use(containers["wl1"], containers["router"], "localhost", volumes["certs"])
 
 
+def test_cluster():
+    arguments = re.search(r"^docker run .* wardlock:\S+ (.*)", Path("deploy/INSTALL.md").read_text(), re.M)[1].split()
+    fronts = ["--redis-listen", "0.0.0.0:6379", "--etcd-listen", "0.0.0.0:2379"]
+    # As an engine does, this connects the namespace to the host by a pair of virtual interfaces.
+    inside = f"""ip link add eth0 type veth peer name outside netns {os.getpid()} && ip link set lo up &&
+        ip address add 198.51.100.2/24 dev eth0 && ip link set eth0 up && exec "$@" """
+    chroot = [shutil.which("chroot"), f"--userspec={USER}:{USER}", WORK / "image", "/usr/bin/wardlock"]
+    command = ["unshare", "--net", "sh", "-c", inside, "sh", *chroot, *arguments, *fronts]
+    cluster = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+    ENDS.callback(cluster.wait)
+    ENDS.callback(cluster.kill)
+    assert cluster.stdout.readline().startswith("Wardlock is ready")
+    run("ip", "address", "add", "198.51.100.1/24", "dev", "outside")
+    run("ip", "link", "set", "outside", "up")
+    server = "http://198.51.100.2:7400"
+    assert run(sys.argv[1], "lock", "run", "--server", server, "cli", "--", "printenv", "WARDLOCK_TOKEN").strip().isdigit()
+    with socket.create_connection(("198.51.100.2", 6379), 30) as redis:
+        redis.sendall(b"SET redis me NX EX 60\r\n")
+        assert redis.recv(99) == b"+OK\r\n"
+    assert "fencingToken" in get(f"{server}/api/v1/locks/redis")
+    socket.create_connection(("198.51.100.2", 2379), 30).close()
+
+
 assert USER != 0
 assert not run("ip", "link", "show", "up"), "this needs a new network namespace: run .ci/packages/containers"
 run("ip", "link", "set", "lo", "up")
@@ -86,5 +112,6 @@ with contextlib.ExitStack() as ENDS:
     WORK = Path(ENDS.enter_context(tempfile.TemporaryDirectory()))
     run("deploy/container/root", sys.argv[1], WORK / "image")
     compose()
+    test_cluster()
     run("chroot", WORK / "image", "/usr/bin/wardlock-loadtest", "--version")
     print(f"containers: ok, with an image of {run('du', '-sm', WORK / 'image').split()[0]} MiB")

@@ -30,9 +30,10 @@ jobs:
       - uses: ./.github/actions/setup
       - name: Install the other tools
         run: |
-          .ci/lib/need buildah jq ip:iproute2 dpkg-shlibdeps:dpkg-dev mvn:maven javac:default-jdk-headless
+          .ci/lib/need buildah jq musl-gcc:musl-tools ip:iproute2 dpkg-shlibdeps:dpkg-dev mvn:maven javac:default-jdk-headless
           .ci/lib/conda kubernetes-helm=4.2 >>"$GITHUB_PATH"
           rustup component add llvm-tools
+          rustup target add "$(uname -m)-unknown-linux-musl"
       - name: Build the release
         run: deploy/release/build --tag "$GITHUB_REF_NAME" --out target/files
       # Before the tests, so that nothing that they install can change the files.

@@ -227,6 +227,15 @@ def dead_clients(cluster):
         cluster.session(ttl=1)
 
 
+@fault("JobFails", culprit="name=report;")
+def failed_job(cluster):
+    run = {"lockId": cluster.call("/locks/report/acquire", {"sessionId": cluster.session()})["lockId"]}
+    cluster.call("/jobs/report/start", run | {"atLeast": 60})
+    cluster.call("/jobs/report/finish", run | {"outcome": "failed"})
+    yield
+    cluster.command("job", "reset", "report")
+
+
 @fault("SessionsAtRisk")
 def late_clients(cluster):
     def late(_):
