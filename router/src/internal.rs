@@ -3,6 +3,8 @@
 #[allow(missing_docs, reason = "the names are those of etcd's API")]
 pub mod etcd;
 
+pub mod os;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -20,8 +20,6 @@ mod logins;
 #[doc(hidden)]
 pub mod memory;
 pub mod open_files;
-#[doc(hidden)]
-pub mod os;
 pub mod redis;
 pub mod webhook;
 

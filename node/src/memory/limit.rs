@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
-use wardlock_router::os;
+use wardlock_router::internal::os;
 
 /// The least of the machine's RAM, the limits of the process's cgroups, and its resource limits, in bytes.
 pub(crate) fn limit() -> u64 {

@@ -31,7 +31,7 @@ use wardlock_wire::{
 };
 
 use super::{Transport, pending::Pending};
-use crate::{Dialer, connections::Connections, open_files, os};
+use crate::{Dialer, connections::Connections, internal::os, open_files};
 
 /// The two sides agree on no level, and may be of different releases. So they use the earlier forms where there are any.
 const LEVEL: Level = Level::BUDGET;
