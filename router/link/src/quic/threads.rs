@@ -73,6 +73,7 @@ pub(super) fn with_driver<T>(connect: impl FnOnce() -> T) -> (T, Driver) {
 }
 
 /// Spawns a task of the QUIC library.
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "elsewhere a connection stays on its first thread"))]
 pub(super) fn spawn(task: BoxFuture<'static, ()>) {
     let Some(destination) = DESTINATION.take() else { return drop(tokio::spawn(task)) };
     tokio::spawn(async move {
