@@ -84,11 +84,12 @@ def compose():
 def test_cluster():
     arguments = re.search(r"^docker run .* wardlock:\S+ (.*)", Path("deploy/INSTALL.md").read_text(), re.M)[1].split()
     fronts = ["--redis-listen", "0.0.0.0:6379", "--etcd-listen", "0.0.0.0:2379"]
-    # As an engine does, this connects the namespace to the host by a pair of virtual interfaces.
+    # As an engine does, this mounts /proc, and connects the namespace to the host by a pair of virtual interfaces.
     inside = f"""ip link add eth0 type veth peer name outside netns {os.getpid()} && ip link set lo up &&
-        ip address add 198.51.100.2/24 dev eth0 && ip link set eth0 up && exec "$@" """
+        ip address add 198.51.100.2/24 dev eth0 && ip link set eth0 up &&
+        mkdir -p {WORK}/image/proc && mount --rbind /proc {WORK}/image/proc && exec "$@" """
     chroot = [shutil.which("chroot"), f"--userspec={USER}:{USER}", WORK / "image", "/usr/bin/wardlock"]
-    command = ["unshare", "--net", "sh", "-c", inside, "sh", *chroot, *arguments, *fronts]
+    command = ["unshare", "--net", "--mount", "sh", "-c", inside, "sh", *chroot, *arguments, *fronts]
     cluster = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     ENDS.callback(cluster.wait)
     ENDS.callback(cluster.kill)

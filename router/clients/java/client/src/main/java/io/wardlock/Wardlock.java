@@ -382,10 +382,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
             return this;
         }
 
-        /**
-         * Sets the time for which {@link Wardlock#close} keeps the locks of work that has not ended. The default is 10
-         * seconds.
-         */
+        /** Sets the time for which closing keeps the locks of work that has not ended. The default is 10 seconds. */
         public Builder stopTimeout(Duration limit) {
             stopTimeout = checkTimeout(limit);
             return this;
