@@ -119,6 +119,13 @@ pub enum Stop {
     PowerOff,
 }
 
+impl Drop for Cluster {
+    /// The network and a running host refer to each other, so neither would be freed.
+    fn drop(&mut self) {
+        self.nodes.keys().for_each(|node| self.network.detach(*node));
+    }
+}
+
 impl Cluster {
     /// A cluster whose nodes have not started yet.
     pub fn new(shape: Shape, run_log: Arc<RunLog>, random: &mut StdRng) -> Cluster {

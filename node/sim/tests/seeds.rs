@@ -60,11 +60,11 @@ fn gray_failures_give_the_same_run_in_which_every_shard_serves() {
     assert!(record.counts.contains_key("locks under gray failures"), "{:?}", record.counts);
 }
 
-/// Checks that both runs are the same, and have no violation.
+/// Checks that both runs are the same, have no violation, and free their memory.
 fn run_twice(settings: &Settings) -> Record {
     let (first, second) = std::thread::scope(|scope| {
         let second = scope.spawn(|| run(1, settings));
-        (run(1, settings), second.join().unwrap())
+        (run_without_leak(settings), second.join().unwrap())
     });
     let difference = first.0.trace.iter().zip(&second.0.trace).find(|(a, b)| a != b);
     assert_eq!(difference, None);
@@ -73,4 +73,15 @@ fn run_twice(settings: &Settings) -> Record {
     let (record, _) = first;
     assert_eq!(record.violations, Vec::<String>::new());
     record
+}
+
+fn run_without_leak(settings: &Settings) -> (Record, Duration) {
+    let mut result = None;
+    let kept = allocation_counter::measure(|| {
+        let ran = run(1, settings);
+        allocation_counter::opt_out(|| result = Some(ran.clone()));
+    });
+    // The first run of a process and of a thread fills their static tables.
+    assert!(kept.bytes_current < 64 << 10, "a run keeps {} bytes", kept.bytes_current);
+    result.unwrap()
 }
