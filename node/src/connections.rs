@@ -2,7 +2,7 @@
 
 use wardlock_router::{
     http::server::{CONNECTIONS, CONNECTIONS_MIN},
-    memory,
+    internal::connections_in_memory,
     open_files::{self, Beside},
 };
 use wardlock_wire::Finding;
@@ -29,7 +29,7 @@ impl ConnectionLimit {
     pub fn new(configured: usize, beside: Beside) -> ConnectionLimit {
         let files = open_files::limit();
         let by_files = configured.min(beside.leaves(files).max(CONNECTIONS_MIN));
-        let by_memory = memory::connections().max(CONNECTIONS_MIN);
+        let by_memory = connections_in_memory().max(CONNECTIONS_MIN);
         if configured == CONNECTIONS && by_memory < by_files {
             tracing::info!("the gateway takes {by_memory} connections, not {configured}: it has no memory for more");
             return ConnectionLimit { max: by_memory, reduced_by: Some(Shortage::Memory) };

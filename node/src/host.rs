@@ -179,8 +179,7 @@ impl Host {
     }
 
     /// The nodes to which this one would give no leadership now.
-    #[doc(hidden)]
-    pub fn avoided_nodes(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn avoided_nodes(&self) -> BTreeSet<NodeId> {
         conditions::avoided(&self.cx)
     }
 

@@ -34,9 +34,10 @@ pub mod threads;
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    use std::{sync::Arc, time::Duration};
+    use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
     use futures_util::future::BoxFuture;
+    use wardlock_placement::NodeId;
 
     use crate::{
         disk::log::LogWriter,
@@ -52,6 +53,16 @@ pub mod internal {
     /// Like [`Host::start`], in another environment than that of a real process.
     pub fn start_host(parts: Parts, environment: Environment) -> BoxFuture<'static, Result<Arc<Host>, HostError>> {
         Host::start_in(parts, environment)
+    }
+
+    /// The nodes to which a host would give no leadership now.
+    pub fn avoided_nodes(host: &Host) -> BTreeSet<NodeId> {
+        host.avoided_nodes()
+    }
+
+    /// Fails with the reason and the advice if a data directory is marked as a copy.
+    pub fn check_not_a_copy(dir: &Path) -> Result<(), String> {
+        crate::disk::starts::check_not_marked(dir)
     }
 
     /// Runs a log whose syncs take this long by tokio's clock.
@@ -84,7 +95,7 @@ pub mod internal {
 
     /// Gives the gateway nearly all memory of a process that runs no node.
     pub fn size_router() {
-        wardlock_router::memory::set(gateway_in_router(memory::limit()));
+        wardlock_router::internal::set_memory(gateway_in_router(memory::limit()));
     }
 
     /// The bytes that count towards a host's budget.

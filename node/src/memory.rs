@@ -50,7 +50,7 @@ pub fn gateway_in_router(limit: u64) -> u64 {
 }
 
 pub(crate) fn size_gateway(limit: u64) {
-    wardlock_router::memory::set(gateway_in_node(limit));
+    wardlock_router::internal::set_memory(gateway_in_node(limit));
 }
 
 /// The memory of one node, in bytes.

@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use wardlock_client::Client;
 use wardlock_link::{
     Transport,
+    internal::remember_starts,
     quic::{BindError, Endpoint, LinkConfig},
     tls::TlsError,
     wakeups,
@@ -178,7 +179,7 @@ impl Node {
         let link_threads = Workers::named("links", threads::for_links(settings.threads))
             .map_err(|source| StartError::Io { what: "the threads of the connections".to_owned(), source })?;
         wardlock_link::internal::set_threads(&endpoint, link_threads.handles().to_vec());
-        let seen = endpoint.remember_starts(disk::starts::seen(&settings.data_dir));
+        let seen = remember_starts(&endpoint, disk::starts::seen(&settings.data_dir));
         match disk::starts::record(&settings.data_dir, wardlock_link::random::any()) {
             Ok(starts) => endpoint.set_starts(starts),
             Err(error) => {

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Request, header, request::Parts};
 use hyper::body::Body;
 use tokio::time::Instant;
-use wardlock_link::requests::Protocol;
+use wardlock_link::internal::requests::Protocol;
 use wardlock_wire::access::Proof;
 
 #[doc(hidden)]

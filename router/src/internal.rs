@@ -13,13 +13,16 @@ use tokio::io::DuplexStream;
 use wardlock_protocol::Metadata;
 use wardlock_wire::access::{Credential, Proof};
 
-pub use crate::api::handlers::cluster::ClientCertificate;
 use crate::{
     Client,
     api::{Api, Caller, GatewayInfo},
     http::{Gateway, ServerConfig, socket},
     redis,
     webhook::Targets,
+};
+pub use crate::{
+    api::handlers::cluster::ClientCertificate,
+    memory::{connections as connections_in_memory, set as set_memory},
 };
 
 /// Serves connections in memory, as those of local clients. The futures are boxed so that the handlers are compiled

@@ -17,8 +17,7 @@ pub mod http;
 pub mod internal;
 pub mod link;
 mod logins;
-#[doc(hidden)]
-pub mod memory;
+mod memory;
 pub mod open_files;
 pub mod redis;
 pub mod webhook;

@@ -15,7 +15,7 @@ use tokio::{
 use wardlock_client::Client;
 use wardlock_link::internal::set_level;
 use wardlock_machine::Name;
-use wardlock_node::config::Timing;
+use wardlock_node::{config::Timing, internal::avoided_nodes};
 use wardlock_placement::Level;
 use wardlock_placement::NodeId;
 
@@ -195,7 +195,7 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     run_log.record(Event::Healthy);
     sleep(CALM).await;
     phase.send_replace(Phase::Still);
-    comes_true_within(AVOIDED, || cluster.hosts().all(|(_, host)| host.avoided_nodes().is_empty())).await;
+    comes_true_within(AVOIDED, || cluster.hosts().all(|(_, host)| avoided_nodes(host).is_empty())).await;
     sleep(SPREAD).await;
     let mut end = FinalState::default();
     if !becomes_healthy(&cluster, true).await {

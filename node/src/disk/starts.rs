@@ -60,8 +60,7 @@ pub(crate) fn mark_as_copy(dir: &Path, why: &str) -> String {
 }
 
 /// Fails with the reason and the advice if the directory is marked as a copy.
-#[doc(hidden)]
-pub fn check_not_marked(dir: &Path) -> Result<(), String> {
+pub(crate) fn check_not_marked(dir: &Path) -> Result<(), String> {
     match fs::read(dir.join(COPY)) {
         Ok(why) => Err(with_advice(dir, String::from_utf8_lossy(&why).trim())),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(()),

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use wardlock_link::wakeups::Signal;
+use wardlock_link::internal::Signal;
 use wardlock_wire::internal::is_urgent;
 use wardlock_wire::internal::{Op, Refusal};
 

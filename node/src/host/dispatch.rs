@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use wardlock_link::{CallHandler, Peer, Replier};
+use wardlock_link::{CallHandler, Peer, Replier, internal::set_connection};
 use wardlock_machine::{
     Limit, Machine,
     internal::{Command, Outcome},
@@ -123,7 +123,7 @@ impl Host {
             Body::Relay(to, call) => self.relay.pass_on(peer, to, call, reply),
             Body::Relayed(caller, call) => {
                 let caller = self.relay.caller(peer, *caller, &call);
-                reply.set_connection(caller.connection);
+                set_connection(&mut reply, caller.connection);
                 self.dispatch(&caller, call.into(), reply);
             }
             Body::RelayClosed(connection) => {

@@ -18,7 +18,7 @@ const (
 	EventLost      ClientEventType = "lost"      // Name, Reason: a guard is lost
 	EventWaited    ClientEventType = "waited"    // Name, Duration, Acquired: an acquire or a campaign has returned
 	EventReleased  ClientEventType = "released"  // Name, Duration: a guard is released after it was held for this long
-	EventRan       ClientEventType = "ran"       // Name, Duration, Reason: a job has run here, with this outcome
+	EventRan       ClientEventType = "ran"       // Name, Duration, Outcome: a job has run here
 	EventSkipped   ClientEventType = "skipped"   // Name, Reason: a job is running elsewhere, or is not due
 )
 
@@ -32,6 +32,8 @@ type ClientEvent struct {
 	Reason   string
 	Duration time.Duration
 	Acquired bool
+	// Outcome is "succeeded", "failed", "timed-out" or "lost".
+	Outcome string
 }
 
 // An observer passes events and log lines to the user's code. Its methods never block, so they can be called with a

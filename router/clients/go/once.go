@@ -47,7 +47,7 @@ func (c *Client) OnceWithin(ctx context.Context, name string, atLeast, atMost ti
 
 	outcome := "failed" // also after a panic
 	defer func() {
-		c.observer.emitFor(ctx, ClientEvent{Type: EventRan, Name: name, Reason: outcome, Duration: time.Since(began)})
+		c.observer.emitFor(ctx, ClientEvent{Type: EventRan, Name: name, Outcome: outcome, Duration: time.Since(began)})
 		c.finishRun(ctx, lock, outcome)
 	}()
 	wasLost, err := lock.run(ctx, func(ctx context.Context) error {

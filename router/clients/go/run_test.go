@@ -227,7 +227,7 @@ func TestARunAndASkipAreDifferentEvents(t *testing.T) {
 	for range 2 {
 		client.Once(ctx, t.Name(), time.Minute, func(context.Context, *wardlock.Lock) error { return io.EOF })
 	}
-	if first, second := receive(t, events), receive(t, events); first.Reason != "failed" || second.Type != wardlock.EventSkipped {
+	if first, second := receive(t, events), receive(t, events); first.Outcome != "failed" || second.Type != wardlock.EventSkipped {
 		t.Errorf("got %v and %v", first, second)
 	}
 }

@@ -28,8 +28,7 @@ pub mod quic;
 #[doc(hidden)]
 pub mod race;
 pub mod random;
-#[doc(hidden)]
-pub mod requests;
+mod requests;
 mod sockets;
 pub mod tls;
 mod transport;
@@ -44,13 +43,24 @@ pub use self::compat::{CallError, CallResult, PendingReply};
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::quic::threads::set_threads;
+    pub use crate::quic::{duplicates::remember_starts, threads::set_threads};
     pub use crate::{
         __released_methods as released_methods,
         log_queue::internal::write_log_on_this_thread,
         sockets::{bind_tcp, bind_udp},
         transport::{CallError, CallResult, PendingReply},
+        wakeups::signal::Signal,
     };
+
+    /// Measures the clients' requests, on every protocol.
+    pub mod requests {
+        pub use crate::requests::*;
+    }
+
+    /// Attributes a call to another connection, because a node has relayed it.
+    pub fn set_connection(reply: &mut crate::Replier, connection: u64) {
+        reply.set_connection(connection);
+    }
 
     /// Lets a node stand for a release that reads this level: its messages take the earlier forms, and it reports that level.
     #[cfg(feature = "memory")]

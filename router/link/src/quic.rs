@@ -22,7 +22,7 @@ mod accept;
 mod code;
 mod connection;
 mod dial;
-mod duplicates;
+pub(crate) mod duplicates;
 mod error;
 mod hello;
 mod lane;
@@ -51,7 +51,7 @@ use std::{
 use dial::Dial;
 use futures_util::future::{BoxFuture, join_all};
 use table::PeerTable;
-use tokio::{runtime::Handle, sync::watch};
+use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_wire::{
@@ -243,13 +243,6 @@ impl Endpoint {
     /// Sets the starts of this node's data directory, which its hellos name from now on. Only the first call counts.
     pub fn set_starts(&self, starts: Starts) {
         self.0.duplicates.own().get_or_insert(starts);
-    }
-
-    /// Adds the starts of other nodes that an earlier process has seen. Returns all that are seen from now on.
-    #[doc(hidden)]
-    pub fn remember_starts(&self, mut earlier: BTreeMap<NodeId, Starts>) -> watch::Receiver<BTreeMap<NodeId, Starts>> {
-        self.0.duplicates.seen.send_modify(|seen| seen.append(&mut earlier));
-        self.0.duplicates.seen.subscribe()
     }
 
     /// Replaces the starts, and tells the connected nodes. That replaces the connections, so it is for a node that stops.

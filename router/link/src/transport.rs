@@ -282,9 +282,7 @@ impl Replier {
         self.connection
     }
 
-    /// Attributes the call to another connection, because a node has relayed it.
-    #[doc(hidden)]
-    pub fn set_connection(&mut self, connection: u64) {
+    pub(crate) fn set_connection(&mut self, connection: u64) {
         self.connection = connection;
     }
 

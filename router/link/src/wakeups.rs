@@ -7,10 +7,12 @@
 //! Only the wake-ups of [`batched`] futures and of waiting calls are held back, and only between threads. No timer is
 //! involved, so a lone request is not delayed.
 
+pub(crate) mod signal;
+
 use std::{
     cell::RefCell,
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, Wake, Waker},
     thread::{self, ThreadId},
 };
@@ -76,53 +78,6 @@ pub fn batched<F: Future>(future: F) -> impl Future<Output = F::Output> {
         });
         future.as_mut().poll(&mut Context::from_waker(waker))
     })
-}
-
-/// Wakes one task on behalf of many threads, each with its own batch.
-///
-/// With tokio's `Notify` only the first thread would get the waker. If a long task then held up that thread's batch,
-/// the work of all other threads would wait, too.
-#[doc(hidden)]
-#[derive(Default)]
-pub struct Signal(Mutex<SignalState>);
-
-#[derive(Default)]
-struct SignalState {
-    waker: Option<TaskWaker>,
-    /// The last thread that has raised the signal since the task took it.
-    raised_by: Option<ThreadId>,
-}
-
-impl Signal {
-    /// Ends the present or the next wait.
-    pub fn raise(&self) {
-        let thread = Some(THREAD.with(|id| *id));
-        let mut state = self.lock();
-        if std::mem::replace(&mut state.raised_by, thread) != thread
-            && let Some(waker) = state.waker.clone()
-        {
-            drop(state);
-            waker.send();
-        }
-    }
-
-    /// Waits until the signal is raised.
-    pub async fn wait(&self) {
-        poll_fn(|context| {
-            let mut state = self.lock();
-            if state.raised_by.take().is_some() {
-                state.waker = None;
-                return Poll::Ready(());
-            }
-            state.waker = Some(TaskWaker::new(context.waker()));
-            Poll::Pending
-        })
-        .await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SignalState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// A waker that knows the thread of its task.

@@ -6,7 +6,7 @@ use http::HeaderMap;
 use serde::Serialize;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use tokio::time::Instant;
-use wardlock_link::requests::Protocol;
+use wardlock_link::internal::requests::Protocol;
 use wardlock_protocol::{
     KEY_RECORD, Key, Millis, Name, RequestId, SessionId,
     internal::{Command, Outcome},

@@ -9,7 +9,7 @@ use std::{borrow::Cow, future::ready, pin::pin};
 use bytes::Bytes;
 use http::StatusCode;
 use tokio::{sync::SemaphorePermit, time::Instant};
-use wardlock_link::requests::Protocol;
+use wardlock_link::internal::requests::Protocol;
 use wardlock_wire::{
     access::{Credential, Proof},
     internal::{RequestKind, RequestOutcome},

@@ -9,7 +9,7 @@ use std::{
 
 use http::{HeaderMap, StatusCode};
 use tokio::time::Instant;
-use wardlock_link::requests::{self, Measurement, Protocol, Sender};
+use wardlock_link::internal::requests::{self, Measurement, Protocol, Sender};
 use wardlock_wire::{
     access::Proof,
     internal::{FinishedRequest, RequestKind, RequestOutcome, RequestTrace},

@@ -8,7 +8,7 @@
 //! output, `router/openapi.json`, and a test fails if that file is out of date.
 //!
 //! The statuses and codes in a `spec` are written by hand, so they are checked: a debug build panics if a call returns
-//! a status that is not described, and `.ci/tests/conformance/run` sends random requests to a cluster and checks the responses.
+//! a status that is not described, and `router/tests/conformance/run` sends random requests to a cluster and checks the responses.
 
 #[cfg(all(feature = "utoipa", not(test)))]
 mod compat;

@@ -11,7 +11,7 @@ use hickory_proto::{
 };
 use metrics::counter;
 use tokio::time::Instant;
-use wardlock_link::requests::Protocol;
+use wardlock_link::internal::requests::Protocol;
 use wardlock_wire::internal::{RequestKind, RequestOutcome};
 
 use super::{

@@ -15,7 +15,7 @@ use http::{
 };
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
-use wardlock_link::requests::Protocol;
+use wardlock_link::internal::requests::Protocol;
 use wardlock_protocol::Secret;
 use wardlock_wire::{
     access::{BEARER_BYTES, Credential, Proof},

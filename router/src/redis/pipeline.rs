@@ -14,7 +14,7 @@ use http::StatusCode;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wardlock_client::internal::failing_fast;
-use wardlock_link::requests::Protocol;
+use wardlock_link::internal::requests::Protocol;
 use wardlock_protocol::{Key, Name};
 use wardlock_wire::{access::Credential, internal::RequestOutcome};
 

@@ -121,7 +121,7 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     let mut settings = keys.check(args.bootstrap).map_err(usage)?;
     if args.check.scope == Some(Scope::All) {
         DataDir::verify(&settings.data_dir, &settings.cluster, settings.node).map_err(|e| Failure::error(chain(&e)))?;
-        wardlock_node::disk::starts::check_not_marked(&settings.data_dir).map_err(Failure::usage)?;
+        wardlock_node::internal::check_not_a_copy(&settings.data_dir).map_err(Failure::usage)?;
         return Scope::All.report_success();
     }
     pod::check_volume(&settings.data_dir)?;

@@ -104,7 +104,7 @@ def test_a_run_and_a_skip_are_different_events(wardlock_url, name):
     with Client(wardlock_url, on_event=events.append) as client:
         assert [client.once(name, lambda _: None, at_least=60) for _ in range(2)] == [True, False]
         eventually(lambda: any(event.kind == "skipped" for event in events))
-    assert [event.reason for event in events if event.kind == "ran"] == ["succeeded"]
+    assert [event.outcome for event in events if event.kind == "ran"] == ["succeeded"]
 
 
 def test_a_close_that_gives_up_on_work_is_logged(wardlock_url, name, caplog):

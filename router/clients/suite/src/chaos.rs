@@ -40,7 +40,7 @@ pub(crate) struct Options {
     /// Plant the clients' mistake for this rule, to see the checks fail
     #[arg(long, value_name = "RULE", value_parser = clap::value_parser!(u8).range(1..=9))]
     mistake: Option<u8>,
-    /// Add a program that locks with a Redis library. `.ci/tests/redis-clients/run BINARY chaos` passes one for each library
+    /// Add a program that locks with a Redis library. `router/tests/redis-clients/run BINARY chaos` passes one for each library
     #[arg(long, value_name = "NAME=COMMAND")]
     redis: Vec<String>,
 }

@@ -7,7 +7,6 @@ use wardlock_placement::NodeId;
 use super::{MemoryNetwork, NetworkState, Party};
 use crate::Peer;
 
-#[doc(hidden)]
 impl MemoryNetwork {
     /// Adds a delay to each message from and to a node. Between two such nodes, the longer one counts.
     pub fn delay_node(&self, node: NodeId, delay: Duration) {

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use wardlock_placement::{MapVersion, NodeId};
 use wardlock_wire::{Lane, Starts, internal::Body};
 
-use super::{Shared, code::CloseCode, hello::Unacceptable};
+use super::{Endpoint, Shared, code::CloseCode, hello::Unacceptable};
 use crate::internal::CallError;
 
 /// An endpoint's knowledge of duplicates.
@@ -53,6 +53,16 @@ impl Duplicates {
             self.refusal.send_replace(Some(format!("node {node} refuses this process: {reason}")));
         }
     }
+}
+
+/// Adds the starts of other nodes that an earlier process has seen. Returns all that are seen from now on.
+pub fn remember_starts(
+    endpoint: &Endpoint,
+    mut earlier: BTreeMap<NodeId, Starts>,
+) -> watch::Receiver<BTreeMap<NodeId, Starts>> {
+    let seen = &endpoint.0.duplicates.seen;
+    seen.send_modify(|seen| seen.append(&mut earlier));
+    seen.subscribe()
 }
 
 /// Checks the process `boot` of a node, before its connection is used.

@@ -29,7 +29,7 @@ use super::{
     code::{self, CloseCode},
     peer_timeout::PeerTimeout,
 };
-use crate::{log_throttle::LogThrottle, wakeups::Signal};
+use crate::{log_throttle::LogThrottle, wakeups::signal::Signal};
 
 /// A buffer larger than this is freed once it is written.
 const KEEP_BYTES: usize = 256 << 10;

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use wardlock_link::requests::trace;
+use wardlock_link::internal::requests::trace;
 use wardlock_protocol::{Key, Member, Name, RequestId, internal::Outcome, limits};
 
 use super::locks::lock_mode;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use wardlock_link::requests::trace;
+use wardlock_link::internal::requests::trace;
 use wardlock_protocol::{Pattern, WallMs};
 
 use self::stream::{StreamKeepAlive, StreamSource};

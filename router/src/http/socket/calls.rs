@@ -15,7 +15,7 @@ use futures_util::{
 };
 use http::StatusCode;
 use tokio::task::coop;
-use wardlock_link::requests::Protocol;
+use wardlock_link::internal::requests::Protocol;
 
 use super::{
     Budget, TURN,

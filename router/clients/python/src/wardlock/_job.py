@@ -60,7 +60,7 @@ class Job:
             outcome = "timed-out" if self._at_most and duration >= 0.98 * self._at_most else "lost"
         else:
             outcome = "succeeded" if self.succeeded else "failed"
-        event = ClientEvent("ran", self._name, reason=outcome, duration=duration)
+        event = ClientEvent("ran", self._name, outcome=outcome, duration=duration)
         self._client._runner.emit(event, caller.get().context)
         await self._post(f"{job_path(self._name)}/finish", {"lockId": self.lock._id, "outcome": outcome}, GIVE_UP)
 

@@ -27,10 +27,11 @@ class ClientEvent:
             of a set with commas between them. For `ran` and `skipped`: the job.
         address: For `connected`: the gateway.
         code: For `retry`: the error code of the call or the connection that is tried again.
-        reason: For `lost` and `skipped`: why. For `ran`: `succeeded`, `failed`, `timed-out` or `lost`.
+        reason: For `lost` and `skipped`: why.
         duration: For `waited`: the seconds that the acquire took. For `released`: those for which the guard was held.
             For `ran`: those of the run.
         acquired: For `waited`: whether it has succeeded.
+        outcome: For `ran`: `succeeded`, `failed`, `timed-out` or `lost`.
     """
 
     kind: Literal["connected", "retry", "jeopardy", "lost", "waited", "released", "ran", "skipped"]
@@ -40,6 +41,7 @@ class ClientEvent:
     reason: str = ""
     duration: float = 0
     acquired: bool = False
+    outcome: str = ""
 
 
 Hook = Callable[[ClientEvent], object]

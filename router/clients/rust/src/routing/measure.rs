@@ -1,4 +1,4 @@
-//! The client's part in the [cluster's metrics](wardlock_link::requests).
+//! The client's part in the [cluster's metrics](wardlock_link::internal::requests).
 //!
 //! A node sees only attempts, so it cannot tell how long a retried call has taken, or whether it has failed in the end.
 //! The client measures such a call, and sends the result to a node.
@@ -9,10 +9,7 @@ use std::{
 };
 
 use tokio::time::Instant;
-use wardlock_link::{
-    internal::{CallError, CallResult, PendingReply},
-    requests::Measurement,
-};
+use wardlock_link::internal::{CallError, CallResult, PendingReply, requests::Measurement};
 use wardlock_placement::NodeId;
 use wardlock_wire::{
     Lane,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wardlock_link::requests::trace;
+use wardlock_link::internal::requests::trace;
 use wardlock_placement::{GroupId, NodeId, Order, PLACEMENT};
 use wardlock_protocol::{
     BeginTxn, Change, Configure, QueryTarget, RangeEpoch, RequestId,

@@ -38,9 +38,8 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time::{Instant, timeout_at};
 use wardlock_link::{
-    internal::{CallError, CallResult, PendingReply},
+    internal::{CallError, CallResult, PendingReply, requests::trace},
     random,
-    requests::trace,
 };
 use wardlock_placement::{GroupId, MapVersion, NodeId};
 use wardlock_wire::{

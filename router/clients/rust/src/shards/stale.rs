@@ -11,7 +11,7 @@ use futures_util::{
     future::{BoxFuture, try_join_all},
 };
 use tokio::time::Instant;
-use wardlock_link::{random, requests::trace};
+use wardlock_link::{internal::requests::trace, random};
 use wardlock_placement::{GroupId, MapVersion};
 use wardlock_protocol::internal::{Answer, Query};
 use wardlock_wire::{

@@ -1,6 +1,6 @@
 //! The work of one Redis library during chaos, and the [checks](super) of it.
 //!
-//! Its program is one of those that `.ci/tests/redis-clients/lockers.py` describes. It relies on a lock from the grant until it
+//! Its program is one of those that `router/tests/redis-clients/lockers.py` describes. It relies on a lock from the grant until it
 //! unlocks, but at most for [`EXPIRY`] after it has asked.
 
 use std::{cell::Cell, net::Ipv4Addr, process::Stdio, time::Duration};
