@@ -14,7 +14,7 @@ jobs:
       fail-fast: false
       # A hosted job ends after six hours, so several share the campaigns.
       matrix:
-        partition: [1, 2, 3, 4, 5]
+        partition: [1, 2]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm

@@ -11,7 +11,7 @@ permissions:
 jobs:
   build:
     strategy:
-      # No cross-compiling, because profile-guided optimization and the tests run the binary.
+      # No cross-compiling, because the tests run the binary.
       matrix:
         include:
           - { arch: x86_64, runner: ubuntu-24.04 }
@@ -32,7 +32,6 @@ jobs:
         run: |
           .ci/lib/need buildah jq musl-gcc:musl-tools ip:iproute2 dpkg-shlibdeps:dpkg-dev mvn:maven javac:default-jdk-headless
           .ci/lib/conda kubernetes-helm=4.2 >>"$GITHUB_PATH"
-          rustup component add llvm-tools
           rustup target add "$(uname -m)-unknown-linux-musl"
       - name: Build the release
         run: deploy/release/build --tag "$GITHUB_REF_NAME" --out target/files
@@ -52,7 +51,7 @@ jobs:
           .ci/tests/faults target/shipped/wardlock
       - name: Test their binary with the chart
         if: matrix.arch == 'x86_64'
-        run: .ci/packages/kubernetes/run target/shipped/wardlock
+        run: deploy/tests/kubernetes/run target/shipped/wardlock
 
   # A job of its own, so that no dependency's build script runs with the right to write or sign.
   draft:

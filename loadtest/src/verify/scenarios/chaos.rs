@@ -22,7 +22,7 @@
 //! clocks for each node need root.
 //!
 //! # Limits
-//! Clocks jump in a running process only under `.ci/tests/clocks/run`, because that takes a preloaded library.
+//! Clocks jump in a running process only under `loadtest/tests/clocks/run`, because that takes a preloaded library.
 //! One client updates its shard map only when a change of the members is over: the nodes refuse its misdirected
 //! requests, as those of any client.
 

@@ -1,4 +1,4 @@
-//! Tests of the Helm chart's features that need no API server. `.ci/packages/kubernetes` tests the rest.
+//! Tests of the Helm chart's features that need no API server. `deploy/tests/kubernetes` tests the rest.
 
 use std::{
     fs,

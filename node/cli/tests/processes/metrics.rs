@@ -1,4 +1,4 @@
-//! The metrics of a real cluster say what its clients did. `.ci/tests/monitoring` tests them under faults.
+//! The metrics of a real cluster say what its clients did. `deploy/tests/monitoring` tests them under faults.
 
 use std::{path::Path, time::Duration};
 

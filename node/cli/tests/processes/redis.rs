@@ -1,4 +1,4 @@
-//! The Redis front with a real cluster. `.ci/tests/redis-clients/run` runs the real libraries against it.
+//! The Redis front with a real cluster. `router/tests/redis-clients/run` runs the real libraries against it.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -153,7 +153,7 @@ fn renewals_by_set(redis: &mut Redis) {
     );
 }
 
-/// The scripts that `.ci/tests/redis-clients/run` does not run, and the arguments that are refused.
+/// The scripts that `router/tests/redis-clients/run` does not run, and the arguments that are refused.
 fn scripts_without_a_program(redis: &mut Redis) {
     redis.check(
         "Ruby's redlock

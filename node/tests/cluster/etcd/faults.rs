@@ -1,4 +1,4 @@
-//! The etcd front when gateways, leaders and time run out. `.ci/tests/differential` compares its other answers with etcd's.
+//! The etcd front when gateways, leaders and time run out. `router/tests/differential` compares its other answers with etcd's.
 
 use wardlock_placement::NodeId;
 

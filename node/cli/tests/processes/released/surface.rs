@@ -1,7 +1,7 @@
 //! Checks each line of a release's list of routes, statuses, fields, commands, flags and metrics.
 //!
 //! Routes and metrics are those of a running cluster. Statuses, parameters and fields are those of its OpenAPI
-//! document, which `.ci/tests/conformance/run` compares with real responses; names of schemas and operations do not count.
+//! document, which `router/tests/conformance/run` compares with real responses; names of schemas and operations do not count.
 //! Commands and flags are those of the parser, with hidden ones and aliases.
 
 use std::collections::{BTreeMap, BTreeSet};

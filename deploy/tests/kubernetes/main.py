@@ -69,20 +69,20 @@ LONG: list[Step] = [
 
 def main() -> None:
     steps = {step.__name__: step for step in SHORT + FROM_MANIFEST + LONG + [ipv6.serve_each_family]}
-    parser = argparse.ArgumentParser(prog=".ci/packages/kubernetes/run")
+    parser = argparse.ArgumentParser(prog="deploy/tests/kubernetes/run")
     parser.add_argument("binary", type=binary)
     parser.add_argument("--long", action="store_true", help="run the long form, which needs --old")
-    parser.add_argument("--old", type=binary, metavar="BINARY", help="the binary of 0.3.0")
+    parser.add_argument("--old", type=binary, metavar="BINARY", help="the binary of 0.3.0 or a later release")
     parser.add_argument("--oldest", type=binary, metavar="BINARY", help="the binary of 0.2.0, which adds its steps")
     parser.add_argument("steps", nargs="*", default=[], metavar="STEP", help=f"run only these: {', '.join(steps)}")
     args = parser.parse_intermixed_args()
     if unknown := set(args.steps) - steps.keys():
         parser.error(f"there is no step {min(unknown)}; --help lists them")
     if os.getpid() != 1:
-        parser.error("start it with .ci/packages/kubernetes/run, because it changes the mounts and the network")
+        parser.error("start it with deploy/tests/kubernetes/run, because it changes the mounts and the network")
 
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
-    k = Cluster(args.binary, {version: path for version, path in [("0.3.0", args.old), ("0.2.0", args.oldest)] if path})
+    k = Cluster(args.binary, {run(path, "--version").split()[1]: path for path in (args.old, args.oldest) if path})
     long = FROM_MANIFEST + LONG if args.oldest else LONG
     for step in [steps[name] for name in args.steps] or (long if args.long else SHORT):
         began = time.monotonic()

@@ -1,4 +1,4 @@
-"""Upgrades from the chart of 0.3.0 and the manifest of 0.2.0, each with its binary, and back."""
+"""Upgrades from the chart of an earlier release and the manifest of 0.2.0, each with its binary, and back."""
 
 from pathlib import Path
 from tempfile import mkdtemp
@@ -8,16 +8,18 @@ from rollouts import down, replacing_all
 from shell import ROOT, expect, run
 
 COMMIT = "fddb2de"
-CHART_COMMIT = "6707d92"
+CHART_COMMITS = {"0.3.0": "6707d92", "0.4.0": "9bc0ce0"}
 
 
 def upgrade_the_chart(k: Cluster) -> None:
     """Upgrades the chart and the image, rolls both back, and upgrades one after the other."""
-    expect("0.3.0" in k.released, 'this step has --old "$(.ci/lib/released 0.3.0)"')
+    versions = k.released.keys() & CHART_COMMITS.keys()
+    expect(len(versions) == 1, 'this step has --old "$(.ci/lib/released)"')
+    version = versions.pop()
     k.reset()
-    run("git", "archive", f"--output={k.dir}/released.tar", CHART_COMMIT, "deploy")
+    run("git", "archive", f"--output={k.dir}/released.tar", CHART_COMMITS[version], "deploy")
     run("tar", "-xf", k.dir / "released.tar", "-C", k.dir)
-    k.upgrade({"image": {"tag": "0.3.0-released"}}, chart=k.dir / "deploy/helm/wardlock")
+    k.upgrade({"image": {"tag": f"{version}-released"}}, chart=k.dir / "deploy/helm/wardlock")
     k.settle()
     k.start_load({})
     expect("cannot be renamed" in k.upgrade({"settings": {"cluster": "a"}}, fails=True), "the cluster keeps its name")
@@ -26,7 +28,7 @@ def upgrade_the_chart(k: Cluster) -> None:
     for command in (fresh, ("rollback", "wardlock"), (*upgrade, "--reuse-values"), fresh):
         with replacing_all(k):
             k.helm(*command)
-        is_old = "0.3.0" in k.exec("wardlock-1", "wardlock", "--version")
+        is_old = version in k.exec("wardlock-1", "wardlock", "--version")
         expect(is_old == (command != fresh), f"the pods have the right binary after {command}")
 
 

@@ -1,4 +1,4 @@
-"""Adjusts the requests that schemathesis generates for `.ci/tests/conformance/run`, so that none outlasts a test.
+"""Adjusts the requests that schemathesis generates for `router/tests/conformance/run`, so that none outlasts a test.
 
 A request can ask to wait for a month. A watch without `wait` never ends. A write with a timeout of 0.1 seconds can get
 504 on a busy machine. All of this is correct, but does not test the API description. So the hooks shorten waits, give

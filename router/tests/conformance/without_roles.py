@@ -1,4 +1,4 @@
-"""Judges the answers that `.ci/tests/conformance/run` has got as an identity without roles."""
+"""Judges the answers that `router/tests/conformance/run` has got as an identity without roles."""
 
 import json
 import sys

@@ -20,7 +20,7 @@ def run_on_ipv6(k: Cluster) -> None:
         if families == "IPv6":
             steps.append(identities.lock_through_routers.__name__)
         env = os.environ | {"KUBERNETES_IP_FAMILIES": families}
-        for line in run(ROOT / ".ci/packages/kubernetes/run", k.binary, *steps, env=env).splitlines():
+        for line in run(ROOT / "deploy/tests/kubernetes/run", k.binary, *steps, env=env).splitlines():
             print(f"   {families}: {line}")
 
 
