@@ -79,6 +79,19 @@ tests:
       - {eval_time: 1m45s, expr: *fired, exp_samples: []}
       - {eval_time: 2m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockNodeCutOff"}', value: 1}]}
 
+  - name: a node whose disk hangs knows no leader
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_server_has_leader{job="wardlock", cluster="c", instance="n1", shard="1"}'
+        values: 1x60
+      - series: 'wardlock_shards_without_leader{job="wardlock", cluster="c", instance="n2"}'
+        values: 1x60
+      - series: 'wardlock_node_delay_seconds{job="wardlock", cluster="c", instance="n2", what="fsync"}'
+        values: 0+15x60
+    promql_expr_test:
+      - {eval_time: 5m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockDiskSlow"}', value: 1}]}
+
   - name: a router dies
     interval: 15s
     input_series:

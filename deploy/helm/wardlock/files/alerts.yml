@@ -57,11 +57,12 @@ groups:
           node: *node
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknoderestarts
 
-      # The other nodes have a leader, and this one does not hear it.
+      # The other nodes have a leader, and this one does not hear it. A node whose disk hangs cannot follow a new leader either.
       - alert: WardlockNodeCutOff
         expr: |
           wardlock_shards_without_leader > 0
             unless on (cluster) max by (cluster, shard) (wardlock_server_has_leader) == 0
+            unless on (cluster, instance) wardlock_node_delay_seconds{what="fsync"} > 1
         for: 2m
         labels: {severity: warn}
         annotations:
