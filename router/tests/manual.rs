@@ -72,7 +72,13 @@ fn the_tables_of_calls_have_every_call_and_field_of_the_api() {
 fn the_table_of_errors_is_that_of_the_code() {
     let row = |code: &Code| {
         let (status, retry) = (code.status().as_u16(), code.retry().advice());
-        format!("| `{}` | {status} | {retry} | {} |", code.name(), code.meaning())
+        let documented = match (status, code.name()) {
+            (503, _) | (_, "over-quota") => "later",
+            (504, _) => "same key",
+            _ => "no",
+        };
+        assert_eq!(retry, documented, "the text above the table is wrong for {}", code.name());
+        format!("| `{}` | {status} | {} |", code.name(), code.meaning())
     };
     let expected = Code::ALL.iter().map(row).collect::<Vec<_>>().join("\n");
     assert!(section("Errors").ends_with(&format!("---|\n{expected}\n")), "the table must be:\n{expected}");

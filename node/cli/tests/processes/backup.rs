@@ -22,7 +22,7 @@ use crate::support::{
     wait_until,
 };
 
-/// A backup of version 0.2.0. `../data/README.md` lists its content.
+/// A backup of version 0.2.0. `released.rs` lists its content.
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/0.2.0.backup");
 
 /// Runs a command against node 1.

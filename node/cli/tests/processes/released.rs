@@ -1,4 +1,31 @@
 //! Every later version reads all the data of a released version, and offers its whole interface.
+//!
+//! The samples are in `../data`. A release adds its own files, and changes none of the others.
+//!
+//! Each archive is a data directory of `wardlock dev --shards 4 --data-dir data`, without the certificates and the
+//! preallocated `reserve` files, which each start creates. The JSON file of the same name lists what must be found in
+//! it.
+//!
+//! `0.0.1.tar.gz` has cluster version 1, `0.4.0.tar.gz` and `0.4.0-etcd.tar.gz` have 5, and the others have 2. Those
+//! named `-access` have 3: access control is on, and the path under `denied` gets 403. `0.4.0-etcd.tar.gz` was written
+//! after an etcd lock, a `Put` on it and a waiting campaign.
+//!
+//! `0.2.0.backup` is a backup of the cluster `sample`, which `backup.rs` restores. It has `payments/rate` with three
+//! versions, a binary value, an empty one, a deleted path, a webhook with an owner and a dead letter, a policy in mode
+//! `on`, and the session `nightly-job` with a TTL of 600 seconds and a lock-delay of 30. `0.2.0-config.backup` has 40
+//! paths, and `0.2.0-config.json` gives the value and the number of versions of each. `0.3.0-config.backup` is of the
+//! same kind, but compressed, and encrypted to the throw-away key `0.3.0-config.identity`.
+//!
+//! Each `.surface.txt` lists the interface of its release, one item a line. A flag may live on as a hidden alias.
+//!
+//! | line | item |
+//! |---|---|
+//! | `GET /api/v1/locks/{} 200` | a route and one of its statuses |
+//! | `GET /api/v1/locks/{} 200 .holders.lockId` | a field of a response |
+//! | `GET /api/v1/locks ?prefix` | a query parameter |
+//! | `POST /api/v1/sessions takes .ttl` | a field of a request |
+//! | `wardlock lock run --wait` | a command and one of its flags |
+//! | `wardlock_locks_held` | a metric |
 
 mod surface;
 

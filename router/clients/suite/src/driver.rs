@@ -1,4 +1,75 @@
 //! A client's driver: a process that takes commands on stdin, and writes responses and events to stdout.
+//!
+//! # The protocol
+//!
+//! A driver is a small program that uses only the public API of its client. It reads one JSON command from each line of
+//! stdin, and writes one JSON object to each line of stdout, flushed at once. It exits when stdin ends. Logs go to
+//! stderr.
+//!
+//! ```text
+//! → {"id":1,"op":"connect","addresses":["http://127.0.0.1:4001"],"clientId":"a","ttlMs":4000}
+//! ← {"id":1,"ok":{}}
+//! → {"id":2,"op":"lock","of":1,"name":"orders/42","waitMs":5000}
+//! ← {"id":2,"ok":{"token":7}}
+//! ← {"id":2,"event":"lost"}
+//! → {"id":3,"op":"unlock","of":2}
+//! ← {"id":3,"error":"lock-lost","message":"the lock \"orders/42\" is lost: its session has expired"}
+//! ```
+//!
+//! - Each command gets one response, `ok` or `error`. `error` is the client's error code, and `message` its text.
+//! - **Commands run concurrently**, up to 2,500 at a time: start each in its own task or thread. One driver has many
+//!   clients.
+//! - The `id` of a command is also the handle of the object that it creates. `of` is such a handle. Objects stay known
+//!   after they are released or closed. Events carry the `id` of their object, and may come before its `ok`.
+//! - Durations are whole milliseconds, and values are strings of the type `text/plain`. A field with `?` may be absent.
+//!
+//! | `op` | `of` | Fields | `ok` | Events |
+//! |---|---|---|---|---|
+//! | `connect` | | `addresses`, `clientId`, `ttlMs`, `stopTimeoutMs?`, `certs?`, `tokenFile?` | | |
+//! | `close` | client | | | |
+//! | `lock` | client | `name`, `waitMs?`, `mode?`, `permits?`, `leaseMs?` | `token` | `lost` |
+//! | `lockAll` | client | `names`, `waitMs?` | `tokens`, in the order of `names` | `lost` |
+//! | `campaign` | client | `name`, `candidate` | `token`, once it leads | `lost` |
+//! | `run`, `lead`, `once` | client | `name`, `runMs`, `stopMs`, `closes?`; for `once`, `atLeastMs`, `atMostMs?`, `fails?` | for `once`, `ran`, also if the job `fails` | `began`, `finished` |
+//! | `resetJob` | client | `name` | | |
+//! | `state` | guard | | `state`: `held`, `jeopardy` or `lost` | |
+//! | `renew` | guard of `lock` | `leaseMs` | | |
+//! | `proclaim` | guard of `campaign` | `value` | | |
+//! | `unlock` | guard or registration | | | |
+//! | `cancel` | a running `lock`, `lockAll` or `campaign` | | | |
+//! | `leader` | client | `name` | `leader`: its id, or `null` | |
+//! | `put` | client | `path`, `value`, `expectedVersion?` | `version` | |
+//! | `get` | client | `path` | `value` and `version`; without a value `null` and 0 | |
+//! | `delete` | client | `path` | | |
+//! | `txn` | client | `path`, `version`, `value`, `guard?` | `succeeded` | |
+//! | `register` | client | `service`, `instance`, `address`, `port` | | |
+//! | `instances` | client | `service` | `instances`: their ids | |
+//! | `watch` | client | `kind`, `prefix`, `since` | | each event of the API with its `name`; `gap` |
+//! | `cache` | client | `kind`, `prefix` | once it is loaded | |
+//! | `view` | cache | | `entries`, `ageMs` | |
+//!
+//! - `connect` may connect at once or at the first call: the runner accepts an error from either. `certs` is a
+//!   directory. For the Rust client, `addresses` are `HOST:PORT` of QUIC, and the object `relays` maps each node's
+//!   address to the one to dial.
+//! - `lock` and `lockAll` wait without a limit if `waitMs` is absent. With 0 they only try, and fail with `held`;
+//!   otherwise they fail with `wait-timeout`. `mode` is `exclusive`, `shared` or `semaphore`. Calls other than these
+//!   have 60 s.
+//! - `lost` comes from the client's own notification, not from polling. After `unlock` the runner ignores it.
+//! - The function of `run`, `lead` and `once` closes its client if `closes` is true, works for `runMs` or until it is
+//!   told to stop, and then takes `stopMs` to end. Its events have the Unix time in `atMs`.
+//! - `state` asks the guard at that moment. A set is `lost` if one of its locks is.
+//! - `unlock` releases, resigns or deregisters. For a lost guard, both `ok` and `lock-lost` are accepted.
+//! - `cancel` uses the language's usual way: a context, a task, a future or a signal. It can arrive right after the
+//!   command that it cancels, so register that command before you read the next line. The command fails with
+//!   `cancelled`, unless it has already succeeded.
+//! - `txn` puts `value` if `path` is at `version` and, with `guard`, if that lock is still held.
+//! - `register` binds the instance to a session.
+//! - `watch` starts from the watch token `since`, and responds at once. `kind` is `lock`, `election`, `config` or
+//!   `service`. An event looks like `{"id":5,"event":"put","name":"a/b","version":2}`; `granted` and `ended` have
+//!   `token` instead of `version`. After `{"id":5,"event":"gap"}` the driver continues from `resume`. A watch ends with
+//!   its client, without a message.
+//! - `entries` is an object. For `config` it maps each path to its value, for `lock` each held lock to its highest
+//!   fencing token, and for `service` each `SERVICE/INSTANCE` to its port.
 
 use std::{
     collections::HashMap,

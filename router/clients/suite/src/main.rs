@@ -2,7 +2,6 @@
 //!
 //! Each client has a [driver], which turns commands into calls of its public API. The suite reads [scripts](script) and
 //! runs each as a [scenario]: against a [cluster] of real processes, and through a [proxy] that injects faults.
-//! README.md describes the scripts and the driver protocol.
 
 mod api;
 mod canary;

@@ -3,6 +3,16 @@
 //! Wardlock and etcd each have one Raft group of three nodes that write to disk: more shards would only compete for this
 //! machine's cores and disk. Redis is one server that writes nothing, as it usually is for locks. The systems take turns,
 //! so that a slow minute of the machine hits all of them.
+//!
+//! A client's program is `bench SYSTEM ADDRESS IN_FLIGHT SECONDS`. `SYSTEM` is `wardlock`, `etcd` or `redis`, and
+//! `ADDRESS` is `HOST:PORT` of a server without TLS. `IN_FLIGHT` tasks share one client. Each acquires and releases a
+//! lock with a name of its own, in a loop, with the system's usual library and lock recipe. After a warm-up of at most
+//! 3 seconds, the program measures for `SECONDS` and prints one line. `pairs` counts an acquire with its release once,
+//! and `cpuSeconds` is the user and system time of the whole process while it measured.
+//!
+//! ```json
+//! {"library":"go.etcd.io/etcd/client/v3 3.6.4","pairs":5120,"seconds":2.001,"cpuSeconds":0.84}
+//! ```
 
 use std::{collections::BTreeMap, net::SocketAddr, path::Path, time::Duration};
 

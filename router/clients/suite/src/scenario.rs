@@ -1,4 +1,28 @@
 //! Runs the steps of one script with one client's driver.
+//!
+//! | Step | Does |
+//! |---|---|
+//! | `connect a via=[up,up] …` | Creates a client behind its own proxy, with a TTL of 120 s unless you give one. An address is `up`, `down`, `old` (no socket), `tls` or `misnamed` (TLS for another host). |
+//! | `a OP …` | Sends a [command](crate::driver) to the object `a`. |
+//! | `await x`, `peek x` | Waits for the response; returns it or `pending`. |
+//! | `event x`, `events x` | Waits for the object's next event; returns their `count`. |
+//! | `http METHOD PATH …` | Calls the cluster directly. |
+//! | `proxy a hold\|delay\|fail requests\|responses KIND` | Holds messages back, delays them `by` a time, or answers with a `status` and a `code`. `KIND` is optional: `open`, `keepalive`, `close`, `acquire`, `cancel`, `release`, `start`, `finish`, `put`, `txn` or `watch`. |
+//! | `proxy a cut`, `proxy a pass` | Holds everything back; ends all faults and delivers the held messages. |
+//! | `proxy a disconnect`, `proxy a silence` | Closes the present connections; drops all their messages from now on. Held messages are lost. |
+//! | `proxy a unroute` | Answers new connections with 404, until `pass`. |
+//! | `proxy a repeat KIND`, `proxy a stats` | Sends the first such call again; returns `connections`, `held`, `sent.KIND` and `answered.KIND`. |
+//! | `kill leader`, `kill router N`, `start router N` | Kills and starts the processes of the scenario's own cluster. |
+//! | `driver stop`, `driver continue` | Sends SIGSTOP and SIGCONT to the driver. |
+//! | `flood locks\|config prefix=P` | Causes more events than the cluster stores. |
+//! | `access on`, `token issue ttl=T` | Enables access control; writes a new token to `file`. |
+//! | `contend a tasks=N name=L`, `sleep T` | Lets many tasks take one lock in turn; waits. |
+//!
+//! **The Rust client** speaks QUIC, which the proxy cannot read. It gets a UDP relay for each node, and a fault hits
+//! all datagrams of its direction, whatever their `KIND`. The scenarios that are about gateways, or that pick out
+//! single calls, do not apply to it.
+//!
+//! **TLS** [ends at the proxy](crate::certs), which requires a client certificate.
 
 mod faults;
 mod values;

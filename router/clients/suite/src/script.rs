@@ -4,6 +4,18 @@
 //! [socket:] [until] [NAME =] [COUNT *] WORD… [FIELD=VALUE…] [& | -> CODE[|CODE…] [CONDITION…]]
 //! ```
 //!
+//! | Syntax | Meaning |
+//! |---|---|
+//! | `-> CODE\|CODE PATH=VALUE` | The expected outcome; by default `ok`. Conditions use `=`, `!=`, `<` or `>`, and paths such as `locks.0.holder` or `locks.length`. |
+//! | `x = STEP`, `$x.token` | Names a step's object and result; refers to the result. `$large` is a long string, `$base64` has the JSON values `nested`, `deeplyNested` and `longNumber`, and `$certs` has the directories `trusted`, `wrongCa` and `wrongClient`. |
+//! | `STEP &` | Sends a command without waiting for its response. |
+//! | `until STEP` | Repeats the step until it has the expected outcome. Every step has 40 s, or 120 s in a `heavy` scenario. |
+//! | `500 * STEP` | Runs copies at once, with their index in place of `#`. |
+//! | `socket: STEP` | Skips the step for the Rust client. |
+//! | `~` | A prefix that is unique to this run of the scenario. |
+//! | `wait=5s` | A duration, which is sent as `"waitMs":5000`. |
+//! | `scenario NAME rule=N nodes=N heavy socket` | `nodes` gives the scenario its own cluster with one shard; the others share one node with three shards and two routers. `heavy` ones run last, so that they starve no keep-alive. `socket` skips it for the Rust client. |
+//!
 //! Values stay text here, because they can refer to the results of earlier steps.
 
 use std::{fs, path::Path};
