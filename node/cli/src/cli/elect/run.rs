@@ -130,7 +130,7 @@ async fn campaign(
         // The command itself cannot run: another term would not help.
         Err(failure) => return Ok(End::Final(Err(failure))),
     };
-    let left = done.lost || done.cut_short || !released.held;
+    let left = done.lost || done.handed_over || !released.held;
     if args.again && left && !done.stopped && !released.interrupted {
         return Ok(End::Left);
     }

@@ -150,7 +150,7 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
     let done = done?;
     Ok(ExitCode::from(match released.held && !done.lost {
         false => Code::Lost.status(),
-        true if done.cut_short => TIMED_OUT,
+        true if done.handed_over => TIMED_OUT,
         true => done.code,
     }))
 }
@@ -176,7 +176,7 @@ async fn start(args: &Run, acquired: Result<Guard, LockError>) -> Result<Option<
 async fn finish(run: JobRun, done: &Result<CommandResult, Failure>) {
     let (outcome, detail) = match done {
         Ok(done) if done.lost => (RunOutcome::Lost, "its lock was lost".to_owned()),
-        Ok(done) if done.cut_short => (RunOutcome::TimedOut, String::new()),
+        Ok(done) if done.handed_over => (RunOutcome::TimedOut, String::new()),
         Ok(CommandResult { code: 0, .. }) => (RunOutcome::Succeeded, String::new()),
         Ok(CommandResult { code, .. }) => (RunOutcome::Failed, format!("exit status {code}")),
         Err(_) => (RunOutcome::Failed, "it could not be started".to_owned()),

@@ -51,8 +51,8 @@ pub struct CommandResult {
     pub code: u8,
     /// It had to end because the lock was being lost.
     pub lost: bool,
-    /// The caller has ended it while the lock was still held, as for a handover or a time limit.
-    pub cut_short: bool,
+    /// It had to end to hand over to another candidate, or at its time limit.
+    pub handed_over: bool,
     /// A signal came with which people end commands.
     pub stopped: bool,
 }
@@ -131,7 +131,7 @@ impl GuardedCommand {
         must_end: impl Future<Output = String>,
         signals: &mut Signals,
     ) -> CommandResult {
-        let (mut lost, mut cut_short, mut stopped) = (false, false, false);
+        let (mut lost, mut handed_over, mut stopped) = (false, false, false);
         let mut gone = select_all(guards.iter().map(|guard| Box::pin(hold::lost(guard))));
         tokio::pin!(must_end);
         let mut update = tokio::time::interval((self.ttl / 20).min(UPDATE_INTERVAL));
@@ -139,7 +139,7 @@ impl GuardedCommand {
         loop {
             let request = tokio::select! {
                 report = child.report() => match child.handle(report).await {
-                    Some(Exit { code, lost }) => return CommandResult { code, lost, cut_short, stopped },
+                    Some(Exit { code, lost }) => return CommandResult { code, lost, handed_over, stopped },
                     None => continue,
                 },
                 signal = signals.next() => {
@@ -150,8 +150,8 @@ impl GuardedCommand {
                     lost = true;
                     Request::Lost
                 }
-                reason = &mut must_end, if !cut_short => {
-                    cut_short = true;
+                reason = &mut must_end, if !handed_over => {
+                    handed_over = true;
                     drop(say(reason));
                     Request::HandOverBy(BootClock.now().0 + self.grace)
                 }
