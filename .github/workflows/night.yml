@@ -14,7 +14,7 @@ jobs:
       fail-fast: false
       # A hosted job ends after six hours, so several share the campaigns.
       matrix:
-        partition: [1, 2]
+        partition: [1, 2, 3]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm

@@ -11,7 +11,7 @@ permissions:
 jobs:
   build:
     strategy:
-      # No cross-compiling, because the tests run the binary.
+      # No cross-compiling, because profile-guided optimization and the tests run the binary.
       matrix:
         include:
           - { arch: x86_64, runner: ubuntu-24.04 }
@@ -32,6 +32,7 @@ jobs:
         run: |
           .ci/lib/need buildah jq musl-gcc:musl-tools ip:iproute2 dpkg-shlibdeps:dpkg-dev mvn:maven javac:default-jdk-headless
           .ci/lib/conda kubernetes-helm=4.2 >>"$GITHUB_PATH"
+          rustup component add llvm-tools
           rustup target add "$(uname -m)-unknown-linux-musl"
       - name: Build the release
         run: deploy/release/build --tag "$GITHUB_REF_NAME" --out target/files
