@@ -55,6 +55,7 @@ def load(cluster, target):
     options = "--rate 1000 --clients 50 --names 20 --wait 1s --ttl 6s --warmup 0s --duration 100s"
     cluster.spawn([cluster.program.with_name("wardlock-loadtest"), "run", "--server", cluster.url, *options.split()])
     cluster.call("/webhooks", {"url": target, "prefix": "load/"})
+    cluster.command("lock", "run", "--at-least", "1h", "load/job", "--", "true")
     cluster.repeat(0.1, lambda turn: cluster.call(f"/config/load/{turn}", {"value": "1"}, "PUT"))
     cluster.repeat(0.1, lambda _: cluster.call("/config/load/0?consistency=stale&maxAge=1"))
     cluster.repeat(0.1, lambda _: cluster.call("/watch?prefix=load/&wait=1"))
@@ -94,7 +95,7 @@ def check(program, folder, programs, manual):
             until(f"{place} has numbers: {expression}", lambda: has_numbers(expression, legend), 30)
         served = {name for at in (*cluster.probes, cluster.gateway)
                   for name in re.findall(r"# TYPE (\w+)", request(f"http://{at}/metrics")[1])}
-        assert served == manual - IN_TROUBLE, f"the manual and the cluster differ in {served ^ manual}"
+        assert served == manual - IN_TROUBLE, f"the manual and the cluster differ in {served ^ (manual - IN_TROUBLE)}"
         print(f"{len(asked)} queries of the dashboards return numbers; {len(served)} metrics are served")
 
         cluster.dev.kill()

@@ -161,6 +161,8 @@ def greedy_client(cluster):
         item = {"method": "POST", "path": "/locks/wanted/acquire", "body": {"sessionId": session}}
         cluster.repeat(pause, lambda _: cluster.call("/batch", {"requests": [item] * (50 if client == "greedy" else 1)}))
 
+    # A node averages the rates over up to two real minutes, so the time before the fault would lower them.
+    cluster.restart(1)
     for client in ("modest-1", "modest-2", "greedy"):
         acquire_often(client, 0.2)
 

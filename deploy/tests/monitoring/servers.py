@@ -73,6 +73,8 @@ class Cluster:
         self.program, self.folder, self.gateway = program, folder, f"127.0.0.1:{port}"
         self.url = f"http://{self.gateway}"
         self.children, self.paused, self.ending = [], set(), threading.Event()
+        self.serving = threading.Event()
+        self.serving.set()
         command = [program, "dev", "-o", "json", "--exit-with-stdin", "--listen-http", self.gateway, *options]
         command += ["--data-dir", folder, "--webhook-targets", self.url, "--webhook-retry-s", "1"]
         self.dev = self.spawn(command, environment, stdout=subprocess.PIPE, text=True)
@@ -111,9 +113,13 @@ class Cluster:
         self.pids[node] = self.spawn([*command, *options], environment).pid
 
     def restart(self, node, *options, environment=None):
+        # Without another node this is an outage, whose failed calls would fire an alert of their own.
+        if len(self.probes) == 1:
+            self.serving.clear()
         self.stop(node, signal.SIGTERM)
         self.start(node, *options, environment=environment)
         until(f"node {node} is ready", lambda: request(f"http://{self.probes[node - 1]}/readyz")[0] == 200)
+        self.serving.set()
 
     def pause(self, pid):
         self.paused.add(pid)
@@ -154,6 +160,7 @@ class Cluster:
 
         def run():
             for number in range(10_000):
+                self.serving.wait()
                 with contextlib.suppress(Exception):
                     action(number)
                 if self.ending.wait(pause):
