@@ -92,7 +92,7 @@ def texts(value):
 def is_longer_in_bytes(text):
     """Whether the text fits a limit in characters, as a schema counts, but not in bytes, as the gateway counts."""
     count = len(text.encode("utf-8", "surrogatepass"))
-    return any(len(text) <= bound < count for bound in (256, 1024))
+    return any(len(text) <= bound < count for bound in (256, 1019, 1024))
 
 
 def has_quoted_number(value):

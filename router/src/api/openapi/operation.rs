@@ -7,6 +7,7 @@ use utoipa::{
     ToSchema,
     openapi::{RefOr, Schema},
 };
+use wardlock_protocol::internal::JOB_NAME_BYTES;
 
 use super::problems;
 use crate::api::{
@@ -74,11 +75,13 @@ impl Operation {
 
     fn path_parameter(&mut self, name: &str) {
         let number = json!({"type": "integer", "minimum": 0, "maximum": u32::MAX});
+        let job_name = json!({"type": "string", "minLength": 1, "maxLength": JOB_NAME_BYTES});
         let (schema, example, code) = match name {
             "sessionId" => (self.schema::<types::SessionId>(), json!(examples::SESSION_ID), Code::UnknownSession),
             "shard" | "node" => (number, json!(1), Code::UnknownPath),
             "path" => (self.schema::<types::Name>(), json!("payments/limit"), Code::InvalidName),
             "service" => (self.schema::<types::Name>(), json!("payments"), Code::InvalidName),
+            "jobName" => (job_name, json!("cron/report"), Code::InvalidName),
             "instanceId" => (self.schema::<types::InstanceId>(), json!("payments-1"), Code::InvalidName),
             "webhookId" => (self.schema::<types::WebhookId>(), json!(examples::WEBHOOK_ID), Code::InvalidName),
             _ => (self.schema::<types::Name>(), json!("orders/42"), Code::InvalidName),
