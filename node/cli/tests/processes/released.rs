@@ -6,15 +6,17 @@
 //! preallocated `reserve` files, which each start creates. The JSON file of the same name lists what must be found in
 //! it.
 //!
-//! `0.0.1.tar.gz` has cluster version 1, `0.4.0.tar.gz` and `0.4.0-etcd.tar.gz` have 5, and the others have 2. Those
-//! named `-access` have 3: access control is on, and the path under `denied` gets 403. `0.4.0-etcd.tar.gz` was written
-//! after an etcd lock, a `Put` on it and a waiting campaign.
+//! `0.0.1.tar.gz` has cluster version 1, `0.4.0.tar.gz` and `0.4.0-etcd.tar.gz` have 5, `0.5.0.tar.gz` has 6, and the
+//! others have 2. Those named `-access` have 3: access control is on, and the path under `denied` gets 403.
+//! `0.4.0-etcd.tar.gz` was written after an etcd lock, a `Put` on it and a waiting campaign. `0.5.0.tar.gz` has two jobs
+//! in a snapshot of format 8.
 //!
 //! `0.2.0.backup` is a backup of the cluster `sample`, which `backup.rs` restores. It has `payments/rate` with three
 //! versions, a binary value, an empty one, a deleted path, a webhook with an owner and a dead letter, a policy in mode
 //! `on`, and the session `nightly-job` with a TTL of 600 seconds and a lock-delay of 30. `0.2.0-config.backup` has 40
 //! paths, and `0.2.0-config.json` gives the value and the number of versions of each. `0.3.0-config.backup` is of the
-//! same kind, but compressed, and encrypted to the throw-away key `0.3.0-config.identity`.
+//! same kind, but compressed, and encrypted to the throw-away key `0.3.0-config.identity`. `0.5.0-config.backup` has
+//! format 2, and also the jobs of `0.5.0.json`.
 //!
 //! Each `.surface.txt` lists the interface of its release, one item a line. A flag may live on as a hidden alias.
 //!
@@ -61,6 +63,15 @@ fn each<'a>(holds: &'a Value, kind: &str) -> impl Iterator<Item = (&'a str, &'a 
     all.iter().map(|(name, value)| (name.as_str(), value))
 }
 
+fn assert_jobs(listed: &Value, holds: &Value) {
+    for (name, expected) in each(holds, "jobs") {
+        let job = listed["jobs"].as_array().unwrap().iter().find(|job| job["jobName"] == name);
+        for (field, value) in expected.as_object().unwrap() {
+            assert_eq!(job.map(|job| &job[field]), Some(value), "{field} of {name}: {listed}");
+        }
+    }
+}
+
 /// Checks locks and their last tokens, values and their versions, a leader, an instance, a session and a watch token.
 fn opens_whole(version: &str) {
     let _place = place();
@@ -93,6 +104,9 @@ fn opens_whole(version: &str) {
     for (service, instance) in each(&holds, "services") {
         let found = get(&format!("/services/{service}")).json();
         assert_eq!(found["instances"][0]["instanceId"], *instance, "{found}");
+    }
+    if holds.get("jobs").is_some() {
+        assert_jobs(&get("/jobs").json(), &holds);
     }
     if let Some(path) = holds["denied"].as_str() {
         assert_eq!(get(path).problem(), "access-denied");
@@ -159,6 +173,11 @@ fn data_of_0_4_0_keeps_its_etcd_lock() {
 }
 
 #[test]
+fn data_of_0_5_0_is_whole() {
+    opens_whole("0.5.0");
+}
+
+#[test]
 fn a_backup_of_0_2_0_restores_every_value_with_its_versions() {
     restores_whole("0.2.0-config", None);
 }
@@ -168,7 +187,14 @@ fn an_encrypted_backup_of_0_3_0_restores_every_value_with_its_versions() {
     restores_whole("0.3.0-config", Some("0.3.0-config.identity"));
 }
 
-fn restores_whole(name: &str, identity: Option<&str>) {
+#[test]
+fn a_backup_of_0_5_0_restores_its_values_and_jobs() {
+    let fleet = restores_whole("0.5.0-config", None);
+    assert_jobs(&fleet.http(1, "GET", "/jobs", &Value::Null).json(), &contents("0.5.0"));
+}
+
+/// Returns the restored cluster.
+fn restores_whole(name: &str, identity: Option<&str>) -> Fleet {
     let mut fleet = Fleet::unstarted();
     std::fs::copy(sample(&format!("{name}.backup")), fleet.dir.path().join("saved")).unwrap();
     let mut source = "saved";
@@ -188,4 +214,5 @@ fn restores_whole(name: &str, identity: Option<&str>) {
         let versions = get("?versions")["versions"].as_array().map(Vec::len);
         assert_eq!(json!([get("")["value"], versions]), *expected, "{path}");
     }
+    fleet
 }
