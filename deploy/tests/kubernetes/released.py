@@ -4,7 +4,7 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from cluster import CHART, Cluster
-from rollouts import down, replacing_all
+from rollouts import down, keeping_all, replacing_all
 from shell import ROOT, expect, run
 
 COMMIT = "fddb2de"
@@ -25,8 +25,10 @@ def upgrade_the_chart(k: Cluster) -> None:
     expect("cannot be renamed" in k.upgrade({"settings": {"cluster": "a"}}, fails=True), "the cluster keeps its name")
     upgrade = ("upgrade", "wardlock", str(CHART))
     fresh = (*upgrade, "--reset-values")
-    for command in (fresh, ("rollback", "wardlock"), (*upgrade, "--reuse-values"), fresh):
-        with replacing_all(k):
+    reused = (*upgrade, "--reuse-values")
+    for command in (fresh, ("rollback", "wardlock"), reused, fresh):
+        # With the same image, the chart renders the pods of 0.4.0 unchanged.
+        with keeping_all(k) if (command, version) == (reused, "0.4.0") else replacing_all(k):
             k.helm(*command)
         is_old = version in k.exec("wardlock-1", "wardlock", "--version")
         expect(is_old == (command != fresh), f"the pods have the right binary after {command}")

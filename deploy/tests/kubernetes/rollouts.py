@@ -106,9 +106,8 @@ def sync(k: Cluster) -> None:
 
     install(k)
     apply(5)
-    before = uids(k)
-    apply(5)
-    expect(uids(k) == before, "a sync without a change restarts nothing")
+    with keeping_all(k):
+        apply(5)
     k.wardlock("cluster", "replicas", "5")
     apply(3)
     # Argo CD would prune these.
@@ -131,6 +130,14 @@ def replacing_all(k: Cluster) -> Iterator[None]:
     yield
     k.settle()
     expect(not before & uids(k), "every pod is replaced")
+
+
+@contextmanager
+def keeping_all(k: Cluster) -> Iterator[None]:
+    before = uids(k)
+    yield
+    k.settle()
+    expect(uids(k) == before, "no pod is replaced")
 
 
 @contextmanager
