@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use wardlock_client::BootClock;
 use wardlock_machine::WallMs;
 
-/// Two clocks: a monotonic one for decisions, and wall time for people.
+/// Two clocks: a monotonic one for decisions, and wall time for people and for what nodes should do at once.
 pub trait Clock: Send + Sync + 'static {
     /// The time since some fixed moment of this boot. It goes on while the machine is suspended.
     fn now(&self) -> Duration;

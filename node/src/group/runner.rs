@@ -395,7 +395,7 @@ impl Runner {
                 for done in state.proposals.extract_if(.., |other| other.number == proposal) {
                     let took = self.clock.now().saturating_sub(done.began);
                     if result.is_ok() {
-                        leader.window.committed(done.bytes, took);
+                        leader.window.committed(done.bytes, took, self.clock.wall());
                     }
                     if took > BRIEF {
                         leader.explain(&mut recipients, CommitTiming::new(took, self.group.log.disk_time(took)));
