@@ -90,6 +90,7 @@ fn the_table_of_limits_is_that_of_the_code() {
     let both = |first: String, second: String| format!("{first}; {second}");
     let limits = [
         ("name of a lock, an election, a path or a service", bytes(limits::NAME_BYTES)),
+        ("bytes in the name of a job", count(wardlock_protocol::internal::JOB_NAME_BYTES)),
         ("client id, candidate id, instance id, tag, reason, media type", bytes(limits::LABEL_BYTES)),
         ("`metadata`", format!("{} entries, {} in all", limits::METADATA_ENTRIES, bytes(limits::METADATA_BYTES))),
         ("`ttl`", format!("{} to {}", time(limits::SESSION_TTL_MIN), time(limits::SESSION_TTL_MAX))),
