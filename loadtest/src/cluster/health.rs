@@ -71,6 +71,12 @@ impl View {
         shards.filter(|shard| term(self, *shard).is_some_and(|now| term(earlier, *shard) == Some(now))).collect()
     }
 
+    /// The sum of the shards' terms. Each election and each leadership transfer adds one.
+    pub(crate) fn terms(&self) -> u64 {
+        let term = |shard: &u32| self.replicas.iter().filter(|it| it.group == *shard).map(|it| it.term).max();
+        self.groups.iter().filter(|group| **group != PLACEMENT).filter_map(term).sum()
+    }
+
     pub(crate) fn led_by(&self, node: u32) -> Vec<u32> {
         let shards = self.groups.iter().copied().filter(|group| *group != PLACEMENT);
         shards.filter(|shard| self.leading(*shard).is_some_and(|replica| replica.node == node)).collect()
@@ -143,6 +149,7 @@ mod tests {
         let led = |group, term| leader(1, group, term, [Some(0); 2]);
         let earlier = view(vec![led(0, 1), led(1, 1), led(2, 1)]);
         assert_eq!(view(vec![led(0, 1), led(1, 1), led(2, 3)]).stable_since(&earlier), BTreeSet::from([1]));
+        assert_eq!(view(vec![led(0, 7), led(1, 1), led(2, 3)]).terms(), 4);
     }
 
     const CAUGHT_UP: [Option<u64>; 2] = [Some(0), Some(3)];

@@ -33,7 +33,7 @@ const RECOVERY_MAX: f64 = 5.0;
 /// One client floods the cluster with locks. A modest one takes ten a second, and holds one throughout. The nodes get a
 /// slow disk, whose --fsync is 10ms by default, so that this generator is not the limit.
 /// The run fails if useful work falls below 0.7 of its peak, the
-/// modest client is refused, a lock or a leader is lost, or latency is not normal within 5 s.
+/// modest client is refused, a lock is lost, a leader is deposed, or latency is not normal within 5 s.
 #[derive(Args, Debug)]
 pub(crate) struct OverloadArgs {
     /// Protocols to test. [default: all]
@@ -64,7 +64,7 @@ struct Curve {
     front: String,
     capacity_per_s: f64,
     steps: Vec<Step>,
-    leaders_deposed: usize,
+    leaders_deposed: u64,
     holder_kept_lock: bool,
 }
 
@@ -95,7 +95,8 @@ pub(crate) async fn command(options: &OverloadArgs) -> anyhow::Result<ExitCode> 
 }
 
 async fn measure(front: Front, cluster: &Cluster, client: &Client, options: &OverloadArgs) -> anyhow::Result<Curve> {
-    let (name, before) = (format!("{front:?}").to_lowercase(), View::ask(client).await);
+    let name = format!("{front:?}").to_lowercase();
+    let elections_before = elections(cluster, client).await?;
     let flood = Locker::connect(front, cluster, "flood", load::IN_FLIGHT).await?;
     let modest = Locker::connect(front, cluster, "modest", 16).await?;
     let held = modest.acquire().await?;
@@ -116,8 +117,21 @@ async fn measure(front: Front, cluster: &Cluster, client: &Client, options: &Ove
         never = flood.keep_alive(None) => match never {},
         never = modest.keep_alive(Some(&held)) => match never {},
     };
-    let leaders_deposed = options.scenario.shards as usize - View::ask(client).await.stable_since(&before).len();
+    let leaders_deposed = elections(cluster, client).await?.saturating_sub(elections_before);
     Ok(Curve { front: name, capacity_per_s, steps, leaders_deposed, holder_kept_lock: modest.release(&held).await? })
+}
+
+/// The shards' changes of leader so far, apart from transfers. When the disks are the limit, one node can fall behind and
+/// hand over its leaderships, which only the placement leader's log tells from an election.
+async fn elections(cluster: &Cluster, client: &Client) -> anyhow::Result<u64> {
+    let terms = View::ask(client).await.terms();
+    let is_transfer = |line: &&str| line.contains(" goes from node ") && !line.contains(" of shard 0 ");
+    let mut transfers = 0;
+    for node in cluster.node_ids() {
+        let log = std::fs::read(cluster.data_of(node).with_extension("log"))?;
+        transfers += String::from_utf8_lossy(&log).lines().filter(is_transfer).count() as u64;
+    }
+    Ok(terms.saturating_sub(transfers))
 }
 
 impl Curve {
