@@ -101,13 +101,8 @@ class Bench:
             if load.system not in self.targets:
                 raise RuntimeError(f"{load.system} did not start")
             return self.run(self.targets[load.system], load.options)
-        with contextlib.ExitStack() as stack:
-            more = ["--protocol", load.protocol]
-            if load.is_dev:
-                cluster = stack.enter_context(clusters.dev(wardlock, load.shards))
-            else:
-                cluster = stack.enter_context(self.nodes(wardlock, load))
-                more += ["--certs", str(self.certs)]
+        with self.nodes(wardlock, load) as cluster:
+            more = ["--protocol", load.protocol, "--certs", str(self.certs)]
             if load.protocol == "socket" and not cluster.has_socket():
                 return {}
             return self.run(cluster.target, load.options, *more) | {"peak MB": cluster.memory_mb("VmHWM")}

@@ -19,8 +19,6 @@ class Load:
     protocol: str = "quic"
     shards: int = 3
     nodes: int = 3
-    # Whether the cluster is that of `wardlock dev --processes`, not nodes with a gateway each.
-    is_dev: bool = False
     # The nice value of the nodes, relative to the generator.
     nice: int = 0
 
@@ -37,15 +35,9 @@ SHARED_10K = Load(f"--closed-loop --clients 10000 {LONG}")
 EACH_1K = replace(SHARED.plus(PER_CLIENT), protocol="http")
 EACH_10K = replace(SHARED_10K.plus(PER_CLIENT), protocol="http")
 SOCKETS = replace(SHARED_10K.plus("--connections 100"), protocol="socket")
-SOCKETS_1K = replace(SHARED.plus("--connections 100"), protocol="socket")
 STEADY = Load(f"--rate 10000 --clients 10000 {LONG} {PER_CLIENT}", protocol="http")
-MEMORY = Load(
-    "--workload locks --rate 30000 --sessions 10000 --names 100000 --hold 1h --warmup 0 --duration 15s",
-    shards=16,
-    is_dev=True,
-)
 # The numbers of shards whose costs are compared.
-SHARDS = (3, 4, 6, 8, 12, 16)
+SHARDS = (3, 6, 16)
 # Latency counts from the moment at which an operation is due, so a generator that waits for a core looks like a stall of
 # the cluster. Its one thread can need more than an equal share of two cores, so it gets priority over the nodes.
 NODES_NICE = 10
