@@ -29,6 +29,8 @@ LONGEST = 0.2
 TIMEOUT = 20
 # The largest `maxAge`.
 OLDEST = 3600
+# A job with a lock id that fits its name. Any other is refused before the access rules are asked.
+JOB = ("cron/report", "00010000000000000000000000009f3c-1042-d749845e")
 # The gateway accepts unknown headers, because every proxy adds some.
 UNKNOWN = "x-schemathesis-unknown-property"
 
@@ -138,6 +140,8 @@ def before_call(ctx, case, kwargs):
         case.body.update({name: fresh_seq for name in ("seq", "low") if is_seq(case.body.get(name))})
     if "TARGET" in os.environ and isinstance(case.body, dict) and "url" in case.body:
         case.body["url"] = os.environ["TARGET"]
+    if "ANSWERS" in os.environ and case.operation.path.endswith("/start") and isinstance(case.body, dict):
+        case.path_parameters["jobName"], case.body["lockId"] = JOB
     if case.query:
         stale_or_no_age(case.query)
     timeout = number(case.headers.get("X-Wardlock-Timeout", TIMEOUT))
