@@ -71,10 +71,11 @@ impl View {
         shards.filter(|shard| term(self, *shard).is_some_and(|now| term(earlier, *shard) == Some(now))).collect()
     }
 
-    /// The sum of the shards' terms. Each election and each leadership transfer adds one.
-    pub(crate) fn terms(&self) -> u64 {
-        let term = |shard: &u32| self.replicas.iter().filter(|it| it.group == *shard).map(|it| it.term).max();
-        self.groups.iter().filter(|group| **group != PLACEMENT).filter_map(term).sum()
+    /// The sum of the terms of the shards' leaders. Each election and each leadership transfer adds one. `None` if a
+    /// shard has no leader.
+    pub(crate) fn terms(&self) -> Option<u64> {
+        let shards = self.groups.iter().filter(|group| **group != PLACEMENT);
+        shards.map(|shard| self.leading(*shard).map(|replica| replica.term)).sum()
     }
 
     pub(crate) fn led_by(&self, node: u32) -> Vec<u32> {
@@ -149,7 +150,8 @@ mod tests {
         let led = |group, term| leader(1, group, term, [Some(0); 2]);
         let earlier = view(vec![led(0, 1), led(1, 1), led(2, 1)]);
         assert_eq!(view(vec![led(0, 1), led(1, 1), led(2, 3)]).stable_since(&earlier), BTreeSet::from([1]));
-        assert_eq!(view(vec![led(0, 7), led(1, 1), led(2, 3)]).terms(), 4);
+        assert_eq!(view(vec![led(0, 7), led(1, 1), led(2, 3), led(3, 1)]).terms(), Some(5));
+        assert_eq!(earlier.terms(), None);
     }
 
     const CAUGHT_UP: [Option<u64>; 2] = [Some(0), Some(3)];

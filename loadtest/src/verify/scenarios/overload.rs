@@ -5,6 +5,7 @@ mod load;
 
 use std::{fmt::Write, path::PathBuf, process::ExitCode, time::Duration};
 
+use anyhow::Context;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use wardlock_client::Client;
@@ -124,7 +125,7 @@ async fn measure(front: Front, cluster: &Cluster, client: &Client, options: &Ove
 /// The shards' changes of leader so far, apart from transfers. When the disks are the limit, one node can fall behind and
 /// hand over its leaderships, which only the placement leader's log tells from an election.
 async fn elections(cluster: &Cluster, client: &Client) -> anyhow::Result<u64> {
-    let terms = View::ask(client).await.terms();
+    let terms = View::ask(client).await.terms().context("a shard has no leader")?;
     let is_transfer = |line: &&str| line.contains(" goes from node ") && !line.contains(" of shard 0 ");
     let mut transfers = 0;
     for node in cluster.node_ids() {
