@@ -12,6 +12,9 @@
 //! doubles it for its target; then the others do the same. So all leaders make the periodic measurement at the same time
 //! of the wall clock. Clocks that differ cost latency under overload, and nothing else.
 //!
+//! A disk also stays busy after the load has paused, with a flush or a snapshot. So a measurement that finds a longer
+//! latency goes on for more commits.
+//!
 //! [adaptive concurrency filter]: https://www.envoyproxy.io/docs/envoy/latest/configuration/http/http_filters/adaptive_concurrency_filter
 
 use std::time::Duration;
@@ -28,8 +31,9 @@ const QUEUING: Duration = Duration::from_millis(100);
 const SUSPECT: f64 = 0.25;
 /// It is also measured at each multiple of this time, if the window is in use and the commit matters for the target.
 const PROBE_PERIOD_MS: u64 = 4_000;
-/// The number of commits in a measurement.
+/// The number of commits in a measurement, and in one whose commits are all clearly longer than the known shortest.
 const SAMPLES: u32 = 2;
+const SAMPLES_OF_A_RISE: u32 = 8;
 
 pub(super) struct Window {
     bytes: f64,
@@ -108,7 +112,9 @@ impl Window {
             probe.shortest = probe.shortest.min(took);
             probe.samples += 1;
         }
-        if probe.samples < SAMPLES {
+        let has_risen = self.shortest.is_some_and(|known| probe.shortest > known + (known + QUEUING) / 4);
+        let needed = if has_risen { SAMPLES_OF_A_RISE } else { SAMPLES };
+        if probe.samples < needed {
             self.probe = Some(probe);
             return;
         }
@@ -165,6 +171,22 @@ mod tests {
         assert_eq!(Shard::default().settle(400, 100_000), MAX as usize);
     }
 
+    #[test]
+    fn a_disk_that_is_still_busy_during_a_measurement_does_not_raise_the_target() {
+        let mut shard = Shard::default();
+        let usual = shard.settle(10, 1_000);
+        let is_measuring = (0..10).any(|_| {
+            shard.fill(800, 1_000);
+            shard.window.probe.is_some()
+        });
+        assert!(is_measuring);
+        for latency_ms in [800, 300, 10] {
+            assert_eq!(shard.fill(latency_ms, 1_000), MIN as usize);
+        }
+        assert!(shard.window.probe.is_none());
+        assert!(shard.fill(10, 1_000) < usual / 4, "the load that caused the queue is back at once");
+    }
+
     /// Keeps the windows of several shards full for a minute, on one disk with an fsync of 10 ms and 1,000 bytes a
     /// millisecond. Returns the median commit time of the last 20 seconds, in milliseconds.
     fn share_a_disk(shards: usize) -> u64 {
@@ -207,7 +229,7 @@ mod tests {
             shard.settle(1, 100_000);
             let fills: Vec<usize> = (0..30).map(|_| shard.fill(latency_ms, 100_000)).collect();
             let probes = (shard.now_ms / PROBE_PERIOD_MS) as usize;
-            let smaller = fills[6..].iter().filter(|bytes| **bytes < MAX as usize).count();
+            let smaller = fills[9..].iter().filter(|bytes| **bytes < MAX as usize).count();
             assert!(smaller <= probes, "{latency_ms} ms: {fills:?}");
         }
     }
