@@ -33,8 +33,8 @@ impl Documented {
             "over-quota" => met_budget,
             // One shard can refuse a part of a lock set after another has reserved its own.
             "outcome-unknown" => met_fault || met_budget,
-            "unavailable" => met_fault,
-
+            // A fault can also hold up a write until its shard sheds it.
+            "unavailable" | "overloaded" => met_fault,
             _ => false,
         }
     }

@@ -46,7 +46,7 @@ pub(super) struct Call {
     pub(super) key: Option<u64>,
     /// The connection counts as broken after this time without an answer.
     pub(super) patience: Duration,
-    /// Whether `unavailable` ends the call, unless it is in doubt.
+    /// Whether `unavailable` or `overloaded` ends the call, unless it is in doubt.
     pub(super) gives_up: bool,
     /// Whether an attempt without a certain answer may have been applied.
     pub(super) in_doubt: bool,
@@ -99,7 +99,9 @@ impl Link {
             let _ = socket.calls.send((self.encode(call), answer));
             match timeout(call.patience, answered).await {
                 Ok(Ok(Err(code))) if code == "outcome-unknown" => self.failed(call, &code, Circumstances::default()),
-                Ok(Ok(Err(code))) if code == "unavailable" && (was_in_doubt || !call.gives_up) => {
+                Ok(Ok(Err(code)))
+                    if matches!(&*code, "unavailable" | "overloaded") && (was_in_doubt || !call.gives_up) =>
+                {
                     call.in_doubt = was_in_doubt;
                     self.failed(call, &code, Circumstances::default());
                 }
