@@ -1,5 +1,7 @@
 //! Messages from the network.
 
+use std::fmt::Debug;
+
 use bytes::BytesMut;
 use wardlock_node::raft::types;
 use wardlock_wire::{
@@ -15,6 +17,16 @@ use crate::{random::Random, within};
 /// by its announced length, at most a megabyte in each of a few layers.
 pub fn ample(length: usize) -> usize {
     200 * length + (6 << 20)
+}
+
+/// Like `assert_eq!`, but NaN equals NaN. A client's rate is a float, so any eight bytes decode as one.
+#[track_caller]
+fn assert_same<T: PartialEq + Debug>(left: &T, right: &T, why: &str) {
+    if left != right {
+        let left = format!("{left:?}");
+        let right = format!("{right:?}");
+        assert!(left == right && left.contains("NaN"), "{why}\n  left: {left}\n right: {right}");
+    }
 }
 
 /// The end of a stream.
@@ -50,7 +62,7 @@ pub fn frames(data: &[u8]) {
             }
         }
     });
-    assert_eq!((messages, end), expected, "the way in which a stream was cut shows");
+    assert_same(&(messages, end), &expected, "the way in which a stream was cut shows");
 }
 
 /// Decodes the frames independently, by the description of the format.
@@ -102,11 +114,8 @@ pub fn messages(data: &[u8]) {
     let length = frame.len() - 4;
     assert!(length <= data.len() - rest.len(), "an encoded message is longer than its input");
     let mut again = frame.clone();
-    assert_eq!(
-        Decoder::new(limit).decode(&mut again),
-        Ok(Some(message.clone())),
-        "the encoded message decodes to another"
-    );
+    let decoded_again = Decoder::new(limit).decode(&mut again);
+    assert_same(&decoded_again, &Ok(Some(message.clone())), "the encoded message decodes to another");
     assert!(again.is_empty());
 
     let mut tight = BytesMut::from(&b"before"[..]);
