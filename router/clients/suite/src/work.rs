@@ -120,6 +120,10 @@ async fn restart_leaders(client: &Client, cluster: &Cluster, restarts: u32) -> R
         host.call("close", json!({})).await?;
         terms.extend(spans(&host.driver, lead));
     }
+    // Otherwise their sessions expire, which `wardlock doctor` reports.
+    for (_, host) in candidates {
+        host.call("close", json!({})).await?;
+    }
     ensure!(terms.len() >= restarts as usize, "a candidate has exited");
     overlap(terms).map_or(Ok(()), |why| Err(anyhow::Error::msg(why)))
 }
