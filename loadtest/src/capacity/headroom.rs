@@ -17,6 +17,9 @@ use crate::{
     report::stats::or_dash,
 };
 
+/// For how long a node answers with the same sample of its metrics.
+const SAMPLE_LIFETIME: Duration = Duration::from_millis(500);
+
 /// Show rate, memory and connections against their limits, with one node lost.
 ///
 /// It only reads metrics, which needs a client certificate and `read cluster`. The limit of the rate comes from a ramp,
@@ -58,13 +61,14 @@ struct Row {
 pub(crate) async fn command(options: &HeadroomArgs) -> anyhow::Result<ExitCode> {
     let measured = options.ramp.as_ref().map(|file| Measurement::read(file, &Question::default())).transpose()?;
     let monitor = Monitor::connect(&options.target_args, options.metrics.as_deref()).await?;
+    // A sample from before this command would add earlier requests to the rate, such as the cleanup of a load test.
+    tokio::time::sleep(SAMPLE_LIFETIME).await;
     let before = monitor.read().await;
     if let Some(why) = before.why_no_nodes() {
         bail!("the nodes' metrics cannot be read: {why}");
     }
     eprintln!("reading the rate for {} s", options.duration.as_secs_f64());
-    // A node's metrics can be half a second old.
-    tokio::time::sleep(options.duration.max(Duration::from_secs(1))).await;
+    tokio::time::sleep(options.duration.max(2 * SAMPLE_LIFETIME)).await;
     let now = monitor.read().await;
     let shape = now.shape.context("the cluster's shape cannot be read without a client certificate: pass --certs")?;
     let open = now.processes.iter().filter_map(Process::connections).map(|(open, _)| open).sum::<f64>();
