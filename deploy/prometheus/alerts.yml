@@ -248,12 +248,12 @@ groups:
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockqueuestands
 
       # A job that hangs or never starts needs a rule with its period: see router/JOBS.md.
-      - alert: WardlockJobFails
+      - alert: WardlockScheduledJobFails
         expr: max by (cluster, name) (last_over_time(wardlock_job_failures[1m])) > 0
         labels: {severity: warn}
         annotations:
           summary: 'The job {{ printf "%q" $labels.name }} of {{ $labels.cluster }} has not succeeded in its last {{ $value }} runs'
-          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockjobfails
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockscheduledjobfails
 
       # A client that retries in a tight loop, or a fleet whose members share one client id.
       - alert: WardlockClientDominates

@@ -471,13 +471,13 @@ tests:
       - {eval_time: 1m, expr: *fired, exp_samples: []}
     alert_rule_test:
       - eval_time: 4m30s
-        alertname: WardlockJobFails
+        alertname: WardlockScheduledJobFails
         exp_alerts:
           - exp_labels: {cluster: c, name: cron/report, severity: warn}
             exp_annotations:
               summary: 'The job "cron/report" of c has not succeeded in its last 2 runs'
-              runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockjobfails
-      - {eval_time: 9m, alertname: WardlockJobFails, exp_alerts: []}
+              runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockscheduledjobfails
+      - {eval_time: 9m, alertname: WardlockScheduledJobFails, exp_alerts: []}
 
   - name: one client sends 90 % of the acquires
     interval: 15s

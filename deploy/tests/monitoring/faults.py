@@ -229,7 +229,7 @@ def dead_clients(cluster):
         cluster.session(ttl=1)
 
 
-@fault("JobFails", culprit="name=report;")
+@fault("ScheduledJobFails", culprit="name=report;")
 def failed_job(cluster):
     run = {"lockId": cluster.call("/locks/report/acquire", {"sessionId": cluster.session()})["lockId"]}
     cluster.call("/jobs/report/start", run | {"atLeast": 60})

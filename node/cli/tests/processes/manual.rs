@@ -120,12 +120,22 @@ fn every_finding_of_the_doctor_has_a_remedy() {
     }
 }
 
+fn alerts(file: &str) -> BTreeSet<String> {
+    read(file).lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).map(str::to_owned).collect()
+}
+
+/// Routes and silences select alerts by name.
+#[test]
+fn the_alerts_of_the_chart_have_names_of_their_own() {
+    let added = alerts("deploy/helm/wardlock/templates/monitoring.yaml");
+    assert!(!added.is_empty());
+    assert_eq!(added.intersection(&alerts("deploy/prometheus/alerts.yml")).next(), None);
+}
+
 #[test]
 fn every_alert_names_its_findings() {
-    let alerts = read("deploy/prometheus/alerts.yml");
-    let alerts = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).map(str::to_owned);
     let listed = rows(&read("deploy/MONITORING.md"), "## Alerts and findings");
-    assert_eq!(code(&listed, 0), alerts.collect());
+    assert_eq!(code(&listed, 0), alerts("deploy/prometheus/alerts.yml"));
     let findings = code(&rows(&read("deploy/RUNBOOKS.md"), "### Findings of `wardlock doctor`"), 0);
     assert_eq!(code(&listed, 1).difference(&findings).next(), None);
 }
