@@ -1,7 +1,7 @@
 //! Scales a measured rate to another cluster, by factors that a reader can check.
 //!
 //! Each difference between the two gives a factor for the rate to count on, and one for the most that can be hoped for.
-//! The constants are cautious estimates from the measurements in loadtest/FIGURES.md, which are those of one machine.
+//! The constants are cautious estimates from the measurements of `loadtest/benchmarks` on one machine.
 
 use std::fmt;
 
