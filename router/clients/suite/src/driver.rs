@@ -25,7 +25,7 @@
 //!
 //! | `op` | `of` | Fields | `ok` | Events |
 //! |---|---|---|---|---|
-//! | `connect` | | `addresses`, `clientId`, `ttlMs`, `stopTimeoutMs?`, `certs?`, `tokenFile?` | | |
+//! | `connect` | | `addresses`, `clientId`, `ttlMs`, `inOrder?`, `stopTimeoutMs?`, `certs?`, `tokenFile?` | | |
 //! | `close` | client | | | |
 //! | `lock` | client | `name`, `waitMs?`, `mode?`, `permits?`, `leaseMs?` | `token` | `lost` |
 //! | `lockAll` | client | `names`, `waitMs?` | `tokens`, in the order of `names` | `lost` |
@@ -50,7 +50,8 @@
 //!
 //! - `connect` may connect at once or at the first call: the runner accepts an error from either. `certs` is a
 //!   directory. For the Rust client, `addresses` are `HOST:PORT` of QUIC, and the object `relays` maps each node's
-//!   address to the one to dial.
+//!   address to the one to dial. With `inOrder`, a socket client tries its addresses in the listed order, and otherwise
+//!   in random order. The Rust client ignores it.
 //! - `lock` and `lockAll` wait without a limit if `waitMs` is absent. With 0 they only try, and fail with `held`;
 //!   otherwise they fail with `wait-timeout`. `mode` is `exclusive`, `shared` or `semaphore`. Calls other than these
 //!   have 60 s.
