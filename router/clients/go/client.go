@@ -28,6 +28,11 @@ type Dialer struct {
 	// StopTimeout is the time for which [Client.Close] keeps the locks of work that has not returned, by default 10
 	// seconds.
 	StopTimeout time.Duration
+	// InOrder makes each new connection try the gateways in the listed order, so that the client prefers the first one
+	// and returns to it. By default the order is random, which spreads the clients over the gateways, unless
+	// $WARDLOCK_SERVER_ORDER is "listed". Either way a gateway that has just failed comes last, and the IP addresses
+	// of one host name are tried in random order.
+	InOrder bool
 
 	// Certs is a directory with ca.pem and, for a client certificate, client.pem and client.key. It is read for each
 	// new connection. The default is $WARDLOCK_CERTS; without it, the client trusts the system's CAs.
@@ -76,8 +81,8 @@ func Dial(ctx context.Context, addresses ...string) (*Client, error) {
 }
 
 // Dial connects to one of the gateways, whose addresses are URLs such as "https://wl1:7400". Without addresses it
-// uses $WARDLOCK_SERVER, a list separated by commas, or else http://127.0.0.1:7400. If no gateway can be reached, it
-// fails after five seconds. The context limits only this call.
+// uses $WARDLOCK_SERVER, a list separated by commas, or else http://127.0.0.1:7400. It chooses at random, unless
+// [Dialer.InOrder] is set. If no gateway can be reached, it fails after five seconds. The context limits only this call.
 func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) {
 	host, _ := os.Hostname()
 	d.ClientID = cmp.Or(d.ClientID, fmt.Sprintf("%s:%d", host, os.Getpid()))
@@ -87,6 +92,12 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	d.TokenFile = cmp.Or(d.TokenFile, os.Getenv("WARDLOCK_TOKEN_FILE"))
 	if err := checkTTL(d.TTL); err != nil {
 		return nil, err
+	}
+	if !d.InOrder {
+		var err error
+		if d.InOrder, err = inOrderByEnvironment(); err != nil {
+			return nil, err
+		}
 	}
 	observer := &observer{hook: d.OnEvent, contextHook: d.OnEventContext, logger: d.Logger}
 	link, err := newLink(d, observer, addresses)

@@ -29,30 +29,33 @@ var (
 	environmentProxy = http.ProxyFromEnvironment
 )
 
-// race dials count targets once each, beginning with first, and returns the first connection with its index, or else
-// the failures. A target that stays silent holds up the next one only for stagger, but it stays in the race, because it
-// may only be slow.
-func race(ctx context.Context, count, first int, stagger time.Duration,
-	dial func(index int) (*websocket.Conn, *Error)) (*websocket.Conn, int, []*Error) {
+// A connection is a WebSocket whose handshake is complete.
+type connection struct {
+	conn *websocket.Conn
+	endpoint
+}
+
+// race dials the targets once each, in order, and returns the first connection, or else the errors. A target that stays
+// silent holds up the next one only for stagger, but it stays in the race, because it may only be slow.
+func race[T any](ctx context.Context, targets []T, stagger time.Duration, dial func(T) (connection, *Error)) (connection, []*Error) {
 	type result struct {
-		index int
-		conn  *websocket.Conn
-		err   *Error
+		connection
+		err *Error
 	}
 	results, returned := make(chan result), make(chan struct{})
 	defer close(returned)
-	var failures []*Error
-	for started := 0; len(failures) < count; {
-		if started < count {
-			index := (first + started) % count
+	var errs []*Error
+	for started := 0; len(errs) < len(targets); {
+		if started < len(targets) {
+			target := targets[started]
 			started++
 			go func() {
-				conn, err := dial(index)
+				c, err := dial(target)
 				select {
-				case results <- result{index, conn, err}:
+				case results <- result{c, err}:
 				case <-returned:
-					if conn != nil {
-						conn.CloseNow()
+					if err == nil {
+						c.conn.CloseNow()
 					}
 				}
 			}()
@@ -61,24 +64,25 @@ func race(ctx context.Context, count, first int, stagger time.Duration,
 		case <-time.After(stagger):
 			// A dial names its own failure when ctx ends, unless it is stuck in the user's code.
 			if ctx.Err() != nil {
-				return nil, 0, append(failures, newError(ErrUnavailable, ctx.Err(), "cannot connect in time"))
+				return connection{}, append(errs, newError(ErrUnavailable, ctx.Err(), "cannot connect in time"))
 			}
 		case r := <-results:
 			if r.err == nil {
-				return r.conn, r.index, nil
+				return r.connection, nil
 			}
-			failures = append(failures, r.err)
+			errs = append(errs, r.err)
 		}
 	}
-	return nil, 0, failures
+	return connection{}, errs
 }
 
 // dial opens a WebSocket with freshly read credentials, to any IP address of the gateway. An error with
 // [ErrUnavailable] is worth a retry.
-func (l *link) dial(ctx context.Context, g *gateway) (*websocket.Conn, *Error) {
-	header := http.Header{}
+func (l *link) dial(ctx context.Context, g *gateway, failed failures) (connection, *Error) {
+	// The name tells the gateway that the client sends its calls again, so the gateway may ask it to reconnect.
+	header := http.Header{"User-Agent": {"wardlock-go"}}
 	if token, err := l.settings.token(ctx); err != nil {
-		return nil, newError(ErrUnauthenticated, err, "cannot read the token")
+		return connection{}, newError(ErrUnauthenticated, err, "cannot read the token")
 	} else if token != "" {
 		header.Set("Authorization", "Bearer "+token)
 	}
@@ -86,32 +90,33 @@ func (l *link) dial(ctx context.Context, g *gateway) (*websocket.Conn, *Error) {
 	if g.url.Scheme == "https" {
 		var err error
 		if config, err = l.settings.tlsConfig(); err != nil {
-			return nil, newError(ErrTLS, err, "cannot load the certificates in %s", l.settings.Certs)
+			return connection{}, newError(ErrTLS, err, "cannot load the certificates in %s", l.settings.Certs)
 		}
 	}
 	if usesProxy(g.url) {
-		return handshake(ctx, g.address, header, &http.Transport{TLSClientConfig: config, Proxy: environmentProxy})
+		conn, err := handshake(ctx, g.address, header, &http.Transport{TLSClientConfig: config, Proxy: environmentProxy})
+		return connection{conn, endpoint{gateway: g}}, err
 	}
 	ips, err := lookupHost(net.DefaultResolver, ctx, cmp.Or(g.url.Hostname(), "localhost"))
 	if len(ips) == 0 {
-		return nil, newError(ErrUnavailable, err, "cannot connect to %s", g.address)
+		return connection{}, newError(ErrUnavailable, err, "cannot connect to %s", g.address)
 	} else if len(ips) > 1 {
 		l.hasChoice.Store(true)
 	}
 	stagger := min(ipStagger, l.stagger(len(ips)))
-	conn, index, failures := race(ctx, len(ips), int(g.nextIP.Load()), stagger, func(i int) (*websocket.Conn, *Error) {
+	c, errs := race(ctx, failed.orderIPs(g, ips), stagger, func(ip string) (connection, *Error) {
 		dialIP := func(_ context.Context, network, address string) (net.Conn, error) {
 			_, port, _ := net.SplitHostPort(address)
-			return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(ips[i], port))
+			return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(ip, port))
 		}
-		return handshake(ctx, g.address, header, &http.Transport{TLSClientConfig: config, DialContext: dialIP})
+		conn, err := handshake(ctx, g.address, header, &http.Transport{TLSClientConfig: config, DialContext: dialIP})
+		return connection{conn, endpoint{g, ip}}, err
 	})
-	if conn == nil {
+	if errs != nil {
 		// A host often listens on only some of its addresses, so a refusal says more than a failure to connect.
-		return nil, failures[max(0, slices.IndexFunc(failures, func(e *Error) bool { return e.Code != ErrUnavailable }))]
+		return connection{}, errs[max(0, slices.IndexFunc(errs, func(e *Error) bool { return e.Code != ErrUnavailable }))]
 	}
-	g.nextIP.Store(int32(index + 1))
-	return conn, nil
+	return c, nil
 }
 
 // usesProxy exempts more spellings of this machine than net/http does.

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -32,11 +33,22 @@ func TestEveryAddressOfAHostIsTried(t *testing.T) {
 		}
 		return append(silent, server.Hostname()), nil
 	})
-	client, err := Dial(t.Context(), "http://gone.localhost:"+server.Port(), "http://localhost:"+server.Port())
+	client, err := Dialer{InOrder: true}.Dial(t.Context(), "http://gone.localhost:"+server.Port(), "http://localhost:"+server.Port())
 	if err != nil {
 		t.Fatal(err)
 	}
 	client.Close()
+}
+
+func TestTheAddressesOfAHostAreShuffledWithTheFailedOneLast(t *testing.T) {
+	host, other := new(gateway), new(gateway)
+	orders := map[string]bool{}
+	for range 100 {
+		orders[strings.Join(failures{{other, "b"}, {host, "a"}}.orderIPs(host, []string{"a", "b", "c"}), "")] = true
+	}
+	if len(orders) != 2 || !orders["bca"] || !orders["cba"] {
+		t.Fatalf("the orders are %v", orders)
+	}
 }
 
 func TestOnlyOtherMachinesAreReachedThroughAProxy(t *testing.T) {

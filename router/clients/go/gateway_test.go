@@ -26,12 +26,20 @@ import (
 )
 
 type call struct {
-	ID        uint64
-	Path, Key string
-	token     string
+	ID               uint64
+	Path, Key        string
+	token, userAgent string
+	conn             *websocket.Conn
 }
 
-// gateway answers each call with the status and body from script. With status 0 it breaks the connection.
+// In place of a status, a script can end the connection in two ways, or leave the call open.
+const (
+	staysOpen = -1
+	breaks    = 0
+	goesAway  = int(websocket.StatusGoingAway)
+)
+
+// gateway answers each call with the status and body from script.
 func gateway(t *testing.T, script func(call) (int, string)) *httptest.Server {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn := must(websocket.Accept(w, r, nil))
@@ -43,10 +51,17 @@ func gateway(t *testing.T, script func(call) (int, string)) *httptest.Server {
 			}
 			for _, c := range calls {
 				status, body := 200, "{}"
+				c.userAgent, c.conn = r.UserAgent(), conn
 				if c.token = r.Header.Get("Authorization"); c.Path != "/livez" && c.Path != "" {
 					status, body = script(c)
 				}
-				if status == 0 {
+				switch status {
+				case staysOpen:
+					continue
+				case goesAway:
+					conn.Close(websocket.StatusGoingAway, "")
+					return
+				case breaks:
 					return
 				}
 				wsjson.Write(ctx, conn, []any{map[string]any{"id": c.ID, "status": status, "body": json.RawMessage(body)}})

@@ -11,8 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/coder/websocket"
 )
 
 // maxLines keeps a client from using all the memory that a gateway has for sockets.
@@ -33,7 +31,6 @@ type link struct {
 type gateway struct {
 	address string
 	url     *url.URL
-	nextIP  atomic.Int32 // the index of the IP address to try first
 }
 
 // A line keeps at most one socket open, from its first call on.
@@ -42,7 +39,7 @@ type line struct {
 
 	mu      sync.Mutex
 	current *future[*socket]
-	next    int // the index of the gateway to try first
+	failed  failures
 }
 
 func newLink(settings Dialer, observer *observer, addresses []string) (*link, error) {
@@ -88,12 +85,17 @@ func (l *link) socket(line *line) *future[*socket] {
 	defer line.mu.Unlock()
 	if line.current == nil || line.current.isDone() && !isOpen(line.current) {
 		var pause time.Duration
-		if line.current != nil && line.current.err != nil {
+		if last := line.current; last != nil && last.err != nil {
 			pause = backoff()
+		} else if last != nil {
+			// Only a socket that has just opened leaves a pause, in case a gateway closes each one at once.
+			pause = backoff() - time.Since(last.value.opened)
+			line.failed = line.failed.after(last.value)
 		}
+		failed := line.failed
 		line.current = start(func() (*socket, error) {
 			time.Sleep(pause)
-			return l.connect(line)
+			return l.connect(line, failed)
 		})
 	}
 	return line.current
@@ -117,25 +119,30 @@ func (l *link) stagger(targets int) time.Duration {
 type connectingKey struct{}
 
 // connect tries each gateway once.
-func (l *link) connect(line *line) (*socket, error) {
+func (l *link) connect(line *line, failed failures) (*socket, error) {
 	ctx, cancel := context.WithTimeout(context.WithValue(l.ctx, connectingKey{}, line), giveUpAfter)
 	defer cancel()
-	dial := func(i int) (*websocket.Conn, *Error) { return l.dial(ctx, l.gateways[i]) }
-	conn, index, failures := race(ctx, len(l.gateways), line.next, l.stagger(len(l.gateways)), dial)
-	if conn != nil {
-		line.next = index + 1
-		address := l.gateways[index].url.Redacted()
+	gateways := failed.orderGateways(l.gateways, l.settings.InOrder)
+	dial := func(g *gateway) (connection, *Error) { return l.dial(ctx, g, failed) }
+	c, errs := race(ctx, gateways, l.stagger(len(gateways)), dial)
+	if errs == nil {
+		address := c.gateway.url.Redacted()
 		l.observer.emit(ClientEvent{Type: EventConnected, Address: address})
-		onBreak := func(err error) { l.observer.warn("the connection is broken", "gateway", address, "error", err) }
-		return newSocket(l.ctx, conn, onBreak), nil
+		return newSocket(l.ctx, c, func(s *socket) {
+			if s.wasClosedAsPlanned() {
+				l.socket(line)
+			} else {
+				l.observer.warn("the connection is broken", "gateway", address, "error", context.Cause(s.ctx))
+			}
+		}), nil
 	}
 	// A refusal is final only if no other gateway is worth waiting for.
-	causes, isFinal := make([]error, len(failures)), true
-	for i, failure := range failures {
-		causes[i], isFinal = failure, isFinal && failure.Code != ErrUnavailable
+	causes, isFinal := make([]error, len(errs)), true
+	for i, err := range errs {
+		causes[i], isFinal = err, isFinal && err.Code != ErrUnavailable
 	}
-	if isFinal || len(failures) == 1 {
-		return nil, failures[0]
+	if isFinal || len(errs) == 1 {
+		return nil, errs[0]
 	}
 	return nil, newError(ErrUnavailable, errors.Join(causes...), "cannot connect to any gateway")
 }

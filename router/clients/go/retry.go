@@ -69,6 +69,11 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 		switch {
 		case err == errInterrupted:
 			continue
+		case err == errPlannedClose && !r.mayHaveBrokenLock():
+			if failure == nil { // the time that a page of a watch has waited was no outage
+				giveUp, r.queued = time.Now().Add(giveUpAfter), 0
+			}
+			continue
 		case s == nil:
 			if isTransient = codeOf(err) == ErrUnavailable; !isTransient {
 				pause *= 10 // a new token or certificate takes a while to arrive
@@ -111,8 +116,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 				return problem
 			}
 		}
-		// The cluster does not recognize the retry of a break, which could hit the next holder.
-		if r.inDoubt && r.Method == http.MethodPost && strings.HasSuffix(r.Path, "/break") {
+		if r.mayHaveBrokenLock() {
 			return newError(ErrOutcomeUnknown, nil, "the lock may have been broken, after %v", err)
 		}
 		// Only the answer to a retry can tell what became of an attempt that is in doubt.
@@ -140,6 +144,12 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 		return newError(ErrOutcomeUnknown, withReason(ctx, failure), "the change may have been applied")
 	}
 	return interrupted(ctx, failure)
+}
+
+// mayHaveBrokenLock reports whether the request is a break in doubt. The cluster does not recognize its retry, which
+// could hit the next holder.
+func (r *request) mayHaveBrokenLock() bool {
+	return r.inDoubt && r.Method == http.MethodPost && strings.HasSuffix(r.Path, "/break")
 }
 
 var errInterrupted = errors.New("interrupted")
@@ -197,6 +207,9 @@ func (l *link) attempt(ctx, owner context.Context, line *line, r *request, objec
 	case a := <-answered:
 		return s, a, nil
 	case <-s.ctx.Done():
+		if len(answered) > 0 { // a gateway sends its last answers just before it closes the socket
+			return s, <-answered, nil
+		}
 		r.inDoubt = r.inDoubt || r.changes
 		return s, answer{}, context.Cause(s.ctx)
 	case <-ctx.Done():

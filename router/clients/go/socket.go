@@ -6,10 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"runtime"
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/coder/websocket"
@@ -55,14 +57,23 @@ const (
 	largeBytes     = 16 << 10
 )
 
+const (
+	// minSocketAge tells a planned close from a gateway that closes each new socket without serving it.
+	minSocketAge = 250 * time.Millisecond
+	// closeFrameWait is the time for which a failed write waits for the reader, which may find a close frame.
+	closeFrameWait = 250 * time.Millisecond
+)
+
 // A socket is one WebSocket. It sends each call once, and knows nothing of retries.
 type socket struct {
-	conn   *websocket.Conn
+	connection
 	opened time.Time
 	ctx    context.Context // ends when the socket breaks
 	drop   context.CancelCauseFunc
 	wake   chan struct{}
 	room   [classCount]semaphore // for active calls
+
+	hasServed atomic.Bool // a call has been answered with a status below 500
 
 	mu         sync.Mutex
 	lastID     uint64
@@ -86,24 +97,40 @@ type answer struct {
 	RetryAfterMs int64           `json:"retryAfterMs"`
 }
 
-func newSocket(ctx context.Context, conn *websocket.Conn, onBreak func(error)) *socket {
-	s := &socket{conn: conn, opened: time.Now(), wake: make(chan struct{}, 1), inFlight: map[uint64]chan answer{}}
+func newSocket(ctx context.Context, c connection, onEnd func(*socket)) *socket {
+	s := &socket{connection: c, opened: time.Now(), wake: make(chan struct{}, 1), inFlight: map[uint64]chan answer{}}
 	s.ctx, s.drop = context.WithCancelCause(ctx)
 	for class := range classUrgent {
 		s.room[class] = make(semaphore, maxActiveCalls)
 	}
-	conn.SetReadLimit(maxAnswerBytes)
+	s.conn.SetReadLimit(maxAnswerBytes)
 	context.AfterFunc(s.ctx, func() {
-		conn.CloseNow()
+		s.conn.CloseNow()
 		if ctx.Err() == nil {
-			onBreak(context.Cause(s.ctx))
+			onEnd(s)
 		}
 	})
-	go func() { s.drop(s.read()) }()
-	go func() { s.drop(s.write()) }()
-	go func() { s.drop(s.keepWatch()) }()
+	go func() { s.dropAfterRead(s.read()) }()
+	go func() { s.dropAfterWrite(s.write()) }()
+	go func() { s.dropAfterWrite(s.keepWatch()) }()
 	return s
 }
+
+func (s *socket) dropAfterRead(err error) {
+	goesAway := websocket.CloseStatus(err) == websocket.StatusGoingAway
+	if goesAway && (s.hasServed.Load() || time.Since(s.opened) >= minSocketAge) {
+		err = errPlannedClose
+	}
+	s.drop(err)
+}
+
+func (s *socket) dropAfterWrite(err error) {
+	sleep(s.ctx, closeFrameWait)
+	s.drop(err)
+}
+
+// wasClosedAsPlanned reports whether the gateway has asked the client to reconnect, which is no failure.
+func (s *socket) wasClosedAsPlanned() bool { return context.Cause(s.ctx) == errPlannedClose }
 
 // send queues a call, and returns its id and the channel for its answer.
 func (s *socket) send(object []byte, class class) (uint64, <-chan answer) {
@@ -217,6 +244,9 @@ func (s *socket) read() error {
 		for _, a := range answers {
 			if answered, ok := s.inFlight[a.ID]; ok {
 				delete(s.inFlight, a.ID)
+				if a.Status < http.StatusInternalServerError {
+					s.hasServed.Store(true)
+				}
 				answered <- a
 			} else if a.ID == 0 {
 				// The gateway could not tell which call it refused, so that call would wait forever.
@@ -282,4 +312,7 @@ func (s *socket) expectWithin(limit time.Duration) (arrived func()) {
 	return cancel
 }
 
-var errSilent = errors.New("the gateway does not respond")
+var (
+	errSilent       = errors.New("the gateway does not respond")
+	errPlannedClose = errors.New("the gateway asks the client to reconnect")
+)

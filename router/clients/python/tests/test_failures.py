@@ -45,7 +45,7 @@ def test_no_gateway(dead_address: str) -> None:
 
 def test_the_next_address_is_tried(dead_address: str, wardlock_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("WARDLOCK_SERVER", f"{dead_address}, {wardlock_url}/")
-    with Client() as client:
+    with Client(in_order=True) as client:
         assert client.get("nothing") is None
 
 

@@ -146,6 +146,7 @@ async def run(id: int, c: Json) -> Json:
         case "connect":
             objects[id] = wardlock.Client(
                 c["addresses"],
+                in_order=c.get("inOrder"),
                 certs=c.get("certs"),
                 token_file=c.get("tokenFile"),
                 client_id=c["clientId"],

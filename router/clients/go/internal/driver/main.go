@@ -27,7 +27,7 @@ type command struct {
 	WaitMs                           *int
 	RunMs, StopMs, AtLeastMs         int
 	AtMostMs, StopTimeoutMs          int
-	Closes, Fails                    bool
+	Closes, Fails, InOrder           bool
 	Version                          uint64
 	ExpectedVersion                  *uint64
 }
@@ -95,6 +95,7 @@ func (c command) run(ctx context.Context) (object, error) {
 		dialer := wardlock.Dialer{ClientID: c.ClientID, TTL: ms(c.TTLMs), Certs: c.Certs, TokenFile: c.TokenFile}
 		dialer.Logger = slog.With("client", c.ClientID)
 		dialer.StopTimeout = ms(c.StopTimeoutMs)
+		dialer.InOrder = c.InOrder
 		client, err := dialer.Dial(ctx, c.Addresses...)
 		handles.Store(c.ID, client)
 		return object{}, err

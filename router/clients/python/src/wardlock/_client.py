@@ -20,6 +20,7 @@ from ._errors import Error, Json
 from ._functions import Lead, Once
 from ._job import job_path
 from ._link import Call, Link, query, segment
+from ._order import in_order_by_environment
 from ._pool import Pool
 from ._report import Hook
 from ._runner import Closing, Runner, operation
@@ -42,6 +43,10 @@ class Client(Locker, Closing):
     Args:
         addresses: The URLs of gateways, of which the client uses one at a time. The default is `WARDLOCK_SERVER`, or
             else `http://127.0.0.1:7400`. A string may have several, separated by commas.
+        in_order: Whether each new connection tries the gateways in the listed order, so that the client prefers the
+            first one and returns to it. By default the order is random, which spreads the clients over the gateways,
+            unless `WARDLOCK_SERVER_ORDER` is `listed`. Either way a gateway that has just failed comes last, and the
+            IP addresses of one host name are tried in random order.
         certs: A directory with `ca.pem` and, for a client certificate, `client.pem` and `client.key`; it is read for
             each new connection. Or an `ssl.SSLContext`. The default is `WARDLOCK_CERTS`, or else the system's CAs.
         token: A bearer token or JWT, or a function that returns one for each new connection.
@@ -58,6 +63,7 @@ class Client(Locker, Closing):
         self,
         addresses: str | Sequence[str] | None = None,
         *,
+        in_order: bool | None = None,
         certs: StrPath | ssl.SSLContext | None = None,
         token: str | Callable[[], str] | None = None,
         token_file: StrPath | None = None,
@@ -81,6 +87,7 @@ class Client(Locker, Closing):
             token=token,
             token_file=token_file or os.environ.get("WARDLOCK_TOKEN_FILE") or None,
             stop_timeout=seconds("stop_timeout", stop_timeout),
+            in_order=in_order_by_environment() if in_order is None else in_order,
         )
         self._client_id, self._ttl, self._timeout = client_id, _valid_ttl(ttl), seconds("timeout", timeout)
         self._on_event = on_event

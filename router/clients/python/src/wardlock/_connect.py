@@ -21,12 +21,15 @@ from websockets.http11 import Response
 
 from ._errors import AuthError, Error, NoSocket, TLSError, Unavailable, from_problem
 from ._loop import Loop
+from ._order import Order
 from ._threads import original
 
 StrPath = str | os.PathLike[str]
 
 ATTEMPT_DELAY = 0.25
 """The head start of one address of a host over the next, as in RFC 8305."""
+USER_AGENT = "wardlock-python"
+"""It tells the gateway that the client sends its calls again, so the gateway may ask it to reconnect."""
 
 _no_log = logging.Logger("websockets")
 _no_log.disabled = True  # The library would log in the I/O thread, and with the token.
@@ -42,6 +45,7 @@ class Settings:
     token_file: StrPath | None
     stop_timeout: float = 10
     """The seconds for which a closed session keeps its locks for functions that have not ended (rule 9)."""
+    in_order: bool = False
 
     def __post_init__(self) -> None:
         if not self.addresses:
@@ -86,7 +90,7 @@ class Connection(ClientConnection):
     """A WebSocket that counts the bytes that it has received."""
 
     received = 0
-    host: str | None = None
+    host = ""
 
     def data_received(self, data: bytes) -> None:
         self.received += len(data)
@@ -105,8 +109,8 @@ class _Connect(connect):
         return exc
 
 
-async def open_socket(settings: Settings, address: str, timeout: float, previous: str | None) -> Connection:
-    """Connect with freshly read credentials, to the IP address after `previous` first.
+async def open_socket(settings: Settings, address: str, timeout: float, order: Order) -> Connection:
+    """Connect with freshly read credentials, to any IP address of the gateway.
 
     Only `Unavailable` means that a retry may help.
     """
@@ -124,6 +128,7 @@ async def open_socket(settings: Settings, address: str, timeout: float, previous
                 create_connection=Connection,
                 ssl=tls,
                 additional_headers=headers,
+                user_agent_header=USER_AGENT,
                 compression=None,
                 open_timeout=None,
                 ping_interval=None,
@@ -143,8 +148,7 @@ async def open_socket(settings: Settings, address: str, timeout: float, previous
         connection.host = host
         return connection
 
-    first = hosts.index(previous) + 1 if previous in hosts else 0
-    if connection := await _race(loop, attempt, hosts[first:] + hosts[:first] or [""], timeout):
+    if connection := await _race(loop, attempt, order.hosts(address, hosts) or [""], timeout):
         return connection
     raise Unavailable(f"cannot connect to {target}: timed out")
 

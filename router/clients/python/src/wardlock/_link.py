@@ -1,7 +1,8 @@
 """Calls over one WebSocket: batching, retries, and the move to another gateway (rules 4 and 5).
 
 A call is encoded once, so each attempt is the same request. It is either ready to be sent, in flight, or pausing
-before a retry. A broken connection makes the calls in flight ready again.
+before a retry. A broken connection makes the calls in flight ready again. So does a planned close, with which a
+gateway asks the client to reconnect, and which counts as no failure.
 
 A gateway limits the calls in flight on a socket. Plain reads and writes end soon, so they take turns. Waits can last
 for ever, so those that do not fit use a further connection. Keep-alives, releases and cancels are never held back.
@@ -22,11 +23,13 @@ from typing import Any
 from urllib.parse import quote, unquote, urlencode
 
 from websockets.exceptions import ConnectionClosed
+from websockets.frames import CloseCode
 
 from ._clock import now
 from ._connect import Connection, Settings, open_socket
 from ._errors import Error, Json, OutcomeUnknown, Unavailable, from_problem, malformed
 from ._json import parse_message
+from ._order import Order
 from ._report import ClientEvent
 from ._runner import Runner, resolve
 
@@ -51,6 +54,8 @@ RETRY_BURST, RETRY_INTERVAL = 10_000, 0.005
 """The budget of retries after "overloaded", which would otherwise multiply the load, and the time to earn one more."""
 PING_INTERVAL = 4
 """Pings reveal a silent connection to a client that only watches, and so sends no keep-alives."""
+MIN_SOCKET_AGE = 0.25
+"""It tells a planned close from a gateway that closes each new socket without serving it."""
 
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 
@@ -127,7 +132,7 @@ class Link:
         self.timeout, self._connect_timeout = timeout, connect_timeout
         # Whether a gateway has refused `forecast=false`, as those of 0.2.0 do.
         self.always_forecasts = False
-        self._addresses = itertools.cycle(settings.addresses)
+        self._order = Order(settings.addresses, settings.in_order)
         self._ids = itertools.count()
         self._open: set[Call] = set()
         self._ready: deque[Call] = deque()
@@ -143,7 +148,6 @@ class Link:
         self._held_back: OrderedDict[Call, None] = OrderedDict()
         self._overflow: Link | None = None
         self._last_served = self._budget_full_at = -math.inf
-        self._last_hosts: dict[str, str | None] = {}
         self._connect_error: str | None = None
 
     @property
@@ -300,55 +304,54 @@ class Link:
             self._socket.transport.abort()
 
     async def _stay_connected(self) -> None:
-        failures = 0
+        failures, planned = 0, False
         while True:
-            while not self._open:
+            while not (self._open or planned):
                 self._ready.clear()
                 self._work.clear()
                 await self._work.wait()
-            started = now()
-            if await self._connect(min(self._connect_timeout * 2 ** min(failures, 4), GIVE_UP), quiet=failures > 0):
-                failures = 0
+            started, timeout = now(), min(self._connect_timeout * 2 ** min(failures, 4), GIVE_UP)
+            if connection := await self._connect(timeout, quiet=failures > 0):
+                failures, planned = 0, await self._serve(*connection)
             else:
-                failures += 1
-            if failures or now() < started + 1:
-                await asyncio.sleep(random.uniform(0.01, 0.1) * min(failures + 1, 5))
+                failures, planned = failures + 1, False
+            pause = random.uniform(0.01, 0.1) * min(failures + 1, 5)
+            if planned:  # Only a socket that has just opened leaves a pause, in case a gateway closes each one at once.
+                await asyncio.sleep(started + pause - now())
+            elif failures or now() < started + 1:
+                await asyncio.sleep(pause)
 
-    async def _connect(self, timeout: float, *, quiet: bool) -> bool:
-        """Try each address once, and use the first connection until it breaks. Return whether there was one."""
+    async def _connect(self, timeout: float, *, quiet: bool) -> tuple[Connection, str] | None:
+        """Try each address once, and return the first connection with its address."""
         errors: list[Error] = []
-        for address in itertools.islice(self._addresses, len(self.settings.addresses)):
+        for address in self._order.addresses():
             try:
-                socket = await open_socket(self.settings, address, timeout, self._last_hosts.get(address))
+                return await open_socket(self.settings, address, timeout, self._order), address
             except Error as error:
                 self.runner.log(logging.DEBUG if quiet else logging.INFO, "%s", error)
                 self.runner.emit(ClientEvent("retry", code=error.code))
                 errors.append(error)
                 self._connect_error = "; ".join(map(str, errors))
-            else:
-                await self._serve(socket, address)
-                return True
         if not any(isinstance(error, Unavailable) for error in errors):
             for call in self._open:
                 if not call.persistent:
                     call.fail(copy.copy(errors[0]))
-        return False
+        return None
 
-    async def _serve(self, socket: Connection, address: str) -> None:
-        self._socket, self._connect_error, self._last_hosts[address] = socket, None, socket.host
+    async def _serve(self, socket: Connection, address: str) -> bool:
+        """Use a connection until it ends. Return whether the gateway has closed it as planned."""
+        self._socket, self._connect_error = socket, None
+        opened, planned = now(), False
         self.runner.emit(ClientEvent("connected", address=address))
         writer, pinger = self.runner.spawn(self._write(socket)), self.runner.spawn(self._ping(socket))
         try:
-            while True:
-                for answer in parse_message(await socket.recv(decode=False)):
-                    if call := self._in_flight.pop(answer["id"], None):
-                        try:
-                            self._answered(call, answer)
-                        except Exception as error:
-                            call.fail(malformed(call, error))
+            await self._read(socket)
         except ConnectionClosed as closed:
             if not self.runner.closed:
-                self.runner.log(logging.INFO, "the connection to %s has ended: %s", address, closed)
+                goes_away = closed.rcvd is not None and closed.rcvd.code == CloseCode.GOING_AWAY
+                planned = goes_away and (self._last_served >= opened or now() >= opened + MIN_SOCKET_AGE)
+                level = logging.DEBUG if planned else logging.INFO
+                self.runner.log(level, "the connection to %s has ended: %s", address, closed)
         except Exception as error:
             self.runner.log(logging.ERROR, "%s has sent a malformed message", address, error=error)
         finally:
@@ -356,17 +359,35 @@ class Link:
             pinger.cancel()
             self._disconnect()
             self._socket = None
-            unanswered, self._in_flight = self._in_flight.values(), {}
-            for call in unanswered:
-                call.unanswered()
-                if call.error is None:
-                    call.give_up = now() + GIVE_UP
-                call.error = call.error or Unavailable(f"the connection to {address} has ended")
-                self._set_timer(call, now())
-            if unanswered and not self.runner.closed:
-                self.runner.emit(ClientEvent("retry", code=Unavailable.code))
-            self._ready = deque(sorted([*unanswered, *self._ready], key=lambda call: not call.urgent))
-            self._abandoned.clear()
+            self._send_again(None if planned else Unavailable(f"the connection to {address} has ended"))
+        if planned or self._last_served >= opened:
+            self._order.forget_failures()
+        if not planned:
+            self._order.record_failure(address, socket.host)
+        return planned
+
+    async def _read(self, socket: Connection) -> None:
+        while True:
+            for answer in parse_message(await socket.recv(decode=False)):
+                if call := self._in_flight.pop(answer["id"], None):
+                    try:
+                        self._answered(call, answer)
+                    except Exception as error:
+                        call.fail(malformed(call, error))
+
+    def _send_again(self, error: Error | None) -> None:
+        """Make the calls in flight ready for the next connection. A planned close has no `error`."""
+        unanswered, self._in_flight = self._in_flight.values(), {}
+        for call in unanswered:
+            call.unanswered()
+            if call.error is None:
+                call.give_up = now() + GIVE_UP
+            call.error = call.error or error
+            self._set_timer(call, now())
+        if error and unanswered and not self.runner.closed:
+            self.runner.emit(ClientEvent("retry", code=error.code))
+        self._ready = deque(sorted([*unanswered, *self._ready], key=lambda call: not call.urgent))
+        self._abandoned.clear()
 
     async def _ping(self, socket: Connection) -> None:
         with contextlib.suppress(ConnectionClosed):
