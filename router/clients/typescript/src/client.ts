@@ -36,8 +36,8 @@ export class Wardlock implements AsyncDisposable {
   #closing: Promise<void> | undefined;
 
   /**
-   * @param addresses - The URLs of gateways, of which the client uses one at a time. The default is `WARDLOCK_SERVER`,
-   * or else `http://127.0.0.1:7400`.
+   * @param addresses - The URLs of gateways, of which the client uses one at a time, chosen at random unless you set
+   * `inOrder`. The default is `WARDLOCK_SERVER`, or else `http://127.0.0.1:7400`.
    */
   constructor(addresses?: string | readonly string[], options: ClientOptions = {}) {
     this.#settings = new Settings(addresses, options);

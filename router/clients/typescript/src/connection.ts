@@ -10,6 +10,11 @@ const PROMPT = { ping: 2, drop: 6 };
 /** Waits are silent by nature, and a ping queues behind a large message, so both get more time. */
 const PATIENT = { ping: 8, drop: 16 };
 const LARGE_LENGTH = 2 ** 14;
+/** The close code of a gateway that shuts down, or that asks its clients to spread out anew. */
+const GOING_AWAY = 1001;
+
+/** Gets the calls that have no answer, and whether the gateway has closed the socket on purpose. */
+type BreakListener<Call> = (inFlight: Call[], goingAway: boolean) => void;
 
 /** The gateway's response to one call. */
 export interface Answer {
@@ -30,7 +35,7 @@ const MALFORMED: Answer = {
 export class Connection<Call> {
   readonly #socket: WebSocket;
   readonly #inFlight = new Map<number, Call>();
-  readonly #onBreak: (inFlight: Call[]) => void;
+  readonly #onBreak: BreakListener<Call>;
   readonly #heartbeat: NodeJS.Timeout;
   #outbox: string[] = [];
   #outboxLength = 0;
@@ -40,11 +45,11 @@ export class Connection<Call> {
   #unanswered = 0;
   #broken = false;
 
-  constructor(socket: WebSocket, onAnswer: (call: Call, answer: Answer) => void, onBreak: (inFlight: Call[]) => void) {
+  constructor(socket: WebSocket, onAnswer: (call: Call, answer: Answer) => void, onBreak: BreakListener<Call>) {
     this.#socket = socket;
     this.#onBreak = onBreak;
     this.#heartbeat = setInterval(() => this.#beat(), HEARTBEAT_INTERVAL).unref();
-    socket.on("close", () => this.drop());
+    socket.on("close", (code) => this.drop(code === GOING_AWAY));
     socket.on("pong", () => this.#onLife());
     socket.on("message", (data) => {
       this.#onLife();
@@ -71,7 +76,7 @@ export class Connection<Call> {
   }
 
   /** Closes the socket at once, and hands back the calls that have no answer. */
-  drop(): void {
+  drop(goingAway = false): void {
     if (this.#broken) return;
     this.#broken = true;
     clearInterval(this.#heartbeat);
@@ -79,7 +84,7 @@ export class Connection<Call> {
     this.#socket.terminate();
     const inFlight = [...this.#inFlight.values()];
     this.#inFlight.clear();
-    this.#onBreak(inFlight);
+    this.#onBreak(inFlight, goingAway);
   }
 
   #take(id: number): Call | undefined {

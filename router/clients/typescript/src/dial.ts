@@ -6,6 +6,7 @@ import WebSocket from "ws";
 import { abortable } from "./abort.js";
 import { fromProblem, messageOf, type Problem, WardlockError } from "./errors.js";
 import type { Settings } from "./settings.js";
+import { type Spread, shuffled } from "./spread.js";
 import { sleep } from "./time.js";
 
 /** Matches the error codes of Node.js and OpenSSL for a failed TLS handshake. */
@@ -17,13 +18,20 @@ const FALLBACK_DELAY = 250;
 export class Dialer {
   readonly url: URL;
   readonly #settings: Settings;
+  readonly #spread: Spread;
   #addresses: LookupAddress[] = [];
   #lookup: Promise<void> | undefined;
-  #lastUsed: string | undefined;
+  #lastUsed = "";
 
-  constructor(url: URL, settings: Settings) {
+  constructor(url: URL, settings: Settings, spread: Spread) {
     this.url = url;
     this.#settings = settings;
+    this.#spread = spread;
+  }
+
+  /** Puts this gateway, and the IP address that was used last, behind the others. */
+  onFailure(): void {
+    this.#spread.onFailure(this.url.href, this.#lastUsed);
   }
 
   /**
@@ -38,7 +46,9 @@ export class Dialer {
       const token = await abortable(this.#settings.readToken(), signal);
       const tls = this.url.protocol === "https:" ? this.#settings.readCertificates() : {};
       const path = this.url.pathname.replace(/(\/api\/v1)?\/*$/, "");
-      const headers: Record<string, string> = token ? { authorization: `Bearer ${token}` } : {};
+      // The gateway knows by the user agent that this client survives a planned close.
+      const headers: Record<string, string> = { "user-agent": "wardlock-typescript" };
+      if (token) headers.authorization = `Bearer ${token}`;
       const attempts: Promise<void>[] = [];
       for (const address of await abortable(this.#resolve(), signal)) {
         // The substitute for `ws` in Bun takes the certificates as `tls`.
@@ -70,7 +80,7 @@ export class Dialer {
     }
   }
 
-  /** Returns the host's addresses. The last one used goes last, because its connection has failed. */
+  /** Returns the host's addresses. Their order is random, except that those which have failed go last. */
   async #resolve(): Promise<LookupAddress[]> {
     this.#lookup ??= new Promise<void>((resolve, reject) => {
       dns.lookup(this.url.hostname.replace(/^\[|\]$/g, ""), { all: true }, (error, addresses) => {
@@ -84,8 +94,7 @@ export class Dialer {
     // A lookup needs the name server and a free thread of the pool. Held locks must depend on neither.
     if (this.#addresses.length > 0) await Promise.race([this.#lookup.catch(() => {}), sleep(FALLBACK_DELAY)]);
     else await this.#lookup;
-    const start = this.#addresses.findIndex(({ address }) => address === this.#lastUsed) + 1;
-    return [...this.#addresses.slice(start), ...this.#addresses.slice(0, start)];
+    return this.#spread.order(shuffled(this.#addresses), ({ address }) => address);
   }
 }
 

@@ -5,7 +5,7 @@ import { Guard, PERSISTENT } from "./guard.js";
 import { checkOptions, warnEachTime } from "./options.js";
 import { route } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
-import { now, randomBetween } from "./time.js";
+import { backoff, now } from "./time.js";
 import type { CallOptions } from "./transport.js";
 import { eagerly, runGuarded } from "./work.js";
 
@@ -153,7 +153,7 @@ export class Elections {
         retried = [...TRANSIENT, ...REFUSALS];
         failures = 0;
       }
-      await pause(randomBetween(0.5, 1) * Math.min(50 * 2 ** failures, MAX_BACKOFF), signal);
+      await pause(backoff(failures, MAX_BACKOFF), signal);
     }
   }
 

@@ -7,10 +7,16 @@ import { type ClientEvent, queueEvents, type Report } from "./events.js";
 import { checkOptions } from "./options.js";
 import { checkDuration } from "./time.js";
 
-const CLIENT_OPTIONS = ["clientId", "ttl", "stopTimeout", "certs", "tls", "tokenFile", "token", "onEvent"];
+const CLIENT_OPTIONS = ["inOrder", "clientId", "ttl", "stopTimeout", "certs", "tls", "tokenFile", "token", "onEvent"];
 
 /** The options of a {@link Wardlock} client. */
 export interface ClientOptions {
+  /**
+   * Tries the gateways in the listed order for each new connection, so that you can put the nearest one first. By
+   * default the order is random, which spreads a fleet over the gateways, unless `WARDLOCK_SERVER_ORDER` is `listed`.
+   * In both cases a gateway that has just failed goes last.
+   */
+  inOrder?: boolean;
   /** Others see this as the holder of your locks. By default it is the host name and the process id. */
   clientId?: string;
   /**
@@ -45,6 +51,7 @@ export interface ClientOptions {
  */
 export class Settings {
   readonly gateways: readonly URL[];
+  readonly inOrder: boolean;
   readonly clientId: string;
   readonly ttl: number;
   readonly stopTimeout: number;
@@ -52,7 +59,7 @@ export class Settings {
   readonly #options: ClientOptions;
 
   constructor(addresses: string | readonly string[] | undefined, options: ClientOptions) {
-    const { WARDLOCK_SERVER, WARDLOCK_CERTS, WARDLOCK_TOKEN_FILE } = process.env;
+    const { WARDLOCK_SERVER, WARDLOCK_SERVER_ORDER, WARDLOCK_CERTS, WARDLOCK_TOKEN_FILE } = process.env;
     const given = addresses ?? (WARDLOCK_SERVER || "http://127.0.0.1:7400");
     const list = typeof given === "string" ? given.split(",").filter((address) => address.trim()) : given;
     if (!Array.isArray(list) || list.length === 0) {
@@ -62,6 +69,7 @@ export class Settings {
     checkDuration("ttl", options.ttl, 1000);
     checkDuration("stopTimeout", options.stopTimeout);
     this.gateways = list.map(parseAddress);
+    this.inOrder = options.inOrder ?? isListedOrder(WARDLOCK_SERVER_ORDER);
     this.clientId = options.clientId ?? `${hostname()}:${process.pid}`;
     this.ttl = options.ttl ?? 10_000;
     this.stopTimeout = options.stopTimeout ?? 10_000;
@@ -102,6 +110,17 @@ export class Settings {
       throw new WardlockError("unauthenticated", `cannot read the token: ${messageOf(cause)}`, { cause });
     }
   }
+}
+
+function isListedOrder(variable = ""): boolean {
+  const order = variable.trim().toLowerCase() || "random";
+  if (order !== "random" && order !== "listed") {
+    throw new WardlockError(
+      "invalid",
+      `WARDLOCK_SERVER_ORDER must be random or listed, not ${JSON.stringify(variable)}`,
+    );
+  }
+  return order === "listed";
 }
 
 function parseAddress(address: string): URL {

@@ -79,6 +79,11 @@ export function randomBetween(low: number, high: number): number {
   return low + Math.random() * (high - low);
 }
 
+/** Returns the delay before a retry. It doubles with each failure up to `max`, and is jittered. */
+export function backoff(failures: number, max: number): number {
+  return randomBetween(0.5, 1) * Math.min(50 * 2 ** failures, max);
+}
+
 /** Writes milliseconds as a duration of the API. */
 export function duration(ms: number | undefined): string | undefined {
   return ms === undefined ? undefined : `${Math.ceil(ms)}ms`;

@@ -17,7 +17,8 @@ import { Dialer } from "./dial.js";
 import { type Ending, endSession } from "./ending.js";
 import { fromProblem, hasCode, messageOf, type Problem, WardlockError } from "./errors.js";
 import type { Settings } from "./settings.js";
-import { afterReading, checkDuration, clearInterval, now, randomBetween, setInterval, sleep } from "./time.js";
+import { Spread, shuffled } from "./spread.js";
+import { afterReading, backoff, checkDuration, clearInterval, now, randomBetween, setInterval, sleep } from "./time.js";
 import { Window } from "./window.js";
 
 /** A call that has changed nothing is given up after this long without service. */
@@ -35,6 +36,9 @@ const MAX_WAITING_BYTES = 32 * 2 ** 20;
 const MAX_BURST_BYTES = 2 ** 20;
 /** The time limit of a connection attempt is counted in steps, so that a blocked event loop uses up only one. */
 const DIAL_TIMEOUT_STEPS = 8;
+const MAX_DIAL_BACKOFF = 500;
+/** A gateway that closes a younger socket, without having served a call on it, may be closing every socket. */
+const MIN_SOCKET_AGE = 1000;
 
 export type Method = "GET" | "POST" | "PUT" | "DELETE";
 
@@ -105,6 +109,7 @@ interface Call {
 export class Transport {
   readonly report: Settings["report"];
   readonly #settings: Settings;
+  readonly #spread = new Spread();
   readonly #dialers: Dialer[];
   readonly #calls = new Set<Call>();
   readonly #shortCalls = new Window<Call>(MAX_SHORT_BYTES, this.#attempt.bind(this));
@@ -118,14 +123,19 @@ export class Transport {
   #dialing: AbortController | undefined;
   #connecting = false;
   #connectedAt: number | undefined;
-  #nextGateway = 0;
+  /** Whether a call has succeeded on the current connection. */
+  #hasServed = false;
+  /** The number of sockets in a row that a gateway has closed on purpose before they were of any use. */
+  #earlyCloses = 0;
+  /** The delay before the next connection. */
+  #reconnectDelay = 0;
   #budgetFullAt = 0;
   #closed: WardlockError | undefined;
 
   constructor(settings: Settings) {
     this.report = settings.report;
     this.#settings = settings;
-    this.#dialers = settings.gateways.map((url) => new Dialer(url, settings));
+    this.#dialers = settings.gateways.map((url) => new Dialer(url, settings, this.#spread));
   }
 
   /** Reads a document. */
@@ -265,6 +275,10 @@ export class Transport {
   #onAnswer(call: Call, { status, body, retryAfterMs }: Answer): void {
     const { sentAt, firstSentAt = sentAt } = call;
     call.id = undefined;
+    if (status < 400 && !this.#hasServed) {
+      this.#hasServed = true;
+      this.#spread.onSuccess();
+    }
     const retryable = [401, 503, 504].includes(status) || (retryAfterMs && call.retry === "persistent");
     if (status < 400) call.resolve({ body, firstSentAt, sentAt });
     else if (retryable) this.#retry(call, status, fromProblem(body as Problem), retryAfterMs);
@@ -293,16 +307,22 @@ export class Transport {
     }
   }
 
-  #onBreak(inFlight: Call[]): void {
+  #onBreak(dialer: Dialer, inFlight: Call[], goingAway: boolean): void {
     this.#connection = undefined;
+    const isEarly = goingAway && !this.#hasServed && now() - (this.#connectedAt ?? 0) < MIN_SOCKET_AGE;
+    this.#earlyCloses = isEarly ? this.#earlyCloses + 1 : 0;
+    const isPlanned = goingAway && this.#earlyCloses <= 1;
     const error = new WardlockError("unavailable", "the connection broke");
-    if (inFlight.length > 0) this.report?.({ kind: "retry", code: error.code });
+    // The delay spreads out the clients of a gateway that has died, and slows a loop if each connection breaks at once.
+    this.#reconnectDelay = isPlanned ? 0 : backoff(this.#earlyCloses, MAX_DIAL_BACKOFF);
+    if (!isPlanned) dialer.onFailure();
+    if (!isPlanned && inFlight.length > 0) this.report?.({ kind: "retry", code: error.code });
     for (const call of inFlight) {
       call.id = undefined;
       call.uncertain = true;
       if (wasServed(call)) call.unservedSince = now();
       this.#attempt(call);
-      this.#onFailure(call, error, false);
+      if (!isPlanned || call.retry === "once") this.#onFailure(call, error, false);
     }
   }
 
@@ -333,8 +353,7 @@ export class Transport {
   /** Tries the gateways in turn for as long as there are calls, then sends them all. */
   async #connect(): Promise<void> {
     this.#connecting = true;
-    // The pause spreads out the clients of a gateway that has died, and slows a loop if each connection breaks at once.
-    if (this.#connectedAt) await sleep(randomBetween(10, 50));
+    if (this.#reconnectDelay > 0) await sleep(this.#reconnectDelay);
     for (let round = 0; this.#calls.size > 0; round++) {
       const failure = await this.#dialEach(round);
       this.#dialFailure = failure;
@@ -348,7 +367,7 @@ export class Transport {
         else call.failure = failure;
       }
       if (this.#calls.size > 0) this.report?.({ kind: "retry", code: failure.code });
-      await sleep(randomBetween(0.5, 1) * Math.min(50 * 2 ** round, 500));
+      await sleep(backoff(round, MAX_DIAL_BACKOFF));
     }
     this.#connecting = false;
     if (this.#closed && this.#calls.size === 0) this.#connection?.drop();
@@ -361,15 +380,15 @@ export class Transport {
     }
   }
 
-  /** Connects to the next gateway that works, or returns an error with the failure of each. */
+  /** Connects to the first gateway that works, or returns an error with the failure of each. */
   async #dialEach(round: number): Promise<WardlockError | undefined> {
-    const { gateways, ttl } = this.#settings;
+    const { inOrder, ttl } = this.#settings;
     // A silent gateway must not use up the sessions' time, and a slow one must get its chance.
     const timeout = round === 0 ? Math.min(Math.max(ttl / 6, 1000), 2000) : GIVE_UP;
     const errors: WardlockError[] = [];
     const messages: string[] = [];
-    while (errors.length < gateways.length && this.#calls.size > 0) {
-      const dialer = this.#dialers[this.#nextGateway++ % gateways.length] as Dialer;
+    for (const dialer of this.#spread.order(inOrder ? this.#dialers : shuffled(this.#dialers), ({ url }) => url.href)) {
+      if (this.#calls.size === 0) break;
       const dialing = new AbortController();
       let steps = 0;
       const step = () => ++steps === DIAL_TIMEOUT_STEPS && dialing.abort();
@@ -377,11 +396,13 @@ export class Transport {
       this.#dialing = dialing;
       try {
         const socket = await dialer.dial(dialing.signal);
-        this.#connection = new Connection<Call>(socket, this.#onAnswer.bind(this), this.#onBreak.bind(this));
+        this.#connection = new Connection<Call>(socket, this.#onAnswer.bind(this), this.#onBreak.bind(this, dialer));
         this.#connectedAt = now();
+        this.#hasServed = false;
         this.report?.({ kind: "connected", address: dialer.url.origin });
         return undefined;
       } catch (error) {
+        dialer.onFailure();
         errors.push(error as WardlockError);
         messages.push(`${dialer.url.origin}: ${messageOf(error)}`);
       } finally {

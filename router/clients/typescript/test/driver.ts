@@ -22,6 +22,7 @@ interface Command {
   op: string;
   of: number;
   addresses: string[];
+  inOrder?: boolean;
   clientId: string;
   ttlMs: number;
   certs?: string;
@@ -123,8 +124,8 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
     case "resetJob":
       return client.locks.resetJob(name);
     case "connect": {
-      const { addresses, clientId, ttlMs: ttl, stopTimeoutMs: stopTimeout, certs, tokenFile } = command;
-      objects.set(id, new Wardlock(addresses, { clientId, ttl, stopTimeout, certs, tokenFile }));
+      const { addresses, inOrder, clientId, ttlMs: ttl, stopTimeoutMs: stopTimeout, certs, tokenFile } = command;
+      objects.set(id, new Wardlock(addresses, { inOrder, clientId, ttl, stopTimeout, certs, tokenFile }));
       return;
     }
     case "close":

@@ -44,7 +44,10 @@ describe("failures", { concurrency: true }, () => {
       createServer().on("connection", (socket) => socket.destroy()),
     );
     const addresses = [hangsUp, await answering(t, 502)];
-    const client = new Wardlock(addresses.map((address) => `http://${address}`));
+    const client = new Wardlock(
+      addresses.map((address) => `http://${address}`),
+      { inOrder: true },
+    );
     await assert.rejects(client.locks.acquire("a"), { code: "unavailable", message: RegExp(addresses.join(".*")) });
   });
 
@@ -123,7 +126,7 @@ describe("failures", { concurrency: true }, () => {
     const cutOff = await mockGateway(t, () => problem(503, "unavailable"));
     const working = await mockGateway(t, () => ok);
     const read = async (first: string) => {
-      await using client = new Wardlock([first, working.url]);
+      await using client = new Wardlock([first, working.url], { inOrder: true });
       return (await client.config.get("a"))?.version;
     };
     assert.deepEqual(await Promise.all([read(silent.url), read(cutOff.url)]), [1, 1]);
@@ -133,7 +136,7 @@ describe("failures", { concurrency: true }, () => {
     const granted = { status: 200, body: { sessionId: "1", lockId: "1", fencingToken: 1 } };
     const deaf = await mockGateway(t, ({ path }) => (path.endsWith("/keepalive") ? undefined : granted));
     const working = await mockGateway(t, () => granted);
-    await using client = new Wardlock([deaf.url, working.url], { ttl: 15_000 });
+    await using client = new Wardlock([deaf.url, working.url], { inOrder: true, ttl: 15_000 });
     await client.locks.acquire("a");
     await eventually(() => working.messages.flat().some(({ path }) => path.endsWith("/keepalive")));
   });

@@ -43,6 +43,8 @@ final class Connection {
     private static final int PONG = 10;
     private static final int LENGTH_IN_SHORT = 126;
     private static final int LENGTH_IN_LONG = 127;
+    /** The close code of a gateway that shuts down, or that asks its clients to spread out anew. */
+    private static final int GOING_AWAY = 1001;
     private static final int MAX_MESSAGE_BYTES = 64 << 20;
     private static final int MAX_BACKLOG_BYTES = 128 << 10;
     private static final Frame NORMAL_CLOSURE = new Frame(CLOSE, ByteBuffer.allocate(2).putShort((short) 1000).array());
@@ -56,6 +58,7 @@ final class Connection {
     private final Runnable disconnect;
     private final BlockingQueue<Frame> frames = new LinkedBlockingQueue<>();
     private final AtomicLong backlog = new AtomicLong();
+    private volatile boolean goingAway;
 
     /** Takes over the streams of an upgraded socket, which {@code disconnect} closes without blocking. */
     Connection(URI address, DataInputStream in, OutputStream out, Runnable disconnect) {
@@ -81,6 +84,11 @@ final class Connection {
     /** Returns whether further messages would only keep a keep-alive waiting. */
     boolean isCongested() {
         return backlog.get() > MAX_BACKLOG_BYTES;
+    }
+
+    /** Returns whether the gateway has closed it on purpose. */
+    boolean isGoingAway() {
+        return goingAway;
     }
 
     void close() {
@@ -158,6 +166,7 @@ final class Connection {
                     queue(new Frame(PONG, payload));
                 } else if (opcode == CLOSE) {
                     var rest = ByteBuffer.wrap(payload);
+                    goingAway = payload.length >= 2 && rest.getShort(0) == GOING_AWAY;
                     return payload.length < 2 ? "it was closed"
                             : ("close code " + rest.getShort() + " " + StandardCharsets.UTF_8.decode(rest)).strip();
                 } else if (opcode != PONG) {

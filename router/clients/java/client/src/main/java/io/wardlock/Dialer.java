@@ -14,11 +14,8 @@ import java.net.UnknownHostException;
 import java.security.GeneralSecurityException;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Collections;
 import java.util.List;
-import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLException;
@@ -35,15 +32,18 @@ final class Dialer {
     private final Supplier<SSLContext> tls;
     private final Supplier<String> token;
     private final ThreadLocal<Boolean> readingToken = new ThreadLocal<>();
-    /** For each address, the IP address of its last connection. It comes last, because that connection has ended. */
-    private final Map<URI, InetSocketAddress> lastTargets = new ConcurrentHashMap<>();
-    private int next;
+    private final Spread<URI> gateways;
+    private final Spread<InetSocketAddress> routes = new Spread<>(false);
+    /** The address of the last attempt, and its route, or null unless it has connected. */
+    private URI lastAddress;
+    private InetSocketAddress lastTarget;
     private CompletableFuture<Connection> dialing;
 
     /** Creates a dialer. A supplier returns null for the JDK's default context, or for no token. */
-    Dialer(Loop loop, List<URI> addresses, Supplier<SSLContext> tls, Supplier<String> token) {
+    Dialer(Loop loop, List<URI> addresses, boolean inOrder, Supplier<SSLContext> tls, Supplier<String> token) {
         this.loop = loop;
         this.addresses = addresses;
+        this.gateways = new Spread<>(inOrder);
         this.tls = tls;
         this.token = token;
     }
@@ -65,8 +65,9 @@ final class Dialer {
 
     /** Connects to the next address. The time limit is short, and grows with each round of failures. */
     CompletableFuture<Connection> dial(int failures) {
-        var dial = new Dial(addresses.get(next), Duration.ofMillis(1500L << Math.min(failures / size(), 2)));
-        next = (next + 1) % size();
+        lastAddress = gateways.order(addresses).get(0);
+        lastTarget = null;
+        var dial = new Dial(lastAddress, Duration.ofMillis(1500L << Math.min(failures / size(), 2)));
         var limit = dialing == null ? FIRST_DIAL_TIMEOUT : dial.timeout.plus(Call.GIVE_UP);
         dialing = dial.result;
         loop.unlessDone(dial.result, Moment.in(limit),
@@ -74,6 +75,20 @@ final class Dialer {
         // Reading files, the application's token source and the name lookup can all block.
         loop.workers().execute(dial::run);
         return dial.result;
+    }
+
+    /** Puts the gateway and the IP address of the last attempt or connection behind the others. */
+    void onFailure() {
+        gateways.onFailure(lastAddress);
+        if (lastTarget != null) {
+            routes.onFailure(lastTarget);
+        }
+    }
+
+    /** Forgets the failures, because a call has succeeded. */
+    void onSuccess() {
+        gateways.onSuccess();
+        routes.onSuccess();
     }
 
     void close() {
@@ -106,7 +121,7 @@ final class Dialer {
         private SSLContext context;
         private String bearer;
         private Proxy proxy;
-        private final List<InetSocketAddress> targets = new ArrayList<>();
+        private List<InetSocketAddress> targets = new ArrayList<>();
         private int failed;
         private Handshake winner;
         private WardlockException error;
@@ -124,7 +139,10 @@ final class Dialer {
                 }
                 bearer = readToken();
                 findRoutes(address.toURL());
-                loop.executeFirst(() -> attempt(0));
+                loop.executeFirst(() -> {
+                    targets = routes.order(targets);
+                    attempt(0);
+                });
             } catch (IOException | GeneralSecurityException | RuntimeException | Error e) {
                 loop.executeFirst(() -> result.completeExceptionally(explain(address, e)));
             }
@@ -142,7 +160,6 @@ final class Dialer {
             for (var ip : InetAddress.getAllByName(url.getHost())) {
                 targets.add(new InetSocketAddress(ip, port));
             }
-            Collections.rotate(targets, -1 - targets.indexOf(lastTargets.get(address)));
         }
 
         private void attempt(int index) {
@@ -164,7 +181,7 @@ final class Dialer {
                     loop.executeFirst(() -> {
                         if (!result.isDone()) {
                             winner = handshake;
-                            lastTargets.put(address, targets.get(index));
+                            lastTarget = targets.get(index);
                             result.complete(connection);
                         }
                     });

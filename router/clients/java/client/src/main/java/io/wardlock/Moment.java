@@ -1,6 +1,7 @@
 package io.wardlock;
 
 import java.time.Duration;
+import java.util.concurrent.ThreadLocalRandom;
 
 /**
  * A point in time on both the monotonic and the wall clock.
@@ -18,6 +19,12 @@ record Moment(long nanos, long millis) {
 
     static Moment in(Duration duration) {
         return now().plus(duration);
+    }
+
+    /** Returns the time of a retry. The delay doubles with each failure up to {@code max}, and is jittered. */
+    static Moment afterBackoff(int failures, Duration max) {
+        long millis = Math.min(50L << Math.min(failures, 16), max.toMillis());
+        return in(Duration.ofMillis(ThreadLocalRandom.current().nextLong(millis / 2, millis)));
     }
 
     static Duration min(Duration a, Duration b) {

@@ -36,6 +36,9 @@ final class Transport implements Connection.Listener {
     /** The budget of retries after "overloaded", which would multiply the load, and the time to earn one more. */
     private static final long RETRY_BURST = 10_000;
     private static final long RETRY_INTERVAL_NANOS = 5_000_000;
+    /** A gateway that closes a younger socket, without having served a call on it, may be closing every socket. */
+    private static final Duration MIN_SOCKET_AGE = Duration.ofSeconds(1);
+    private static final Duration MAX_DIAL_BACKOFF = Duration.ofMillis(500);
 
     final Outbox outbox;
     final Dialer dialer;
@@ -48,6 +51,10 @@ final class Transport implements Connection.Listener {
     private long budgetFullAt = System.nanoTime();
     private Connection connection;
     private Moment connectedAt;
+    /** Whether a call has succeeded on the present connection. */
+    private boolean hasServed;
+    /** The number of sockets in a row that a gateway has closed on purpose before they were of any use. */
+    private int earlyCloses;
     private boolean dialing;
     private boolean closed;
     private boolean writeQueued;
@@ -238,6 +245,7 @@ final class Transport implements Connection.Listener {
             dialError = null;
             connection = dialed;
             connectedAt = Moment.now();
+            hasServed = false;
             dialed.start(loop, this);
             loop.reporter.emit(() -> new ClientEvent.Connected(dialed.toString()));
         } else if (!closed) {
@@ -250,6 +258,7 @@ final class Transport implements Connection.Listener {
         loop.reporter.log(failures < dialer.size() ? Level.INFO : Level.DEBUG, error.getMessage(), null);
         loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
         boolean refused = !(error instanceof UnavailableException);
+        dialer.onFailure();
         failures++;
         refusals = refused ? refusals + 1 : 0;
         // A wrong certificate at one address says more than silence at another.
@@ -271,13 +280,19 @@ final class Transport implements Connection.Listener {
             return;
         }
         var error = WardlockException.of("unavailable", "the connection to " + broken + " has ended: " + reason, null);
-        loop.reporter.log(Level.INFO, error.getMessage(), null);
-        if (!open.isEmpty()) {
-            loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
+        boolean early = broken.isGoingAway() && !hasServed && !connectedAt.plus(MIN_SOCKET_AGE).hasPassed();
+        earlyCloses = early ? earlyCloses + 1 : 0;
+        boolean planned = broken.isGoingAway() && earlyCloses <= 1;
+        loop.reporter.log(planned || earlyCloses > 2 ? Level.DEBUG : Level.INFO, error.getMessage(), null);
+        if (!planned) {
+            dialer.onFailure();
+            dialAt = early ? Moment.afterBackoff(earlyCloses, MAX_DIAL_BACKOFF) : Moment.in(backoff());
+            if (!open.isEmpty()) {
+                loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
+            }
         }
         connection.abort();
         connection = null;
-        dialAt = Moment.in(backoff());
         inFlight.clear();
         abandoned.clear();
         var now = Moment.now();
@@ -286,8 +301,8 @@ final class Transport implements Connection.Listener {
             if (call.id != 0) {
                 call.id = 0;
                 call.doubt();
-                call.lastError = error;
-                if (!call.repeatable || call.mayGiveUp() && call.giveUpAt.hasPassed()) {
+                call.lastError = planned ? call.lastError : error;
+                if (!call.repeatable || call.mayGiveUp() && !planned && call.giveUpAt.hasPassed()) {
                     timeOut(call);
                 } else {
                     outbox.add(call);
@@ -320,6 +335,11 @@ final class Transport implements Connection.Listener {
         outbox.deactivate(call);
         var body = response.get("body") instanceof JsonObject object ? object : new JsonObject();
         if (status < 400) {
+            // A gateway that cannot reach the cluster still answers a probe.
+            if (!hasServed && call != probe) {
+                hasServed = true;
+                dialer.onSuccess();
+            }
             forget(call);
             call.result.complete(body);
             return;

@@ -3,9 +3,7 @@ package io.wardlock;
 import com.google.gson.JsonObject;
 import java.io.IOException;
 import java.io.UncheckedIOException;
-import java.net.InetAddress;
 import java.net.URI;
-import java.net.UnknownHostException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -32,7 +30,7 @@ import javax.net.ssl.SSLContext;
  * }
  * }</pre>
  *
- * <p>The client has one WebSocket to one gateway at a time. If that breaks, it moves to the next address and loses no
+ * <p>The client has one WebSocket to one gateway at a time. If that breaks, it moves to another address and loses no
  * lock, no place in a queue and no event. It opens sessions when it needs them, and keeps them alive. Up to 16 of its
  * requests wait for one name in the cluster; further ones wait in the client.
  */
@@ -52,11 +50,12 @@ public final class Wardlock extends Locker implements AutoCloseable {
     private CompletableFuture<Void> closing;
 
     private Wardlock(Builder builder) {
-        clientId = builder.clientId != null ? builder.clientId : defaultClientId();
+        clientId = builder.clientId != null ? builder.clientId : builder.environment.clientId();
         timeout = builder.timeout;
         stopTimeout = builder.stopTimeout;
+        boolean inOrder = builder.isInOrder();
         loop = new Loop(builder.listener, builder.contexts);
-        transport = new Transport(loop, new Dialer(loop, builder.addresses(), builder.tls, builder.token));
+        transport = new Transport(loop, new Dialer(loop, builder.addresses(), inOrder, builder.tls, builder.token));
         rawCalls = new RawCalls(loop, transport);
         var fields = Json.object("clientId", clientId);
         pool = new Pool(loop, transport, timeout, stopTimeout, fields, builder.sessionTtl, false);
@@ -278,20 +277,11 @@ public final class Wardlock extends Locker implements AutoCloseable {
         return ttl;
     }
 
-    private static String defaultClientId() {
-        String host;
-        try {
-            host = InetAddress.getLocalHost().getHostName();
-        } catch (UnknownHostException e) {
-            host = System.getenv().getOrDefault("HOSTNAME", "unknown");
-        }
-        return host + "-" + ProcessHandle.current().pid();
-    }
-
     /** The settings of a client. Each takes precedence over its environment variable. */
     public static final class Builder {
-        private final Map<String, String> environment;
+        private final Environment environment;
         private List<String> addresses = List.of();
+        private Boolean inOrder;
         private Supplier<SSLContext> tls = () -> null;
         private Supplier<String> token = () -> null;
         private Consumer<ClientEvent> listener;
@@ -305,18 +295,28 @@ public final class Wardlock extends Locker implements AutoCloseable {
             this(System.getenv());
         }
 
-        Builder(Map<String, String> environment) {
-            this.environment = environment;
-            variable("WARDLOCK_CERTS").map(Path::of).ifPresent(this::certificates);
-            variable("WARDLOCK_TOKEN_FILE").map(Path::of).ifPresent(this::tokenFile);
+        Builder(Map<String, String> variables) {
+            environment = new Environment(variables);
+            environment.variable("WARDLOCK_CERTS").map(Path::of).ifPresent(this::certificates);
+            environment.variable("WARDLOCK_TOKEN_FILE").map(Path::of).ifPresent(this::tokenFile);
         }
 
         /**
-         * Sets the URLs of the gateways, which are tried in this order. The default is the list in
+         * Sets the URLs of the gateways, of which the client uses one at a time. The default is the list in
          * {@code WARDLOCK_SERVER}, separated by commas, or else {@code http://127.0.0.1:7400}.
          */
         public Builder addresses(String... urls) {
             addresses = List.of(urls);
+            return this;
+        }
+
+        /**
+         * Sets whether each new connection tries the gateways in their listed order, so that you can put the nearest
+         * one first. By default the order is random, which spreads a fleet over the gateways, unless
+         * {@code WARDLOCK_SERVER_ORDER} is {@code listed}. In both cases a gateway that has just failed goes last.
+         */
+        public Builder inOrder(boolean listed) {
+            inOrder = listed;
             return this;
         }
 
@@ -411,7 +411,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
         /**
          * Returns a client that connects at its first call, so a program can start while the cluster is down.
          *
-         * @throws IllegalArgumentException if an address is not an HTTP or HTTPS URL
+         * @throws IllegalArgumentException if an address is not an HTTP or HTTPS URL, or a variable is invalid
          */
         public Wardlock build() {
             return new Wardlock(this);
@@ -420,7 +420,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
         /**
          * Returns a client that is connected.
          *
-         * @throws IllegalArgumentException if an address is not an HTTP or HTTPS URL
+         * @throws IllegalArgumentException if an address is not an HTTP or HTTPS URL, or a variable is invalid
          * @throws WardlockException if no gateway accepts the connection
          */
         public Wardlock connect() {
@@ -436,13 +436,13 @@ public final class Wardlock extends Locker implements AutoCloseable {
 
         List<URI> addresses() {
             var urls = addresses.isEmpty()
-                    ? Stream.of(variable("WARDLOCK_SERVER").orElse("http://127.0.0.1:7400"))
+                    ? Stream.of(environment.variable("WARDLOCK_SERVER").orElse("http://127.0.0.1:7400"))
                     : addresses.stream();
             return urls.flatMap(list -> Stream.of(list.split(",", -1))).map(Dialer::parse).toList();
         }
 
-        private Optional<String> variable(String name) {
-            return Optional.ofNullable(environment.get(name)).filter(value -> !value.isBlank());
+        boolean isInOrder() {
+            return inOrder != null ? inOrder : environment.inOrder();
         }
     }
 }

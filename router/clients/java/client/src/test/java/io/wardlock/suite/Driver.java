@@ -47,7 +47,8 @@ public final class Driver {
             String tokenFile, String name, List<String> names, Long waitMs, String mode, Integer permits, Long leaseMs,
             String candidate, String value, String path, Long expectedVersion, long version, Long guard, String service,
             String instance, String address, int port, String kind, String prefix, String since, long runMs,
-            long stopMs, long atLeastMs, Long atMostMs, Long stopTimeoutMs, boolean closes, boolean fails) {
+            long stopMs, long atLeastMs, Long atMostMs, Long stopTimeoutMs, boolean closes, boolean fails,
+            Boolean inOrder) {
     }
 
     private record View(Supplier<Map<String, Object>> read) {
@@ -187,6 +188,9 @@ public final class Driver {
     private static Wardlock connect(Command c) {
         var builder = Wardlock.builder().addresses(c.addresses().toArray(String[]::new)).clientId(c.clientId())
                 .sessionTtl(Duration.ofMillis(c.ttlMs())).timeout(Duration.ofSeconds(60));
+        if (c.inOrder() != null) {
+            builder.inOrder(c.inOrder());
+        }
         if (c.certs() != null) {
             builder.certificates(Path.of(c.certs()));
         }
