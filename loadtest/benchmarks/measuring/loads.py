@@ -56,13 +56,14 @@ NODES = {
     f"nodes-{n}": Load(f"--closed-loop --clients {1000 * n} {SPREAD} --warmup 1s --duration 3s", shards=n, nodes=n)
     for n in (3, 6, 9)
 }
-# Clients with a socket each that take and release uncontended locks, by their description.
+PACED = "paced"
+# Clients with a socket each that take and release uncontended locks: a number of them in a closed loop, or a paced load.
 EVERYDAY = {
     title: Load(f"--workload locks --names 100000 {options} {PER_CLIENT}", protocol="socket")
     for title, options in {
         "1": f"--closed-loop --clients 1 {BRIEF}",
         "20": f"--closed-loop --clients 20 {BRIEF}",
         "200": f"--closed-loop --clients 200 {BRIEF}",
-        "100 that take 300 a second": f"--rate 600 --schedule poisson --clients 100 {SHORT}",
+        PACED: f"--rate 600 --schedule poisson --clients 100 {SHORT}",
     }.items()
 }

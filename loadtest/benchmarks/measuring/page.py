@@ -8,17 +8,21 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from .bench import Bench
-from .loads import EVERYDAY, NODES, SHARDS
-from .results import number
+from .loads import EVERYDAY, NODES, PACED, SHARDS
+from .results import Results, number, spread, table
 from .scenarios import FAULTS
 
 PEERS = {"redis": "Redis", "etcd": "etcd", "zookeeper": "ZooKeeper"}
-COLUMNS = (
-    "operations/s | locks/s | acquires refused, % | read p50 / p99, ms | write p50 / p99, ms"
-    " | CPU of servers / generator, µs per operation"
-)
-# The page's own text begins at this section.
-METHOD = "Machine and method"
+# The loads of the comparison, each with its title and the other systems that get it.
+COMPARED = {
+    "each-1k": ("1,000 clients with a connection each (HTTP)", ["redis", "etcd"]),
+    "shared": ("1,000 clients that share one client object (Rust)", ["redis", "etcd", "zookeeper"]),
+    "each-10k": ("10,000 clients with a connection each (HTTP)", ["redis"]),
+    "sockets": ("10,000 clients on 100 connections (WebSocket)", ["redis", "etcd"]),
+    "shared-10k": ("10,000 clients that share one client object (Rust)", []),
+}
+STEADY = {"steady": ("10,000 clients with a connection each (HTTP), at a fixed 10,000 operations/s", ["redis"])}
+MACHINE = "Machine and versions"
 # The README names one build and one machine, so its figures change only together.
 HEADLINES = {"sustained", "everyday 200", "faults"}
 
@@ -36,16 +40,14 @@ class Section:
 
 
 def merge(page: str, measured: list[Section]) -> str:
-    """Puts the complete sections into the page."""
-    start = page.index(f"\n## {METHOD}\n")
-    intro, *parts = re.split(r"\n(?=## )", page[:start])
-    old = {part.splitlines()[0].removeprefix("## "): part for part in parts}
-    texts = (old.get(section.title) if section.missing else section.text for section in measured)
-    return "\n".join([intro, *filter(None, texts)]) + page[start:]
+    """Puts the complete sections into the page, each in place of the one with its title, or else at the end."""
+    complete = {section.title: section.text for section in measured if not section.missing}
+    parts = [complete.pop(part.splitlines()[0].removeprefix("## "), part) for part in re.split(r"\n(?=## )", page)]
+    return "\n".join([*parts, *complete.values()])
 
 
-def headlines(readme: str, bench: Bench, label: str) -> str:
-    """Replaces the README's list of figures and the paragraph on their origin, which follow that on the objective."""
+def headlines(page: str, heading: str, bench: Bench, label: str) -> str:
+    """Replaces the first list below a heading with the main figures, and the paragraph after it with their origin."""
 
     def span(name: str, *keys: str) -> str:
         """The range of all rounds, to two significant digits."""
@@ -53,16 +55,16 @@ def headlines(readme: str, bench: Bench, label: str) -> str:
         return " to ".join(map(number, sorted({min(values), max(values)})))
 
     text = f"""\
-- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes** and {span("sustained", "read p99")} ms for reads, on 100 MB of data.
 - **{span("everyday 200", "locks/s")} locks taken and released per second** by 200 clients; etcd {bench.version("etcd")} reaches {span("everyday 200-etcd", "locks/s")}.
 - **Failover in {span("faults", "kill median", "kill max")} seconds** (median to longest) when a node is killed, and your locks stay held.
+- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes** and {span("sustained", "read p99")} ms for reads, on 100 MB of data.
 
 Three nodes and the load generator share {cores()}. The network is loopback, and each write is synced to a disk that
 takes {span("disk", "ms")} ms for it. The build is {label}.
 """
-    before, heading, rest = readme.partition("## Why Wardlock\n\n")
-    objective, _figures, _origin, after = rest.split("\n\n", 3)
-    return f"{before}{heading}{objective}\n\n{text}\n{after}"
+    start = page.index("\n- ", page.index(f"{heading}\n")) + 1
+    _figures, _origin, after = page[start:].split("\n\n", 2)
+    return f"{page[:start]}{text}\n{after}"
 
 
 def cores() -> str:
@@ -81,153 +83,196 @@ def origin(bench: Bench, label: str) -> str:
 - **Machine:** {cores()}, shared by all servers and the load generator, with {statistics.mean(steal or [0]):.1f} % CPU steal.
 - **Disk and network:** {results.median("disk", "ms")} ms to write and sync 4 KiB, and loopback. [Emulated delays](#emulated-delays) show slower ones.
 - **Versions:** {"; ".join([label, *peers])}.
-- **Figures:** medians of {max((turn for name in list(results.values) for turn in results.rounds(name)), default=0) or 1} [rounds](#machine-and-method), with the range in brackets."""
+- **Figures:** medians of {max((turn for name in list(results.values) for turn in results.rounds(name)), default=0) or 1} [rounds](#method). Brackets give the lowest and the highest round."""
+
+
+class Writer:
+    """Formats figures, and remembers which measurements each section has read."""
+
+    def __init__(self, results: Results) -> None:
+        self.results = results
+        self.used: set[str] = set()
+
+    def median(self, name: str, key: str) -> str:
+        self.used.add(name)
+        return self.results.median(name, key)
+
+    def spread(self, name: str, key: str) -> str:
+        self.used.add(name)
+        return self.results.spread(name, key)
+
+    def percent(self, name: str, base: str, key: str) -> str:
+        self.used.update([name, base])
+        return spread(100 * ratio for ratio in self.results.ratios(name, base, key).values())
+
+    def section(self, title: str, groups: str, write: Callable[["Writer"], str]) -> Section:
+        """Writes a section, whose measurements `figures --only` calls `groups`."""
+        self.used.clear()
+        text = write(self)
+        found = sorted(filter(self.results.rounds, self.used))
+        if unanswered := self.results.unanswered(found):
+            text += f"\nOperations without a response: {unanswered}.\n"
+        text += f"\nMeasured with `figures --only {groups}` on [{cores()}](#machine-and-versions).\n"
+        return Section(title, f"## {title}\n\n{text}", found, sorted(self.used.difference(found)))
+
+
+def everyday(writer: Writer) -> str:
+    def both(load: str) -> tuple[str, str]:
+        return f"everyday {load}", f"everyday {load}-etcd"
+
+    def latencies(load: str) -> list[str]:
+        return [writer.median(name, f"acquire {percentile}") for name in both(load) for percentile in ("p50", "p99")]
+
+    clients = [load for load in EVERYDAY if load != PACED]
+    rates = [[load, *(writer.spread(name, "locks/s") for name in both(load))] for load in clients]
+    waits = [[load, *latencies(load)] for load in clients]
+    waits.append([f"100, paced to {writer.median(both(PACED)[0], 'locks/s')} locks/s in total", *latencies(PACED)])
+    return f"""\
+**How many locks a second can ordinary clients take and release?** Each client has its own WebSocket or connection. In a loop, it takes
+one of 100,000 locks and releases it at once.
+
+![Locks taken and released per second by Wardlock and etcd, as in the table below](everyday.svg)
+
+{table(["Clients", "Wardlock, locks/s", "etcd, locks/s"], rates)}
+**How long does an acquire take?** The times are in milliseconds.
+
+{table(["Clients", "Wardlock, p50", "Wardlock, p99", "etcd, p50", "etcd, p99"], waits)}"""
+
+
+def failover(writer: Writer) -> str:
+    faults = {"kill": "is killed", "pause": "is paused", "cut": "is cut off from the network"}
+    rows = [[what, *(f"{writer.median('faults', f'{fault} {key}')} s" for key in ("median", "max"))] for fault, what in faults.items()]
+    return f"""\
+**How long do shards pause when their leader fails?** Each fault hits the node that leads the most of 16 shards. The figures are from one
+run of `wardlock-loadtest {FAULTS}`.
+
+{table(["The node", "Median pause", "Longest pause"], rows)}"""
+
+
+def sustained(writer: Writer) -> str:
+    def row(title: str, key: str, cell: Callable[[str, str], str] = writer.median) -> list[str]:
+        return [title, cell("sustained", key), cell("million", key)]
+
+    rows = [
+        row("Operations/s", "ops/s"),
+        row("Locks taken and released per second", "locks/s"),
+        row("Acquires that found the lock held, %", "refused %"),
+        row("Read p50, ms", "read p50"),
+        row("Read p99, ms", "read p99"),
+        row("Write p50, ms", "write p50"),
+        row("Write p99, ms", "write p99", writer.spread),
+        row("p99 of the worst second, ms", "worst second", writer.spread),
+        row("Longest time without an answer from a shard, ms", "stall", writer.spread),
+        row("Peak memory of a node, MB", "peak MB"),
+    ]
+    return f"""\
+**Does the cluster keep up for minutes, while every shard takes snapshots?** In both loads, 10,000 sessions share one Rust client and send
+at a fixed rate.
+
+- The **fleet load** (`--profile fleet`) is the one that Wardlock is designed for. It runs for 150 s on 100 MB of values, and 80 % of its
+  operations are reads. The sessions compete for 1,000 locks, and hold each for 20 ms on average.
+- **A million locks** acquires for 80 s, and releases nothing.
+
+{table(["", "Fleet load", "A million locks"], rows)}
+![The p99 of each second under the fleet load](p99.svg)
+"""
+
+
+def systems(load: str, peers: list[str]) -> dict[str, str]:
+    """The measurement of a load on each system, by the system's title."""
+    return {"Wardlock": load, **{PEERS[peer]: f"{load}-{peer}" for peer in peers}}
+
+
+def comparison(writer: Writer) -> str:
+    titles = ["Wardlock", *PEERS.values()]
+    rows = []
+    for load, (title, peers) in COMPARED.items():
+        names = systems(load, peers)
+        rows.append([title, *(writer.median(names[system], "ops/s") if system in names else "" for system in titles)])
+    return f"""\
+**How many operations a second does each system answer?** The clients compete for 1,000 locks, and each sends its next operation as soon as
+it has the last answer. 80 % of the operations are reads, and **an acquire that finds the lock held counts as an operation.**
+
+{table(["Load", *titles], rows)}
+An empty cell was not measured. Redis is a single server that replicates nothing, and the comparison is
+[uneven in other ways, too](benchmarks/README.md#compare-with-etcd-zookeeper-and-redis). The [details](#details-of-the-comparison) have the
+latencies, the ranges and the CPU time.
+"""
+
+
+def comparison_details(writer: Writer) -> str:
+    columns = {
+        "Locks/s": "locks/s",
+        "Acquires refused, %": "refused %",
+        **{f"{key.capitalize()}, ms": key for key in ("read p50", "read p99", "write p50", "write p99")},
+        "Servers' CPU, µs": "µs/op",
+        "Generator's CPU, µs": "generator µs/op",
+    }
+    text = """\
+These are all figures of [the comparison above](#beside-etcd-zookeeper-and-redis), and of one more load at a fixed rate. *Locks/s* counts only
+locks that were taken and released. The CPU time is that of one operation.
+"""
+    for load, (title, peers) in (COMPARED | STEADY).items():
+        rows = [
+            [system, writer.spread(name, "ops/s"), *(writer.median(name, key) for key in columns.values())]
+            for system, name in systems(load, peers).items()
+        ]
+        text += f"\n**{title}**\n\n{table(['System', 'Operations/s', *columns], rows)}"
+    return text
+
+
+def scaling(writer: Writer) -> str:
+    head = ["Nodes", "Measured, operations/s", "CPU of the busiest node, µs per operation", "Forecast, operations/s"]
+    nodes = [
+        [str(load.nodes), writer.median(name, "ops/s"), writer.spread(name, "node µs/op"), writer.median(name, "node forecast")]
+        for name, load in NODES.items()
+    ]
+    shards = [[str(count), writer.percent(f"shards-{count}", "shards-3", "ops/s")] for count in SHARDS[1:]]
+    return f"""\
+**Do more nodes carry more load?** Each node adds one shard and 1,000 clients, on 100,000 locks. All nodes share the same cores here, so the
+measured rate cannot rise. What does show is how much of each operation falls to the busiest node. The **forecast** is the rate at which that
+node would fill one core of its own, without the network and the clients. It is not a measurement.
+
+{table(head, nodes)}
+**What do more shards cost on the same three nodes?** They split the same writes into more log entries.
+
+{table(["Shards", "Throughput, in % of that of three shards"], shards)}"""
+
+
+def other(writer: Writer) -> str:
+    rates = [
+        ["Acquire or release by a single client, p50 in ms", writer.spread("single", "write p50")],
+        ["Handoffs of one lock among 50 clients, per second", writer.spread("handoff", "handoffs/s")],
+        ["Keep-alives of 10,000 sessions, per second", writer.spread("keepalive", "ops/s")],
+        ["Throughput with access control and 101 roles, as a share of that without", writer.spread("access", "on ÷ off")],
+    ]
+    idle = [[count, writer.median(f"idle-{count}", "MB"), writer.median(f"idle-{count}", "% of a core")] for count in ("16", "256")]
+    return f"""\
+**How fast are other calls?** These go through the Rust client.
+
+{table(["Measurement", "Result"], rates)}
+**What does an idle node cost?** These figures are from single runs.
+
+{table(["Shards", "Memory, MB", "CPU, % of a core"], idle)}
+A gateway needs {writer.median("fleet", "idle KiB")} KiB for an idle connection, and {writer.median("fleet", "waiting KiB")} KiB for one that waits for a lock.
+"""
 
 
 def sections(bench: Bench, label: str) -> list[Section]:
-    """If all sections are complete, the first names the origin of all. Otherwise each names its own."""
-    results = bench.results
-    done: list[Section] = []
-    # The measurements that the text of the next section has read.
-    used: set[str] = set()
-
-    def add(title: str, text: str) -> None:
-        found = sorted(filter(results.rounds, used))
-        if unanswered := results.unanswered(found):
-            text += f"\nOperations without a response: {unanswered}.\n"
-        done.append(Section(title, f"## {title}\n\n{text}", found, sorted(used.difference(found))))
-        used.clear()
-
-    def median(name: str, key: str) -> str:
-        used.add(name)
-        return results.median(name, key)
-
-    def spread(name: str, key: str) -> str:
-        used.add(name)
-        return results.spread(name, key)
-
-    def rows(title: str, name: str, *peers: str) -> str:
-        """The rows of one load: on Wardlock, then on other systems."""
-        lines: list[str] = []
-        for system, of in [("**Wardlock**", name), *((PEERS[peer], f"{name}-{peer}") for peer in peers)]:
-            cells = [system, spread(of, "ops/s"), median(of, "locks/s"), median(of, "refused %")]
-            cells += [latency(of, "read"), latency(of, "write"), pair(of, "µs/op", "generator µs/op")]
-            lines.append(f"| {'' if lines else title} | {' | '.join(cells)} |")
-        return "\n".join(lines)
-
-    def latency(name: str, kind: str) -> str:
-        return pair(name, f"{kind} p50", f"{kind} p99")
-
-    def sustained(title: str, name: str) -> str:
-        cells = [median(name, key) for key in ("ops/s", "locks/s", "refused %")]
-        cells += [latency(name, "read"), median(name, "write p50")]
-        cells += [spread(name, key) for key in ("write p99", "worst second", "stall")]
-        return f"| {title} | {' | '.join(cells)} | {median(name, 'peak MB')} |"
-
-    def idle(name: str) -> str:
-        return f"{median(name, 'MB')} MB and {median(name, '% of a core')} % of a core"
-
-    def outage(fault: str) -> str:
-        return f"{median('faults', f'{fault} median')} to {median('faults', f'{fault} max')} s"
-
-    def everyday() -> str:
-        lines = []
-        for title in EVERYDAY:
-            both = (f"everyday {title}", f"everyday {title}-etcd")
-            cells = [*(spread(name, "locks/s") for name in both), *(latency(name, "acquire") for name in both)]
-            lines.append(f"| {title} | {' | '.join(cells)} |")
-        return "\n".join(lines)
-
-    def by_nodes(title: str, cell: Callable[[str], str]) -> str:
-        return f"| {title} | {' | '.join(map(cell, NODES))} |"
-
-    def pair(name: str, first: str, second: str) -> str:
-        return f"{median(name, first)} / {median(name, second)}"
-
-    def against_three(shards: int) -> str:
-        used.update([f"shards-{shards}", "shards-3"])
-        return results.ratio(f"shards-{shards}", "shards-3", "ops/s")
-
-    add(
-        "Everyday loads",
-        f"""\
-![Locks taken and released per second by Wardlock and etcd, as in the table below](everyday.svg)
-
-Each client has its own [socket](../router/SOCKET.md) or connection, and takes and releases one of 100,000 locks in a loop.
-
-| clients | locks/s: Wardlock | etcd | acquire p50 / p99, ms: Wardlock | etcd |
-|---|---|---|---|---|
-{everyday()}
-""",
-    )
-    add(
-        "Sustained load",
-        f"""\
-10,000 sessions share one Rust client, at a fixed rate, while every shard takes snapshots. The **planned load** lasts 150 s, holds each of
-1,000 locks for 20 ms on average, and has 80 % reads and 100 MB of values. **A million locks** acquires for 80 s and releases nothing.
-
-![The p99 of each second under the planned load](p99.svg)
-
-| load | operations/s | locks/s | acquires refused, % | read p50 / p99, ms | write p50, ms | write p99 | worst second's p99 | longest [stall](README.md#read-a-report) | peak MB of a node |
-|---|---|---|---|---|---|---|---|---|---|
-{sustained("planned", "sustained")}
-{sustained("a million locks", "million")}
-""",
-    )
-    add(
-        "Beside etcd, ZooKeeper and Redis",
-        f"""\
-The clients compete for 1,000 locks in a closed loop, with 80 % reads. **A refused acquire counts as an operation**; *locks/s* counts
-only locks that were taken and released. Redis is a single server, and the comparison is
-[uneven in both directions](benchmarks/README.md#compare-with-etcd-zookeeper-and-redis).
-
-| clients | system | {COLUMNS} |
-|---|---|---|---|---|---|---|---|
-{rows("1,000, a connection each (HTTP)", "each-1k", "redis", "etcd")}
-{rows("1,000 on one shared client (Rust)", "shared", "redis", "etcd", "zookeeper")}
-{rows("10,000, a connection each (HTTP)", "each-10k", "redis")}
-{rows("10,000 on 100 sockets or connections", "sockets", "redis", "etcd")}
-{rows("10,000 on one shared client (Rust)", "shared-10k")}
-{rows("10,000, a connection each, at a fixed 10,000/s", "steady", "redis")}
-""",
-    )
-    add(
-        "Nodes and shards",
-        f"""\
-Each node adds one shard and 1,000 clients, on 100,000 locks. Here all nodes share the same cores. The **forecast** is the rate at
-which the busiest node would fill one core of its own, without the network and the clients.
-
-{by_nodes("nodes", lambda name: str(NODES[name].nodes))}
-|---|{"---|" * len(NODES)}
-{by_nodes("CPU of the busiest node, µs per operation of the cluster", lambda name: spread(name, "node µs/op"))}
-{by_nodes("measured on shared cores, operations/s", lambda name: median(name, "ops/s"))}
-{by_nodes("**forecast**, operations/s", lambda name: median(name, "node forecast"))}
-
-On the same three nodes, more shards split the writes into more log entries. Of the throughput of three shards,
-{", ".join(f"{shards} reach {against_three(shards)}" for shards in SHARDS[1:])}.
-""",
-    )
-    add(
-        "Other rates and memory",
-        f"""\
-| with the Rust client | figure |
-|---|---|
-| acquire or release of a single client, p50 in ms | {spread("single", "write p50")} |
-| handoffs of one lock among 50 clients, per second | {spread("handoff", "handoffs/s")} |
-| keep-alives of 10,000 sessions, per second | {spread("keepalive", "ops/s")} |
-| throughput with access control ÷ without, 101 roles | {spread("access", "on ÷ off")} |
-
-An idle node takes {idle("idle-16")} with 16 shards, and {idle("idle-256")} with 256.
-A gateway needs {median("fleet", "idle KiB")} KiB for an idle connection and {median("fleet", "waiting KiB")} KiB for a waiting one. These are single runs.
-""",
-    )
-    add(
-        "After a failure",
-        f"""\
-When the node that leads the most of 16 shards is killed, its shards pause for {outage("kill")} (median to longest). If it is paused, they
-do so for {outage("pause")}, and if it is cut off, for {outage("cut")}: one run of `wardlock-loadtest {FAULTS}`.
-""",
-    )
-    for section in done if any(section.missing for section in done) else done[:1]:
+    """If all sections are complete, one more names the origin of all. Otherwise each names its own."""
+    writer = Writer(bench.results)
+    compared = "each-1k each-10k shared sockets"
+    done = [
+        writer.section("Everyday loads", "everyday", everyday),
+        writer.section("After a failure", "faults", failover),
+        writer.section("Sustained load", "sustained million", sustained),
+        writer.section("Beside etcd, ZooKeeper and Redis", compared, comparison),
+        writer.section("Nodes and shards", "nodes shards", scaling),
+        writer.section("Other rates and memory", "single handoff keepalive access idle-16 idle-256 fleet", other),
+        writer.section("Details of the comparison", f"{compared} steady", comparison_details),
+    ]
+    if not any(section.missing for section in done):
+        return [*done, Section(MACHINE, f"## {MACHINE}\n\n{origin(bench, label)}\n", ["disk"], [])]
+    for section in done:
         section.text += f"\n{origin(bench, label)}\n"
     return done
