@@ -55,9 +55,9 @@ def headlines(page: str, heading: str, bench: Bench, label: str) -> str:
         return " to ".join(map(number, sorted({min(values), max(values)})))
 
     text = f"""\
-- **{span("everyday 200", "locks/s")} locks taken and released per second** by 200 clients; etcd {bench.version("etcd")} reaches {span("everyday 200-etcd", "locks/s")}.
-- **Failover in {span("faults", "kill median", "kill max")} seconds** (median to longest) when a node is killed, and your locks stay held.
-- **{span("sustained", "ops/s")} operations/s for minutes, with a p99 of {span("sustained", "write p99")} ms for writes** and {span("sustained", "read p99")} ms for reads, on 100 MB of data.
+- **{span("everyday 200", "locks/s")} locks per second** are taken and released by 200 clients. etcd {bench.version("etcd")} reaches {span("everyday 200-etcd", "locks/s")}.
+- **{span("sustained", "ops/s")} operations/s** are sustained for minutes, 80 % of them reads, with a p99 of {span("sustained", "write p99")} ms for writes and {span("sustained", "read p99")} ms for reads.
+- **A failover takes {span("faults", "kill median", "kill max")} seconds** (median to longest) when a node is killed, and your locks stay held.
 
 Three nodes and the load generator share {cores()}. The network is loopback, and each write is synced to a disk that
 takes {span("disk", "ms")} ms for it. The build is {label}.
