@@ -183,6 +183,11 @@ impl Host {
         conditions::avoided(&self.cx)
     }
 
+    /// From now on this node leads only what no other node can.
+    pub(crate) fn avoid_leadership(&self) {
+        self.cx.contacts.avoid_leadership();
+    }
+
     pub(crate) fn start_in(parts: Parts, environment: Environment) -> BoxFuture<'static, Result<Arc<Host>, HostError>> {
         Box::pin(Host::assemble(parts, environment))
     }

@@ -60,6 +60,11 @@ pub mod internal {
         host.avoided_nodes()
     }
 
+    /// Lets a host lead only what no other node can.
+    pub fn avoid_leadership(host: &Host) {
+        host.avoid_leadership();
+    }
+
     /// Fails with the reason and the advice if a data directory is marked as a copy.
     pub fn check_not_a_copy(dir: &Path) -> Result<(), String> {
         crate::disk::starts::check_not_marked(dir)

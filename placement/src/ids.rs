@@ -80,12 +80,14 @@ impl Level {
     pub const BUDGET: Level = Level(5);
     /// Commands, calls and refusals under their own names, and the call that finalizes an upgrade.
     pub const EXTENSIBLE: Level = Level(6);
+    /// A node's wish not to lead. Like [`Level::HEALTH`], it is a level of connections only.
+    pub const PREFERENCE: Level = Level(7);
     /// The highest level of a map or a data directory. A new cluster starts with it, if all its nodes read it.
     pub const STORED: Level = Level::EXTENSIBLE;
     /// The level that a running cluster gets by itself, once all its nodes read it.
     pub const UPGRADED: Level = Level::ELASTIC;
     /// The level of this program.
-    pub const LATEST: Level = Level::EXTENSIBLE;
+    pub const LATEST: Level = Level::PREFERENCE;
 }
 
 impl Default for Level {

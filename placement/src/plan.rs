@@ -8,11 +8,14 @@
 //! 1. [`Placement::apply`](crate::Placement::apply) accepts every logged step, if all are applied in order to the map
 //!    of the plan.
 //! 2. A transfer goes from the observed leader to a live node that has a replica of the group and is not known to be
-//!    unfit or avoided. Groups without an observed leader do not move. The placement group only leaves an avoided node.
+//!    unfit or avoided. Groups without an observed leader do not move. The placement group only leaves an avoided or
+//!    reluctant node.
 //! 3. A plan moves a group at most once, so its transfers do not depend on each other.
 //! 4. Repeating *plan, execute* ends. Then no node leads two groups more than another one to which leadership could
 //!    move, through other nodes if necessary. If the replicas allow all live nodes to be within one, they are. A partly
 //!    executed plan adds no imbalance. Avoided nodes do not count here: they lead only what no other node can.
+//! 5. A reluctant node leads only what no node can that is neither reluctant nor avoided. The reluctant nodes share that
+//!    as in invariant 4.
 //!
 //! [`moves`] has the invariants for replicas. Not done here: founding, because it needs randomness.
 
@@ -179,9 +182,25 @@ fn hosts(map: &ShardMap, goal: &Goal, observed: &Observed) -> Option<Vec<(NodeId
     (observed.timeout_over && present.len() >= goal.replicas).then_some(present)
 }
 
-fn transfers(map: &ShardMap, observed: &Observed, avoided: &BTreeSet<NodeId>) -> Vec<Step> {
-    let may_lead = |node: &NodeId| map.state(*node) == NodeState::Active && !avoided.contains(node);
-    let mut leads = balance::Leads::new(observed.alive.iter().copied().filter(may_lead));
+fn transfers(map: &ShardMap, observed: &Observed, constraints: &constraints::Constraints) -> Vec<Step> {
+    let constraints::Constraints { avoided, reluctant, .. } = constraints;
+    let shunned = avoided | reluctant;
+    let steps = transfers_among(map, observed, &(&observed.alive - &shunned), &shunned);
+    if !steps.is_empty() {
+        return steps;
+    }
+    // Whatever the shunned nodes still lead has no better place.
+    transfers_among(map, observed, &(&(&observed.alive & reluctant) - avoided), avoided)
+}
+
+/// Moves the leaderships of the `shunned` nodes to the `takers`, or else balances those among the takers.
+fn transfers_among(
+    map: &ShardMap,
+    observed: &Observed,
+    takers: &BTreeSet<NodeId>,
+    shunned: &BTreeSet<NodeId>,
+) -> Vec<Step> {
+    let mut leads = balance::Leads::new(takers.iter().copied().filter(|node| map.state(*node) == NodeState::Active));
     let mut misplaced = Vec::new();
     for (&id, group) in &map.groups {
         let Some(&leader) = observed.leaders.get(&id) else { continue };
@@ -190,7 +209,7 @@ fn transfers(map: &ShardMap, observed: &Observed, avoided: &BTreeSet<NodeId>) ->
         let able = |node: &NodeId| *node == leader || is_free && !observed.unfit.contains(&(id, *node));
         let intact = group.replicas.iter().filter(|replica| !map.roster.lost.contains_key(&replica.id));
         let nodes: Vec<_> = intact.map(|replica| replica.node).filter(able).collect();
-        if avoided.contains(&leader) {
+        if shunned.contains(&leader) {
             misplaced.push((id, leader, nodes));
         } else if id != PLACEMENT {
             leads.add(id, leader, &nodes);

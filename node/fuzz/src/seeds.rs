@@ -104,6 +104,7 @@ fn all_messages() -> Vec<Message> {
     let change = Body::Access(Box::new(AccessCall::Policy(Some((7, Edit::Apply { rules, after: 1 })))));
     bodies.extend([shard(Op::KeepAlive { session }), change].map(|body| body.on_behalf_of(&credential.clone().into())));
     bodies.push(Body::PolicySync(PolicySync { known: 1, used: vec![[1; 6]] }));
+    bodies.push(Body::ConditionV2 { condition: Default::default(), avoids_leadership: true });
     let (from, to) = (ReplicaId(7), ReplicaId(8));
     let read = RelayCall::of(shard(Op::Read(Query::Session { session })));
     bodies.extend(read.map(|read| Body::Witnessed(Witness { replica: from, vote: VOTE }, read)));

@@ -73,6 +73,7 @@ impl Context {
             | Body::Finish(..)
             | Body::Memory(_)
             | Body::Condition(_)
+            | Body::ConditionV2 { .. }
             | Body::Relayed(..)
             | Body::RelayClosed(_)
             | Body::Witnessed(..)

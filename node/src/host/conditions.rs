@@ -39,6 +39,8 @@ pub(super) struct Conditions(Mutex<Known>);
 struct Known {
     record: HealthRecord,
     own: Condition,
+    /// The nodes whose last report says that they avoid leadership.
+    reluctant: BTreeSet<NodeId>,
     links: BTreeMap<NodeId, Link>,
     was_cut_off: bool,
 }
@@ -95,6 +97,7 @@ impl Conditions {
         Conditions(Mutex::new(Known {
             record: HealthRecord::new(thresholds),
             own: Condition { epoch: random::any(), ..Condition::default() },
+            reluctant: BTreeSet::new(),
             links: BTreeMap::new(),
             was_cut_off: false,
         }))
@@ -107,6 +110,11 @@ pub(super) fn avoided(cx: &Context) -> BTreeSet<NodeId> {
     troubles.into_iter().filter(|(_, trouble)| trouble.is_avoided).map(|(node, _)| node).collect()
 }
 
+/// The nodes that should lead only what no other node can, by their setting `avoid_leadership`.
+pub(super) fn reluctant(cx: &Context) -> BTreeSet<NodeId> {
+    locked(&cx.conditions.0).reluctant.clone()
+}
+
 /// Adds this node's delays, and whether the other members answer it.
 pub(super) fn sample(cx: &Context, sample: &mut Sample) {
     let map = cx.map();
@@ -115,6 +123,7 @@ pub(super) fn sample(cx: &Context, sample: &mut Sample) {
     for (what, delay) in [("fsync", cx.parts.log.commit_time()), ("round_trip", round_trip), ("stall", stall)] {
         sample.max("wardlock_node_delay_seconds", &[("what", what)], delay.as_secs_f64());
     }
+    sample.max("wardlock_node_avoids_leadership", &[], cx.contacts.avoids_leadership().into());
     for node in map.nodes.keys() {
         let is_up = *node == cx.parts.node || known.links.get(node).is_some_and(Link::is_fresh);
         sample.max("wardlock_member_up", &[("node", &node.to_string())], is_up.into());
@@ -122,10 +131,15 @@ pub(super) fn sample(cx: &Context, sample: &mut Sample) {
 }
 
 /// Takes the report of a node.
-pub(super) fn take_report(cx: &Context, node: NodeId, condition: Condition) {
+pub(super) fn take_report(cx: &Context, node: NodeId, condition: Condition, avoids_leadership: bool) {
     let now = cx.parts.clock.now();
     let mut known = locked(&cx.conditions.0);
     known.record.note(node, condition, now);
+    if avoids_leadership {
+        known.reluctant.insert(node);
+    } else {
+        known.reluctant.remove(&node);
+    }
     cx.contacts.set_latency(known.latency(now));
 }
 
@@ -146,7 +160,7 @@ pub(super) async fn run(cx: Arc<Context>) {
         peers.extend(cx.map().nodes.keys());
         peers.remove(&cx.parts.node);
         let condition = measure(&cx, &peers, stall);
-        take_report(&cx, cx.parts.node, condition);
+        take_report(&cx, cx.parts.node, condition, cx.contacts.avoids_leadership());
         for node in peers {
             if !std::mem::replace(&mut locked(&cx.conditions.0).links.entry(node).or_default().is_waiting, true) {
                 cx.spawn(send(Arc::clone(&cx), node, condition));
@@ -191,11 +205,15 @@ fn measure(cx: &Context, peers: &BTreeSet<NodeId>, stall: Duration) -> Condition
     known.own
 }
 
-/// A node of an earlier release gets a call that only measures the round trip.
+/// A node before 0.5.0 gets a call that only measures the round trip.
 fn report(cx: &Context, node: NodeId, condition: Condition) -> Body {
-    match cx.parts.transport.level(node) >= Some(Level::EXTENSIBLE) {
-        true => Body::Condition(condition),
-        false => Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 },
+    let level = cx.parts.transport.level(node);
+    if level >= Some(Level::PREFERENCE) {
+        Body::ConditionV2 { condition, avoids_leadership: cx.contacts.avoids_leadership() }
+    } else if level >= Some(Level::EXTENSIBLE) {
+        Body::Condition(condition)
+    } else {
+        Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 }
     }
 }
 

@@ -132,8 +132,9 @@ impl Host {
                 }
                 reply.answer(Ok(Response::Done));
             }
-            Body::Condition(condition) => {
-                let taken = peer.node.map(|node| conditions::take_report(&self.cx, node, condition));
+            Body::Condition(condition) | Body::ConditionV2 { condition, .. } => {
+                let avoids_leadership = matches!(body, Body::ConditionV2 { avoids_leadership: true, .. });
+                let taken = peer.node.map(|node| conditions::take_report(&self.cx, node, condition, avoids_leadership));
                 reply.answer(taken.map(|()| Response::Done).ok_or_else(only_nodes));
             }
             Body::PolicySync(request) => {
@@ -339,6 +340,7 @@ fn is_report(body: &Body) -> bool {
         Body::Report(_)
             | Body::Presence(_)
             | Body::Condition(_)
+            | Body::ConditionV2 { .. }
             | Body::Memory(_)
             | Body::PolicySync(_)
             | Body::DialBack(_)

@@ -18,7 +18,7 @@ use std::{
 use wardlock_placement::{GroupId, NodeId};
 use wardlock_wire::internal::Refusal;
 
-use super::context::Context;
+use super::{conditions, context::Context};
 use crate::{group::Group, raft::Voter};
 
 /// The successor must have answered at most this many heartbeats ago.
@@ -125,12 +125,16 @@ impl Succession {
         judge(follower, self.ended(group), self.cx.parts.timing.heartbeat)
     }
 
-    /// Hands a group to the fittest of these nodes. False: none is fit now, and nothing has happened.
+    /// Hands a group to the fittest of these nodes. Those that avoid leadership come second, and those in trouble last.
+    /// False: none is fit now, and nothing has happened.
     pub(super) async fn hand_to_fittest(&self, group: &Group, among: &BTreeSet<NodeId>, turn: usize) -> bool {
-        let voters: Vec<Voter> = group.raft.voters().into_iter().filter(|voter| among.contains(&voter.node)).collect();
-        let Some(next) = fittest(&voters, self.ended(group.id), self.cx.parts.timing.heartbeat, turn) else {
-            return false;
+        let healthy = among - &conditions::avoided(&self.cx);
+        let willing = &healthy - &conditions::reluctant(&self.cx);
+        let fittest_of = |nodes: &BTreeSet<NodeId>| {
+            let voters = Vec::from_iter(group.raft.voters().into_iter().filter(|voter| nodes.contains(&voter.node)));
+            fittest(&voters, self.ended(group.id), self.cx.parts.timing.heartbeat, turn)
         };
+        let Some(next) = [&willing, &healthy, among].into_iter().find_map(fittest_of) else { return false };
         group.raft.transfer_to(next.replica).await
     }
 

@@ -17,6 +17,7 @@ pub(super) fn describe() {
         "wardlock_node_delay_seconds",
         "This node's present fsync time, round trip to a majority, and stall"
     );
+    describe_gauge!("wardlock_node_avoids_leadership", "1 if this node leads only what no other node can");
     describe_gauge!("wardlock_build_info", "Always 1; the label is the version of this binary");
     describe_gauge!("wardlock_cpu_cores", "Whole cores that this process may use");
     describe_gauge!("wardlock_connections", "Open connections of a listener");

@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -24,6 +24,8 @@ struct Shared {
     /// The latency in microseconds. Each message of a leader reads it, on any thread.
     round_trip: AtomicU64,
     fsync: AtomicU64,
+    /// Whether this node leaves leadership to the others.
+    avoids_leadership: AtomicBool,
 }
 
 /// The counts for one node.
@@ -52,6 +54,14 @@ impl Contacts {
     /// The counts for all nodes.
     pub fn all(&self) -> BTreeMap<NodeId, Arc<Contact>> {
         lock(&self.0.nodes).clone()
+    }
+
+    pub(crate) fn avoids_leadership(&self) -> bool {
+        self.0.avoids_leadership.load(Relaxed)
+    }
+
+    pub(crate) fn avoid_leadership(&self) {
+        self.0.avoids_leadership.store(true, Relaxed);
     }
 
     pub(crate) fn latency(&self) -> Latency {

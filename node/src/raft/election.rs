@@ -61,8 +61,11 @@ impl Raft {
             && !self.liveness().stopped_campaigning
     }
 
+    /// A node that avoids leadership campaigns after all others have had their turn.
     pub(super) fn draw_timeout(&self) -> Duration {
-        random::within(self.shared.timing.election_min..self.shared.timing.election_max)
+        let timing = self.shared.timing;
+        let drawn = random::within(timing.election_min..timing.election_max);
+        if self.shared.network.contacts.avoids_leadership() { drawn + timing.election_max } else { drawn }
     }
 
     async fn campaign(self, campaign: Campaign) {

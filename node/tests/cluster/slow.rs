@@ -140,3 +140,44 @@ fn a_flapping_node_stops_getting_leaderships() {
         assert!(findings(&cluster, &client).await.starts_with("node 3 has crashed, frozen or been cut off"));
     });
 }
+
+#[test]
+fn a_far_node_that_avoids_leadership_leads_only_when_no_other_can() {
+    const FAR: NodeId = NodeId(3);
+    paused(async {
+        let cluster = unstarted();
+        cluster.network.delay_node(FAR, ms(20));
+        let mut cluster = cluster.started().await;
+        let client = cluster.client().await;
+        let far_leads = |cluster: &Cluster| (0..=SHARDS).filter(|group| cluster.leader(GroupId(*group)) == FAR).count();
+        sleep(SETTLE).await;
+        assert!(far_leads(&cluster) > 0);
+
+        wardlock_node::internal::avoid_leadership(&cluster.hosts[&FAR].0);
+        sleep(SETTLE).await;
+        assert_eq!(Vec::from_iter(cluster.leaders().into_values()), [2, 2, 0]);
+        assert_eq!(far_leads(&cluster), 0);
+
+        // Neither a planned stop nor a crash of a near node gives it a leadership, even for a moment.
+        for (node, is_planned) in [(1, true), (2, true), (1, false), (2, false)] {
+            if is_planned {
+                cluster.hosts[&NodeId(node)].0.shutdown().await;
+            }
+            cluster.stop_node(NodeId(node)).await;
+            assert!(write_all(&client).await < ms(1_500));
+            assert_eq!(cluster.leaders()[&FAR], 0, "after the stop of node {node}");
+            cluster.start_node(NodeId(node)).await;
+            sleep(SETTLE).await;
+        }
+
+        // Node 2 misses these writes, so only the far node can follow node 1.
+        cluster.stop_node(NodeId(2)).await;
+        write_all(&client).await;
+        cluster.stop_node(NodeId(1)).await;
+        cluster.start_node(NodeId(2)).await;
+        assert!(write_all(&client).await < ms(3_000));
+        assert!(cluster.leaders()[&FAR] > 0);
+        sleep(SETTLE).await;
+        assert_eq!(far_leads(&cluster), 0);
+    });
+}

@@ -132,7 +132,7 @@ async fn outcomes(cluster: &Cluster) -> Vec<String> {
 #[test]
 fn commands_mean_the_same_in_their_earlier_forms() {
     for (first, later) in
-        [(Level::LATEST, Level::LATEST), (Level::BUDGET, Level::LATEST), (Level::BUDGET, Level::BUDGET)]
+        [(Level::STORED, Level::LATEST), (Level::BUDGET, Level::LATEST), (Level::BUDGET, Level::BUDGET)]
     {
         paused(async {
             let cluster = Cluster::with_third_node_at(first).await;

@@ -14,6 +14,8 @@ const ASSUMED_FILL: f64 = 0.4;
 pub struct Constraints {
     /// The nodes that are [in trouble](crate::health).
     pub avoided: BTreeSet<NodeId>,
+    /// The nodes that should lead only what no other healthy node can.
+    pub reluctant: BTreeSet<NodeId>,
     /// The memory budgets of the nodes that have one, in bytes.
     pub budgets: BTreeMap<NodeId, u64>,
     /// The bytes of the shards.
@@ -35,7 +37,7 @@ pub fn plan_within(map: &ShardMap, goal: &Goal, observed: &Observed, constraints
     } else if let Some(nodes) = hosts(map, goal, observed).filter(|_| changes.is_empty()) {
         changes.push(Change::CreateShards { assignments: place::assignments(&nodes, goal.shards, goal.replicas) });
     }
-    changes.into_iter().map(Step::Log).chain(transfers(map, observed, &constraints.avoided)).collect()
+    changes.into_iter().map(Step::Log).chain(transfers(map, observed, constraints)).collect()
 }
 
 /// The part of a node's budget that its shards use.

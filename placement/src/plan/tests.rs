@@ -343,3 +343,32 @@ fn an_avoided_node_gives_up_its_leaderships_if_another_node_can_lead() {
     assert!(transfers(&[2]).iter().all(|(_, to)| *to == 3));
     assert_eq!(transfers(&[1, 2, 3]), []);
 }
+
+#[test]
+fn a_reluctant_node_leads_only_what_no_other_healthy_node_can() {
+    let goal = goal(6, 3, 3);
+    let mut placement = founded(3);
+    let mut observed = Observed { alive: ids(1..=3), ..Observed::default() };
+    settle(&mut placement, &goal, &mut observed);
+    // The number of shards that each node leads in the end, if node 3 leads all at first.
+    let leads = |reluctant: &[u32], avoided: &[u32]| {
+        let (reluctant, avoided) = (ids(reluctant.iter().copied()), ids(avoided.iter().copied()));
+        let constraints = constraints::Constraints { reluctant, avoided, ..Default::default() };
+        let mut observed = observed.clone();
+        observed.leaders = (0..=6).map(|group| (GroupId(group), NodeId(3))).collect();
+        let plan = |observed: &Observed| constraints::plan_within(placement.map(), &goal, observed, &constraints);
+        for _ in 0..5 {
+            for step in plan(&observed) {
+                let Step::Transfer { group, to, .. } = step else { panic!("{step:?}") };
+                observed.leaders.insert(group, to);
+            }
+        }
+        assert_eq!(plan(&observed), [], "invariant 4: the plans end");
+        [1, 2, 3].map(|node| observed.leaders.values().skip(1).filter(|leader| leader.0 == node).count())
+    };
+    assert_eq!(leads(&[3], &[]), [3, 3, 0]);
+    assert_eq!(leads(&[2, 3], &[]), [6, 0, 0]);
+    assert_eq!(leads(&[1, 2, 3], &[]), [2, 2, 2]);
+    assert_eq!(leads(&[3], &[1]), [0, 6, 0]);
+    assert_eq!(leads(&[1, 2], &[3]), [3, 3, 0]);
+}

@@ -53,7 +53,7 @@ pub use pem::{read_certificates, read_private_key};
 pub const ALPN: &[u8] = b"wardlock/1";
 /// The names of all levels, the highest first. A server selects the first that its client offers.
 pub(crate) const PROTOCOLS: [&[u8]; wardlock_placement::Level::LATEST.0 as usize] =
-    [b"wardlock/6", b"wardlock/5", b"wardlock/4", b"wardlock/3", b"wardlock/2", ALPN];
+    [b"wardlock/7", b"wardlock/6", b"wardlock/5", b"wardlock/4", b"wardlock/3", b"wardlock/2", ALPN];
 
 /// The optional file beside the authority's, with further authorities for clients.
 pub const CLIENT_AUTHORITIES: &str = "clients-ca.pem";

@@ -56,6 +56,9 @@ enum ClusterCommand {
 }
 
 /// Transfer the leadership of a shard to another node.
+///
+/// The cluster keeps leaders balanced, so it may soon move one back. To keep leaders off a node, give that node the
+/// setting `avoid_leadership`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:

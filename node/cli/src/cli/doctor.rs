@@ -7,13 +7,14 @@ mod delays;
 mod diagnose;
 mod diagnosis;
 
-use std::{process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use clap::Args;
 use futures_util::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
-use wardlock_client::{Client, Error};
+use wardlock_client::{Client, Error, internal::node_metrics};
 use wardlock_machine::{Key, Kind, Object, internal::Query, limits};
+use wardlock_placement::NodeId;
 use wardlock_wire::{Finding, Heat};
 
 use self::{
@@ -60,8 +61,7 @@ pub(super) struct DoctorArgs {
 pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
     let unknown = |failure: Failure| Failure::new(Code::Usage, failure.message);
     let client = args.server.connect().await.map_err(unknown)?;
-    let (diagnosis, delays) = tokio::join!(examine(&client), delays::ask(&client));
-    let diagnosis = diagnosis.map_err(Failure::error).map_err(unknown)?;
+    let (diagnosis, Observations { delays, .. }) = examine(&client).await.map_err(Failure::error).map_err(unknown)?;
     let json = || {
         let mut json = document(&diagnosis);
         json["delays"] = delays::document(&delays);
@@ -77,25 +77,26 @@ pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
 
 /// Makes the document of `--output json`, for the web console.
 pub(super) fn report(client: Client) -> BoxFuture<'static, Result<Value, Error>> {
-    Box::pin(async move { Ok(document(&examine(&client).await?)) })
+    Box::pin(async move { Ok(document(&examine(&client).await?.0)) })
 }
 
-async fn examine(client: &Client) -> Result<Diagnosis, Error> {
+async fn examine(client: &Client) -> Result<(Diagnosis, Observations), Error> {
     let before = look(client).await?;
     let first = diagnose::diagnose(&before);
     if first.findings.is_empty() {
-        return Ok(first);
+        return Ok((first, before));
     }
     tokio::time::sleep(AGAIN).await;
     let mut after = look(client).await?;
     if let (Ok(earlier), Ok(later)) = (&before.awaited, &mut after.awaited) {
         diagnose::keep_lasting_waits(earlier, later);
     }
-    Ok(diagnose::diagnose(&after))
+    Ok((diagnose::diagnose(&after), after))
 }
 
 async fn look(client: &Client) -> Result<Observations, Error> {
-    let (survey, progress) = tokio::join!(Survey::read(client), client.admin().membership(STATUS));
+    let (survey, progress, delays, reluctant) =
+        tokio::join!(Survey::read(client), client.admin().membership(STATUS), delays::ask(client), reluctant(client));
     let survey = survey?;
     let earlier = survey.looks().filter(|(_, look)| look.health().is_none());
     let clients = join_all(earlier.map(|(node, _)| client.admin().connected_clients(node, STATUS))).await;
@@ -113,7 +114,18 @@ async fn look(client: &Client) -> Result<Observations, Error> {
         (Err(why.to_owned()), Err(why.to_owned()), Err(why.to_owned()))
     };
     let clients = survey.looks().next().map(|_| clients);
-    Ok(Observations { survey, clients, progress: progress.ok(), tight, crowded, awaited, now: view::wall_now() })
+    let (progress, now) = (progress.ok(), view::wall_now());
+    Ok(Observations { survey, clients, progress, tight, crowded, awaited, delays, reluctant, now })
+}
+
+/// The nodes that say that they avoid leadership.
+async fn reluctant(client: &Client) -> BTreeSet<NodeId> {
+    let nodes = Vec::from_iter(client.raw().shard_map().nodes.keys().copied());
+    let answers = nodes.into_iter().map(|node| async move {
+        let metrics = node_metrics(client, node, STATUS).await.ok()?;
+        metrics.lines().any(|line| line == "wardlock_node_avoids_leadership 1").then_some(node)
+    });
+    join_all(answers).await.into_iter().flatten().collect()
 }
 
 async fn crowded(client: &Client) -> Result<Vec<Object>, Error> {

@@ -99,6 +99,7 @@ impl PlacementLeader {
         let has_budget = |node: &NodeId| self.cx.parts.transport.level(*node) >= Some(Level::BUDGET);
         let mut live = map.active().filter(|node| observed.alive.contains(node));
         let awaits_budget = live.any(|node| has_budget(&node) && !budgets.contains_key(&node));
-        Constraints { avoided: conditions::avoided(&self.cx), budgets, sizes, awaits_budget }
+        let (avoided, reluctant) = (conditions::avoided(&self.cx), conditions::reluctant(&self.cx));
+        Constraints { avoided, reluctant, budgets, sizes, awaits_budget }
     }
 }

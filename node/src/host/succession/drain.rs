@@ -76,13 +76,9 @@ impl Succession {
         let nodes: BTreeSet<NodeId> =
             leading.iter().flat_map(|group| group.raft.voters()).map(|voter| voter.node).collect();
         let takers = self.takers(nodes).await;
-        let healthy = &takers - &conditions::avoided(&self.cx);
         for group in leading {
-            let turn = round + group.id.0 as usize;
             // If no node is fit for the group now, one may be in the next round.
-            if !self.hand_to_fittest(group, &healthy, turn).await {
-                self.hand_to_fittest(group, &takers, turn).await;
-            }
+            self.hand_to_fittest(group, &takers, round + group.id.0 as usize).await;
         }
         !takers.is_empty()
     }

@@ -105,6 +105,13 @@ pub enum Body {
     /// A linearizable read with a vote of the sender's replica, which can spare the leader a read round. Only nodes
     /// send it.
     Witnessed(Witness, RelayCall),
+    /// Takes the place of [`Body::Condition`] from level 7 on.
+    ConditionV2 {
+        /// The node's measurements of itself.
+        condition: Condition,
+        /// Whether it should lead only what no other node can.
+        avoids_leadership: bool,
+    },
 }
 
 /// The durable vote that a replica had at some moment after a read began.
@@ -300,6 +307,7 @@ impl Body {
             | Body::Findings(_)
             | Body::DialBack(_)
             | Body::Condition(_)
+            | Body::ConditionV2 { .. }
             | Body::Relay(..)
             | Body::Relayed(..)
             | Body::RelayClosed(_)

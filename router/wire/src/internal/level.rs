@@ -35,6 +35,7 @@ impl Body {
             Body::Finalize | Body::Condition(_) | Body::RelayClosed(_) | Body::BusiestClients | Body::Metrics => {
                 Level::EXTENSIBLE
             }
+            Body::ConditionV2 { .. } => Level::PREFERENCE,
             Body::Relay(_, inner) | Body::Relayed(_, inner) | Body::Witnessed(_, inner) => {
                 inner.call().level().max(Level::EXTENSIBLE)
             }

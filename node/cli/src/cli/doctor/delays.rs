@@ -1,4 +1,5 @@
-//! The round trips and fsync times that the nodes see, which `wardlock-loadtest plan` takes as inputs.
+//! The round trips and fsync times that the nodes see. They show a node that is far away, and `wardlock-loadtest plan`
+//! takes them as inputs.
 
 use std::{collections::BTreeMap, time::Duration};
 

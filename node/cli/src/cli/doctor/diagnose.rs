@@ -1,5 +1,6 @@
 //! Finds problems in the observations of a cluster. Pure functions, without calls.
 
+mod leaders;
 mod members;
 mod replicas;
 mod reported;
@@ -49,7 +50,8 @@ pub(super) fn diagnose(observed: &Observations) -> Diagnosis {
         certificates,
         clients,
         clocks,
-        leaderships,
+        leaders::balance,
+        leaders::distance,
         sessions,
         locks,
         waits::check,
@@ -161,38 +163,6 @@ fn clocks(observed: &Observations, diagnosis: &mut Diagnosis) {
         format!("the clock of node {first} is {:.1} s ahead of that of node {last}", apart as f64 / 1_000.0),
         "leases do not depend on clocks, but displayed times and forecasts do",
         "synchronize both with a time server (`chronyc tracking`, `timedatectl`)".to_owned(),
-    );
-}
-
-fn leaderships(observed: &Observations, diagnosis: &mut Diagnosis) {
-    if !observed.survey.is_led() {
-        return;
-    }
-    let has_replicas = |node: &NodeId| observed.survey.map().replicas_on(*node).next().is_some();
-    let answering: Vec<NodeId> = observed.survey.looks().map(|(node, _)| node).filter(has_replicas).collect();
-    let led = observed.survey.map().groups.len();
-    let fair = led.div_ceil(answering.len().max(1));
-    let bunched =
-        answering.iter().map(|node| (*node, observed.survey.cluster.leads(*node))).max_by_key(|(_, leads)| *leads);
-    let Some((node, leads)) = bunched else { return };
-    if answering.len() < 2 {
-        return;
-    }
-    if leads <= fair + fair / 2 + 1 {
-        return diagnosis.fine.push(of_answering(observed, "leaders are balanced"));
-    }
-    // The planner keeps leaderships away from a node in trouble on purpose.
-    let mut known = diagnosis.findings.iter().chain(&diagnosis.notes);
-    if known.any(|finding| reported::NODE_HEALTH.contains(&finding.code.as_str())) {
-        return;
-    }
-    diagnosis.wrong(
-        "leaders-bunched",
-        format!("node {node} leads {leads} of {led} groups"),
-        "it carries more than its share of the load, and its failure would interrupt most of the cluster",
-        "the placement group rebalances leaders within a minute; if it does not, look for a node that accepts none (its \
-         disk may be slow), and move some with `wardlock cluster transfer SHARD --to NODE`"
-            .to_owned(),
     );
 }
 

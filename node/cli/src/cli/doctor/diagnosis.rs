@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use wardlock_machine::{Object, WallMs};
 use wardlock_placement::{NodeId, Progress};
-use wardlock_wire::{ClientCertificate, Finding, Tight};
+use wardlock_wire::{ClientCertificate, Finding, Tight, internal::Delays};
 
 use crate::cli::cluster::survey::Survey;
 
@@ -24,6 +24,10 @@ pub(super) struct Observations {
     pub(super) crowded: Result<Vec<Object>, String>,
     /// The locks with waiters, each with the front of its queue.
     pub(super) awaited: Result<Vec<Object>, String>,
+    /// The round trips and fsync times that each node sees.
+    pub(super) delays: Vec<(NodeId, Delays)>,
+    /// The nodes with the setting `avoid_leadership`.
+    pub(super) reluctant: BTreeSet<NodeId>,
     pub(super) now: WallMs,
 }
 

@@ -12,6 +12,8 @@ use wardlock_placement::{
 };
 use wardlock_wire::{ClientCertificate, Finding, GroupStatus, LimitFill, NodeHealth, Pulse, Status, Vitals};
 
+use wardlock_wire::internal::Delays;
+
 use super::*;
 use crate::cli::cluster::survey::Survey;
 
@@ -30,6 +32,8 @@ struct Scene {
     crowded: Vec<Object>,
     awaited: Vec<Object>,
     progress: Progress,
+    delays: Vec<(NodeId, Delays)>,
+    reluctant: BTreeSet<NodeId>,
 }
 
 /// Three nodes and six shards with three replicas each. The nodes take turns as leaders.
@@ -80,6 +84,8 @@ fn healthy() -> Scene {
         crowded: Vec::new(),
         awaited: Vec::new(),
         progress: Progress::default(),
+        delays: Vec::new(),
+        reluctant: BTreeSet::new(),
     }
 }
 
@@ -128,6 +134,8 @@ impl Scene {
             progress: Some(self.progress.clone()),
             crowded: Ok(self.crowded),
             awaited: Ok(self.awaited),
+            delays: self.delays,
+            reluctant: self.reluctant,
             now: NOW,
         })
     }
@@ -268,6 +276,39 @@ fn unbalanced_leaderships_are_reported() {
         scene.change(node, |status| status.groups.iter_mut().for_each(|group| group.leader = Some(NodeId(1))));
     }
     assert_eq!(scene.codes(), ["leaders-bunched"]);
+}
+
+#[test]
+fn leaders_may_bunch_on_the_only_node_that_does_not_avoid_them() {
+    let mut scene = healthy();
+    for node in 1..=3 {
+        scene.change(node, |status| status.groups.iter_mut().for_each(|group| group.leader = Some(NodeId(1))));
+    }
+    scene.reluctant = [NodeId(2), NodeId(3)].into();
+    assert_eq!(scene.codes(), Vec::<&str>::new());
+}
+
+#[test]
+fn a_far_node_that_leads_gets_a_suggestion_unless_all_are_far_or_it_avoids_leadership() {
+    let notes = |near: u64, far: u64, reluctant: &[u32]| {
+        let mut scene = healthy();
+        let delays = |from: u32| {
+            let round_trip = |to: u32| (NodeId(to), Duration::from_millis(if from.max(to) == 3 { far } else { near }));
+            (
+                NodeId(from),
+                Delays { fsync: None, round_trips: (1..=3).filter(|to| *to != from).map(round_trip).collect() },
+            )
+        };
+        scene.delays = (1..=3).map(delays).collect();
+        scene.reluctant = reluctant.iter().copied().map(NodeId).collect();
+        let diagnosis = scene.diagnosis();
+        assert_eq!(diagnosis.findings, []);
+        Vec::from_iter(diagnosis.notes.into_iter().map(|note| note.what))
+    };
+    assert_eq!(notes(1, 40, &[]), ["node 3 is 40 ms from the other nodes, and leads 2 of 7 groups"]);
+    for silent in [notes(1, 40, &[3]), notes(30, 40, &[]), notes(1, 4, &[])] {
+        assert_eq!(silent, Vec::<&str>::new());
+    }
 }
 
 #[test]
