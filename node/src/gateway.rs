@@ -11,10 +11,19 @@ use wardlock_router::{
     findings::{self, Findings},
     front::Front,
     http::{Gateway, MutualTls, ServeError, ServerConfig},
+    internal::turnover,
     webhook::Origin,
 };
 
-use crate::{connections::ConnectionLimit, threads};
+use crate::{connections::ConnectionLimit, notify, threads};
+
+/// The default delay of a gateway's stop while its readiness is polled. HAProxy's default checks need up to 6 s, and
+/// `docker stop` kills a process after 10.
+const SHUTDOWN_DELAY: Duration = Duration::from_secs(7);
+/// The time that a process may need to stop after that delay.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default of [`Options::max_connection_age`].
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(600);
 
 /// A front with its socket.
 #[derive(Debug)]
@@ -54,12 +63,24 @@ pub struct Options {
     /// The number of threads that each front gets, so that it cannot delay a node's heartbeats. By default the fronts
     /// share the caller's runtime, which spares a router the wake-ups between them and its client.
     pub threads: Option<usize>,
+    /// The time for which [`Fronts::announce_stop`] waits. By default 7 s if something polls the gateway's readiness,
+    /// and otherwise none.
+    pub shutdown_delay: Option<Duration>,
+    /// The age by which a client is asked to connect again; zero means never. By default 10 minutes.
+    pub max_connection_age: Option<Duration>,
 }
 
 impl Options {
     /// The defaults, with this limit.
     pub fn new(limit: ConnectionLimit) -> Options {
-        Options { limit, origins: Vec::new(), drain: ServerConfig::default().drain, threads: None }
+        Options {
+            limit,
+            origins: Vec::new(),
+            drain: ServerConfig::default().drain,
+            threads: None,
+            shutdown_delay: None,
+            max_connection_age: None,
+        }
     }
 }
 
@@ -70,6 +91,8 @@ pub struct Fronts {
     /// The probes answer until the end, so that they show the drain.
     probes: Stage,
     failures: mpsc::Receiver<ServeError>,
+    gateway: Gateway<Client>,
+    shutdown_delay: Option<Duration>,
     _full: findings::Source,
 }
 
@@ -91,7 +114,8 @@ impl Fronts {
         options: Options,
         findings: &Findings,
     ) -> io::Result<Fronts> {
-        let Options { limit, origins, drain, threads } = options;
+        let Options { limit, origins, drain, threads, shutdown_delay, max_connection_age } = options;
+        turnover(&gateway).set_max_age(max_connection_age.unwrap_or(MAX_CONNECTION_AGE));
         let config = ServerConfig { origins, connections: limit.max, drain, ..ServerConfig::default() };
         let (clients, probes, (failed, failures)) = (Stage::default(), Stage::default(), mpsc::channel(1));
         for Listener { front, socket, address, tls } in listeners {
@@ -120,8 +144,9 @@ impl Fronts {
             };
             thread::Builder::new().name(name.to_owned()).spawn(move || threads::block_on(&runtime, run))?;
         }
-        let _full = findings.add_source(move || gateway.is_full().then(|| limit.reached()));
-        Ok(Fronts { clients, probes, failures, _full })
+        let watched = gateway.clone();
+        let _full = findings.add_source(move || watched.is_full().then(|| limit.reached()));
+        Ok(Fronts { clients, probes, failures, gateway, shutdown_delay, _full })
     }
 
     /// Resolves when a front has failed, and never otherwise.
@@ -129,6 +154,19 @@ impl Fronts {
         match self.failures.recv().await {
             Some(error) => error,
             None => std::future::pending().await,
+        }
+    }
+
+    /// Fails all further health checks, and waits until load balancers can have noticed. The fronts serve meanwhile.
+    pub async fn announce_stop(&self) {
+        let turnover = turnover(&self.gateway);
+        let default = if turnover.is_watched() { SHUTDOWN_DELAY } else { Duration::ZERO };
+        let delay = self.shutdown_delay.unwrap_or(default);
+        turnover.announce_stop();
+        if !delay.is_zero() {
+            tracing::info!("not ready, but serving for {} s more, so that load balancers notice", delay.as_secs());
+            notify::extend_timeout(delay.saturating_add(STOP_TIMEOUT));
+            tokio::time::sleep(delay).await;
         }
     }
 

@@ -238,6 +238,9 @@ impl Node {
             workers: workers.handles().to_vec(),
         })
         .await?;
+        if settings.keys.avoid_leadership == Some(true) {
+            host.avoid_leadership();
+        }
         host.restrictions().cap_session_ttl(settings.max_session_ttl);
         let memory_limit = memory::limit();
         host.set_memory(Some(memory_limit), settings.memory_budget);
@@ -377,6 +380,11 @@ impl Node {
     /// The address of the DNS listener.
     pub fn dns_address(&self) -> Option<SocketAddr> {
         self.dns.as_ref().map(DnsThread::address)
+    }
+
+    /// Fails the node's health checks, and serves on until load balancers can have noticed.
+    pub async fn announce_stop(&self) {
+        self.fronts.announce_stop().await;
     }
 
     /// Drains the node: the gateway ends its requests, the leaderships go to other nodes, and the log writes its queue.

@@ -24,6 +24,11 @@ pub fn stopping() {
     report("STOPPING=1");
 }
 
+/// Asks the manager to wait this long from now before it kills a process that is stopping.
+pub(crate) fn extend_timeout(by: Duration) {
+    report(&format!("EXTEND_TIMEOUT_USEC={}", by.as_micros()));
+}
+
 /// Reports that the runtime which polls this still runs, as often as the manager wants (`WatchdogSec=`). The manager
 /// kills and restarts a process that does not. Never resolves.
 pub async fn alive() {

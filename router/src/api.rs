@@ -85,6 +85,7 @@ use crate::{
         self,
         slow_readers::{self, Unread},
     },
+    turnover::Turnover,
     webhook::Targets,
 };
 
@@ -138,6 +139,7 @@ struct Shared<B> {
     callers: Callers<B>,
     info: GatewayInfo,
     stopping: CancellationToken,
+    turnover: Turnover,
     durations: Durations,
     /// Permits for calls with configuration values in memory.
     values: Semaphore,
@@ -164,6 +166,7 @@ impl<B: Backend> Api<B> {
             callers: Callers::default(),
             info,
             stopping: CancellationToken::new(),
+            turnover: Turnover::default(),
             durations: Durations::default(),
             values: Semaphore::new((memory::share() / VALUE_BYTES).clamp(VALUES_MIN, VALUES_MAX)),
             writes: WriteWindow::default(),
@@ -222,6 +225,18 @@ impl<B: Backend> Api<B> {
 
     pub(crate) fn info(&self) -> &GatewayInfo {
         &self.shared.info
+    }
+
+    pub(crate) fn turnover(&self) -> &Turnover {
+        &self.shared.turnover
+    }
+
+    /// Answers a health check. `Err` has the reason why clients should use another gateway.
+    pub(crate) fn check_health(&self) -> Result<(), String> {
+        if self.turnover().is_leaving() || self.stopping().is_cancelled() {
+            return Err("the process is stopping".to_owned());
+        }
+        (self.info().ready)().inspect(|()| self.turnover().note_passed_check())
     }
 
     /// The token that ends all event streams at shutdown.

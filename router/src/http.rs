@@ -107,7 +107,8 @@ impl<B: Backend> Gateway<B> {
             return without_call(sites, visitor, &head, response);
         }
         if label == Route::Socket.op() {
-            handshake::complete(&head, Accepted::Socket(visitor.credential(&head.headers)), &mut response);
+            let (credential, reconnects) = (visitor.credential(&head.headers), handshake::is_shipped_client(&head));
+            handshake::complete(&head, Accepted::Socket { credential, reconnects }, &mut response);
         } else if label == Route::Tunnel.op() {
             handshake::complete(&head, Accepted::Tunnel, &mut response);
         }

@@ -15,7 +15,7 @@ use wardlock_wire::access::{Credential, Proof};
 
 use crate::{
     Client,
-    api::{Api, Caller, GatewayInfo},
+    api::{Api, Backend, Caller, GatewayInfo},
     http::{Gateway, ServerConfig, socket},
     redis,
     webhook::Targets,
@@ -23,6 +23,7 @@ use crate::{
 pub use crate::{
     api::handlers::cluster::ClientCertificate,
     memory::{connections as connections_in_memory, set as set_memory},
+    turnover::Turnover,
 };
 
 /// Serves connections in memory, as those of local clients. The futures are boxed so that the handlers are compiled
@@ -49,7 +50,8 @@ impl Fronts {
 
     /// Serves a WebSocket whose handshake is complete.
     pub fn socket(&self, stream: DuplexStream) -> BoxFuture<'_, ()> {
-        socket::serve(stream, Bytes::new(), Caller::new(&self.api, Credential::of(Proof::Local)), &self.budget).boxed()
+        let caller = Caller::new(&self.api, Credential::of(Proof::Local));
+        socket::serve(stream, Bytes::new(), caller, false, &self.budget).boxed()
     }
 
     /// Serves a Redis connection until it ends or fails.
@@ -60,6 +62,11 @@ impl Fronts {
     /// Serves an etcd connection until it ends or fails.
     pub fn etcd(&self, stream: DuplexStream) -> BoxFuture<'_, ()> {
         self.etcd.serve_stream(stream).map(drop).boxed()
+    }
+
+    /// The controls by which these fronts move their clients on.
+    pub fn turnover(&self) -> &Turnover {
+        self.api.turnover()
     }
 
     /// Closes the WebSockets and the etcd connections as a shutdown does.
@@ -73,6 +80,11 @@ impl Fronts {
 /// certificate.
 pub fn open_to_all(gateway: &Gateway<Client>, certificate: ClientCertificate) {
     gateway.api().open_to_all(certificate);
+}
+
+/// The controls by which a gateway moves its clients on to other gateways.
+pub fn turnover<B: Backend>(gateway: &Gateway<B>) -> &Turnover {
+    gateway.api().turnover()
 }
 
 /// How many connections a gateway with this much memory lets stay open by default.

@@ -45,12 +45,14 @@ spread: required
 zones:
   # machine: an init container reads the machine's label, for which the chart creates a ClusterRole.
   # pod:     the pod's own label, which Kubernetes sets from 1.35 on.
-  # auto:    `machine` with more than three nodes, and `pod` otherwise.
+  # auto:    `machine` with more than three nodes or with `avoidLeadership`, and `pod` otherwise.
   # none:    no failure domains.
   source: auto
   label: topology.kubernetes.io/zone
   # With `required`, a pod stays Pending unless the nodes are spread evenly over at least three zones.
   spread: preferred
+  # The nodes in these zones lead a shard only while no other node can. List a zone that is far from the clients.
+  avoidLeadership: []
 affinity: {}
 priorityClassName: ""
 # How long a node may wait for its turn to stop. It usually takes seconds.

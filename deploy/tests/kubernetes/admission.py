@@ -79,6 +79,7 @@ VARIANTS: list[Json] = [
     {"restore": RESTORE | {"download": "rclone cat s3:a/b", "identitySecret": "key"}, "backup": {"tool": TOOL}},
     EVERYTHING | {"restore": RESTORE | {"file": "a.backup"}},
     EVERYTHING | {"recover": {"enabled": True, "from": [11, 2], "confirm": True, "wait": "1m"}},
+    {"zones": {"avoidLeadership": ["c"]}, "settings": {"max_connection_age": "5m"}, "routers": {"replicas": 1}},
     {"settings": {"heartbeat_ms": "0.5s", "election_min_ms": 1000, "election_max_ms": "1s 500ms"}},
 ]
 ROLE = "access.enabled=true,access.roles.a"
@@ -95,6 +96,8 @@ MISTAKES = {
     "resources.memory=1Gi": "'memory' not allowed",
     "settings.data_dir=/data": "'data_dir' not allowed",
     "settings.max_session_ttl_s=long": "must be a duration",
+    "settings.max_connection_age=long": "must be a duration",
+    "zones.source=none,zones.avoidLeadership={c}": "cannot be none",
     "settings.heartbeat_ms=500": "less than settings.election_min_ms",
     "settings.election_min_ms=1s": "less than settings.election_max_ms",
     "settings.election_max_ms=200": "2.5 must be less",

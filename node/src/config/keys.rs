@@ -262,6 +262,23 @@ pub struct Keys {
     /// on a busy node, at the cost of latency. [default: 8]
     #[arg(long, env = "WARDLOCK_BACKGROUND_PERCENT", value_name = "PERCENT")]
     pub background_percent: Option<u8>,
+
+    /// How long the gateway keeps serving after a signal to stop, while `/readyz` already fails, so that a load
+    /// balancer can take it out first. [default: 7s if something polls `/readyz`, otherwise 0]
+    #[arg(long, env = "WARDLOCK_SHUTDOWN_DELAY", value_name = "DURATION", value_parser = duration::seconds::<u32>)]
+    #[serde(deserialize_with = "duration::deserialize_seconds")]
+    pub shutdown_delay: Option<u32>,
+
+    /// Age by which the gateway asks a client to connect again, so that clients spread over gateways that have
+    /// restarted or were added. That costs no call and no lock. 0 means never. [default: 10m]
+    #[arg(long, env = "WARDLOCK_MAX_CONNECTION_AGE", value_name = "DURATION", value_parser = duration::seconds::<u32>)]
+    #[serde(deserialize_with = "duration::deserialize_seconds")]
+    pub max_connection_age: Option<u32>,
+
+    /// Lead a shard only while no other node can. Set it on a node that is far from the clients, such as a tie-breaker
+    /// in a third site. The node still votes and stores its replicas. [default: false]
+    #[arg(long, env = "WARDLOCK_AVOID_LEADERSHIP", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub avoid_leadership: Option<bool>,
 }
 
 impl Keys {

@@ -1,6 +1,6 @@
 //! Starts the fronts that a node's settings ask for.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use wardlock_client::Client;
 use wardlock_link::internal::bind_tcp;
@@ -55,7 +55,11 @@ pub(super) fn start(
     let has_clients = listeners.len() > usize::from(addresses.probes.is_some());
     let connections = if has_clients { settings.http_connections } else { CONNECTIONS_MIN };
     let beside = Beside { nodes: 1, webhooks: !settings.webhooks.targets.is_empty() };
+    let seconds = |seconds: u32| Duration::from_secs(seconds.into());
     let options = Options {
+        // Without a gateway, the node's probes steer no clients.
+        shutdown_delay: if has_clients { settings.keys.shutdown_delay.map(seconds) } else { Some(Duration::ZERO) },
+        max_connection_age: settings.keys.max_connection_age.map(seconds),
         origins: settings.http_origins.clone(),
         threads: Some(settings.http_threads),
         ..Options::new(ConnectionLimit::new(connections, beside))

@@ -334,3 +334,20 @@ fn requests_outside_the_recipes_are_refused_and_change_nothing() {
         assert_eq!(object(&client, key("a")).await, None);
     });
 }
+
+#[test]
+fn an_old_connection_answers_one_more_call_and_takes_no_further_ones() {
+    paused(async {
+        let (_cluster, _, Gateway { fronts, .. }, _) = start().await;
+        fronts.turnover().set_max_age(10 * SECOND);
+        let ((client, stream), serving) = (tokio::io::duplex(1 << 16), Arc::clone(&fronts));
+        tokio::spawn(async move { serving.etcd(stream).await });
+        let gateway = Gateway { fronts, channel: Channel::new(client).await.unwrap() };
+        for pause in [SECOND / 2, 10 * SECOND, SECOND] {
+            gateway.lease(60).await;
+            sleep(pause).await;
+        }
+        let late = gateway.channel.call::<LeaseResponse>(GRANT, &LeaseGrantRequest { ttl: 60, id: 0 }).await;
+        assert!(matches!(late, Err(Ended::Broken)), "{late:?}");
+    });
+}

@@ -114,7 +114,8 @@ impl<'a, B: Backend> Connection<'a, B> {
         let login_time = self.server.config.header_timeout;
         let (mut login_over, mut stopping) = (pin!(sleep(login_time)), pin!(self.server.stopping.cancelled()));
         let mut http = timeout(login_time, handshake).await?.map_err(io::Error::other)?;
-        let mut is_stopping = false;
+        let turnover = self.server.api.turnover();
+        let (expiry, mut is_stopping) = (turnover.draw_expiry(), false);
         loop {
             let is_done = is_stopping && calls.is_empty();
             tokio::select! {
@@ -135,6 +136,11 @@ impl<'a, B: Backend> Connection<'a, B> {
                         calls.push(calls::answer(self, request, Outgoing::new(response)).boxed());
                     } else {
                         response.send_reset(Reason::REFUSED_STREAM);
+                    }
+                    // Only now, because an idle client may not read. Open streams go on, and new calls move.
+                    if !is_stopping && turnover.is_due(expiry) {
+                        is_stopping = true;
+                        http.graceful_shutdown();
                     }
                 }
                 () = async { sleep(CLOSE_TIMEOUT).await }, if is_done => return Ok(()),

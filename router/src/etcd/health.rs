@@ -23,7 +23,7 @@ pub(super) fn changes<B: Backend>(api: &Api<B>, request: Bytes) -> Result<Respon
     }
     let changes = stream::unfold(None, move |sent| async move {
         loop {
-            let status = if (api.info().ready)().is_ok() { SERVING } else { NOT_SERVING };
+            let status = if api.check_health().is_ok() { SERVING } else { NOT_SERVING };
             if sent != Some(status) {
                 return Some((Ok(encode(&HealthCheckResponse { status })), Some(status)));
             }

@@ -13,6 +13,7 @@
 //!    memory is short.
 //! 5. At shutdown it accepts no more connections, ends the event streams and the sockets, lets requests finish for
 //!    [`ServerConfig::drain`], then closes the rest.
+//! 6. A connection that is too old, or whose gateway is about to stop, ends after its next response: see `turnover`.
 
 mod read_timer;
 mod slots;
@@ -63,6 +64,7 @@ use crate::{
     },
     memory::slow_readers::{Evictable, Unread},
     tls::{Fresh, Identity, PeerCertificate, TlsError, client_identity},
+    turnover::Turnover,
     webhook::Origin,
 };
 
@@ -247,6 +249,11 @@ pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
         Arc::default()
     }
 
+    /// Decides when connections should move on, if they ever should.
+    fn turnover(&self) -> Option<&Turnover> {
+        None
+    }
+
     /// Whether clients may connect without a certificate.
     fn takes_tokens(&self) -> impl Future<Output = bool> + Send;
 
@@ -291,8 +298,8 @@ impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
         let (api, budget) = (self.gateway.api(), &self.sockets);
         // The boxes keep the state of a WebSocket out of every HTTP connection.
         match accepted {
-            Accepted::Socket(credential) => {
-                Box::pin(socket::serve(stream, early, Caller::new(api, credential), budget)).await
+            Accepted::Socket { credential, reconnects } => {
+                Box::pin(socket::serve(stream, early, Caller::new(api, credential), reconnects, budget)).await
             }
             Accepted::Tunnel => Box::pin(socket::tunnel::serve(stream, early, api, budget)).await,
         }
@@ -300,6 +307,10 @@ impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
 
     fn unread(&self) -> Arc<Unread> {
         Arc::clone(self.gateway.api().unread())
+    }
+
+    fn turnover(&self) -> Option<&Turnover> {
+        Some(self.gateway.api().turnover())
     }
 
     async fn takes_tokens(&self) -> bool {
@@ -455,6 +466,7 @@ where
     stream.set_write_timeout(Some(A::UNREAD));
     let stream = Measured(Box::pin(stream), Arc::clone(&stall));
     let (handler, visitor) = (&handler, &visitor);
+    let expiry = handler.turnover().and_then(Turnover::draw_expiry);
     // A socket keeps the slot of its handshake.
     let (slot, accepted) = (&OnceLock::new(), &OnceLock::new());
     let answer = service_fn(move |mut request: Request<Incoming>| {
@@ -468,7 +480,10 @@ where
             let mut response = handler.answer(visitor, request).await;
             if let Some(upgrade) = response.extensions_mut().remove::<Accepted>() {
                 accepted.get_or_init(|| upgrade);
-            } else if in_reserve || certificate.is_some_and(PeerCertificate::expires_soon) {
+            } else if in_reserve
+                || certificate.is_some_and(PeerCertificate::expires_soon)
+                || handler.turnover().is_some_and(|turnover| turnover.is_due(expiry))
+            {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)

@@ -11,6 +11,7 @@
 //!    connection closes.
 //! 3. Memory is reserved before it is used: see `budget`.
 //! 4. Calls go on while the client does not read, so they never keep a permit that other clients need.
+//! 5. A socket is closed for its age only if its client is known to reconnect, and can send all open calls again.
 
 mod budget;
 mod calls;
@@ -49,6 +50,8 @@ const PING_TICKS: u32 = 2;
 const SILENT_TICKS: u32 = 6;
 /// The time that calls in flight get when the gateway closes a socket for no fault of theirs.
 const GRACE: Duration = Duration::from_secs(1);
+/// The interval at which a socket that is too old looks for a moment to close.
+const RECHECK: Duration = Duration::from_millis(250);
 /// The time that changes get after their socket has closed.
 const LAST_CHANGES: Duration = Duration::from_secs(10);
 /// The number of messages and calls after which a socket lets other tasks run.
@@ -63,6 +66,8 @@ enum End {
     Broken,
     Unread,
     Shutdown,
+    /// The socket has reached its maximum age.
+    Aged,
     Credential,
     Silent,
     Slow,
@@ -77,13 +82,14 @@ enum End {
 
 impl End {
     /// The values of [`End::label`].
-    const LABELS: [&str; 6] = ["client", "shutdown", "full", "credential", "timeout", "protocol"];
+    const LABELS: [&str; 7] = ["client", "shutdown", "age", "full", "credential", "timeout", "protocol"];
 
     /// The `reason` in the metrics.
     fn label(self) -> &'static str {
         match self {
             End::Closed | End::Broken => "client",
             End::Shutdown => "shutdown",
+            End::Aged => "age",
             End::Credential => "credential",
             End::Unread | End::Silent | End::Slow => "timeout",
             End::TooLarge | End::Protocol | End::NotUtf8 | End::NoPacket => "protocol",
@@ -96,6 +102,7 @@ impl End {
         Some(match self {
             End::Closed | End::Broken | End::Unread => return None,
             End::Shutdown => (CloseCode::Away, "the gateway is shutting down: connect to another"),
+            End::Aged => (CloseCode::Away, "the socket has reached its maximum age: connect again, to any gateway"),
             End::Credential => (CloseCode::Policy, "the credential is not valid any more: connect with a new one"),
             End::Silent => (CloseCode::Policy, "the client has sent nothing for 60 s, not even a pong"),
             End::Slow => (CloseCode::Policy, "a message took more than 10 s to arrive"),
@@ -134,8 +141,9 @@ impl Drop for Counted {
     }
 }
 
-/// Serves a socket until it closes. `early` has the bytes that were read together with the handshake.
-pub(crate) async fn serve<B, S>(stream: S, early: Bytes, caller: Caller<B>, budget: &Arc<Budget>)
+/// Serves a socket until it closes. `early` has the bytes that were read together with the handshake. `reconnects` is true
+/// if the handshake shows that the client will connect again.
+pub(crate) async fn serve<B, S>(stream: S, early: Bytes, caller: Caller<B>, reconnects: bool, budget: &Arc<Budget>)
 where
     B: Backend,
     S: AsyncRead + AsyncWrite + Unpin,
@@ -148,7 +156,8 @@ where
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut socket = Socket {
         frames: Frames::new(stream, &early, budget),
-        calls: Calls::new(Arc::clone(&caller), budget),
+        calls: Calls::new(Arc::clone(&caller), reconnects, budget),
+        expiry: caller.gateway().turnover().draw_expiry().map(|at| Box::pin(tokio::time::sleep_until(at))),
         caller,
         ticks,
         silent_ticks: 0,
@@ -177,6 +186,8 @@ struct Socket<B, S> {
     caller: Arc<Caller<B>>,
     ticks: Interval,
     silent_ticks: u32,
+    /// Completes when the socket is too old.
+    expiry: Option<Pin<Box<Sleep>>>,
     /// Finds out whether the credential has ended, so that a socket without calls is closed, too.
     credential_check: Option<BoxFuture<'static, bool>>,
     /// The reason to close, and the end of the grace period.
@@ -203,12 +214,17 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
             return Poll::Ready(Err(End::Broken));
         }
         self.check_client(cx)?;
+        self.check_age(cx);
         if self.calls.is_unauthenticated() {
             self.close_soon(End::Credential);
         }
         let is_written = self.write(cx)?.is_ready();
         match &mut self.closing {
             Some((end, _)) if is_written && self.calls.is_idle() => Poll::Ready(Err(*end)),
+            // The socket reads no more, so the grace period would only hold up the client's next calls.
+            Some((end @ (End::Shutdown | End::Aged), _)) if is_written && self.calls.has_only_movable_waits() => {
+                Poll::Ready(Err(*end))
+            }
             Some((end, grace)) => grace.as_mut().poll(cx).map(|()| Err(*end)),
             None => {
                 if is_paused && self.may_read() {
@@ -278,6 +294,20 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
             }
         }
         Ok(())
+    }
+
+    fn check_age(&mut self, cx: &mut Context<'_>) {
+        while let Some(expiry) = &mut self.expiry
+            && expiry.as_mut().poll(cx).is_ready()
+        {
+            if self.calls.can_move() {
+                self.expiry = None;
+                self.close_soon(End::Aged);
+            } else {
+                let pause = if self.calls.reconnects() { RECHECK } else { TICK };
+                expiry.as_mut().reset(tokio::time::Instant::now() + pause);
+            }
+        }
     }
 
     /// Stops reading, and closes when the calls in flight are answered or the grace period is over.

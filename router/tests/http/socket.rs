@@ -445,3 +445,71 @@ async fn large_reads_wait_until_their_client_has_read_earlier_answers() {
     }
     assert_eq!(statuses, [200; READS]);
 }
+
+const MAX_AGE: Duration = Duration::from_secs(10);
+
+async fn open_with_max_age(fake: &Fake, agent: &str) -> Socket {
+    let gateway = fake.gateway();
+    wardlock_router::internal::turnover(&gateway).set_max_age(MAX_AGE);
+    let mut request = URL.into_client_request().unwrap();
+    request.headers_mut().insert("user-agent", agent.parse().unwrap());
+    Socket(client_async(request, connect(gateway).0).await.unwrap().0)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_socket_is_closed_without_delay_if_its_client_can_send_all_calls_again() {
+    let (mut numbered, mut keyed) = (wait(1), wait(1));
+    (numbered["body"]["seq"], keyed["key"]) = (json!(1), json!("k"));
+    for (agent, call) in [("wardlock-go", livez(1)), ("other", numbered), ("other", keyed)] {
+        let (fake, began) = (Fake::new(), Instant::now());
+        let mut socket = open_with_max_age(&fake, agent).await;
+        socket.send(json!([call])).await;
+        // The gateway must answer each call that it has not closed the socket before.
+        let code = loop {
+            let asked = Instant::now();
+            socket.send(json!([livez(2)])).await;
+            let message = socket.0.next().await.unwrap().unwrap();
+            assert_eq!(asked.elapsed(), Duration::ZERO, "{call}");
+            match message {
+                Message::Close(frame) => break u16::from(frame.unwrap().code),
+                _ => assert!(began.elapsed() <= MAX_AGE + Duration::from_secs(1), "{call}"),
+            }
+            if let Ok(Some(Ok(Message::Close(frame)))) = tokio::time::timeout(MAX_AGE / 100, socket.0.next()).await {
+                break frame.unwrap().code.into();
+            }
+        };
+        assert_eq!(code, 1001);
+        assert!(began.elapsed() >= MAX_AGE / 10);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_socket_stays_open_while_its_client_would_lose_something() {
+    let mut lookalike = wait(1);
+    lookalike["body"]["metadata"] = json!({"seq": "1"});
+    for (agent, call) in [("other", livez(1)), ("other", lookalike.clone()), ("wardlock-go", lookalike)] {
+        let fake = Fake::new();
+        let mut socket = open_with_max_age(&fake, agent).await;
+        socket.send(json!([call])).await;
+        assert!(tokio::time::timeout(10 * MAX_AGE, socket.close_code()).await.is_err(), "{agent}: {call}");
+        socket.send(json!([{"id": 1, "abandon": true}])).await;
+        let closed = tokio::time::timeout(MAX_AGE, socket.close_code()).await;
+        assert_eq!(closed.ok(), (agent == "wardlock-go").then_some(1001));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_http_connection_ends_after_its_next_response() {
+    let gateway = Fake::new().gateway();
+    wardlock_router::internal::turnover(&gateway).set_max_age(MAX_AGE);
+    let mut stream = connect(gateway).0;
+    for is_old in [false, true] {
+        stream.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        let mut response = vec![0; 4_096];
+        let length = stream.read(&mut response).await.unwrap();
+        let response = String::from_utf8_lossy(&response[..length]);
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        assert_eq!(response.contains("connection: close"), is_old, "{response}");
+        sleep(MAX_AGE).await;
+    }
+}

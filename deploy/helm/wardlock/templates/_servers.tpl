@@ -17,7 +17,7 @@ shards = {{ .Values.shards }}
 {{- if .Values.redis.enabled }}
 redis_listen = "{{ $any }}:6379"
 {{- end }}
-{{- include "wardlock.toml" (omit (.Values.settings | default dict) "cluster" "webhook_ca") }}
+{{- include "wardlock.toml" (omit (.Values.settings | default dict) "cluster" "webhook_ca" "max_connection_age") }}
 {{- end }}
 
 {{- define "wardlock.configFile" -}}
@@ -36,6 +36,9 @@ cluster = {{ include "wardlock.cluster" . | quote }}
 - name: WARDLOCK_CLUSTER
   valueFrom:
     configMapKeyRef: {name: {{ include "wardlock.name" . }}-cluster, key: name, optional: true}
+{{- if hasKey (.Values.settings | default dict) "max_connection_age" }}
+- {name: WARDLOCK_MAX_CONNECTION_AGE, value: {{ toJson .Values.settings.max_connection_age | trimAll "\"" | quote }}}
+{{- end }}
 {{- end }}
 
 {{/* An old pod that restarts during an upgrade reads the new file. So settings that need a new binary or mount are here. */}}

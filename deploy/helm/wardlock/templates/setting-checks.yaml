@@ -4,7 +4,7 @@
 {{- $numbers := dict "heartbeat_ms" 150 "election_min_ms" 170 "election_max_ms" 300 "disk_low_mark_mib" 512 "disk_reserve_mib" 64 }}
 {{- $milliseconds := dict "ms" 1 "s" 1000 "m" 60000 "h" 3600000 "d" 86400000 }}
 {{- range $key, $value := $settings }}
-  {{- $unit := regexFind "_m?s$" $key | trimPrefix "_" }}
+  {{- $unit := regexFind "_m?s$" $key | trimPrefix "_" | default (eq $key "max_connection_age" | ternary "s" "") }}
   {{- if and $unit (kindIs "string" $value) }}
     {{- if not (regexMatch "^([0-9]*\\.?[0-9]+|([0-9]+(\\.[0-9]+)? ?(ms|s|m|h|d) ?)+)$" (trim $value)) }}
       {{- fail (printf "settings.%s: %q must be a duration, such as 500ms or 10m" $key $value) }}

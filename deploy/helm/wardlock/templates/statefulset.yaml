@@ -69,6 +69,9 @@ spec:
             {{- else if eq $zones "pod" }}
             {{- include "wardlock.fieldEnv" (list "POD_ZONE" (printf "metadata.labels['%s']" (include "wardlock.zoneLabel" .))) | nindent 12 }}
             {{- end }}
+            {{- with (.Values.zones).avoidLeadership }}
+            - {name: POD_AVOID_LEADERSHIP_ZONES, value: {{ join "," . | quote }}}
+            {{- end }}
             # For the command line in the pod.
             - {name: WARDLOCK_SERVER, value: "127.0.0.1:7401"}
             - {name: WARDLOCK_CERTS, value: /certs}

@@ -8,6 +8,9 @@
 {{- if ne (len $names) (len (uniq $names)) }}
   {{- fail (printf "the instances of the chart in this release have the names %s: give each its own fullnameOverride" (join ", " $names)) }}
 {{- end }}
+{{- if and (.Values.zones).avoidLeadership (eq (include "wardlock.zoneSource" .) "none") }}
+  {{- fail "zones.avoidLeadership needs the nodes' zones, so zones.source cannot be none" }}
+{{- end }}
 {{- if contains "://" ((.Values.global).imageRegistry | default "") }}
   {{- fail "global.imageRegistry: write it without a scheme, such as registry.example.net" }}
 {{- end }}

@@ -2,11 +2,11 @@
 {{ (.Values.zones).label | default "topology.kubernetes.io/zone" }}
 {{- end }}
 
-{{/* Each of three nodes has every shard, so their zones are not worth a ClusterRole. */}}
+{{/* Each of three nodes has every shard, so their zones are not worth a ClusterRole, unless leaders depend on them. */}}
 {{- define "wardlock.zoneSource" -}}
 {{- $source := (.Values.zones).source | default "auto" }}
 {{- if ne $source "auto" }}{{ $source }}
-{{- else if and (gt (int .Values.nodes) 3) (include "wardlock.isCurrentImage" .) }}machine
+{{- else if and (or (gt (int .Values.nodes) 3) (.Values.zones).avoidLeadership) (include "wardlock.isCurrentImage" .) }}machine
 {{- else }}pod
 {{- end }}
 {{- end }}

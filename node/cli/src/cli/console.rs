@@ -81,7 +81,8 @@ pub(super) async fn run(args: ConsoleArgs) -> Result<ExitCode, Failure> {
 
     let limit = ConnectionLimit::new(CONNECTIONS, Beside::default());
     let (listeners, cluster, targets) = (vec![http], args.server.label(), Targets::default());
-    let router = Router { listeners, limit, origins: Vec::new(), cluster, certs_hint: None, open: None, targets };
+    let options = gateway::options(limit, Vec::new());
+    let router = Router { listeners, options, cluster, certs_hint: None, open: None, targets };
     tokio::select! {
         served = router.serve(client, CancellationToken::new()) => served?,
         failure = unprinted => return Err(failure),

@@ -103,7 +103,7 @@ fn variables() -> BTreeSet<String> {
 pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
     let usage = |e: config::Error| Failure::new(Code::Usage, chain(&e));
     let mut keys = args.layered().map_err(usage)?;
-    pod::set_domain(&mut keys);
+    pod::apply_zone(&mut keys);
     log::set_format(keys.log_format.unwrap_or_default());
     if let Some(file) = args.members_file() {
         sync_members::listed(file).map_err(|why| Failure::usage(format!("--sync-members: {why}")))?;
@@ -125,6 +125,7 @@ pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
         return Scope::All.report_success();
     }
     pod::check_volume(&settings.data_dir)?;
+    settings.keys.shutdown_delay = settings.keys.shutdown_delay.or_else(pod::shutdown_delay);
     settings.doctor = Some(super::doctor::report);
     if args.exit_with_stdin {
         // No member of such a cluster outlives the process that has started its founders.
@@ -187,14 +188,21 @@ async fn serve(settings: Config, last_start: LastStart, args: &NodeArgs) -> Resu
             () = &mut parent_ended => break None,
         }
     };
-    let code = drain(node, &mut signals).await?;
+    let code = drain(node, &mut signals, failure.is_none()).await?;
     drop(announcement);
     failure.map_or(Ok(code), |why| Err(Failure::usage(why)))
 }
 
-async fn drain(node: Node, signals: &mut Signals) -> Result<ExitCode, Failure> {
+/// A node that the cluster has refused must not serve on, so only a planned stop is announced.
+async fn drain(node: Node, signals: &mut Signals, is_planned: bool) -> Result<ExitCode, Failure> {
     notify::stopping();
     tracing::info!("draining; a second signal stops at once");
-    shutdown::drain(signals, node.shutdown(), || ()).await;
+    let stop = async {
+        if is_planned {
+            node.announce_stop().await;
+        }
+        node.shutdown().await;
+    };
+    shutdown::drain(signals, stop, || ()).await;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,6 +1,6 @@
 //! `wardlock router`: the HTTP gateway without a node.
 
-use std::{net::SocketAddr, path::PathBuf, process::ExitCode};
+use std::{net::SocketAddr, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::Args;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,10 @@ use wardlock_router::{
     webhook::{Origin, Targets},
 };
 
-use super::check::{CheckArgs, Scope};
+use super::{
+    check::{CheckArgs, Scope},
+    kubernetes::pod,
+};
 use crate::common::{
     failure::{Failure, chain},
     gateway::{self, Router},
@@ -63,6 +66,16 @@ pub(super) struct RouterArgs {
     /// Number of threads for the listeners and the connections to the nodes. [default: one fewer than the cores, 1 to 16]
     #[arg(long, env = "WARDLOCK_HTTP_THREADS", value_name = "COUNT", value_parser = runtime::thread_count(1))]
     http_threads: Option<usize>,
+
+    /// How long the router keeps serving after a signal to stop, while `/readyz` already fails, so that a load balancer
+    /// can take it out first. [default: 7s if something polls `/readyz`, otherwise 0]
+    #[arg(long, env = "WARDLOCK_SHUTDOWN_DELAY", value_name = "DURATION", value_parser = duration::seconds::<u32>)]
+    shutdown_delay: Option<u32>,
+
+    /// Age by which the router asks a client to connect again, so that clients spread over gateways that have restarted
+    /// or were added. That costs no call and no lock. 0 means never. [default: 10m]
+    #[arg(long, env = "WARDLOCK_MAX_CONNECTION_AGE", value_name = "DURATION", value_parser = duration::seconds::<u32>)]
+    max_connection_age: Option<u32>,
 
     /// The gateway's web console at `/ui/`: `on`, `read-only` or `off`.
     #[arg(long, env = "WARDLOCK_CONSOLE", value_name = "MODE", default_value = "on")]
@@ -214,15 +227,11 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let stopping = CancellationToken::new();
     let targets = Targets::new(args.webhook_target, []);
     let limit = ConnectionLimit::new(args.http_connections, Beside::default());
-    let router = Router {
-        listeners,
-        limit,
-        origins: args.http_origin,
-        cluster: args.cluster,
-        certs_hint: None,
-        open: None,
-        targets,
-    };
+    let mut options = gateway::options(limit, args.http_origin);
+    let seconds = |seconds: u32| Duration::from_secs(seconds.into());
+    options.shutdown_delay = args.shutdown_delay.or_else(pod::shutdown_delay).map(seconds);
+    options.max_connection_age = args.max_connection_age.map(seconds);
+    let router = Router { listeners, options, cluster: args.cluster, certs_hint: None, open: None, targets };
     let serving = router.serve(client, stopping.clone());
     tokio::pin!(serving);
     // A router has no files, so its log is where a bug report finds these.

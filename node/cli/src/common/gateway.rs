@@ -70,11 +70,17 @@ fn listener(front: Front, socket: TcpListener, tls: Option<MutualTls>) -> Result
     socket.into_std().and_then(|socket| Listener::new(front, socket, tls)).map_err(Failure::error)
 }
 
+/// The options of a gateway that stops without a delay, because no load balancer is expected in front of it.
+pub(crate) fn options(limit: ConnectionLimit, origins: Vec<Origin>) -> Options {
+    let mut options = Options::new(limit);
+    (options.origins, options.shutdown_delay) = (origins, Some(Duration::ZERO));
+    options
+}
+
 /// A gateway without a node.
 pub(crate) struct Router {
     pub(crate) listeners: Vec<Listener>,
-    pub(crate) limit: ConnectionLimit,
-    pub(crate) origins: Vec<Origin>,
+    pub(crate) options: Options,
     pub(crate) cluster: String,
     pub(crate) certs_hint: Option<PathBuf>,
     /// The certificate that every caller gets from `wardlock dev --insecure`.
@@ -85,7 +91,7 @@ pub(crate) struct Router {
 impl Router {
     /// Serves until `stop`, then drains.
     pub(crate) async fn serve(self, client: Client, stop: CancellationToken) -> Result<(), Failure> {
-        let Router { listeners, limit, origins, cluster, certs_hint, open, targets } = self;
+        let Router { listeners, mut options, cluster, certs_hint, open, targets } = self;
         mark_as_gateway(&client);
         let known = client.clone();
         let ready = move || match known.raw().shard_map().shards().next() {
@@ -100,12 +106,12 @@ impl Router {
         if let Some(certificate) = open {
             open_to_all(&gateway, certificate);
         }
-        let mut options = Options::new(limit);
-        (options.origins, options.drain) = (origins, DRAIN_TIMEOUT);
+        options.drain = DRAIN_TIMEOUT;
         let mut fronts = Fronts::start(gateway, listeners, options, Findings::process()).map_err(Failure::error)?;
         if let Some(error) = stop.run_until_cancelled(fronts.failed()).await {
             return Err(Failure::error(chain(&error)));
         }
+        fronts.announce_stop().await;
         fronts.drain().await;
         Ok(())
     }
@@ -146,5 +152,7 @@ pub async fn run(
     let mut listeners = vec![listener(Front::Http(console), http, tls)?];
     listeners.extend(redis.map(|(socket, tls)| listener(Front::Redis, socket, tls)).transpose()?);
     listeners.extend(probes.map(|socket| listener(Front::Probes, socket, None)).transpose()?);
-    Router { listeners, limit, origins, cluster, certs_hint, open: None, targets }.serve(client, stop).await
+    Router { listeners, options: options(limit, origins), cluster, certs_hint, open: None, targets }
+        .serve(client, stop)
+        .await
 }

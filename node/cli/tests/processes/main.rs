@@ -49,6 +49,7 @@ mod support;
 mod threads;
 mod trail;
 mod trees;
+mod turnover;
 mod txn;
 mod watch;
 mod webhooks;

@@ -29,11 +29,7 @@ impl<B: Backend> Api<B> {
     }
 
     pub(crate) fn readiness(&self) -> CallResult {
-        let ready = match () {
-            () if self.stopping().is_cancelled() => Err("the process is stopping".to_owned()),
-            () if self.is_full() => Err(FULL.to_owned()),
-            () => (self.info().ready)(),
-        };
+        let ready = if self.is_full() { Err(FULL.to_owned()) } else { self.check_health() };
         ready.map_err(|why| Code::NotReady.because(why))?;
         Reply::ok(&Health { status: "ready" })
     }

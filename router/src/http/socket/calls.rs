@@ -48,12 +48,23 @@ pub(super) struct Calls<B> {
     /// The charge for the answers in the message that is being written.
     writing: Charge,
     is_unauthenticated: bool,
+    /// Whether the client is known to connect again, and to retry its open calls.
+    reconnects: bool,
 }
 
 struct InFlight {
     abort: AbortHandle,
     charge: Charge,
     kind: Kind,
+    /// The body of a change without a key. Only a socket that is about to close looks for a `seq` in it.
+    unkeyed: Option<Arc<str>>,
+}
+
+impl InFlight {
+    /// Whether the client can send the call again without harm.
+    fn is_repeatable(&self) -> bool {
+        self.unkeyed.as_deref().is_none_or(message::has_seq)
+    }
 }
 
 /// Decides what happens to an answer for which there is no memory, and to a call whose client has left.
@@ -75,7 +86,7 @@ struct Answer {
 }
 
 impl<B: Backend> Calls<B> {
-    pub(super) fn new(caller: Arc<Caller<B>>, budget: &Arc<Budget>) -> Calls<B> {
+    pub(super) fn new(caller: Arc<Caller<B>>, reconnects: bool, budget: &Arc<Budget>) -> Calls<B> {
         Calls {
             caller,
             account: Account::new(budget),
@@ -85,6 +96,7 @@ impl<B: Backend> Calls<B> {
             answers: VecDeque::new(),
             writing: Charge::default(),
             is_unauthenticated: false,
+            reconnects,
         }
     }
 
@@ -95,6 +107,21 @@ impl<B: Backend> Calls<B> {
 
     pub(super) fn is_idle(&self) -> bool {
         self.in_flight.is_empty() && self.answers.is_empty()
+    }
+
+    pub(super) fn reconnects(&self) -> bool {
+        self.reconnects
+    }
+
+    /// Whether the client would lose nothing if the socket closed now.
+    pub(super) fn can_move(&self) -> bool {
+        self.reconnects && self.in_flight.values().all(InFlight::is_repeatable)
+    }
+
+    /// Whether only waits are left, which the client will send to its next gateway.
+    pub(super) fn has_only_movable_waits(&self) -> bool {
+        let are_waits = self.in_flight.values().all(|call| matches!(call.kind, Kind::Acquire | Kind::Watch));
+        self.answers.is_empty() && are_waits && self.can_move()
     }
 
     /// Whether a call has failed because the credential is not valid.
@@ -136,7 +163,10 @@ impl<B: Backend> Calls<B> {
             _ if request.route.method().is_safe() => Kind::Read,
             _ => Kind::Change,
         };
+        self.reconnects = self.reconnects || request.is_numbered();
+        let is_unkeyed = !request.has_key() && !request.route.method().is_safe();
         let Request { route, input } = request.into_owned();
+        let unkeyed = is_unkeyed.then(|| input.body());
         let (caller, windows) = (Arc::clone(&self.caller), Arc::clone(&self.windows));
         let run = async move {
             let mut call = match input.call() {
@@ -149,7 +179,7 @@ impl<B: Backend> Calls<B> {
         };
         let (abort, registration) = AbortHandle::new_pair();
         self.running.push(Abortable::new(run.boxed(), registration));
-        self.in_flight.insert(id, InFlight { abort, charge, kind });
+        self.in_flight.insert(id, InFlight { abort, charge, kind, unkeyed });
     }
 
     fn abandon(&mut self, id: u64) {

@@ -4,7 +4,7 @@ use axum_core::{body::Body, response::Response};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{
     HeaderName, HeaderValue, Method, StatusCode, Version,
-    header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE},
+    header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE, USER_AGENT},
     request::Parts,
 };
 use ring::digest;
@@ -20,8 +20,12 @@ pub(crate) struct Upgradable;
 /// Marks a response after which the connection is a WebSocket.
 #[derive(Clone)]
 pub(crate) enum Accepted {
-    /// A socket whose calls have this credential.
-    Socket(Credential),
+    Socket {
+        /// The credential of all its calls.
+        credential: Credential,
+        /// Whether its client is known to connect again, and to retry its open calls.
+        reconnects: bool,
+    },
     Tunnel,
 }
 
@@ -38,6 +42,11 @@ pub(crate) fn is_valid(head: &Parts) -> bool {
         && lists(UPGRADE, "websocket")
         && lists(SEC_WEBSOCKET_VERSION, "13")
         && key.is_some_and(|key| key.len() == 16)
+}
+
+/// Whether the request comes from one of Wardlock's own clients.
+pub(crate) fn is_shipped_client(head: &Parts) -> bool {
+    head.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"wardlock-"))
 }
 
 /// Adds the headers of the handshake to the API's response.

@@ -3,7 +3,7 @@
 //! A message of well-formed calls is parsed in one pass. Any other is parsed again item by item, so that each error
 //! names its call and its field.
 
-use std::{borrow::Cow, fmt, io::Write, marker::PhantomData, time::Duration};
+use std::{borrow::Cow, fmt, io::Write, marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::{BufMut, BytesMut};
 use http::Method;
@@ -241,14 +241,35 @@ impl Request<&str> {
         }
     }
 
+    /// Whether the client shows that it retries calls: the call has a key or a `seq`.
+    pub(super) fn is_numbered(&self) -> bool {
+        self.has_key() || has_seq(self.input.body)
+    }
+
+    pub(super) fn has_key(&self) -> bool {
+        self.input.key.is_some()
+    }
+
     /// Copies the body. A share of the message would be cheaper, but one long wait would keep all of it in memory.
-    pub(super) fn into_owned(self) -> Request<Box<str>> {
+    pub(super) fn into_owned(self) -> Request<Arc<str>> {
         let Arguments { query, body, key, timeout } = self.input;
         Request { route: self.route, input: Arguments { query, body: body.into(), key, timeout } }
     }
 }
 
-impl Arguments<Box<str>> {
+/// Whether the body of a call has the field `seq`.
+pub(super) fn has_seq(body: &str) -> bool {
+    // The search saves most calls without the field a second parse.
+    body.contains(r#""seq""#)
+        && Object::json(body.as_bytes())
+            .is_ok_and(|mut body| take_json(&mut body, "seq").is_some_and(|seq| seq != "null"))
+}
+
+impl Arguments<Arc<str>> {
+    pub(super) fn body(&self) -> Arc<str> {
+        Arc::clone(&self.body)
+    }
+
     pub(super) fn call(&self) -> Result<Call<'_>, Problem> {
         let mut call = Call::new(&self.query, self.body.as_bytes());
         call.on_socket = true;

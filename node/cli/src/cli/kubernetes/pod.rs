@@ -1,4 +1,4 @@
-//! Checks the namespace and reads the zone of the chart's pod. Outside such a pod, nothing here has an effect.
+//! Checks the namespace and reads the surroundings of the chart's pod. Outside such a pod, nothing here has an effect.
 //!
 //! A copy of a namespace has the original's addresses and certificates, in its objects and on its volumes. So its
 //! processes must stop before they dial anything.
@@ -36,12 +36,24 @@ pub(in crate::cli) fn check_namespace() -> Result<(), Failure> {
     }
 }
 
-/// Makes the pod's zone the node's failure domain, unless a setting names one.
-pub(in crate::cli) fn set_domain(keys: &mut Keys) {
-    if env::var_os(SERVICE_NAMESPACE).is_some() && keys.domain.is_none() {
-        let saved = env::var_os("POD_ZONE_FILE").and_then(|file| fs::read_to_string(file).ok());
-        keys.domain = saved.or_else(|| env::var("POD_ZONE").ok()).filter(|zone| !zone.is_empty());
+/// Makes the pod's zone the node's failure domain, and lets the node avoid leadership if the chart lists that zone. A
+/// setting takes precedence.
+pub(in crate::cli) fn apply_zone(keys: &mut Keys) {
+    if env::var_os(SERVICE_NAMESPACE).is_none() {
+        return;
     }
+    let saved = env::var_os("POD_ZONE_FILE").and_then(|file| fs::read_to_string(file).ok());
+    let zone = saved.or_else(|| env::var("POD_ZONE").ok()).filter(|zone| !zone.is_empty());
+    let listed = env::var("POD_AVOID_LEADERSHIP_ZONES").unwrap_or_default();
+    if listed.split(',').any(|listed| Some(listed) == zone.as_deref()) {
+        keys.avoid_leadership.get_or_insert(true);
+    }
+    keys.domain = keys.domain.take().or(zone);
+}
+
+/// The default of `shutdown_delay` in a pod. Its `preStop` hook has already waited for the Service when the signal comes.
+pub(in crate::cli) fn shutdown_delay() -> Option<u32> {
+    env::var_os(SERVICE_NAMESPACE).map(|_| 0)
 }
 
 /// Fails on a volume that was copied from another namespace, or whose restore is incomplete.
