@@ -1,77 +1,31 @@
+import { abortable } from "./abort.js";
 import type { Wardlock } from "./client.js";
-import type { ConfigEntry } from "./config.js";
 import { hasCode } from "./errors.js";
-import type { LockInfo } from "./locks.js";
-import type { Instance } from "./services.js";
-import { countDown, now, randomBetween, sleep } from "./time.js";
+import { checkOptions } from "./options.js";
+import { type CacheEntries, type Changes, type Source, sources } from "./sources.js";
+import { clearInterval, countDown, now, randomBetween, setInterval, sleep } from "./time.js";
 import type { CallOptions, Transport } from "./transport.js";
-import { decode } from "./values.js";
-import { PAGE_SIZE, poll, type WatchEvent } from "./watch.js";
+import { PAGE_SIZE, poll } from "./watch.js";
 
 /** A cache that is in touch with the cluster is at most about twice this old. */
 const POLL_SECONDS = 4;
-const CONCURRENT_READS = 64;
-
-/** The entry that each kind of cache has for a name. */
-export interface CacheEntries {
-  /** The value of a path. */
-  config: ConfigEntry;
-  /** A lock that is held. The queue is as it was at the last change of the holders. */
-  lock: LockInfo;
-  /** The instances of a service, healthy or not. */
-  service: readonly Instance[];
-}
-
-/** Tells a cache how to read one kind. */
-interface Source<T> {
-  /** Returns the names, each with its entry if the list has it, and the token of the list. */
-  list(prefix: string, options: CallOptions): Promise<[entries: [string, T?][], token: string]>;
-  read(name: string, options: CallOptions): Promise<T | undefined>;
-  /** Returns the entry after an event, if that needs no read. */
-  apply?(entry: T, event: WatchEvent): T | undefined;
-}
-
-function sources({ config, locks, services }: Wardlock): { [K in keyof CacheEntries]: Source<CacheEntries[K]> } {
-  const ifHeld = (lock: LockInfo | undefined) => (lock?.holderCount ? lock : undefined);
-  return {
-    config: {
-      list: (...args) => config.list(...args).then(({ items, token }) => [items.map(({ path }) => [path]), token]),
-      read: (path, options) => config.get(path, options),
-      apply(entry, event) {
-        if (event.kind !== "config" || event.version <= entry.version) return entry;
-        if (event.event !== "put" || event.value === undefined) return undefined;
-        const { value = null, contentType, version } = decode(event);
-        return { path: entry.path, value, contentType, version };
-      },
-    },
-    lock: {
-      list: (...args) =>
-        locks
-          .list(...args)
-          .then(({ items, token }) => [items.filter(ifHeld).map((lock) => [lock.lockName, lock]), token]),
-      read: (name, options) => locks.get(name, options).then(ifHeld),
-    },
-    service: {
-      list: (...args) =>
-        services.list(...args).then(({ items, token }) => [items.map(({ service }) => [service]), token]),
-      read: (name, options) =>
-        services.instances(name, options).then(({ items }) => (items.length > 0 ? items : undefined)),
-    },
-  };
-}
 
 /**
  * A local view of the values, locks or services under a prefix. Reading it makes no call, and works during an outage.
  *
- * An event makes the cache read its name again, unless the event has all that is new. So an entry never goes back to
- * an earlier state, even if a list is newer than the events that follow it. A cache does not keep the process alive.
+ * An entry never goes back to an earlier state. {@link Cache.changes | changes} tells you when to look again. A cache
+ * does not keep the process alive.
  */
 export class Cache<T> implements Iterable<[string, T]>, Disposable {
   readonly #transport: Transport;
   readonly #source: Source<T>;
   readonly #filter: { kind: keyof CacheEntries; prefix: string };
   readonly #closing = new AbortController();
+  /** Each wakes a loop over `changes`. */
+  readonly #waiters = new Set<() => void>();
   #entries = new Map<string, T>();
+  /** Counts the changes of the contents. */
+  #version = 0;
   /** This is unset after a gap. */
   #token: string | undefined;
   #currentAt = 0;
@@ -91,7 +45,7 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
     prefix: string,
     options: CallOptions,
   ): Promise<Cache<CacheEntries[K]>> {
-    const source = sources(client)[kind];
+    const source = sources(client, transport)[kind];
     if (!source) throw new TypeError(`a cache is of the kind config, lock or service, not ${JSON.stringify(kind)}`);
     const cache = new Cache(transport, source, kind, prefix);
     await cache.#load(countDown({ signal: options.signal, timeout: options.timeout }));
@@ -125,13 +79,57 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
     return this.#entries.entries();
   }
 
+  /**
+   * Yields the cache at once, and again whenever its contents may have changed. Changes that come while your loop is
+   * busy are merged into one step, so a slow loop delays nothing and never misses the latest state.
+   *
+   * The loop ends when the cache or its client is closed, and throws the reason of `signal` when that aborts. It keeps
+   * the process alive while you wait for it.
+   *
+   * @example
+   * ```ts
+   * using services = await client.cache("service", "payments");
+   * for await (const _ of services.changes()) balancer.use(services.get("payments") ?? []);
+   * ```
+   */
+  async *changes(options: { signal?: AbortSignal } = {}): AsyncGenerator<Cache<T>, void> {
+    checkOptions("changes", options, ["signal"]);
+    for (let seen = -1; ; ) {
+      options.signal?.throwIfAborted();
+      if (seen !== this.#version) {
+        seen = this.#version;
+        yield this;
+      } else if (this.#closing.signal.aborted) return;
+      else await this.#nextChange(options.signal);
+    }
+  }
+
   /** Stops the updates. The contents stay readable, and grow older. */
   close(): void {
     this.#closing.abort();
+    this.#wake();
   }
 
   [Symbol.dispose](): void {
     this.close();
+  }
+
+  #nextChange(signal: AbortSignal | undefined): Promise<void> {
+    let wake = () => {};
+    const changed = new Promise<void>((resolve) => {
+      wake = resolve;
+    });
+    this.#waiters.add(wake);
+    // The cache's own calls do not keep the process alive.
+    const timer = setInterval(() => {}, 1000 * POLL_SECONDS);
+    return abortable(changed, signal).finally(() => {
+      clearInterval(timer);
+      this.#waiters.delete(wake);
+    });
+  }
+
+  #wake(): void {
+    for (const wake of this.#waiters) wake();
   }
 
   async #follow(): Promise<void> {
@@ -143,7 +141,7 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
       } catch (error) {
         if (options.signal.aborted) return;
         this.#error = error;
-        if (hasCode(error, "closed")) return;
+        if (hasCode(error, "closed")) return this.close();
         if (hasCode(error, "compacted", "restored")) this.#token = undefined;
         await sleep(randomBetween(100, 1000));
       }
@@ -152,10 +150,10 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
 
   async #load(options: CallOptions): Promise<void> {
     const startedAt = now();
-    const [listed, token] = await this.#source.list(this.#filter.prefix, options);
-    const entries = new Map<string, T>();
-    await this.#fill(entries, listed, options);
-    this.#entries = entries;
+    const [entries, token] = await this.#source.load(this.#filter.prefix, options);
+    this.#entries = new Map();
+    this.#store(entries);
+    this.#onChange();
     this.#token = token;
     this.#currentAt = startedAt;
   }
@@ -163,27 +161,24 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
   async #update(options: CallOptions): Promise<void> {
     const request = { ...this.#filter, ...options, since: this.#token };
     const { body: page, sentAt } = await poll(this.#transport, request, POLL_SECONDS);
-    const latest = new Map(page.events.map((event) => [event.name, event]));
-    const changes = [...latest].map(([name, event]): [string, T?] => {
-      const entry = this.#entries.get(name);
-      return [name, entry && this.#source.apply?.(entry, event)];
-    });
-    await this.#fill(this.#entries, changes, options);
+    if (this.#store(await this.#source.update(this.#entries, page.events, options))) this.#onChange();
     this.#token = page.next;
     // More events may wait behind a full page.
     if (page.events.length < PAGE_SIZE) this.#currentAt = sentAt;
   }
 
-  /** Stores the entries that are given, and reads the others. */
-  async #fill(entries: Map<string, T>, changes: [string, T?][], options: CallOptions): Promise<void> {
-    for (let start = 0; start < changes.length; start += CONCURRENT_READS) {
-      const batch = changes.slice(start, start + CONCURRENT_READS);
-      const read = await Promise.all(batch.map(([name, entry]) => entry ?? this.#source.read(name, options)));
-      for (const [index, [name]] of batch.entries()) {
-        const entry = read[index];
-        if (entry) entries.set(name, entry);
-        else entries.delete(name);
-      }
+  /** Returns whether an entry is another one than before. */
+  #store(changes: Changes<T>): boolean {
+    const isChanged = changes.some(([name, entry]) => entry !== this.#entries.get(name));
+    for (const [name, entry] of changes) {
+      if (entry) this.#entries.set(name, entry);
+      else this.#entries.delete(name);
     }
+    return isChanged;
+  }
+
+  #onChange(): void {
+    this.#version++;
+    this.#wake();
   }
 }

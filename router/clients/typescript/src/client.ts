@@ -1,14 +1,16 @@
 import { abortable, onAbort } from "./abort.js";
-import { Cache, type CacheEntries } from "./cache.js";
+import { Cache } from "./cache.js";
 import { Config } from "./config.js";
 import { Elections } from "./elections.js";
 import { WardlockError } from "./errors.js";
 import { Locks } from "./locks.js";
 import { checkOptions } from "./options.js";
 import { Pool } from "./pool.js";
+import type { Registrations } from "./registration.js";
 import { Services } from "./services.js";
 import type { LiveSession } from "./session.js";
 import { type ClientOptions, Settings } from "./settings.js";
+import type { CacheEntries } from "./sources.js";
 import { checkDuration } from "./time.js";
 import { type CallOptions, type Method, Transport } from "./transport.js";
 import { Watch, type WatchOptions } from "./watch.js";
@@ -33,6 +35,7 @@ export class Wardlock implements AsyncDisposable {
   readonly #settings: Settings;
   readonly #transport: Transport;
   readonly #pools = new Set<Pool>();
+  readonly #registrations: Registrations = new Map();
   #closing: Promise<void> | undefined;
 
   /**
@@ -47,7 +50,7 @@ export class Wardlock implements AsyncDisposable {
     this.locks = new Locks(pool);
     this.elections = new Elections(pool);
     this.config = new Config(this.#transport);
-    this.services = new Services(pool);
+    this.services = new Services(pool, this.#registrations);
   }
 
   /**
@@ -88,7 +91,7 @@ export class Wardlock implements AsyncDisposable {
     checkDuration("ttl", ttl, 1000);
     const pool = new Pool(this.#transport, { clientId: this.#settings.clientId, ttl, serial, metadata }, "explicit");
     const live = pool.explicit as LiveSession;
-    const session = new Session(pool, live);
+    const session = new Session(pool, live, this.#registrations);
     this.#pools.add(pool);
     onAbort(live.signal, () => this.#pools.delete(pool));
     try {
@@ -165,12 +168,12 @@ export class Session implements AsyncDisposable {
   readonly #live: LiveSession;
 
   /** @internal */
-  constructor(pool: Pool, live: LiveSession) {
+  constructor(pool: Pool, live: LiveSession, registrations: Registrations) {
     this.#pool = pool;
     this.#live = live;
     this.locks = new Locks(pool);
     this.elections = new Elections(pool);
-    this.services = new Services(pool);
+    this.services = new Services(pool, registrations);
   }
 
   /** The `sessionId` of the API. */

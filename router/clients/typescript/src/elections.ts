@@ -2,7 +2,7 @@ import { onAbort, pause } from "./abort.js";
 import { acquire, notGranted, type WaitOptions } from "./acquire.js";
 import { hasCode, ignore, messageOf } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
-import { checkOptions, warnEachTime } from "./options.js";
+import { checkOptions, WARNING_INTERVAL, warnEachTime } from "./options.js";
 import { route } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
 import { backoff, now } from "./time.js";
@@ -15,8 +15,6 @@ const TRANSIENT = ["unavailable", "outcome-unknown", "lock-lost", "disk-full", "
 /** Before the first term, these are more likely a wrong setting than an outage. */
 const REFUSALS = ["tls", "unauthenticated", "credential-expired"];
 const MAX_BACKOFF = 2000;
-/** The minimum time between two warnings that a candidate cannot campaign. */
-const WARNING_INTERVAL = 60_000;
 
 /** The options of a campaign. */
 export interface CampaignOptions extends WaitOptions {

@@ -12,7 +12,8 @@ import type { Work } from "./work.js";
  * The state of a {@link Guard}.
  *
  * - `held`: it is yours.
- * - `jeopardy`: it is yours, but the cluster has not responded for half of the session's TTL. Get ready to stop.
+ * - `jeopardy`: it is yours, but the cluster has not responded for half of the session's TTL. Get ready to stop. A
+ *   registration stays in this state while the client registers it again.
  * - `lost`: another client may have it, or you have released it. This state is final.
  */
 export type GuardState = "held" | "jeopardy" | "lost";
@@ -31,8 +32,8 @@ export const PERSISTENT = { retry: "persistent", timeout: Number.POSITIVE_INFINI
  */
 export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }> implements AsyncDisposable {
   /** @internal */
-  protected readonly session: LiveSession;
-  readonly #slot: Slot;
+  protected session: LiveSession;
+  #slot: Slot;
   readonly #name: string;
   readonly #description: string;
   readonly #acquiredAt = now();
@@ -62,9 +63,10 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   get state(): GuardState {
     if (this.#lostBecause) return "lost";
     const state = this.session.state();
-    if (state === "lost") this.lose(this.session.signal.reason?.message ?? "the session has ended");
+    if (state === "lost") this.onSessionLost(this.session.signal.reason?.message ?? "the session has ended");
     else if (now() >= this.#leaseEnd) this.lose("its lease has expired");
-    return this.#lostBecause ? "lost" : state;
+    if (this.#lostBecause) return "lost";
+    return this.isResuming ? "jeopardy" : state;
   }
 
   /** Aborts with `lock-lost` when the guard is lost or released. Pass it to the work that the guard protects. */
@@ -149,6 +151,25 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   announce(event: "jeopardy" | "recovered"): void {
     queueMicrotask(() => this.emit(event));
     if (event === "jeopardy") this.#report({ kind: event, name: this.#name });
+  }
+
+  /** @internal It can be called more than once for a session. */
+  onSessionLost(because: string): void {
+    this.lose(because);
+  }
+
+  /** @internal Whether the guard has outlived its session, and is not yet held in a new one. */
+  protected get isResuming(): boolean {
+    return false;
+  }
+
+  /** @internal Leaves a lost session for another one. */
+  protected moveTo(slot: Slot): void {
+    this.session.detach(this);
+    this.#slot.free();
+    this.#slot = slot;
+    this.session = slot.session;
+    this.session.attach(this);
   }
 
   /** @internal */

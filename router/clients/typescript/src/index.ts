@@ -7,7 +7,7 @@
 /// <reference types="node" preserve="true" />
 
 export type { WaitOptions } from "./acquire.js";
-export type { Cache, CacheEntries } from "./cache.js";
+export type { Cache } from "./cache.js";
 export { type Session, type SessionOptions, Wardlock } from "./client.js";
 export type {
   Comparison,
@@ -25,8 +25,10 @@ export type { Guard, GuardState } from "./guard.js";
 export type { OnceOptions, RunOutcome } from "./jobs.js";
 export type { Listing } from "./lists.js";
 export type { Lock, LockInfo, LockMode, LockOptions, LockSet, Locks, SetMember } from "./locks.js";
-export type { Health, Instance, InstanceSpec, Registration, Services } from "./services.js";
+export type { Registration } from "./registration.js";
+export type { Health, Instance, InstanceSpec, Services } from "./services.js";
 export type { ClientOptions } from "./settings.js";
+export type { CacheEntries } from "./sources.js";
 export type { CallOptions, Method } from "./transport.js";
 export type { Json, Value } from "./values.js";
 export type { Kind, Watch, WatchEvent, WatchOptions } from "./watch.js";

@@ -1,5 +1,7 @@
 /** Warns of options that the client does not know. They are no error, because programs that pass them do work. */
 
+/** The minimum time between two warnings of a failure that lasts. */
+export const WARNING_INTERVAL = 60_000;
 const MAX_WARNINGS = 100;
 const warned = new Set<string>();
 

@@ -76,7 +76,7 @@ export class Pool {
   /** Has those that wait because the explicit session is full. */
   readonly #full = new Usage();
   #tries = 0;
-  #closed: unknown;
+  readonly #closing = new AbortController();
 
   constructor(transport: Transport, spec: SessionSpec, kind: "shared" | "explicit") {
     this.transport = transport;
@@ -86,6 +86,11 @@ export class Pool {
     onAbort(this.explicit?.signal, (reason) => this.#refuse(reason));
   }
 
+  /** Aborts when the pool is closed, or when its explicit session is lost. */
+  get signal(): AbortSignal {
+    return this.#closing.signal;
+  }
+
   /**
    * Reserves names in a session, which may still be opening. Returns nothing if they are known to be held after `wait`,
    * and fails after `timeout`.
@@ -93,7 +98,7 @@ export class Pool {
   reserve(demand: Demand, wait: number, timeout: number, signal?: AbortSignal): Slot | Promise<Slot | undefined> {
     // After a blocked event loop, the session may be past its deadline before its timer has run.
     this.explicit?.state();
-    if (this.#closed) throw this.#closed;
+    this.signal.throwIfAborted();
     signal?.throwIfAborted();
     const isTry = wait <= 0;
     if (!this.#obstacle(demand, isTry)) return this.#take(demand, isTry);
@@ -130,7 +135,7 @@ export class Pool {
   }
 
   #refuse(reason: unknown): void {
-    this.#closed ??= reason;
+    this.#closing.abort(reason);
     for (const { waits, tries } of [...this.#usages.values(), this.#full]) {
       for (const waiter of [...waits, ...tries]) waiter.reject(reason);
     }

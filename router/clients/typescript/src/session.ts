@@ -107,7 +107,7 @@ export class LiveSession {
     if (this.#state === "lost") return;
     this.#state = "lost";
     clearTimeout(this.#timer);
-    for (const guard of this.#guards.keys()) guard.lose(reason.message);
+    for (const guard of this.#guards.keys()) guard.onSessionLost(reason.message);
     this.#lost.abort(reason);
   }
 

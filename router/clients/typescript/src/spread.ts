@@ -2,7 +2,7 @@
  * Decides in which order gateways, and the IP addresses of one, are tried.
  *
  * The order is random, so that a fleet spreads over them. What has failed goes last, the latest failure at the very
- * end. All failures count until a call succeeds, or two bad gateways could hide a good one for ever.
+ * end. All failures count until a call is served, or two bad gateways could hide a good one for ever.
  */
 export class Spread {
   /** The keys of what has failed, from the earliest to the latest. */
@@ -17,7 +17,7 @@ export class Spread {
     this.#failed = [...this.#failed.filter((key) => !keys.includes(key)), ...keys];
   }
 
-  onSuccess(): void {
+  onServed(): void {
     this.#failed = [];
   }
 }

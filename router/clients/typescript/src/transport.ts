@@ -123,7 +123,7 @@ export class Transport {
   #dialing: AbortController | undefined;
   #connecting = false;
   #connectedAt: number | undefined;
-  /** Whether a call has succeeded on the current connection. */
+  /** Whether a call was served on the current connection. */
   #hasServed = false;
   /** The number of sockets in a row that a gateway has closed on purpose before they were of any use. */
   #earlyCloses = 0;
@@ -245,7 +245,7 @@ export class Transport {
   #windowOf({ request, retry, sessionId }: Call): Window<Call> | undefined {
     if (request.urgent) return undefined;
     if (request.waits) return sessionId ? this.#waits : undefined;
-    return retry === "persistent" ? this.#cleanups : this.#shortCalls;
+    return retry === "persistent" && sessionId ? this.#cleanups : this.#shortCalls;
   }
 
   /** An extra keep-alive, whose answer moves no deadline. */
@@ -275,9 +275,10 @@ export class Transport {
   #onAnswer(call: Call, { status, body, retryAfterMs }: Answer): void {
     const { sentAt, firstSentAt = sentAt } = call;
     call.id = undefined;
-    if (status < 400 && !this.#hasServed) {
+    // A refusal such as "held" is service, too.
+    if (!this.#hasServed && status < 500 && status !== 401) {
       this.#hasServed = true;
-      this.#spread.onSuccess();
+      this.#spread.onServed();
     }
     const retryable = [401, 503, 504].includes(status) || (retryAfterMs && call.retry === "persistent");
     if (status < 400) call.resolve({ body, firstSentAt, sentAt });

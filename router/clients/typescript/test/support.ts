@@ -75,7 +75,10 @@ export async function startRelay(t: TestContext, target: string, host = "127.0.0
     const far = connect({ host: "127.0.0.1", port: Number(new URL(target).port), noDelay: true });
     const pass = (from: Socket, to: Socket) =>
       from
-        .on("data", (data) => relay.silent || to.write(data))
+        .on("data", (data) => {
+          relay.bytes += data.length;
+          if (!relay.silent) to.write(data);
+        })
         .on("error", () => {})
         .on("close", () => to.destroy());
     sockets.push(pass(near, far), pass(far, near));
@@ -87,7 +90,7 @@ export async function startRelay(t: TestContext, target: string, host = "127.0.0
   };
   t.after(() => server.close() && disconnect());
   const bound = (server.address() as AddressInfo).port;
-  const relay = { url: `http://${host}:${bound}`, port: bound, silent: false, connections: 0, disconnect };
+  const relay = { url: `http://${host}:${bound}`, port: bound, silent: false, connections: 0, bytes: 0, disconnect };
   return relay;
 }
 
@@ -110,8 +113,10 @@ export async function mockGateway(t: TestContext, answer: (call: MockCall, socke
   const server = new WebSocketServer({ host: "127.0.0.1", port: 0 });
   const messages: MockCall[][] = [];
   const tokens: (string | undefined)[] = [];
+  const agents: (string | undefined)[] = [];
   server.on("connection", (socket, request) => {
     tokens.push(request.headers.authorization);
+    agents.push(request.headers["user-agent"]);
     socket.on("message", (data) => {
       const calls: MockCall[] = JSON.parse(data.toString()).filter((item: MockCall) => item.path);
       messages.push(calls);
@@ -124,5 +129,5 @@ export async function mockGateway(t: TestContext, answer: (call: MockCall, socke
     server.close();
   });
   await once(server, "listening");
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, messages, tokens };
+  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, messages, tokens, agents };
 }

@@ -42,10 +42,15 @@ final class Acquisition<G extends Guard> {
 
     /** Creates an acquisition whose result is completed on {@code delivery}. */
     Acquisition(Pool pool, Claim<G> claim, Executor delivery) {
+        this(pool, claim, delivery, pool.loop.reporter.captureContext());
+    }
+
+    /** Takes the context of the events as given. Capturing one runs the application's code, which the loop must not. */
+    Acquisition(Pool pool, Claim<G> claim, Executor delivery, UnaryOperator<Runnable> context) {
         this.pool = pool;
         this.claim = claim;
         this.delivery = delivery;
-        this.context = pool.loop.reporter.captureContext();
+        this.context = context;
         this.keys = claim.keys();
         this.waitEnd = began.plus(claim.options().maxWait());
         var limit = claim.options().maxWait().isZero() ? TRY_TIMEOUT : RESPONSE_TIMEOUT;

@@ -1,18 +1,19 @@
 package io.wardlock;
 
-import com.google.gson.JsonObject;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
-import java.util.Collection;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.NavigableMap;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.TreeMap;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.Function;
+import java.util.function.Consumer;
 
 /**
  * A local view of the locks, the configuration values or the services under a prefix. Reading it makes no call and
@@ -20,7 +21,7 @@ import java.util.function.Function;
  *
  * <p>It lists the prefix and then watches it, on a thread of its own. An entry never goes back to an earlier state, but
  * two entries can be from different moments. After a gap it loads everything again, and replaces its contents in one
- * step.
+ * step. {@link #onChange} tells you when to look again.
  *
  * @param <T> the type of the entries
  * @see Config#cache
@@ -28,29 +29,23 @@ import java.util.function.Function;
  * @see Wardlock#cacheLocks
  */
 public final class Cache<T> implements AutoCloseable {
-    /** The number of reads in flight. A value can have 1 MiB. */
-    private static final int BATCH = 64;
-
-    /**
-     * Describes the calls for one kind.
-     *
-     * @param listQuery the path of the list, up to and including a {@code ?} or {@code &}
-     * @param items the field of a page that has the items
-     * @param nameField the field of an item that has its name
-     * @param read reads the document of one name
-     * @param parse makes an entry from such a document; an empty list counts as no entry
-     */
-    record Source<T>(Kind kind, String listQuery, String items, String nameField,
-            Function<String, CompletableFuture<Optional<JsonObject>>> read, Function<JsonObject, T> parse) {
+    /** A listener's place in a cache, from {@link Cache#onChange}. */
+    public interface Subscription extends AutoCloseable {
+        /** Removes the listener. A call of it that is running goes on. */
+        @Override
+        void close();
     }
 
     private final Wardlock client;
     private final Source<T> source;
     private final String prefix;
+    private final List<Listener> listeners = new CopyOnWriteArrayList<>();
     private volatile NavigableMap<String, T> entries;
     private volatile Moment completeAt;
     private volatile Watch watch;
     private volatile boolean closed;
+    /** The page whose reads have failed, or null. It belongs to the cache's thread. */
+    private List<Event> unapplied;
 
     private Cache(Wardlock client, Source<T> source, String prefix) {
         this.client = client;
@@ -87,6 +82,23 @@ public final class Cache<T> implements AutoCloseable {
         return Duration.ofNanos(Math.max(0, -completeAt.nanosLeft()));
     }
 
+    /**
+     * Calls a listener with this cache soon, and again after each change of the entries.
+     *
+     * <p>It runs on a thread of its own, one call at a time. Changes that come during a call are merged into the next
+     * one, so a slow listener delays nothing and never misses the latest state. An exception is logged as a warning.
+     *
+     * <pre>{@code
+     * services.onChange(cache -> balancer.use(cache.get("payments").orElse(List.of())));
+     * }</pre>
+     */
+    public Subscription onChange(Consumer<? super Cache<T>> listener) {
+        var added = new Listener(Objects.requireNonNull(listener, "listener"));
+        listeners.add(added);
+        added.wake();
+        return added;
+    }
+
     /** Stops the updates. The entries stay readable. */
     @Override
     public void close() {
@@ -96,23 +108,21 @@ public final class Cache<T> implements AutoCloseable {
 
     private void load() {
         var started = Moment.now();
-        var query = source.listQuery() + "prefix=" + Json.escape(prefix) + "&";
-        var list = Futures.await(Pages.readAll(client, query, source.items()));
-        var items = Json.list(list, source.items(), item -> item);
+        var listing = source.listing();
+        var query = listing.query() + "prefix=" + Json.escape(prefix) + "&";
+        var list = Futures.await(Pages.readAll(client, query, listing.items()));
         var loaded = new ConcurrentSkipListMap<String, T>();
-        if (source.kind() == Kind.LOCK) {
-            // Only the list of locks has whole documents.
-            items.forEach(item -> store(loaded, Json.string(item, source.nameField()), Optional.of(item)));
-        } else {
-            refresh(loaded, items.stream().map(item -> Json.string(item, source.nameField())).toList());
-        }
+        store(loaded, source.load(Json.list(list, listing.items(), item -> item)));
         entries = loaded;
         completeAt = started;
-        watch = client.watch().prefix(source.kind(), prefix).since(Json.string(list, "token")).open();
+        unapplied = null;
+        listeners.forEach(Listener::wake);
+        watch = client.watch().prefix(listing.kind(), prefix).since(Json.string(list, "token")).open();
     }
 
     private void follow() {
         boolean inSync = true;
+        boolean isStale = false;
         while (!closed) {
             try {
                 if (inSync) {
@@ -121,45 +131,78 @@ public final class Cache<T> implements AutoCloseable {
                     load();
                     inSync = true;
                 }
+                isStale = false;
             } catch (RuntimeException failure) {
                 var e = WardlockException.from(failure);
                 if (e.is("closed") || e.is("cancelled")) {
                     return;
                 }
                 if (!(e instanceof WatchGapException)) {
-                    client.loop().reporter.log(inSync ? Level.WARNING : Level.DEBUG,
+                    client.loop().reporter.log(isStale ? Level.DEBUG : Level.WARNING,
                             "the cache of \"" + prefix + "\" is stale: " + e, null);
+                    isStale = true;
                     LockSupport.parkNanos(Duration.ofSeconds(1).toNanos());
                 }
-                inSync = false;
+                // After an outage the same page is applied again, which costs far less than a new load.
+                inSync &= e instanceof UnavailableException;
             }
         }
     }
 
-    /**
-     * Reads each name that has events. An event lacks parts of an entry, and may be older than the list. A read has
-     * neither problem, and one is enough for all events of a name in a page.
-     */
     private void update() {
-        refresh(entries, watch.nextPage().stream().map(Event::name).distinct().toList());
+        if (unapplied == null) {
+            unapplied = watch.nextPage();
+        }
+        boolean changed = store(entries, source.update(unapplied));
+        unapplied = null;
         if (watch.completeAt() != null) {
             completeAt = watch.completeAt();
         }
-    }
-
-    private void refresh(NavigableMap<String, T> target, List<String> names) {
-        for (int start = 0; start < names.size(); start += BATCH) {
-            var batch = names.subList(start, Math.min(start + BATCH, names.size()));
-            var reads = batch.stream().map(source.read()).toList();
-            for (int i = 0; i < batch.size(); i++) {
-                store(target, batch.get(i), Futures.await(reads.get(i)));
-            }
+        if (changed) {
+            listeners.forEach(Listener::wake);
         }
     }
 
-    private void store(NavigableMap<String, T> target, String name, Optional<JsonObject> document) {
-        document.map(source.parse())
-                .filter(entry -> !(entry instanceof Collection<?> list && list.isEmpty()))
-                .ifPresentOrElse(entry -> target.put(name, entry), () -> target.remove(name));
+    /** Returns whether an entry has changed. */
+    private boolean store(Map<String, T> target, Map<String, Optional<T>> changes) {
+        boolean changed = false;
+        for (var change : changes.entrySet()) {
+            var entry = change.getValue().orElse(null);
+            var old = entry == null ? target.remove(change.getKey()) : target.put(change.getKey(), entry);
+            changed |= !Objects.equals(old, entry);
+        }
+        return changed;
+    }
+
+    private final class Listener implements Subscription {
+        private final Consumer<? super Cache<T>> action;
+        /** The number of changes that no finished call has seen. A worker runs while it is positive. */
+        private final AtomicLong unseen = new AtomicLong();
+
+        Listener(Consumer<? super Cache<T>> action) {
+            this.action = action;
+        }
+
+        void wake() {
+            if (unseen.getAndIncrement() == 0) {
+                client.loop().workers().execute(this::run);
+            }
+        }
+
+        private void run() {
+            for (long seen = unseen.get(); seen > 0 && listeners.contains(this); seen = unseen.addAndGet(-seen)) {
+                try {
+                    action.accept(Cache.this);
+                } catch (Throwable e) {
+                    var message = "a listener of the cache of \"" + prefix + "\" failed";
+                    client.loop().reporter.log(Level.WARNING, message, e);
+                }
+            }
+        }
+
+        @Override
+        public void close() {
+            listeners.remove(this);
+        }
     }
 }

@@ -1,7 +1,6 @@
 package io.wardlock;
 
 import io.wardlock.internal.Blocking;
-import java.time.Duration;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
@@ -16,7 +15,6 @@ final class Candidate {
     private static final Set<String> REFUSALS = Set.of("tls", "unauthenticated", "credential-expired");
     private static final long MIN_BACKOFF_MILLIS = 50;
     private static final long MAX_BACKOFF_MILLIS = 1000;
-    private static final Duration WARNING_INTERVAL = Duration.ofMinutes(1);
 
     private record Outcome<T>(T value, Throwable error) {
         @SuppressWarnings("unchecked")
@@ -54,7 +52,7 @@ final class Candidate {
                     throw e;
                 }
                 if (System.nanoTime() - nextWarning >= 0) {
-                    nextWarning = System.nanoTime() + WARNING_INTERVAL.toNanos();
+                    nextWarning = System.nanoTime() + Reporter.WARNING_INTERVAL.toNanos();
                     warn.accept(e);
                 }
             }

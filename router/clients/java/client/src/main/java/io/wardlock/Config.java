@@ -78,8 +78,7 @@ public final class Config {
 
     /** Opens a cache of the values under a prefix, by their paths. */
     public Cache<Entry> cache(String prefix) {
-        return Cache.open(client, new Cache.Source<>(Kind.CONFIG, "/config?", "configs", "path",
-                path -> client.read(url(path), "no-such-path"), Entry::of), prefix);
+        return Cache.open(client, new ValueSource(path -> client.read(url(path), "no-such-path")), prefix);
     }
 
     private boolean remove(String url) {

@@ -85,10 +85,10 @@ final class Dialer {
         }
     }
 
-    /** Forgets the failures, because a call has succeeded. */
-    void onSuccess() {
-        gateways.onSuccess();
-        routes.onSuccess();
+    /** Forgets the failures, because a call was served. */
+    void onServed() {
+        gateways.onServed();
+        routes.onServed();
     }
 
     void close() {

@@ -77,6 +77,10 @@ public final class Event {
         return Json.field(document, name);
     }
 
+    JsonObject document() {
+        return document;
+    }
+
     @Override
     public String toString() {
         return type() + " " + kind() + " " + name();

@@ -15,8 +15,9 @@ import java.util.stream.Stream;
  * or a service registration.
  *
  * <p>A guard belongs to no thread: any thread may ask it or close it. It is lost when its session or its lease may have
- * expired, when an operator has broken the lock, or when its client is closed. A loss is final. A guard cannot stop a
- * write that is already on its way, so send the fencing token with each write.
+ * expired, when an operator has broken the lock, or when its client is closed. A loss is final. Only a
+ * {@link Registration} outlives its session. A guard cannot stop a write that is already on its way, so send the
+ * fencing token with each write.
  */
 public abstract sealed class Guard implements AutoCloseable permits HeldLock, HeldLocks, Leadership, Registration {
     /** The state of a guard. */
@@ -31,7 +32,8 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         RELEASED
     }
 
-    final LiveSession session;
+    /** Only a registration moves to another session, and it does so on the loop. */
+    volatile LiveSession session;
     final Claim<?> claim;
     final Lifetime life;
 
@@ -68,7 +70,10 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
             if (lossReason() != null) {
                 return State.LOST;
             }
-            return release != null ? State.RELEASED : session.isInJeopardy() ? State.JEOPARDY : State.HELD;
+            if (release != null) {
+                return State.RELEASED;
+            }
+            return session.isInJeopardy() || outlivesSession() && session.isLost() ? State.JEOPARDY : State.HELD;
         }
     }
 
@@ -168,6 +173,14 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     /** Sends the calls that release it. */
     abstract CompletableFuture<?> sendRelease();
 
+    boolean outlivesSession() {
+        return false;
+    }
+
+    void onSessionLost() {
+        reportLoss();
+    }
+
     final Kind kind() {
         return claim.kind();
     }
@@ -197,7 +210,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         }
     }
 
-    final void start() {
+    void start() {
         session.add(this);
         if (!lease.isZero()) {
             alarm.ringBy(life.deadline());
@@ -321,11 +334,11 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
                 return lossBeforeRelease;
             }
             var reason = life.endReason();
-            return reason != null ? reason : session.life.endReason();
+            return reason != null || outlivesSession() ? reason : session.life.endReason();
         }
     }
 
-    private WardlockException notHeld() {
+    final WardlockException notHeld() {
         var loss = loss();
         return loss != null ? loss : WardlockException.of("lock-lost", claim + " was released", null);
     }

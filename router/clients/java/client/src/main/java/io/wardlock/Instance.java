@@ -49,15 +49,19 @@ public record Instance(String id, String address, int port, Health health, int w
         return health != Health.CRITICAL;
     }
 
-    static List<Instance> listOf(JsonObject service) {
-        return Json.list(service, "instances", instance -> new Instance(
+    Instance withHealth(Health newHealth) {
+        return new Instance(id, address, port, newHealth, weight, tags, metadata);
+    }
+
+    static Instance of(JsonObject instance) {
+        return new Instance(
                 Json.string(instance, "instanceId"),
                 Json.string(instance, "address"),
                 instance.get("port").getAsInt(),
                 Json.constant(instance, "health", Health.class),
                 instance.get("weight").getAsInt(),
                 Json.items(instance, "tags").map(JsonElement::getAsString).toList(),
-                Json.metadata(instance)));
+                Json.metadata(instance));
     }
 
     JsonObject toJson() {

@@ -101,6 +101,10 @@ final class LiveSession {
         return jeopardyAt.hasPassed();
     }
 
+    boolean hasReportedJeopardy() {
+        return jeopardyReported;
+    }
+
     /** Starts a numbered request. Until it is {@linkplain #settle settled}, the cluster keeps its result (rule 5). */
     JsonObject number(JsonObject fields) {
         unsettled.add(++lastSeq);
@@ -174,7 +178,7 @@ final class LiveSession {
         }
         ended = true;
         alarm.cancel();
-        guards.forEach(Guard::reportLoss);
+        guards.forEach(Guard::onSessionLost);
         pool.remove(this);
         var error = WardlockException.of("session-ended", "the session is lost", null);
         opened.completeExceptionally(error);

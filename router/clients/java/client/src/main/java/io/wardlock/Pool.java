@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 
 /**
  * Gives each acquisition its turn, and a session that does not use its names (rule 7). It belongs to the loop.
@@ -47,6 +48,8 @@ final class Pool {
     final Duration timeout;
     /** Completes when it has no session, and never will again. */
     final CompletableFuture<Void> finished = new CompletableFuture<>();
+    /** The current registration of each instance, by its path. */
+    final Map<String, Registration> registrations = new HashMap<>();
     /** The time that work gets to stop, before closing frees its locks. */
     private final Duration stopTimeout;
     private final JsonObject fields;
@@ -186,9 +189,13 @@ final class Pool {
             refusal = WardlockException.closed();
             var ending = List.copyOf(sessions.values());
             failQueued(refusal);
+            // A registration may be between two sessions.
+            var registered = List.copyOf(registrations.values());
+            registered.forEach(registration -> registration.end("its client was closed"));
             ending.forEach(session -> session.lose("its client or session was closed"));
             // Work that begins after this finds its guard lost.
-            stopping = ending.stream().flatMap(session -> session.guards.stream()).flatMap(Guard::listeners).toList();
+            stopping = Stream.concat(ending.stream().flatMap(session -> session.guards.stream()), registered.stream())
+                    .distinct().flatMap(Guard::listeners).toList();
             var stopped = CompletableFuture.allOf(endOf(true, stopTimeout), endOf(false, CALLBACK_TIMEOUT));
             ending.forEach(session -> session.keepAliveUntil(stopped));
             stopped.thenComposeAsync(done -> Futures.all(ending.stream().map(LiveSession::delete)), loop)

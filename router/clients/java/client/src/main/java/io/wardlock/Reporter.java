@@ -1,6 +1,7 @@
 package io.wardlock;
 
 import java.lang.System.Logger.Level;
+import java.time.Duration;
 import java.util.concurrent.Executor;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ThreadPoolExecutor;
@@ -11,6 +12,8 @@ import java.util.function.UnaryOperator;
 
 /** Feeds the log and the event listener. Either may block or throw, so each has a thread and a bounded queue. */
 final class Reporter {
+    /** The minimum time between two warnings of a failure that lasts. */
+    static final Duration WARNING_INTERVAL = Duration.ofMinutes(1);
     private static final int MAX_QUEUED = 4096;
 
     private final Executor logs;

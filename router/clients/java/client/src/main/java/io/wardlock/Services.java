@@ -2,7 +2,6 @@ package io.wardlock;
 
 import com.google.gson.JsonObject;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 
 /** The registry of services, from {@link Wardlock#services()}. */
@@ -14,26 +13,30 @@ public final class Services {
     }
 
     /**
-     * Registers an instance until you close the registration or it is lost. It replaces an instance with the same id.
+     * Registers an instance, and keeps it registered through outages until you close the registration. It replaces an
+     * instance with the same id, and an earlier registration of that id on this client ends.
      */
     public Registration register(String service, Instance instance) {
-        var path = "/services/" + Json.escape(service) + "/instances/" + Json.escape(instance.id());
+        var path = path(service, instance.id());
         return client.acquire(new Claim<>(Kind.SERVICE, List.of(service + "/" + instance.id()), path, instance.toJson(),
                 LockOptions.noWait(), Registration::new));
     }
 
     /** Returns the instances of a service, {@linkplain Instance#isHealthy() healthy} or not. */
     public List<Instance> instances(String service) {
-        return Instance.listOf(Futures.await(read(service)));
+        return Json.list(Futures.await(read(service)), "instances", Instance::of);
     }
 
-    /** Opens a cache of the services whose names have this prefix, with their instances. */
+    /** Opens a cache of the services whose names have this prefix, with their instances sorted by id. */
     public Cache<List<Instance>> cache(String prefix) {
-        return Cache.open(client, new Cache.Source<>(Kind.SERVICE, "/services?", "services", "service",
-                service -> read(service).thenApply(Optional::of), Instance::listOf), prefix);
+        return Cache.open(client, new ServiceSource(client), prefix);
     }
 
-    private CompletableFuture<JsonObject> read(String service) {
+    static String path(String service, String id) {
+        return "/services/" + Json.escape(service) + "/instances/" + Json.escape(id);
+    }
+
+    CompletableFuture<JsonObject> read(String service) {
         return Pages.readAll(client, "/services/" + Json.escape(service) + "?", "instances");
     }
 }

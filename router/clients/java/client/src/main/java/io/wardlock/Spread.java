@@ -10,7 +10,7 @@ import java.util.concurrent.ThreadLocalRandom;
  * Decides in which order gateways, or the IP addresses of one, are tried. It belongs to the loop.
  *
  * <p>The order is random, so that a fleet spreads over them. What has failed goes last, the latest failure at the very
- * end. All failures count until a call succeeds, or two bad gateways could hide a good one for ever.
+ * end. All failures count until a call is served, or two bad gateways could hide a good one for ever.
  */
 final class Spread<T> {
     private final boolean inOrder;
@@ -35,7 +35,7 @@ final class Spread<T> {
         failed.add(item);
     }
 
-    void onSuccess() {
+    void onServed() {
         failed.clear();
     }
 }

@@ -51,7 +51,7 @@ final class Transport implements Connection.Listener {
     private long budgetFullAt = System.nanoTime();
     private Connection connection;
     private Moment connectedAt;
-    /** Whether a call has succeeded on the present connection. */
+    /** Whether a call was served on the present connection. */
     private boolean hasServed;
     /** The number of sockets in a row that a gateway has closed on purpose before they were of any use. */
     private int earlyCloses;
@@ -334,12 +334,12 @@ final class Transport implements Connection.Listener {
         call.id = 0;
         outbox.deactivate(call);
         var body = response.get("body") instanceof JsonObject object ? object : new JsonObject();
+        // A refusal such as "held" is service, too. A probe is not, because it needs no cluster.
+        if (!hasServed && status < 500 && status != 401 && call != probe) {
+            hasServed = true;
+            dialer.onServed();
+        }
         if (status < 400) {
-            // A gateway that cannot reach the cluster still answers a probe.
-            if (!hasServed && call != probe) {
-                hasServed = true;
-                dialer.onSuccess();
-            }
             forget(call);
             call.result.complete(body);
             return;

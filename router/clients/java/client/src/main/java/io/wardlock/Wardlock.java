@@ -117,8 +117,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
      * {@link Guard} tells you that you hold a lock.
      */
     public Cache<List<Holder>> cacheLocks(String prefix) {
-        return Cache.open(this, new Cache.Source<>(Kind.LOCK, "/locks?held=true&", "locks", "lockName",
-                this::readLock, Holder::listOf), prefix);
+        return Cache.open(this, new LockSource(this), prefix);
     }
 
     /** Opens an explicit session that expires {@code ttl} after its last keep-alive. */
@@ -210,7 +209,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
     }
 
     /** Reads a lock, if possible without the forecast of its release, which is cheaper. */
-    private CompletableFuture<Optional<JsonObject>> readLock(String name) {
+    CompletableFuture<Optional<JsonObject>> readLock(String name) {
         if (alwaysForecasts) {
             return read(HeldLock.path(name), "lock-free");
         }

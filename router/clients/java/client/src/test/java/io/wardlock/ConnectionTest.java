@@ -16,10 +16,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
-import java.security.GeneralSecurityException;
-import java.security.MessageDigest;
 import java.time.Duration;
-import java.util.Base64;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -55,7 +52,8 @@ class ConnectionTest extends ClusterTest {
         })) {
             var error = assertFails("no-socket", () -> Wardlock.connect(old.url("http")));
             assertTrue(error.getMessage().contains("older than 0.2.0"));
-            try (var connected = Wardlock.connect(old.url("http"), CLUSTER.address())) {
+            try (var connected = Wardlock.builder().addresses(old.url("http"), CLUSTER.address()).inOrder(true)
+                    .connect()) {
                 assertTrue(connected.lock(name).isHeld());
             }
         }
@@ -125,16 +123,12 @@ class ConnectionTest extends ClusterTest {
     }
 
     @Test
-    void fragmentsPingsAndABadResponseAreHandled() throws IOException, GeneralSecurityException {
-        var sha1 = MessageDigest.getInstance("SHA-1");
+    void fragmentsPingsAndABadResponseAreHandled() throws IOException {
         var pong = new CompletableFuture<Integer>();
         try (var mock = new Server(Server.plain(), (server, socket) -> {
-            var key = Server.readHead(socket).replaceAll("(?s).*-Key: (\\S+).*", "$1");
-            var accept = sha1.digest((key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11").getBytes(StandardCharsets.UTF_8));
+            Server.upgrade(socket);
             var in = socket.getInputStream();
             var out = socket.getOutputStream();
-            out.write(("HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\nsec-websocket-accept: "
-                    + Base64.getEncoder().encodeToString(accept) + "\r\n\r\n").getBytes(StandardCharsets.UTF_8));
             in.skipNBytes(4 + (in.readNBytes(2)[1] & 0x7f));
             var message = "[7,{\"id\":1,\"status\":200,\"body\":{\"a\":\"ü\"}}]".getBytes(StandardCharsets.UTF_8);
             for (int i = 0; i < message.length; i++) {

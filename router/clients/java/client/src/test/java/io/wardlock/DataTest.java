@@ -5,12 +5,14 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
 class DataTest extends ClusterTest {
@@ -114,6 +116,27 @@ class DataTest extends ClusterTest {
             client.close();
             assertEquals(1099, cache.snapshot().size());
             assertFalse(cache.age().isZero());
+        }
+    }
+
+    @Test
+    void aCacheOfLocksReadsNeitherALongQueueNorAllHoldersAfterARelease() throws IOException {
+        var sessions = Stream.generate(() -> rival.openSession(Duration.ofHours(1))).limit(100).toList();
+        var shared = LockOptions.noWait().withMode(Mode.SHARED);
+        var readers = sessions.stream().map(session -> session.lock(name + "/read", shared)).toList();
+        var writer = client.lock(name);
+        sessions.forEach(session -> session.lockAsync(name));
+        awaitQueue(100);
+        try (var proxy = Server.proxy(); var through = builder(proxy.url("http")).build();
+             var cache = through.cacheLocks(name)) {
+            assertEquals(100, cache.get(name + "/read").orElseThrow().size());
+            long loadBytes = proxy.responseBytes();
+            readers.get(0).close();
+            writer.close();
+            await(() -> cache.get(name + "/read").orElseThrow().size() == 99
+                    && cache.get(name).filter(holders -> holders.get(0).token() > writer.token()).isPresent());
+            long changeBytes = proxy.responseBytes() - loadBytes;
+            assertTrue(changeBytes < 8000, changeBytes + " bytes");
         }
     }
 

@@ -77,6 +77,13 @@ class WardlockAutoConfigurationTest {
     }
 
     @Test
+    void theOrderOfGatewaysIsAProperty() {
+        try (var context = start(Application.class, "wardlock.in-order=true")) {
+            assertEquals(Boolean.TRUE, context.getBean(WardlockProperties.class).inOrder());
+        }
+    }
+
+    @Test
     void theLeaderInitiatorLeadsAgainAfterALoss() throws InterruptedException {
         try (var context = start(Application.class, "wardlock.session-ttl=3s")) {
             var client = context.getBean(Wardlock.class);
