@@ -3,7 +3,6 @@ package wardlock
 import (
 	"context"
 	"maps"
-	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -27,93 +26,57 @@ type Cache[T any] struct {
 	close  context.CancelFunc
 
 	mu      sync.RWMutex
-	entries map[string]T
+	entries map[string]*entry[T]
 	current time.Time // the cache has every change from before this time
 	changed chan struct{}
 	err     error
 }
 
-// A source tells a cache how to read one kind of names.
+// An entry is the state of one name. It does not change once the cache has it.
+type entry[T any] struct {
+	value T
+
+	revisions   []uint64 // those of a service's instances
+	isPartial   bool     // a lock has further holders
+	queueLength int      // that of a lock, at its last read
+}
+
+// A source tells a cache how to read one kind of names. A nil entry means that the name has none.
 type source[T any] struct {
 	kind   Kind
 	prefix string
 	// list returns the entries that the list shows in full, the names of the others, and the watch token.
-	list func(context.Context) (entries map[string]T, unread []string, token string, err error)
-	// read returns the current entry, if there is one.
-	read func(ctx context.Context, name string) (T, bool, error)
-	// apply returns the entry after an event, if that is possible without a read. It may be nil.
-	apply func(T, Event) (T, bool)
+	list func(context.Context) (entries map[string]*entry[T], unread []string, token string, err error)
+	// read returns the current entry.
+	read func(ctx context.Context, name string) (*entry[T], error)
+	// apply returns the entry after its events of one page, and reads what they lack. They can be older than the entry.
+	apply func(ctx context.Context, name string, old *entry[T], events []Event) (*entry[T], error)
 }
 
 // CacheValues returns a cache of the configuration values under a prefix, by path. The context limits only the first
 // load.
 func (c *Client) CacheValues(ctx context.Context, prefix string) (*Cache[Value], error) {
-	return newCache(ctx, c, source[Value]{
-		kind: KindConfig, prefix: prefix,
-		list: func(ctx context.Context) (map[string]Value, []string, string, error) {
-			paths, token, err := c.listPaths(ctx, prefix)
-			return map[string]Value{}, paths, token, err
-		},
-		read: func(ctx context.Context, path string) (Value, bool, error) {
-			value, err := c.Get(ctx, path)
-			if codeOf(err) == ErrNoValue {
-				return value, false, nil
-			}
-			return value, true, err
-		},
-		apply: func(old Value, event Event) (Value, bool) {
-			if event.Value.revision <= old.revision {
-				return old, true
-			}
-			return event.Value, event.Value.Data != nil
-		},
-	})
-}
-
-// CacheLocks returns a cache of the holders of the locks under a prefix, by name. It is for display and routing: only
-// a [Lock] tells you that you hold one. The context limits only the first load.
-func (c *Client) CacheLocks(ctx context.Context, prefix string) (*Cache[[]Holder], error) {
-	type listed struct {
-		LockName    string
-		Holders     []Holder
-		HolderCount int
+	read := func(ctx context.Context, path string) (*entry[Value], error) {
+		value, err := c.Get(ctx, path)
+		if codeOf(err) == ErrNoValue {
+			return nil, nil
+		}
+		return &entry[Value]{value: value}, err
 	}
-	return newCache(ctx, c, source[[]Holder]{
-		kind: KindLock, prefix: prefix,
-		list: func(ctx context.Context) (entries map[string][]Holder, unread []string, token string, err error) {
-			locks, token, err := list[listed](ctx, c, "/locks", url.Values{"prefix": {prefix}, "held": {"true"}}, "locks")
-			entries = map[string][]Holder{}
-			for _, lock := range locks {
-				if len(lock.Holders) < lock.HolderCount {
-					unread = append(unread, lock.LockName)
-				} else if lock.HolderCount > 0 {
-					entries[lock.LockName] = lock.Holders
-				}
+	return newCache(ctx, c, source[Value]{
+		kind: KindConfig, prefix: prefix, read: read,
+		list: func(ctx context.Context) (map[string]*entry[Value], []string, string, error) {
+			paths, token, err := c.listPaths(ctx, prefix)
+			return map[string]*entry[Value]{}, paths, token, err
+		},
+		apply: func(ctx context.Context, path string, old *entry[Value], events []Event) (*entry[Value], error) {
+			switch latest := events[len(events)-1].Value; {
+			case old != nil && latest.revision <= old.value.revision:
+				return old, nil
+			case old != nil && latest.Data != nil:
+				return &entry[Value]{value: latest}, nil
 			}
-			return entries, unread, token, err
-		},
-		read: func(ctx context.Context, name string) ([]Holder, bool, error) {
-			holders, err := c.Holders(ctx, name)
-			return holders, len(holders) > 0, err
-		},
-	})
-}
-
-// CacheServices returns a cache of the instances of the services under a prefix, by service. The context limits only
-// the first load.
-func (c *Client) CacheServices(ctx context.Context, prefix string) (*Cache[[]Instance], error) {
-	return newCache(ctx, c, source[[]Instance]{
-		kind: KindService, prefix: prefix,
-		list: func(ctx context.Context) (_ map[string][]Instance, unread []string, token string, err error) {
-			services, token, err := list[Instance](ctx, c, "/services", url.Values{"prefix": {prefix}}, "services")
-			for _, service := range services {
-				unread = append(unread, service.Service)
-			}
-			return map[string][]Instance{}, unread, token, err
-		},
-		read: func(ctx context.Context, service string) ([]Instance, bool, error) {
-			instances, err := c.Instances(ctx, service)
-			return instances, len(instances) > 0, err
+			return read(ctx, path)
 		},
 	})
 }
@@ -133,15 +96,22 @@ func newCache[T any](ctx context.Context, client *Client, source source[T]) (*Ca
 func (c *Cache[T]) Get(name string) (T, bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	entry, ok := c.entries[name]
-	return entry, ok
+	if e := c.entries[name]; e != nil {
+		return e.value, true
+	}
+	var none T
+	return none, false
 }
 
 // Snapshot returns all entries in a new map.
 func (c *Cache[T]) Snapshot() map[string]T {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return maps.Clone(c.entries)
+	snapshot := make(map[string]T, len(c.entries))
+	for name, e := range c.entries {
+		snapshot[name] = e.value
+	}
+	return snapshot
 }
 
 // Age returns an upper bound: the cache has every change that was complete so long ago. It stays below about ten
@@ -196,7 +166,7 @@ func (c *Cache[T]) load(ctx context.Context) (string, error) {
 	began := time.Now()
 	entries, unread, token, err := c.source.list(ctx)
 	if err == nil {
-		err = c.read(ctx, unread, entries)
+		err = readEach(unread, entries, func(name string) (*entry[T], error) { return c.source.read(ctx, name) })
 	}
 	if err != nil {
 		return "", err
@@ -208,37 +178,26 @@ func (c *Cache[T]) load(ctx context.Context) (string, error) {
 	return token, nil
 }
 
-// update applies one page of events, and returns the token after it. Events lack some fields, and can be older than an
-// entry that was read, so most changes are taken as a hint to read the entry again.
+// update applies one page of events, and returns the token after it.
 func (c *Cache[T]) update(ctx context.Context, w *Watcher, token string) (string, error) {
 	began := time.Now()
 	events, next, err := w.page(ctx, token, cacheWait, false)
 	if err != nil {
 		return "", err
 	}
-	latest := map[string]Event{}
+	byName := map[string][]Event{}
 	for _, event := range events {
-		latest[event.Name] = event
+		byName[event.Name] = append(byName[event.Name], event)
 	}
-	updated := map[string]T{}
-	var unread []string
-	for name, event := range latest {
-		entry, isKnown := c.Get(name)
-		if isKnown = isKnown && c.source.apply != nil; isKnown {
-			entry, isKnown = c.source.apply(entry, event)
-		}
-		if isKnown {
-			updated[name] = entry
-		} else {
-			unread = append(unread, name)
-		}
-	}
-	if err := c.read(ctx, unread, updated); err != nil {
+	// The entries can be read without the mutex, because only this goroutine changes them.
+	apply := func(name string) (*entry[T], error) { return c.source.apply(ctx, name, c.entries[name], byName[name]) }
+	updated := map[string]*entry[T]{}
+	if err := readEach(slices.Collect(maps.Keys(byName)), updated, apply); err != nil {
 		return "", err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, name := range unread {
+	for name := range byName {
 		delete(c.entries, name)
 	}
 	maps.Copy(c.entries, updated)
@@ -251,25 +210,23 @@ func (c *Cache[T]) update(ctx context.Context, w *Watcher, token string) (string
 	return next, nil
 }
 
-// read adds the current entries of the names to a map.
-func (c *Cache[T]) read(ctx context.Context, names []string, into map[string]T) error {
+// readEach reads the names concurrently, and adds the results that are not nil to a map. It leaves no read running.
+func readEach[V any](names []string, into map[string]*V, read func(name string) (*V, error)) error {
 	for chunk := range slices.Chunk(names, cacheReads) {
-		reads := make([]*future[*T], len(chunk))
+		reads := make([]*future[*V], len(chunk))
 		for i, name := range chunk {
-			reads[i] = start(func() (*T, error) {
-				entry, exists, err := c.source.read(ctx, name)
-				if !exists {
-					return nil, err
-				}
-				return &entry, err
-			})
+			reads[i] = start(func() (*V, error) { return read(name) })
 		}
-		for i, read := range reads {
-			if <-read.done; read.err != nil {
-				return read.err
-			} else if read.value != nil {
-				into[chunk[i]] = *read.value
+		var err error
+		for i, f := range reads {
+			if <-f.done; f.err != nil {
+				err = f.err
+			} else if f.value != nil {
+				into[chunk[i]] = f.value
 			}
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil

@@ -46,7 +46,8 @@ type Dialer struct {
 	// Token takes the place of TokenFile. It is called for each new connection, and may be called concurrently.
 	Token func(context.Context) (string, error)
 
-	// Logger receives warnings, such as broken connections and lost sessions. By default nothing is logged.
+	// Logger receives warnings, such as broken connections, lost sessions, and instances that are registered again. By
+	// default nothing is logged.
 	Logger *slog.Logger
 	// OnEvent receives what happens in the client, in order, for metrics and traces. It may use the client.
 	//
@@ -61,13 +62,14 @@ type Dialer struct {
 
 // A Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
-	settings Dialer
-	observer *observer
-	link     *link
-	pool     *pool
-	ctx      context.Context // ends when Close is called
-	cancel   context.CancelCauseFunc
-	close    func() error
+	settings  Dialer
+	observer  *observer
+	link      *link
+	pool      *pool
+	instances instanceIDs
+	ctx       context.Context // ends when Close is called
+	cancel    context.CancelCauseFunc
+	close     func() error
 
 	alwaysForecasts atomic.Bool // a gateway has refused forecast=false, as those of 0.2.0 do
 
@@ -107,6 +109,7 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	c := &Client{settings: d, observer: observer, link: link, sessions: map[*Session]struct{}{}}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.pool = newPool(c)
+	c.instances.ids = map[string]*instanceID{}
 	c.close = sync.OnceValue(c.shutDown)
 	if err := c.get(ctx, "/livez", nil); err != nil {
 		c.Close()

@@ -2,7 +2,7 @@
 // service discovery.
 //
 // Create one [Client] for each process with [Dial], and share it. It sends all calls over one WebSocket to a gateway,
-// keeps its sessions alive, and moves to the next gateway without losing locks, places in queues or events.
+// keeps its sessions alive, and moves to another gateway without losing locks, places in queues or events.
 //
 // # Guards
 //
@@ -10,6 +10,8 @@
 // if the process stops responding. The context that you pass to acquire a guard limits only the wait. The guard has a
 // context of its own, which is cancelled when the guard is lost, so do the guarded work under that one. No
 // notification can stop a write that is already on its way, so also send the fencing token with each write.
+//
+// A lost lock is never acquired again for you. A [Registration] excludes nobody, so it comes back after an outage.
 //
 // [Client.Do] runs a function under a lock, and [Client.Lead] runs one whenever the process leads an election.
 //

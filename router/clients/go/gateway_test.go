@@ -26,10 +26,11 @@ import (
 )
 
 type call struct {
-	ID               uint64
-	Path, Key        string
-	token, userAgent string
-	conn             *websocket.Conn
+	ID                uint64
+	Body              json.RawMessage
+	Method, Path, Key string
+	token, userAgent  string
+	conn              *websocket.Conn
 }
 
 // In place of a status, a script can end the connection in two ways, or leave the call open.

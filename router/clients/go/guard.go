@@ -27,7 +27,7 @@ func (s State) String() string {
 	return [...]string{Held: "held", Jeopardy: "jeopardy", Lost: "lost"}[s]
 }
 
-// A guard is the part that locks, sets, leaderships and registrations share.
+// A guard is the part that locks, sets and leaderships share. A registration has one for each of its sessions.
 type guard struct {
 	session   *Session
 	claim     *claim
@@ -37,6 +37,7 @@ type guard struct {
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
 	changing  chan struct{} // a mutex that orders the calls that change the grants, the release among them
+	onChange  func()        // set by a registration, which outlasts the guard and reports its own end
 
 	// The session's mutex guards these fields.
 	grants     []grant // one for each key of the claim
@@ -111,6 +112,9 @@ func (g *guard) Changed() <-chan struct{} {
 }
 
 func (g *guard) notifyLocked() {
+	if g.onChange != nil {
+		g.onChange()
+	}
 	if g.changed != nil {
 		close(g.changed)
 		g.changed = nil
@@ -155,13 +159,20 @@ func (g *guard) loseLocked(reason string, cause error) {
 		return
 	}
 	g.endLocked(g.lostError(reason, cause))
-	g.session.client.observer.emitFor(g.ctx, ClientEvent{Type: EventLost, Name: g.claim.keys[0].name, Reason: reason})
+	g.emitEnd(ClientEvent{Type: EventLost, Reason: reason})
 	// The cluster may still count the guard as held. It is released after the lock delay, which a release would cut
 	// short.
 	go func() {
 		sleep(g.session.ctx, g.lockDelay)
 		g.finish(context.Background())
 	}()
+}
+
+func (g *guard) emitEnd(event ClientEvent) {
+	if g.onChange == nil {
+		event.Name = g.claim.keys[0].name
+		g.session.client.observer.emitFor(g.ctx, event)
+	}
 }
 
 func (g *guard) lostError(reason string, cause error) error {
@@ -203,8 +214,7 @@ func (g *guard) release(ctx context.Context) error {
 	ended := context.Cause(g.ctx)
 	if ended == nil {
 		g.endLocked(errReleased)
-		released := ClientEvent{Type: EventReleased, Name: g.claim.keys[0].name, Duration: time.Since(g.acquired)}
-		g.session.client.observer.emitFor(g.ctx, released)
+		g.emitEnd(ClientEvent{Type: EventReleased, Duration: time.Since(g.acquired)})
 	}
 	g.session.mu.Unlock()
 	if ended == error(errReleased) {

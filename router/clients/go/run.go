@@ -10,9 +10,9 @@ import (
 const (
 	// releaseGrace is the time for which Do and Lead still wait for their release when their context has ended.
 	releaseGrace = 500 * time.Millisecond
-	// maxBackoffDoublings limits the pause between two campaigns to about three seconds.
+	// maxBackoffDoublings limits the pause between two campaigns or registrations to about three seconds.
 	maxBackoffDoublings = 5
-	// warningInterval is the minimum time between two warnings that a candidate cannot campaign.
+	// warningInterval is the minimum time between two warnings that the client cannot campaign or register.
 	warningInterval = time.Minute
 )
 

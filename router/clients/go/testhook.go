@@ -7,6 +7,8 @@ import (
 	"example.invalid/wardlock/router/clients/go/internal/testhook"
 )
 
+const brokenByTest = "a test has broken it"
+
 func init() {
 	testhook.Break = func(ctx context.Context, held any) error {
 		if g, ok := held.(interface{ breakNow(context.Context) error }); ok {
@@ -28,7 +30,7 @@ func (g *guard) breakNow(ctx context.Context) error {
 		if err == nil {
 			g.session.mu.Lock()
 			defer g.session.mu.Unlock()
-			g.loseLocked("a test has broken it", nil)
+			g.loseLocked(brokenByTest, nil)
 		}
 		return err
 	})
@@ -36,4 +38,16 @@ func (g *guard) breakNow(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// breakNow ends the registration for good, and removes its instance.
+func (r *Registration) breakNow(ctx context.Context) error {
+	if !r.end(r.lostError(brokenByTest, nil)) {
+		return nil
+	}
+	r.emit(ClientEvent{Type: EventLost, Reason: brokenByTest})
+	if err := r.remove(ctx); codeOf(err) != ErrLost {
+		return err
+	}
+	return nil
 }

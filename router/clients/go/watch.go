@@ -56,6 +56,8 @@ type Event struct {
 	Value Value `json:"-"`
 	// Instance has the fields of a service's instance that the event carries.
 	Instance Instance `json:"-"`
+
+	revision uint64 // orders the events of a service
 }
 
 // A Watcher delivers each event once, and those of one name in order. It holds no resources between calls, so it need
@@ -178,8 +180,10 @@ func (e *Event) decode(raw []byte) error {
 		e.Value = document.decode()
 		return err
 	case KindService:
-		e.Instance.Service = e.Name
-		return json.Unmarshal(raw, &e.Instance)
+		document := instanceDocument{Instance: Instance{Service: e.Name}}
+		err := json.Unmarshal(raw, &document)
+		e.Instance, e.revision = document.Instance, document.Revision
+		return err
 	}
 	return nil
 }

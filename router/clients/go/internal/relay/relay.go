@@ -14,6 +14,8 @@ type Relay struct {
 	URL string
 	// While these are set, the bytes of their direction are held back.
 	HoldRequests, HoldResponses atomic.Bool
+	// ResponseBytes counts the bytes from the gateway.
+	ResponseBytes atomic.Int64
 }
 
 // New starts a relay to the gateway at an http URL. It stops at the end of the test.
@@ -24,10 +26,11 @@ func New(t testing.TB, gateway string) *Relay {
 	}
 	t.Cleanup(func() { listener.Close() })
 	r, running := &Relay{URL: "http://" + listener.Addr().String()}, t.Context()
-	forward := func(from, to net.Conn, hold *atomic.Bool) {
+	forward := func(from, to net.Conn, hold *atomic.Bool, count *atomic.Int64) {
 		defer to.Close()
 		for buffer := make([]byte, 32<<10); ; {
 			n, err := from.Read(buffer)
+			count.Add(int64(n))
 			for hold.Load() && running.Err() == nil {
 				time.Sleep(5 * time.Millisecond)
 			}
@@ -47,8 +50,8 @@ func New(t testing.TB, gateway string) *Relay {
 				client.Close()
 				continue
 			}
-			go forward(client, server, &r.HoldRequests)
-			go forward(server, client, &r.HoldResponses)
+			go forward(client, server, &r.HoldRequests, new(atomic.Int64))
+			go forward(server, client, &r.HoldResponses, &r.ResponseBytes)
 		}
 	}()
 	return r
