@@ -23,7 +23,7 @@ longest call, times the number of threads that make them. For a single such call
 
 from . import txn
 from ._acquire import Request
-from ._cache import Cache
+from ._cache import Cache, Changes
 from ._client import Client, Session
 from ._errors import (
     AuthError,
@@ -38,8 +38,9 @@ from ._errors import (
     Unavailable,
     VersionMismatch,
 )
-from ._grants import Leadership, Lock, LockSet, Registration
+from ._grants import Leadership, Lock, LockSet
 from ._guard import Guard
+from ._registration import Registration
 from ._report import ClientEvent
 from ._runner import Operation
 from ._types import Entry, Event, Health, Holder, Instance, Kind, Leader, Mode
@@ -50,6 +51,7 @@ __version__ = "0.5.0"
 __all__ = [
     "AuthError",
     "Cache",
+    "Changes",
     "Client",
     "ClientEvent",
     "Closed",

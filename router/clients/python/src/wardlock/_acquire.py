@@ -11,10 +11,12 @@ from ._clock import Duration, now, seconds
 from ._decorators import Decorator
 from ._errors import Error, Json, LockLost, NotAcquired, OutcomeUnknown, Unavailable, malformed
 from ._functions import Run
-from ._grants import MAX_WAIT, Leadership, Lock, LockSet, Registration, lease_end, needs_cancel
+from ._grants import MAX_WAIT, Leadership, Lock, LockSet, lease_end, needs_cancel
 from ._guard import Guard, Names
 from ._link import FAILOVER_TIMEOUT, Call, segment
 from ._pool import Claim, Pool
+from ._reads import instance_path
+from ._registration import Registration
 from ._report import ClientEvent, log
 from ._runner import Runner, acquiring
 from ._scope import Scope, entering, lifetime, mark_releases, scoped
@@ -404,20 +406,22 @@ class Locker:
     ) -> Request[Registration]:
         """Request the registration of a service instance, which replaces any other with the same id.
 
-        It ends with its session, and is not renewed for you: register again when `Guard.wait_lost` returns.
+        If its session is lost, as in a long outage, the client logs a warning and registers it again with its latest
+        health, for as long as that takes. In an explicit `Session` it ends with that session.
+
+        An earlier registration of the id on this client is lost at once. One of another client does not take the id
+        back: from its next change of health or session on, it waits until the later instance is gone.
         """
-        path = f"/services/{segment(service)}/instances/{segment(instance)}"
+        path = instance_path(service, instance)
         tags = [tags] if isinstance(tags, str) else list(tags)
         body = {"address": address, "port": port, "tags": tags, "weight": weight, "health": health}
         body["metadata"] = dict(metadata or {})
 
         async def attempt(session: LiveSession, claim: Claim) -> Registration:
-            session.guards.add(registration := Registration(session, claim.names, path, body))
-            try:
-                await registration._put({}, claim.deadline - now() if claim.is_try else None)
-            except BaseException:
-                registration._discard()
-                raise
+            registration = Registration(self._pool, session, claim.names, path, body)
+            await registration._open(claim.deadline if claim.is_try else math.inf)
             return registration
 
-        return Request(self, [f"the instance {instance!r} of {service!r}"], None, attempt, f"{service}/{instance}")
+        names, label = [f"the instance {instance!r} of {service!r}"], f"{service}/{instance}"
+        # Only in an explicit session does a later registration wait for an earlier one.
+        return Request(self, names, None, attempt, label, shares=not self._pool.explicit)

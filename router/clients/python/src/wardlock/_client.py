@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
-from . import _cache, _reads, txn
+from . import _reads, _sources, txn
 from ._acquire import Locker
 from ._cache import Cache
 from ._clock import Duration, seconds
@@ -271,17 +271,20 @@ class Client(Locker, Closing):
     @operation
     async def cache_values(self, prefix: str) -> Cache[Entry]:
         """Load a cache that maps each configuration path under `prefix` to its entry."""
-        return await Cache(self._link, _cache.VALUES, prefix, self)._open()
+        return await Cache(self._link, _sources.VALUES, prefix, self)._open()
 
     @operation
     async def cache_locks(self, prefix: str) -> Cache[tuple[Holder, ...]]:
         """Load a cache that maps each held lock under `prefix` to its holders. It is for display and routing."""
-        return await Cache(self._link, _cache.LOCKS, prefix, self)._open()
+        return await Cache(self._link, _sources.LOCKS, prefix, self)._open()
 
     @operation
     async def cache_services(self, prefix: str) -> Cache[tuple[Instance, ...]]:
-        """Load a cache that maps each service under `prefix` to its instances, healthy or not."""
-        return await Cache(self._link, _cache.SERVICES, prefix, self)._open()
+        """Load a cache that maps each service under `prefix` to its instances, healthy or not, sorted by id.
+
+        A change costs it an event and at most the read of one instance, however large the service is.
+        """
+        return await Cache(self._link, _sources.SERVICES, prefix, self)._open()
 
     @operation
     async def call(

@@ -28,6 +28,9 @@ class Core:
         if not self.runner.closed:
             reason = self.runner.close_reason = "the client is closed"
             self.link.fail(Closed(reason))
+            for id in list(self.runner.instances.values()):
+                if id.owner:  # One that waits for a new session is in no pool.
+                    id.owner._lose(reason)
             pools = [self.pool, *self.explicit]
             can_wait = not any(pool.waits_for_caller() for pool in pools)
             endings = [task for pool in pools for task in pool.close(reason)]

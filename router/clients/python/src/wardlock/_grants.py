@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import math
-import uuid
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from types import MappingProxyType
@@ -14,7 +13,7 @@ from ._errors import Error, Json, OutcomeUnknown, Unavailable
 from ._guard import Guard, Names
 from ._link import Call, segment
 from ._runner import operation
-from ._types import Health, Mode
+from ._types import Mode
 
 if TYPE_CHECKING:
     from ._session import LiveSession
@@ -161,49 +160,6 @@ class Leadership(Guard):
 
     async def _give_back(self) -> None:
         await self._session.change(f"{self._path}/resign", {"lockId": self._id}, math.inf)
-
-
-class Registration(Guard):
-    """A service instance that is registered as long as its session lives. `release` deregisters it."""
-
-    def __init__(self, session: "LiveSession", names: Names, path: str, instance: Json) -> None:
-        super().__init__(session, names)
-        self._path, self._instance = path, {**instance, "sessionId": session.id}
-        self._unanswered: list[Call] = []
-
-    @operation
-    async def set_health(self, health: Health) -> None:
-        """Report the instance's health. All but `critical` count as healthy."""
-        self.check()
-        await self._put({"health": health})
-
-    async def _put(self, changes: Json, limit: float | None = None) -> None:
-        call = Call("PUT", self._path, {**self._instance, **changes}, key=uuid.uuid4().hex, limit=limit)
-        self._unanswered.append(call)
-        try:
-            await self._session.send(call)
-        except BaseException as error:
-            if not needs_cancel(call, error):
-                self._unanswered.remove(call)
-            raise
-        self._unanswered.remove(call)
-
-    async def _give_back(self) -> None:
-        # A registration cannot be cancelled, and a late one would undo the deletion. So each is completed first,
-        # unless that would replace the instance of a successor.
-        for call in self._unanswered.copy():
-            if await self._has_successor():
-                break
-            with contextlib.suppress(Error):
-                await self._session.send(Call("PUT", call.path, call.body, key=call.key, limit=math.inf))
-        path = f"{self._path}?sessionId={self._session.id}"
-        await self._session.send(Call("DELETE", path, key=uuid.uuid4().hex, limit=math.inf))
-
-    async def _has_successor(self) -> bool:
-        with contextlib.suppress(Error):
-            instance = await self._session.send(Call("GET", self._path, limit=math.inf))
-            return bool(instance["sessionId"] != self._session.id)
-        return False
 
 
 async def _break_lock(session: "LiveSession", name: str, id: str) -> None:

@@ -72,13 +72,13 @@ class Guard(Resource):
         """
         if self.lost:
             return "lost"
-        return "jeopardy" if now() >= self._session.jeopardy() else "held"
+        return "jeopardy" if now() >= self._jeopardy() else "held"
 
     @property
     def lost(self) -> bool:
         """Whether another client may hold it by now. This reads the clock, so it is right even after a pause."""
         if self._loss is None:
-            if reason := self._session.loss() or self._runner.closed:
+            if reason := self._session_loss() or self._runner.closed:
                 self._loss = reason
             elif now() >= self._lease_end:
                 self._loss = "its lease has expired"
@@ -97,7 +97,7 @@ class Guard(Resource):
     @operation
     async def wait_jeopardy(self, timeout: Duration | None = None) -> bool:
         """Wait until the state is `jeopardy` or `lost`, for at most `timeout` seconds. Return whether it is."""
-        return await self._wait_until(self._session.jeopardy, timeout)
+        return await self._wait_until(self._jeopardy, timeout)
 
     @operation
     async def release(self) -> None:
@@ -165,6 +165,17 @@ class Guard(Resource):
     def _was_lost(self) -> bool:
         """Return whether it has ended by anything but its release."""
         return self.lost and self._loss != RELEASED
+
+    def _session_loss(self) -> str | None:
+        """Return the reason why it is lost with its session, if it is."""
+        return self._session.loss()
+
+    def _jeopardy(self) -> float:
+        """Return the time from which it is in jeopardy."""
+        return self._session.jeopardy()
+
+    def _lose_session(self, reason: str) -> None:
+        self._lose(reason)
 
     def _lose(self, reason: str) -> None:
         self._loss = self._loss or reason

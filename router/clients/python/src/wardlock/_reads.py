@@ -52,6 +52,10 @@ async def holders(link: Link, name: str) -> tuple[Holder, ...]:
     return parse_holders(document) if document else ()
 
 
+def instance_path(service: str, id: str) -> str:
+    return f"/services/{segment(service)}/instances/{segment(id)}"
+
+
 async def instances(link: Link, service: str, **filters: Any) -> tuple[Instance, ...]:
     documents, _ = await listing(link, f"/services/{segment(service)}", "instances", **filters)
     return tuple(map(parse_instance, documents))

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
     from ._guard import Guard
+    from ._registration import InstanceId
 
 FLUSH_TIMEOUT = 0.25
 INHERITED = "it was inherited from the parent process"
@@ -90,6 +91,8 @@ class Runner:
         """The ends of explicit sessions, which closing the client must not cut short."""
         self.holders: weakref.WeakValueDictionary[str, Guard] = weakref.WeakValueDictionary()
         """The guard of the latest block for each name."""
+        self.instances: weakref.WeakValueDictionary[str, InstanceId] = weakref.WeakValueDictionary()
+        """The ids that registrations use, by path."""
 
     @property
     def closed(self) -> str | None:

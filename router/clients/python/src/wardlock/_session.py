@@ -132,7 +132,7 @@ class LiveSession:
         """Stop keeping the session alive. It is left to expire, so that the lock delays of its locks apply."""
         reason = self._loss = self._loss or reason
         while self.guards:
-            self.guards.pop()._lose(reason)
+            self.guards.pop()._lose_session(reason)
         error = self._pool.ended or error or LockLost(f"the call was given up: {reason}")
         for call in self._calls:
             call.fail(copy.copy(error))
