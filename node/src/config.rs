@@ -14,6 +14,7 @@ mod check;
 pub mod duration;
 mod keys;
 mod log_format;
+mod messages;
 mod peers;
 mod ports;
 mod settings;
@@ -30,7 +31,12 @@ pub use crate::compat::settings::{BackupFields, Fields, NodeFields, NodeSettings
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use super::{keys::Keys, settings::Config};
+    pub use super::{
+        check::plain_name,
+        keys::{Keys, SHARDS},
+        messages::plain_type,
+        settings::Config,
+    };
     pub use crate::compat::settings::keys_of;
 
     /// Parses a setting that is stored in whole milliseconds.
@@ -41,10 +47,6 @@ pub mod internal {
         super::duration::milliseconds(text)
     }
 }
-
-use std::time::Duration;
-
-use figment::error::Kind;
 
 /// The reasons why a node's configuration cannot be used. Nothing was opened or created.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +60,7 @@ pub enum Error {
         why: std::io::Error,
     },
     /// The file has an unknown field, or a value of the wrong type. The message names it.
-    #[error("{}", describe(.0))]
+    #[error("{}", messages::describe(.0))]
     Shape(Box<figment::Error>),
     /// A value is impossible, by itself or together with another one.
     #[error("{field}: {why}")]
@@ -71,27 +73,6 @@ pub enum Error {
     /// The environment has a variable for an unknown setting.
     #[error("{0}: unknown setting (see `wardlock node --help`)")]
     Environment(String),
-}
-
-/// Describes a mistake in the file on one line that starts with the field, like all other errors.
-fn describe(error: &figment::Error) -> String {
-    match (&error.kind, error.path.join(".")) {
-        (Kind::UnknownField(field, _), _) => format!("{field}: unknown setting (see `wardlock node --help`)"),
-        (kind, field) if field.is_empty() => describe_syntax(&kind.to_string()),
-        (kind, field) => format!("{field}: {kind}"),
-    }
-}
-
-/// Shortens a report of the TOML parser, which draws the wrong line behind a gutter: `1 | key = 10m`.
-fn describe_syntax(report: &str) -> String {
-    let quoted = report.lines().nth(2).and_then(|line| line.split_once(" | ")).map(|(_, line)| line.trim());
-    let (Some(position), Some(quoted)) = (report.lines().next(), quoted) else { return report.trim().to_owned() };
-    let value = quoted.split_once('=').and_then(|(_, rest)| rest.split('#').next()).unwrap_or_default().trim();
-    let why = match value.ends_with(char::is_alphabetic) && duration::parse(value, Duration::ZERO).is_ok() {
-        true => format!("a duration with a unit needs quotes: \"{value}\""),
-        false => report.lines().skip(4).collect::<Vec<_>>().join(", "),
-    };
-    format!("{position}, in `{quoted}`: {why}")
 }
 
 /// Refuses a `WARDLOCK_…` variable that is no setting, because a misspelt one would have no effect. Variables that

@@ -267,11 +267,19 @@ fn required<T>(field: &'static str, value: Option<T>) -> Result<T, Error> {
 }
 
 fn name(field: &'static str, text: String) -> Result<String, Error> {
+    plain_name(&text).or_else(|why| wrong(field, format!("{text:?} {why}")))
+}
+
+/// Parses the name of a cluster or a failure domain.
+///
+/// # Errors
+/// The rule for names.
+pub fn plain_name(text: &str) -> Result<String, String> {
     let plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
     if text.is_empty() || text.len() > NAME_MAX || !plain {
-        return wrong(field, format!("{text:?} must be 1 to {NAME_MAX} letters, digits, '-', '_' or '.'"));
+        return Err(format!("must be 1 to {NAME_MAX} letters, digits, '-', '_' or '.'"));
     }
-    Ok(text)
+    Ok(text.to_owned())
 }
 
 fn check_session_ttl(seconds: Option<u64>) -> Result<Millis, Error> {

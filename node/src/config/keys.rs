@@ -12,7 +12,7 @@ use wardlock_router::http::{console::ConsoleMode, server::CONNECTIONS};
 use super::{LogFormat, Peers, duration};
 
 /// The default number of shards of a new cluster. It divides evenly among two, three or six nodes.
-const SHARDS: u32 = 6;
+pub const SHARDS: u32 = 6;
 
 /// The settings of a node, all of them optional. The key `data_dir` has the same name in the file and in messages.
 /// The flag is `--data-dir`, and the variable `WARDLOCK_DATA_DIR`.

@@ -1,8 +1,11 @@
 //! The list of a cluster's nodes.
 
-use std::{collections::BTreeMap, str::FromStr};
+use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{self, MapAccess, Visitor},
+};
 use wardlock_placement::NodeId;
 
 /// Every node of the cluster with its QUIC address. The file has a table, `1 = "host:port"`. The flag and the
@@ -26,11 +29,29 @@ impl FromStr for Peers {
 
 impl<'de> Deserialize<'de> for Peers {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Peers, D::Error> {
-        // TOML and JSON have only strings as keys.
-        let table = BTreeMap::<String, String>::deserialize(from)?;
+        from.deserialize_map(PeersTable)
+    }
+}
+
+struct PeersTable;
+
+impl<'de> Visitor<'de> for PeersTable {
+    type Value = Peers;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(r#"a table: the line [peers], then lines such as 1 = "wl1.example.net:7401""#)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut table: A) -> Result<Peers, A::Error> {
         let mut peers = BTreeMap::new();
-        for (node, address) in &table {
-            insert(&mut peers, node, address).map_err(serde::de::Error::custom)?;
+        // TOML and JSON have only strings as keys.
+        while let Some(node) = table.next_key::<String>()? {
+            if node.parse::<NodeId>().is_err() {
+                // A setting that is appended to the file ends up in its last table.
+                let why = format!("{node:?} is not a node number; if it is a setting, move it above the line [peers]");
+                return Err(de::Error::custom(why));
+            }
+            insert(&mut peers, &node, &table.next_value::<String>()?).map_err(de::Error::custom)?;
         }
         Ok(Peers(peers))
     }

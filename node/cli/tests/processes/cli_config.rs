@@ -78,7 +78,7 @@ fn an_unknown_setting_is_refused_by_its_name() {
 
 #[test]
 fn a_wrong_setting_is_refused_by_its_name() {
-    Node::new(&FILE.replace("shards = 8", "shards = \"many\"")).refuses(&[], &[], "wardlock: shards: invalid type");
+    Node::new(&FILE.replace("shards = 8", "shards = \"many\"")).refuses(&[], &[], "wardlock: shards: expected a whole");
     Node::new(FILE).refuses(&["--shards", "many"], &[], "--shards");
     Node::new(FILE).refuses(&[], &[("WARDLOCK_HEARTBEAT_MS", "soon")], "--heartbeat-ms");
     Node::new(FILE).refuses(&["--replicas", "2"], &[], "replicas: 2 replicas need as many peers");

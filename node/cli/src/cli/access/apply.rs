@@ -10,9 +10,12 @@ use std::{
 use clap::Args;
 use wardlock_client::{Client, Error};
 use wardlock_machine::{Kind, OWNER, internal::Query, limits};
-use wardlock_node::access::{
-    needs::to_hold,
-    rulebook::{self, FILE_BYTES, Rulebook},
+use wardlock_node::{
+    access::{
+        needs::to_hold,
+        rulebook::{self, FILE_BYTES, Rulebook},
+    },
+    config::internal::plain_type,
 };
 use wardlock_wire::policy::{AccessMode, Edit, RulesFile};
 
@@ -66,7 +69,10 @@ impl Consent {
 
 /// Reads a rules file with its key sets, whose paths count from the file's directory.
 pub(super) fn read(path: &Path) -> Result<(RulesFile, Rulebook), Failure> {
-    let wrong = |why| Failure::usage(format!("{}: {why}", path.display()));
+    let wrong = |why: String| match why.rsplit_once(", expected ") {
+        Some((found, kind)) => Failure::usage(format!("{}: {found}, expected {}", path.display(), plain_type(kind))),
+        None => Failure::usage(format!("{}: {why}", path.display())),
+    };
     let mut file = RulesFile { text: text_file::read(path, FILE_BYTES)?, ..RulesFile::default() };
     for keys in rulebook::key_set_paths(&file.text).map_err(wrong)? {
         let text = text_file::read(&path.with_file_name("").join(&keys), FILE_BYTES)?;
