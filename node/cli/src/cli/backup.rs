@@ -21,7 +21,7 @@ use wardlock_node::backup::{
 };
 
 use super::connect::Server;
-use crate::common::failure::Failure;
+use crate::common::{failure::Failure, output::count};
 
 /// Save backups, check them, and restore a cluster or single values from them.
 ///
@@ -113,11 +113,6 @@ impl Input {
 
 fn is_dash(path: &Path) -> bool {
     path.as_os_str() == "-"
-}
-
-/// A number with its noun: `1 value`, `2 values`.
-fn count(number: u64, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 fn size(bytes: u64) -> String {

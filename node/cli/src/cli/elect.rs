@@ -53,7 +53,7 @@ enum ElectCommand {
 /// Campaign, then stay leader until SIGINT or SIGTERM.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Prints a line when elected. On SIGINT or SIGTERM it resigns and exits.
+Prints a line when elected. On SIGINT, SIGTERM or SIGHUP it resigns and exits.
 
 Exit status: 0 stopped while leading, 128 + N stopped by signal N before being elected, \
 75 not elected, 76 leadership lost.
@@ -204,7 +204,7 @@ pub(super) async fn run(args: ElectArgs) -> Result<ExitCode, Failure> {
 
 async fn campaign(args: Campaign, server: &Server) -> Result<ExitCode, Failure> {
     let (candidate, candidacy) = (args.candidacy.id()?, args.candidacy);
-    let mut signals = Signals::to_stop()?;
+    let mut signals = Signals::to_clean_up()?;
     let (client, session) = hold::connect(server, &args.name, candidacy.ttl, None, &mut signals).await?;
     let key = Key::election(args.name.clone());
     let election = session.election(args.name.as_str()).candidate(candidate.as_str()).priority(candidacy.priority);

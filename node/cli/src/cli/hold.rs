@@ -24,6 +24,8 @@ use crate::common::{
 
 /// How long a command may take to close its session.
 const LEAVING: Duration = Duration::from_secs(2);
+/// How long a further signal has no effect on a cleanup. `timeout` and a closing terminal send theirs twice.
+const DUPLICATE_SIGNAL: Duration = Duration::from_millis(500);
 
 /// Connects and opens a session for `name` that this process keeps alive.
 ///
@@ -81,8 +83,28 @@ pub(super) async fn acquire<T>(
 pub(super) async fn leave(session: Session, signals: &mut Signals) {
     tokio::select! {
         _ = tokio::time::timeout(LEAVING, session.close()) => {}
-        _ = signals.next() => {}
+        () = further_signal(signals) => {}
     }
+}
+
+/// Runs `work`, which takes a request out of a queue after a signal. If that fails, takes too long or is ended by another
+/// signal, this prints a warning.
+pub(super) async fn withdraw<T>(signals: &mut Signals, work: impl Future<Output = Result<T, Failure>>) -> Option<T> {
+    let why = tokio::select! {
+        done = work => match done {
+            Ok(done) => return Some(done),
+            Err(failure) => failure.message,
+        },
+        () = tokio::time::sleep(TIMEOUT) => "the cluster does not answer".to_owned(),
+        () = further_signal(signals) => "interrupted again".to_owned(),
+    };
+    output::warn(&format!("the request may still be granted, because it could not be withdrawn: {why}"));
+    None
+}
+
+async fn further_signal(signals: &mut Signals) {
+    tokio::time::sleep(DUPLICATE_SIGNAL).await;
+    signals.next().await;
 }
 
 /// Waits for `work`, which queues for these keys, and shows on a terminal who holds the first of them that is held.
@@ -184,9 +206,11 @@ pub(super) async fn open_unattended(
 }
 
 /// Closes such a session when it is not needed after all.
-pub(super) async fn close_unattended(client: &Client, session: SessionId) {
-    // If this fails, its TTL ends it.
-    let _ = client.shards().finish(Command::CloseSession { session }, TIMEOUT).await;
+///
+/// # Errors
+/// If the cluster does not answer. The session's TTL ends it then.
+pub(super) async fn close_unattended(client: &Client, session: SessionId) -> Result<(), Failure> {
+    client.shards().finish(Command::CloseSession { session }, TIMEOUT).await.map(drop).map_err(Failure::error)
 }
 
 /// Keeps such a session alive until `work` is done.

@@ -107,6 +107,16 @@ pub(crate) fn say(line: &str) -> Result<(), Failure> {
     print(&format!("{line}\n"))
 }
 
+/// Prints a warning on stderr. The command still succeeds.
+pub(crate) fn warn(text: &str) {
+    complain(&format!("wardlock: warning: {}\n", printable(text)));
+}
+
+/// A number with its noun: `1 value`, `2 values`.
+pub(crate) fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
 /// Writes to stdout.
 ///
 /// # Errors

@@ -10,6 +10,8 @@
 use std::{
     future::poll_fn,
     io,
+    os::unix::process::CommandExt,
+    process::Command,
     task::{Context, Poll},
 };
 
@@ -35,12 +37,12 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Catches INT and TERM. Must be called within a runtime.
+    /// Catches INT and TERM, and HUP unless it is ignored, as under `nohup`. Must be called within a runtime.
     ///
     /// # Errors
     /// If the system refuses a handler.
     pub fn to_stop() -> Result<Signals, Failure> {
-        Signals::catch(STOP)
+        Signals::catch(STOP.into_iter().chain(unless_ignored([Signal::HUP])))
     }
 
     /// Catches INT and TERM, and HUP and QUIT unless they are ignored, as under `nohup`. Must be called within a runtime.
@@ -48,8 +50,7 @@ impl Signals {
     /// # Errors
     /// If the system refuses a handler.
     pub fn to_clean_up() -> Result<Signals, Failure> {
-        let others = [Signal::HUP, Signal::QUIT].into_iter().filter(|kind| !system().ignores(*kind));
-        Signals::catch(STOP.into_iter().chain(others))
+        Signals::catch(STOP.into_iter().chain(unless_ignored([Signal::HUP, Signal::QUIT])))
     }
 
     /// Catches the signals that a supervised command gets too, and makes this process immune to being suspended. Must be
@@ -58,10 +59,9 @@ impl Signals {
     /// # Errors
     /// If the system refuses a handler.
     pub fn to_forward() -> Result<Signals, Failure> {
-        let wanted = |kind: &Signal| !system().ignores(*kind);
-        let signals = Signals::catch(FORWARDED.into_iter().filter(wanted))?;
+        let signals = Signals::catch(unless_ignored(FORWARDED))?;
         // The handlers stay when the streams are dropped.
-        drop(Signals::catch(SUSPENDING.into_iter().filter(wanted))?);
+        drop(Signals::catch(unless_ignored(SUSPENDING))?);
         // A write from the background to a terminal that forbids it restarts for ever if TTOU is caught. If TTOU is
         // blocked, the write succeeds.
         block_ttou().map_err(|e| Failure::error(format!("cannot block TTOU: {e}")))?;
@@ -111,6 +111,23 @@ impl Signals {
             signal = self.next() => Err(Failure::signal(signal)),
         }
     }
+}
+
+fn unless_ignored(kinds: impl IntoIterator<Item = Signal>) -> impl Iterator<Item = Signal> {
+    kinds.into_iter().filter(|kind| !system().ignores(*kind))
+}
+
+/// Ends the process by a signal that it has caught. After Ctrl-C, a shell stops its script only if the command has died
+/// of the signal: after an exit with 130, it runs the next line.
+///
+/// Only `exec` removes a handler without unsafe code. Where there is no shell to execute, this returns the failure.
+pub(crate) fn die_of(signal: Signal) -> Failure {
+    // QUIT would leave a core dump of the shell.
+    if signal != Signal::QUIT {
+        wardlock_link::log_queue::flush();
+        let _ = Command::new("/bin/sh").args(["-c", &format!("kill -{} $$", signal.as_raw())]).exec();
+    }
+    Failure::signal(signal)
 }
 
 /// Whether people end commands with this signal.

@@ -28,6 +28,7 @@ mod first_steps;
 mod health;
 mod hostile;
 mod input;
+mod interrupts;
 mod jobs;
 mod json_log;
 mod kills;

@@ -2,11 +2,13 @@
 
 use std::{
     io::{Read, Write},
-    path::PathBuf,
-    process::ExitCode,
+    path::{Path, PathBuf},
+    process::{ExitCode, ExitStatus},
 };
 
 use clap::Args;
+use rustix::process::Signal;
+use tokio::process::Command;
 use wardlock_client::Client;
 use wardlock_machine::{Name, Version, limits};
 
@@ -16,6 +18,7 @@ use crate::{
     common::{
         failure::Failure,
         output::{self, Format},
+        signals::Signals,
     },
 };
 
@@ -69,12 +72,7 @@ pub(super) async fn run(edit: &Edit, client: &Client, format: Format) -> Result<
     written.map_err(|error| Failure::error(format!("cannot write a file to edit: {error}")))?;
     let editor = ["VISUAL", "EDITOR"].into_iter().find_map(|name| std::env::var(name).ok().filter(|e| !e.is_empty()));
     let editor = editor.unwrap_or_else(|| "vi".to_owned());
-    // An editor may be a command with options. The shell splits them, as in git.
-    let status = std::process::Command::new("sh")
-        .args(["-c", &format!("{editor} \"$1\""), "sh"])
-        .arg(file.path())
-        .status()
-        .map_err(|error| Failure::error(format!("cannot start {editor}: {error}")))?;
+    let status = run_editor(&editor, file.path()).await?;
     if !status.success() {
         return Err(Failure::error(format!("{editor} failed ({status}); nothing was changed")));
     }
@@ -93,6 +91,24 @@ pub(super) async fn run(edit: &Edit, client: &Client, format: Format) -> Result<
                 kept.map_or_else(|_| String::new(), |kept| format!("; your edit is saved in {}", kept.display()));
             let failure = unchanged(error);
             Err(Failure { message: format!("{}{kept}", failure.message), ..failure })
+        }
+    }
+}
+
+/// Waits for the editor. A signal that ends the command lets the file be deleted, which may hold a secret.
+async fn run_editor(editor: &str, file: &Path) -> Result<ExitStatus, Failure> {
+    let mut signals = Signals::to_clean_up()?;
+    let failed = |error| Failure::error(format!("cannot start {editor}: {error}"));
+    // An editor may be a command with options. The shell splits them, as in git. Its trap lets it outlast a Ctrl-C.
+    let script = format!("trap : INT QUIT; {editor} \"$1\"");
+    let mut child = Command::new("sh").args(["-c", &script, "sh"]).arg(file).spawn().map_err(failed)?;
+    loop {
+        tokio::select! {
+            status = child.wait() => return status.map_err(failed),
+            // The terminal sends INT and QUIT to the editor too, which decides what they mean.
+            signal = signals.next() => if ![Signal::INT, Signal::QUIT].contains(&signal) {
+                return Err(Failure::signal(signal));
+            },
         }
     }
 }

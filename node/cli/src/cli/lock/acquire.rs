@@ -1,14 +1,15 @@
 //! `wardlock lock acquire`: acquires one lock or several, and leaves them held.
 
-use std::{process::ExitCode, time::Duration};
+use std::{env, ffi::OsString, process::ExitCode, time::Duration};
 
 use clap::Args;
 use serde_json::Value;
 use wardlock_client::{
     Client, Error,
     internal::session_id_for,
-    raw::{AcquireSetError, AcquiredSet, LockSetRequest},
+    raw::{AcquireSetError, AcquiredSet, LockSetRequest, SetId},
 };
+use wardlock_link::random;
 use wardlock_machine::internal::*;
 use wardlock_router::http::documents;
 
@@ -22,8 +23,9 @@ use crate::{
         view,
     },
     common::{
-        failure::Failure,
+        failure::{Code, Failure},
         output::{self, Table},
+        signals::{Signals, die_of},
     },
 };
 
@@ -34,6 +36,8 @@ use crate::{
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Exit status: 0 acquired, 75 held by another client, 1 any other error, such as a lock that the session already holds.
+
+It waits without a limit, unless you give --wait or --no-wait. Ctrl-C, SIGTERM and SIGHUP withdraw a waiting request.
 
 Example:
   wardlock lock acquire -n --ttl 2m deploy/web && ./deploy.sh
@@ -69,7 +73,13 @@ pub(super) struct AcquireArgs {
     reason: Option<String>,
 }
 
-/// One lock, or a set of locks. They differ in the request and in the output.
+/// The request for one lock or for a set, with the id by which it can be cancelled.
+enum Request {
+    One(Acquire),
+    Set(LockSetRequest, SetId),
+}
+
+/// One lock, or a set of locks.
 enum Acquired {
     One(Box<Grant>),
     Set(AcquiredSet),
@@ -82,58 +92,100 @@ pub(super) async fn run(args: AcquireArgs, server: &Server) -> Result<ExitCode, 
     }
     let names = args.also.with(&args.name)?;
     let metadata = connect::metadata(args.reason.as_deref())?;
+    warn_of_timeout(&args);
     let client = &server.connect().await?;
-    let (session, opened) = match args.session {
-        Some(session) => (session, None),
-        None => {
-            let id = session_id_for(&client.raw().shard_map(), &args.name, || client.raw().new_session_id());
-            let session = hold::open_unattended(client, id, connect::client_id(), args.ttl, metadata.clone()).await?;
-            (session, Some(session))
-        }
-    };
+    let mut signals = Signals::to_clean_up()?;
+    let new_session = || session_id_for(&client.raw().shard_map(), &args.name, || client.raw().new_session_id());
+    let session = args.session.unwrap_or_else(new_session);
+    let opened = args.session.is_none().then_some(session);
     let mut keys: Vec<Key> = names.unwrap_or_else(|| vec![args.name.clone()]).into_iter().map(Key::lock).collect();
     keys.sort();
-    let acquiring = hold::queue(client, &keys, acquire(client, &args, session, &keys, metadata));
-    // A session of our own must outlive the wait. Its TTL counts from the grant on.
-    let outcome = match opened {
-        Some(session) => hold::keep_alive_during(client, session, args.ttl, acquiring).await,
-        None => acquiring.await.map_err(Failure::error),
+    let request = Request::new(client, &args, session, &keys, metadata.clone());
+    let acquire = async {
+        let acquiring = hold::queue(client, &keys, request.send(client));
+        let outcome = if opened.is_some() {
+            hold::open_unattended(client, session, connect::client_id(), args.ttl, metadata).await?;
+            // A session of our own must outlive the wait. Its TTL counts from the grant on.
+            hold::keep_alive_during(client, session, args.ttl, acquiring).await?
+        } else {
+            acquiring.await.map_err(Failure::error)?
+        };
+        outcome.map_err(|outcome| refused(&refusals::subject_of_all(&keys), outcome))
     };
-    match outcome.and_then(|acquired| acquired.map_err(|outcome| refused(&refusals::subject_of_all(&keys), outcome))) {
+    match signals.interrupt(acquire).await {
         Ok(acquired) => output::show(server.output, || document(&acquired), || text(&acquired, opened, args.ttl)),
+        Err(Failure { code: Code::Signal(signal), .. }) => {
+            match opened {
+                Some(session) => hold::withdraw(&mut signals, hold::close_unattended(client, session)).await,
+                None => hold::withdraw(&mut signals, request.cancel(client)).await,
+            };
+            Err(die_of(signal))
+        }
         Err(failure) => {
             if let Some(session) = opened {
-                hold::close_unattended(client, session).await;
+                // If this fails, the TTL ends the session.
+                drop(signals.interrupt(hold::close_unattended(client, session)).await);
             }
             Err(failure)
         }
     }
 }
 
-/// Acquires the locks. The inner error is the outcome that refused them.
-async fn acquire(
-    client: &Client,
-    args: &AcquireArgs,
-    session: SessionId,
-    keys: &[Key],
-    metadata: Metadata,
-) -> Result<Result<Acquired, Outcome>, Error> {
-    let (mode, wait, lease) = (args.mode.mode(), args.wait.length(), args.lease.map(millis));
-    if let [key] = keys {
-        let (request, key) = (client.raw().new_request_id(), key.clone());
-        let acquire = Acquire { lease, wait: millis(wait), metadata, mode, ..Acquire::new(session, request, key) };
-        return Ok(match client.shards().write(Command::Acquire(acquire), wait + TIMEOUT).await? {
-            Outcome::Granted(grant) => Ok(Acquired::One(Box::new(grant))),
-            outcome => Err(outcome),
-        });
+/// Warns a user who may take `--timeout` for a limit of the wait. The parser does not tell an alias from its flag.
+fn warn_of_timeout(args: &AcquireArgs) {
+    let is_old_name = |word: OsString| word.to_string_lossy().split('=').next() == Some("--timeout");
+    if let Some(lease) = args.lease.filter(|_| args.wait.is_unlimited() && env::args_os().any(is_old_name)) {
+        let lease = humantime::format_duration(lease).to_string().replace(' ', "");
+        output::warn(&format!(
+            "--timeout is the old name of --lease: it releases the lock after {lease}, and does not limit the wait. To \
+             give up after {lease}, use --wait {lease}"
+        ));
     }
-    let members = keys.iter().map(|key| Member { key: key.clone(), mode }).collect();
-    let request = LockSetRequest { session, members, lease, wait, priority: 0, lock_delay: Millis(0), metadata };
-    match client.raw().acquire_set(request, None).await {
-        Ok(set) => Ok(Ok(Acquired::Set(set))),
-        Err(AcquireSetError::Refused(outcome)) => Ok(Err(outcome.into())),
-        Err(AcquireSetError::Gone) => Ok(Err(Outcome::Expired)),
-        Err(AcquireSetError::Call(error)) => Err(error),
+}
+
+impl Request {
+    fn new(client: &Client, args: &AcquireArgs, session: SessionId, keys: &[Key], metadata: Metadata) -> Request {
+        let (mode, wait, lease) = (args.mode.mode(), args.wait.length(), args.lease.map(millis));
+        if let [key] = keys {
+            let plain = Acquire::new(session, client.raw().new_request_id(), key.clone());
+            return Request::One(Acquire { lease, wait: millis(wait), metadata, mode, ..plain });
+        }
+        let members = keys.iter().map(|key| Member { key: key.clone(), mode }).collect();
+        let set = LockSetRequest { session, members, lease, wait, priority: 0, lock_delay: Millis(0), metadata };
+        Request::Set(set, SetId::Keyed(random::any()))
+    }
+
+    /// Acquires the locks. The inner error is the outcome that refused them.
+    async fn send(&self, client: &Client) -> Result<Result<Acquired, Outcome>, Error> {
+        match self {
+            Request::One(acquire) => {
+                let timeout = Duration::from_millis(acquire.wait.0) + TIMEOUT;
+                Ok(match client.shards().write(Command::Acquire(acquire.clone()), timeout).await? {
+                    Outcome::Granted(grant) => Ok(Acquired::One(Box::new(grant))),
+                    outcome => Err(outcome),
+                })
+            }
+            Request::Set(set, id) => match client.raw().acquire_set_once(set.clone(), *id).await {
+                Ok(set) => Ok(Ok(Acquired::Set(set))),
+                Err(AcquireSetError::Refused(outcome)) => Ok(Err(outcome.into())),
+                Err(AcquireSetError::Gone) => Ok(Err(Outcome::Expired)),
+                Err(AcquireSetError::Call(error)) => Err(error),
+            },
+        }
+    }
+
+    /// Returns when the request neither waits nor holds a lock. The session keeps its other locks.
+    async fn cancel(&self, client: &Client) -> Result<(), Failure> {
+        match self {
+            Request::One(acquire) => {
+                client.shards().cancel_acquire_now(acquire.clone(), TIMEOUT).await.map(drop).map_err(Failure::error)
+            }
+            Request::Set(set, id) => match client.raw().cancel_set(set.clone(), *id).await {
+                Err(AcquireSetError::Call(error)) => Err(Failure::error(error)),
+                // A session that has ended has no requests.
+                Ok(()) | Err(AcquireSetError::Refused(_) | AcquireSetError::Gone) => Ok(()),
+            },
+        }
     }
 }
 

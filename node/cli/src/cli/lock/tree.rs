@@ -1,6 +1,6 @@
 //! `wardlock lock tree` and `wardlock lock convert`: hierarchies of locks, and changes of a lock's mode.
 
-use std::process::ExitCode;
+use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use wardlock_client::Client;
@@ -11,6 +11,7 @@ use crate::{
     cli::{
         args::{self, Wait},
         connect::TIMEOUT,
+        hold,
         refusals::{refused, subject},
         remote,
         stale::{self, Freshness},
@@ -19,8 +20,12 @@ use crate::{
     common::{
         failure::Failure,
         output::{self, Format, Table},
+        signals::{Signals, die_of},
     },
 };
+
+/// How long a cancelled conversion may take to end before it is cancelled again.
+const CANCEL_AGAIN: Duration = Duration::from_millis(250);
 
 /// Show a hierarchy of locks as a tree.
 ///
@@ -42,7 +47,8 @@ pub(super) struct Tree {
 /// Upgrade or downgrade a lock without releasing it.
 ///
 /// The lock gets a new lock id and fencing token, and its lease restarts. A downgrade is granted immediately. An
-/// upgrade waits, ahead of clients that do not hold the lock yet; if it fails, the lock keeps its old mode.
+/// upgrade waits, ahead of clients that do not hold the lock yet; if it fails or is interrupted, the lock keeps its old
+/// mode.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Exit status: 0 changed, 75 not granted because of other holders, 76 if the lock was already lost.
@@ -138,7 +144,7 @@ pub(super) async fn convert(client: &Client, args: Convert, output: Format) -> R
         mode: args.mode,
         wait: remote::millis(wait),
     };
-    match client.shards().write(Command::Convert(convert), wait + TIMEOUT).await.map_err(Failure::error)? {
+    match convert_until_signal(client, convert, wait + TIMEOUT).await? {
         Outcome::Granted(grant) => {
             let text = || format!("lock id  {}\ntoken    {}", grant.lock_id, grant.lock_id.token);
             output::show(output, || view::grant(&grant), text)
@@ -151,6 +157,37 @@ pub(super) async fn convert(client: &Client, args: Convert, output: Format) -> R
             )))
         }
         outcome => Err(refused(&subject, outcome.of_others(own))),
+    }
+}
+
+/// Sends a conversion, and withdraws it if a signal comes. A conversion that was granted first is reported all the same,
+/// because the holder needs its new lock id.
+async fn convert_until_signal(
+    client: &Client,
+    convert: wardlock_machine::Convert,
+    timeout: Duration,
+) -> Result<Outcome, Failure> {
+    let mut signals = Signals::to_clean_up()?;
+    let (session, request, keys) = (convert.lock_id.session, convert.request, [convert.key.clone()]);
+    let converting = async { client.shards().write(Command::Convert(convert), timeout).await.map_err(Failure::error) };
+    tokio::pin!(converting);
+    let signal = tokio::select! {
+        outcome = hold::queue(client, &keys, &mut converting) => return outcome,
+        signal = signals.next() => signal,
+    };
+    let cancel = async {
+        loop {
+            let cancel = Command::Cancel { session, request, key: keys[0].clone() };
+            client.shards().finish(cancel, TIMEOUT).await.map_err(Failure::error)?;
+            // A cancel that has overtaken the conversion has no effect.
+            if let Ok(outcome) = tokio::time::timeout(CANCEL_AGAIN, &mut converting).await {
+                return outcome;
+            }
+        }
+    };
+    match hold::withdraw(&mut signals, cancel).await {
+        Some(granted @ Outcome::Granted(_)) => Ok(granted),
+        _ => Err(die_of(signal)),
     }
 }
 
