@@ -253,7 +253,7 @@ impl Node {
             worker.spawn(async move { load.watch(load::this_thread()) });
         }
         let guard = split_brain::Guard::new(&settings, Arc::clone(&host), Arc::clone(&endpoint));
-        spawn(Box::pin(guard.run(levels.clone())));
+        spawn(Box::pin(guard.run(levels)));
         service.open(Arc::clone(&host));
         let gauges = exporter.add_source({
             let (host, endpoint) = (Arc::clone(&host), Arc::clone(&endpoint));
@@ -267,8 +267,7 @@ impl Node {
         spawn(Box::pin(watch_space(space)));
         let audit = disk::audit_file::run(Arc::clone(host.gate()), settings.data_dir.clone());
         spawn(Box::pin(audit));
-        let console = serve_console(settings.data_dir.clone(), settings.node, Arc::clone(&endpoint), levels);
-        spawn(Box::pin(console));
+        spawn(Box::pin(serve_admin_socket(settings.data_dir.clone(), settings.node, Arc::clone(&endpoint))));
         let draining = CancellationToken::new();
         let info = GatewayInfo {
             cluster: settings.cluster.clone(),
@@ -437,10 +436,10 @@ async fn note_level(dir: Weak<Mutex<DataDir>>, mut maps: watch::Receiver<Arc<Sha
     }
 }
 
-/// Serves the console from the time at which the cluster has a policy.
-async fn serve_console(dir: PathBuf, node: NodeId, endpoint: Arc<Endpoint>, mut maps: watch::Receiver<Arc<ShardMap>>) {
-    let has_policy = maps.wait_for(|map| map.roster.has_policy).await.is_ok();
-    if has_policy && let Err(error) = unix::serve(&dir, node, &*endpoint).await {
+/// Serves the admin socket, with or without an access policy. It admits only root and the node's user, who can read the
+/// node's key anyway.
+async fn serve_admin_socket(dir: PathBuf, node: NodeId, endpoint: Arc<Endpoint>) {
+    if let Err(error) = unix::serve(&dir, node, &*endpoint).await {
         tracing::warn!("{} cannot be opened in {}: {error}", unix::SOCKET, dir.display());
     }
 }

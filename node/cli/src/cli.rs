@@ -29,6 +29,7 @@ mod hold;
 mod init;
 mod job;
 mod kubernetes;
+mod local_node;
 mod lock;
 mod log_format;
 mod man;

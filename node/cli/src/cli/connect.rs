@@ -3,7 +3,7 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -11,18 +11,21 @@ use clap::Args;
 use wardlock_client::{Client, ConnectError, DiscoverError, internal};
 use wardlock_link::tls::Identity;
 use wardlock_machine::{Metadata, limits};
-use wardlock_router::link::unix::Console;
+use wardlock_node::disk::identity::DataDir;
 use wardlock_wire::access::BEARER_BYTES;
 
-use super::{status_line::with_status_line, text_file};
+use super::{local_node, status_line::with_status_line, text_file};
 use crate::common::{
     failure::{Failure, chain},
     log,
-    output::Format,
+    output::{self, Format},
 };
 
 /// How long one call to the cluster may take.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The gateway of `wardlock dev`.
+const DEFAULT_SERVER: &str = "http://127.0.0.1:7400";
 
 /// The heading of the flags that all client commands share.
 const HEADING: &str = "Global options";
@@ -34,11 +37,12 @@ const TOKEN_IS_NOT_ENOUGH: &str =
 #[derive(Args, Clone, Debug)]
 pub struct Server {
     /// URLs of gateways (`http://HOST:PORT` or `https://HOST:PORT,…`), QUIC addresses of one or more nodes
-    /// (`HOST:PORT,HOST:PORT`), or the admin socket in a node's data directory (`unix:DIR`, once access control is set
-    /// up). Where UDP is blocked, give a gateway: commands then reach the nodes through it, over TCP.
-    #[arg(long, env = "WARDLOCK_SERVER", value_name = "ADDRESS", default_value = "http://127.0.0.1:7400",
-          global = true, help_heading = HEADING)]
-    server: String,
+    /// (`HOST:PORT,HOST:PORT`), or the admin socket in a node's data directory (`unix:DIR`, for root and the node's
+    /// user). Where UDP is blocked, give a gateway: commands then reach the nodes through it, over TCP. [default:
+    /// http://127.0.0.1:7400]
+    #[arg(long, env = "WARDLOCK_SERVER", value_name = "ADDRESS", global = true, help_heading = HEADING)]
+    #[allow(rustdoc::bare_urls, reason = "this is the flag's help")]
+    server: Option<String>,
 
     /// Directory with `ca.pem`, `client.pem` and `client.key`. [default: the one that a local gateway advertises]
     #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR", global = true, help_heading = HEADING)]
@@ -65,8 +69,49 @@ impl Server {
     /// # Errors
     /// One line that names the server.
     pub async fn connect(&self) -> Result<Client, Failure> {
-        if let Some(dir) = self.server.strip_prefix("unix:") {
-            return admin_socket(dir).await;
+        self.connect_to_address().await.map_err(|mut failure| {
+            if let Some(dir) = self.local_node() {
+                let socket = output::word(&format!("unix:{}", dir.display()));
+                failure.message = format!(
+                    "no --server is given, and {DEFAULT_SERVER} does not work ({failure}). To use the node on this \
+                     host with all rights, run the command as root with --server {socket}"
+                );
+            }
+            failure
+        })
+    }
+
+    /// Connects for a command that changes nothing. If no server is given, it falls back to the node on this host.
+    pub(super) async fn connect_to_examine(&self) -> Result<Client, Failure> {
+        let failure = match self.connect_to_address().await {
+            Ok(client) => return Ok(client),
+            Err(failure) => failure,
+        };
+        local_node::connect(&self.local_node().ok_or(failure)?).await
+    }
+
+    /// The data directory of the node on this host, unless the user may mean another cluster.
+    fn local_node(&self) -> Option<PathBuf> {
+        if self.is_given() {
+            return None;
+        }
+        let owner = |dir: &Path| Some(DataDir::owner(dir).ok()??.0);
+        local_node::data_dir().filter(|dir| self.cluster.is_none() || self.cluster == owner(dir))
+    }
+
+    fn address(&self) -> &str {
+        self.server.as_deref().unwrap_or(DEFAULT_SERVER)
+    }
+
+    /// Whether the user has named the server.
+    pub(super) fn is_given(&self) -> bool {
+        self.server.is_some()
+    }
+
+    /// Connects to the given server or the default one, and to no other.
+    pub(super) async fn connect_to_address(&self) -> Result<Client, Failure> {
+        if let Some(dir) = self.address().strip_prefix("unix:") {
+            return local_node::connect(dir.as_ref()).await;
         }
         let token = self.token_file.as_deref().map(token_source).transpose()?;
         let client = self.connect_by_certificate().await?;
@@ -75,12 +120,12 @@ impl Server {
 
     /// The cluster's name if it was given, or else its address.
     pub(super) fn label(&self) -> String {
-        self.cluster.clone().unwrap_or_else(|| self.server.trim_start_matches("http://").to_owned())
+        self.cluster.clone().unwrap_or_else(|| self.address().trim_start_matches("http://").to_owned())
     }
 
     /// The URL of the gateway, if the server is one.
     pub(super) fn gateway(&self) -> Option<&str> {
-        self.server.split(',').next().filter(|first| first.contains("://")).map(|url| url.trim_end_matches('/'))
+        self.address().split(',').next().filter(|first| first.contains("://")).map(|url| url.trim_end_matches('/'))
     }
 
     /// Reads a path from any gateway or probes listener of the cluster, with the credentials of this command.
@@ -94,7 +139,7 @@ impl Server {
 
     /// Explains a failure to connect if the address takes TCP, which a node's QUIC port does not.
     async fn lacks_scheme(&self) -> Option<String> {
-        let address = self.server.split(',').next().filter(|first| !first.contains("://"))?;
+        let address = self.address().split(',').next().filter(|first| !first.contains("://"))?;
         let stream =
             tokio::time::timeout(Duration::from_secs(1), tokio::net::TcpStream::connect(address)).await.ok()?.ok()?;
         let scheme = if stream.peer_addr().ok()?.ip().is_loopback() { "http" } else { "https" };
@@ -111,8 +156,8 @@ impl Server {
         if let Some(certs) = &self.certs {
             builder = builder.certs(certs);
         }
-        let line = async || Some(format!("connecting to {}", self.server));
-        let connected = with_status_line(line, builder.connect_at(&self.server)).await;
+        let line = async || Some(format!("connecting to {}", self.address()));
+        let connected = with_status_line(line, builder.connect_at(self.address())).await;
         let error = match connected {
             Ok(client) => return Ok(client),
             Err(error) => error,
@@ -146,18 +191,6 @@ fn token_source(path: &Path) -> Result<impl Fn() -> io::Result<String> + use<>, 
         (None, Some(path)) => text_file::read(path, BEARER_BYTES).map_err(|failure| io::Error::other(failure.message)),
         _ => Ok(first.clone()),
     })
-}
-
-pub(super) async fn admin_socket(dir: &str) -> Result<Client, Failure> {
-    let console = Console::open(dir.as_ref()).await.map_err(|error| {
-        Failure::error(format!(
-            "cannot open the admin socket in {dir}: {error}; the node must be running with an access policy, and you \
-             must be the user that it runs as"
-        ))
-    })?;
-    let client = Client::with_dialer(Arc::new(console), [dir]);
-    client.ready(TIMEOUT).await.map_err(Failure::error)?;
-    Ok(client)
 }
 
 /// The name of this process as a client: `host:pid`.

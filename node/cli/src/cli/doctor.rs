@@ -46,12 +46,15 @@ const PAGES: usize = 10;
 /// clocks, and reports failed backups and what the alerts would. It also finds deadlocks, queues that do not move,
 /// sessions that nearly expired because their client paused, and contended locks that such sessions hold. It also shows the
 /// round trips and fsync times that the nodes see; `--output json` has those of each node.
+///
+/// On a node's host it needs no certificate: without --server, root and the node's user fall back to the admin socket.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Exit status: 0 healthy, 1 problems found, 2 the cluster could not be checked.
 
-Example:
-  wardlock doctor")]
+Examples:
+  wardlock doctor
+  sudo wardlock doctor    # on a node's host")]
 pub(super) struct DoctorArgs {
     #[command(flatten)]
     server: Server,
@@ -60,7 +63,7 @@ pub(super) struct DoctorArgs {
 /// Runs the command.
 pub(super) async fn run(args: DoctorArgs) -> Result<ExitCode, Failure> {
     let unknown = |failure: Failure| Failure::new(Code::Usage, failure.message);
-    let client = args.server.connect().await.map_err(unknown)?;
+    let client = args.server.connect_to_examine().await.map_err(unknown)?;
     let (diagnosis, Observations { delays, .. }) = examine(&client).await.map_err(Failure::error).map_err(unknown)?;
     let json = || {
         let mut json = document(&diagnosis);

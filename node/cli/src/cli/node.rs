@@ -27,6 +27,7 @@ use wardlock_router::open_files;
 use super::{
     check::{CheckArgs, Scope},
     kubernetes::pod,
+    local_node::DEFAULT_CONFIG,
     support_bundle::settings::LastStart,
 };
 use crate::common::{
@@ -101,7 +102,10 @@ fn variables() -> BTreeSet<String> {
 
 /// Runs the command.
 pub(super) fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
-    let usage = |e: config::Error| Failure::new(Code::Usage, chain(&e));
+    // Only the unit names the installed file, so a check by hand would miss it.
+    let is_unread = args.config.is_none() && args.keys.data_dir.is_none() && Path::new(DEFAULT_CONFIG).exists();
+    let hint = if is_unread { format!("; {DEFAULT_CONFIG} is read only if --config names it") } else { String::new() };
+    let usage = |e: config::Error| Failure::new(Code::Usage, chain(&e) + &hint);
     let mut keys = args.layered().map_err(usage)?;
     pod::apply_zone(&mut keys);
     log::set_format(keys.log_format.unwrap_or_default());

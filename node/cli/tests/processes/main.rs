@@ -33,6 +33,7 @@ mod jobs;
 mod json_log;
 mod kills;
 mod kubernetes;
+mod local_node;
 mod lock_run;
 mod manual;
 mod members;

@@ -18,12 +18,16 @@ use super::{
     Section,
     redact::{self, REDACTED},
 };
-use crate::{cli::text_file, common::failure::Failure};
+use crate::{
+    cli::{
+        local_node::{DEFAULT_CONFIG, FILE_BYTES, read_config},
+        text_file,
+    },
+    common::failure::Failure,
+};
 
-const DEFAULT_CONFIG: &str = "/etc/wardlock/wardlock.toml";
 /// The file in a data directory with the version and the redacted settings of the last start.
 const LAST_START: &str = "last-start.json";
-const FILE_BYTES: usize = 1 << 20;
 /// The value names of the settings that are shown.
 const HARMLESS: [&str; 14] = [
     "1=HOST:PORT,2=…",
@@ -101,12 +105,6 @@ impl LocalNode {
             sections,
         ))
     }
-}
-
-fn read_config(path: &Path) -> Result<Settings, String> {
-    let text = text_file::read(path, FILE_BYTES).map_err(|failure| failure.message)?;
-    // The later lines of the error quote the file.
-    toml::from_str(&text).map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
 }
 
 fn read_last_start(data_dir: &Path) -> Result<Value, String> {
