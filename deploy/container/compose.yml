@@ -14,7 +14,6 @@ x-node: &node
   stop_grace_period: 30s
   environment:
     WARDLOCK_PEERS: 1=wl1:7401,2=wl2:7401,3=wl3:7401
-    WARDLOCK_SHARDS: "3"
     WARDLOCK_DATA_DIR: /var/lib/wardlock/data
     WARDLOCK_CERTS: /certs
     WARDLOCK_LISTEN_QUIC: 0.0.0.0:7401

@@ -50,7 +50,7 @@ data:
     listen_quic = "[::]:7401"
     listen_http = "[::]:7400"
     listen_probes = "[::]:7409"
-    shards = 3
+    shards = 6
     [peers]
     1 = "wardlock-1.nodes.wardlock.svc:7401"
     2 = "wardlock-2.nodes.wardlock.svc:7401"

@@ -24,8 +24,8 @@ image:
 
 # Number of nodes, at least 3. Change it here, not with `kubectl scale`.
 nodes: 3
-# Read only when the cluster bootstraps.
-shards: 3
+# Read only when the cluster bootstraps. By default a new cluster gets 6, and an existing one keeps its number.
+shards: null
 
 # Kubernetes cannot change these in an existing StatefulSet. The manual shows how to grow the volumes.
 storage:

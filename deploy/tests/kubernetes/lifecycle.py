@@ -1,7 +1,7 @@
 """Upgrades, rollbacks and reinstalls that would stop the service are refused, and the way out works."""
 
 from cluster import CHART, Cluster
-from rollouts import install, uids
+from rollouts import install, keeping_all, uids
 from shell import Json, expect, until
 from zones import FIVE, install_five
 
@@ -19,6 +19,23 @@ MISTAKES: dict[str, Json] = {
         "extraVolumeMounts": [{"name": "ca", "mountPath": "/ca"}],
     },
 }
+
+
+def keep_the_shards(k: Cluster) -> None:
+    """A release with three shards, the default up to 0.5.0, does not notice that a new cluster gets six."""
+    k.reset()
+    k.upgrade({"shards": 3})
+    k.settle()
+    config = k.get("configmap", "wardlock")["data"]
+    with keeping_all(k):
+        k.upgrade({})
+    expect(k.get("configmap", "wardlock")["data"] == config, "the configuration is unchanged")
+
+    rendered = k.helm("template", "wardlock", CHART, "--no-hooks")
+    checksum = k.get("statefulset", "wardlock")["spec"]["template"]["metadata"]["annotations"]["checksum/settings"]
+    expect("shards = 6" in rendered, "a new cluster gets six shards")
+    expect(checksum in rendered, "a tool that only renders the chart restarts no pod")
+    k.reset()
 
 
 def refuse_bad_upgrades(k: Cluster) -> None:

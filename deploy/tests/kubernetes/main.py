@@ -38,6 +38,7 @@ LONG: list[Step] = [
     admission.admit_variants,
     rendering.nest_in_a_parent,
     rendering.store_as_rendered,
+    lifecycle.keep_the_shards,
     # One load holds its locks from here to the deletion in `restore_from_s3`.
     released.upgrade_the_chart,
     namespaces.copy_the_namespace,

@@ -5,6 +5,25 @@
 {{ if include "wardlock.isCurrentImage" . }}[::]{{ else }}0.0.0.0{{ end }}
 {{- end }}
 
+{{/* The number of shards: that of the values, or of the running nodes' file, or the default for a new cluster. */}}
+{{- define "wardlock.shards" -}}
+{{- $name := include "wardlock.name" . }}
+{{- $file := "" }}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+  {{- $file = dig "data" "wardlock.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace $name) }}
+{{- end }}
+{{- .Values.shards | default (regexFind "(?m)^shards = [0-9]+" $file | trimPrefix "shards = ") | default 6 }}
+{{- end }}
+
+{{/*
+A change of this restarts the nodes. It counts the default number of shards as 3, the default up to 0.5.0, so that a release
+which relies on the default keeps its pods, even where `lookup` finds nothing. Nodes ignore the number after the bootstrap.
+*/}}
+{{- define "wardlock.settingsChecksum" -}}
+{{- $counted := print "shards = " (.Values.shards | default 3) }}
+{{- regexReplaceAll "(?m)^shards = .*" (include "wardlock.settings" .) $counted | sha256sum }}
+{{- end }}
+
 {{/* The part of the nodes' configuration file whose change restarts them. */}}
 {{- define "wardlock.settings" -}}
 {{- $any := include "wardlock.anyAddress" . -}}
@@ -13,7 +32,7 @@ certs = "/certs"
 listen_quic = "{{ $any }}:7401"
 listen_http = "{{ $any }}:7400"
 listen_probes = "{{ $any }}:7409"
-shards = {{ .Values.shards }}
+shards = {{ include "wardlock.shards" . }}
 {{- if .Values.redis.enabled }}
 redis_listen = "{{ $any }}:6379"
 {{- end }}

@@ -8,7 +8,10 @@ use std::{
 };
 
 use clap::Args;
-use wardlock_node::certs::Holder;
+use wardlock_node::{
+    certs::Holder,
+    config::internal::{SHARDS, plain_name},
+};
 use wardlock_placement::NodeId;
 
 use crate::common::{
@@ -20,17 +23,23 @@ use crate::common::{
 /// Create the certificates and the configuration of a new cluster.
 ///
 /// DIR gets the CA and a client certificate, as from `wardlock certs`. DIR/hosts/HOST gets all that belongs in that
-/// host's /etc/wardlock. Each node serves HTTPS on port 7400, and requires a client certificate.
+/// host's /etc/wardlock. Each node serves HTTPS on port 7400, and requires a client certificate. On its own host
+/// it also serves /readyz and /metrics, at 127.0.0.1:7409.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Example:
-  wardlock init --dir certs wl1.example.net wl2.example.net wl3.example.net")]
+Examples:
+  wardlock init --dir certs wl1.example.net wl2.example.net wl3.example.net
+  wardlock init --dir staging --cluster staging 10.0.0.1 10.0.0.2 10.0.0.3")]
 pub(super) struct InitArgs {
     /// Output directory.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
 
-    /// Number of shards. Changing it later takes an outage. [default: one for each host]
+    /// Cluster name. It cannot be changed later. Give each cluster its own, so that a wrong address cannot merge two.
+    #[arg(long, value_name = "NAME", default_value = "production", value_parser = plain_name)]
+    cluster: String,
+
+    /// Number of shards. Changing it later takes an outage. [default: 6, or one for each host if there are more]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     shards: Option<u16>,
 
@@ -75,9 +84,9 @@ pub(super) fn run(args: &InitArgs) -> Result<ExitCode, Failure> {
     text += "keep ca.key secret: with it, anyone can join the cluster\n";
     output::print(&text)?;
     if hosts.len() < 3 {
-        output::complain(
-            "wardlock: warning: with fewer than three hosts each shard has one replica (replicas = 1), so the failure \
-             of any host stops its shards, and the loss of its disk loses their data; use three hosts in production\n",
+        output::warn(
+            "with fewer than three hosts each shard has one replica (replicas = 1), so the failure \
+             of any host stops its shards, and the loss of its disk loses their data; use three hosts in production",
         );
     }
     Ok(ExitCode::SUCCESS)
@@ -91,21 +100,25 @@ fn address(host: &str, port: u16) -> String {
     if is_ipv6(host) { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-fn config(InitArgs { shards, hosts, .. }: &InitArgs) -> String {
+fn config(InitArgs { cluster, shards, hosts, .. }: &InitArgs) -> String {
     let any = if hosts.iter().any(|host| is_ipv6(host)) { "[::]" } else { "0.0.0.0" };
-    let (shards, replicas) = (shards.map_or(hosts.len(), usize::from), if hosts.len() < 3 { 1 } else { 3 });
+    let shards = shards.map_or(hosts.len().max(SHARDS as usize), usize::from);
+    let replicas = if hosts.len() < 3 { 1 } else { 3 };
     let peers: String =
         (1..).zip(hosts).map(|(node, host)| format!("{node} = \"{}\"\n", address(host, 7401))).collect();
     format!(
         r#"# The same on all hosts; wardlock.env has what differs. `wardlock node --help` lists all settings.
 # The certificates are in `certs`, beside this file.
-cluster = "production"
+cluster = "{cluster}"
 data_dir = "/var/lib/wardlock"
 listen_quic = "{any}:7401"
 listen_http = "{any}:7400"
+# /livez, /readyz and /metrics, without a certificate. For a Prometheus on another host, use "{any}:7409".
+listen_probes = "127.0.0.1:7409"
 shards = {shards}
 replicas = {replicas}
 
+# Add further settings above this table.
 [peers]
 {peers}"#
     )

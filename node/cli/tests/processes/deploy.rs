@@ -15,7 +15,7 @@ use std::{
 use crate::support::{Signal, TIMEOUT, exchange, free_port, send, wardlock};
 use wardlock::{
     certs::{self, Holder},
-    config::internal::Keys,
+    config::internal::{Keys, SHARDS},
 };
 use wardlock_placement::NodeId;
 
@@ -49,7 +49,7 @@ fn the_example_configuration_starts_each_of_its_three_nodes() {
 fn the_example_shows_every_field_that_a_cluster_sets_at_its_defaults_or_says_why_not() {
     let shown = Keys::default().layer(Some(&deploy("wardlock.example.toml"))).unwrap();
     let defaults = Keys::defaults();
-    assert_eq!(shown.shards, Some(3), "one shard for each node");
+    assert_eq!(shown.shards, defaults.shards);
     assert_eq!(
         (shown.heartbeat_ms, shown.election_min_ms, shown.election_max_ms),
         (defaults.heartbeat_ms, defaults.election_min_ms, defaults.election_max_ms),
@@ -58,6 +58,13 @@ fn the_example_shows_every_field_that_a_cluster_sets_at_its_defaults_or_says_why
         (shown.disk_low_mark_mib, shown.disk_reserve_mib),
         (defaults.disk_low_mark_mib, defaults.disk_reserve_mib),
     );
+}
+
+#[test]
+fn the_manifest_and_the_compose_file_have_the_default_number_of_shards() {
+    let read = |file| std::fs::read_to_string(deploy(file)).unwrap();
+    assert!(read("kubernetes/wardlock.yml").contains(&format!("shards = {SHARDS}\n")));
+    assert!(!read("container/compose.yml").contains("SHARDS"));
 }
 
 #[test]
