@@ -1,5 +1,7 @@
 //! `wardlock session`: opens, shows and closes sessions by hand.
 
+mod close;
+
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
@@ -7,7 +9,7 @@ use serde_json::{Value, json};
 use wardlock_client::Client;
 use wardlock_machine::{
     SERIAL, SessionGone, SessionId,
-    internal::{Answer, Command, Outcome},
+    internal::{Answer, Outcome},
     limits,
 };
 use wardlock_router::http::documents;
@@ -53,9 +55,7 @@ Exit status: 0, 1 if there is no such session, 76 if it has ended.
 Example:
   while wardlock session keepalive $S; do sleep 20; done")]
     Keepalive(Which),
-    /// Close a session and release everything it holds.
-    #[command(after_help = "Example:\n  wardlock session close $S")]
-    Close(Which),
+    Close(close::CloseArgs),
 }
 
 /// Open a session and print its id.
@@ -142,13 +142,7 @@ pub(super) async fn run(args: SessionArgs) -> Result<ExitCode, Failure> {
                 KeptAlive::Unknown => Err(refused_session(which.session, Outcome::UnknownSession)),
             }
         }
-        SessionCommand::Close(which) => {
-            let close = Command::CloseSession { session: which.session };
-            match client.shards().write(close, TIMEOUT).await.map_err(Failure::error)? {
-                Outcome::Done | Outcome::Closing => done(output, "closed; its locks are being released"),
-                outcome => Err(refused_session(which.session, outcome)),
-            }
-        }
+        SessionCommand::Close(close) => close::run(&client, &close, output).await,
     }
 }
 

@@ -33,6 +33,20 @@ pub(super) async fn with_status_line<T>(line: impl AsyncFn() -> Option<String>, 
     }
 }
 
+/// Like [`with_status_line`], for work that makes progress. If stderr is no terminal, each update is a line of its own.
+pub(super) async fn with_progress<T>(line: impl Fn() -> String, work: impl Future<Output = T>) -> T {
+    let log = async {
+        loop {
+            sleep(AGAIN).await;
+            output::complain(&format!("wardlock: {}\n", line()));
+        }
+    };
+    tokio::select! {
+        done = with_status_line(async || Some(line()), work) => done,
+        never = log, if !std::io::stderr().is_terminal() => never,
+    }
+}
+
 /// Whether a line has to be removed.
 struct Shown(bool);
 

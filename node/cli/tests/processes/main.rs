@@ -45,6 +45,7 @@ mod released;
 mod renewal;
 mod restart;
 mod services;
+mod sessions;
 mod socket;
 mod stalled_output;
 mod support;

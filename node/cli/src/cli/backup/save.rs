@@ -8,7 +8,7 @@ use std::{
     os::{fd::AsFd, unix::fs::PermissionsExt},
     path::{Path, PathBuf},
     process::{ExitCode, Stdio},
-    time::{Duration, SystemTime},
+    time::SystemTime,
 };
 
 use clap::Args;
@@ -24,16 +24,13 @@ use wardlock_node::backup::{
 
 use super::{count, inspect, is_dash, size};
 use crate::{
-    cli::{connect::Server, status_line::with_status_line, view},
+    cli::{connect::Server, status_line::with_progress, view},
     common::{
         failure::Failure,
         output::{self, Format, printable},
         signals::Signals,
     },
 };
-
-/// The time between two lines of progress, if stderr is not a terminal.
-const LOG_EVERY: Duration = Duration::from_secs(2);
 
 /// Save a backup of a running cluster.
 ///
@@ -290,17 +287,8 @@ async fn save(args: &SaveArgs, server: &Server, packing: &Packing, file: Option<
         }
         None => "waiting for the leaders of all shards".to_owned(),
     };
-    let log = async {
-        loop {
-            tokio::time::sleep(LOG_EVERY).await;
-            output::complain(&format!("wardlock: {}\n", line()));
-        }
-    };
     let note = |reached| progress.set(Some(reached));
-    let saved = tokio::select! {
-        saved = with_status_line(async || Some(line()), packing.save(&client, &file, &note)) => saved,
-        never = log, if !io::stderr().is_terminal() => never,
-    };
+    let saved = with_progress(line, packing.save(&client, &file, &note)).await;
     let summary = saved.map_err(|error| match error {
         SaveError::Io(error) => cannot_write(error),
         error => Failure::error(format!("no backup was saved: {error}")),
