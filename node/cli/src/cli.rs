@@ -16,6 +16,7 @@ mod breaking;
 pub mod certs;
 mod check;
 mod cluster;
+mod command_line;
 mod completions;
 mod config;
 pub mod connect;
@@ -75,6 +76,8 @@ use crate::common::{
 Exit status: 0 success, 1 error, 2 invalid usage, 3 comparison failed, 75 lock not acquired, 76 lock lost, 141 stdout \
 closed by its reader.
 
+The global options of client commands, such as --server, --certs and --output, go before or after the command.
+
 Durations take a unit (500ms, 5s, 10m, 1h30m, 30d). A bare number is seconds, unless the flag's name ends in -ms.
 
 Start here:
@@ -127,11 +130,11 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> Result<ExitCode, Failure> {
-    log::set_format(log_format::requested().unwrap_or_default());
-    let args = std::env::args_os()
-        .enumerate()
-        .map(|(at, arg)| if at == 1 && arg == "version" { "--version".into() } else { arg });
-    let mut matches = match help::grouped(Cli::command()).try_get_matches_from(args) {
+    let mut root = help::grouped(Cli::command());
+    let words = command_line::normalize(std::env::args_os().collect(), &root);
+    log::set_format(log_format::requested(&words).unwrap_or_default());
+    let parsed = root.try_get_matches_from_mut(&words);
+    let mut matches = match parsed.map_err(|error| command_line::suggest_wait(error, &words, &root)) {
         Err(error) if error.use_stderr() && log::is_json() => {
             stderr::complain(&error.to_string());
             return Ok(Code::Usage.into());

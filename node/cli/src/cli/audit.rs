@@ -43,6 +43,9 @@ struct Position {
 /// Runs the command.
 pub(super) async fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
     let client = args.server.connect().await?;
+    if !client.raw().shard_map().roster.has_policy {
+        output::warn("access control has never been set up, so nothing is recorded: see `wardlock access --help`");
+    }
     let (mut positions, mut wait) = (BTreeMap::new(), Duration::ZERO);
     loop {
         let mut lines = read(&client, &mut positions, wait).await?;

@@ -95,7 +95,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
             };
             output::show(output, || json!({ "success": true, "clusterVersion": level }), text)
         }
-        ClusterCommand::Members(command) => members::run(&connect.await?, command, output).await,
+        ClusterCommand::Members(command) => members::run(&args.server, command).await,
         ClusterCommand::Recover(args) => recover::run(&args, output).await,
         ClusterCommand::Transfer(Transfer { shard, to }) => {
             let client = connect.await?;

@@ -1,6 +1,6 @@
 //! Finds a server's log format before its command line and its file are checked, so that errors in them have it, too.
 
-use std::{env, path::Path};
+use std::{env, ffi::OsString, path::Path};
 
 use serde::Deserialize;
 use wardlock_node::config::LogFormat;
@@ -11,8 +11,8 @@ struct Line {
 }
 
 /// The format that this process is asked for, if it is a node, a router, or a job of the Helm chart.
-pub(super) fn requested() -> Option<LogFormat> {
-    let args: Vec<String> = env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
+pub(super) fn requested(words: &[OsString]) -> Option<LogFormat> {
+    let args: Vec<String> = words.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     let command =
         args.first().filter(|command| matches!(command.as_str(), "node" | "router" | "kubernetes" | "backup"))?;
     let words = || args.iter().flat_map(|arg| arg.splitn(if arg.starts_with("--") { 2 } else { 1 }, '='));

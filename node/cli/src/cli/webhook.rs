@@ -28,6 +28,9 @@ use crate::common::{
 
 /// How long `show` waits for the state that only the shard's leader has in memory.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long `add` waits to learn whether the target is allowed, and how often it asks.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const START_POLL: Duration = Duration::from_millis(20);
 
 /// Manage webhooks, which send events to a URL: signed, at least once, and in order for each name.
 #[derive(Args, Debug)]
@@ -51,8 +54,8 @@ enum WebhookCommand {
 
 /// Create a webhook and print its id and secret. The secret is shown only once.
 ///
-/// Nodes deliver only to the targets in their `webhook_targets` setting. `webhook show` reports a target that is not
-/// allowed.
+/// Nodes deliver only to the targets in their `webhook_targets` setting. This command warns of a target that is not
+/// allowed, and `webhook show` reports it.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
@@ -213,7 +216,29 @@ async fn make(client: &Client, add: Add, output: Format) -> Result<ExitCode, Fai
         return Err(Failure::usage(format!("the URL must be at most {url} bytes long, and the secret {min} to {max}")));
     }
     change(client, &name, made).await?;
-    output::show(output, || json!({ "webhookId": id, "secret": shown }), || format!("{id}\nsecret {shown}"))
+    output::show(output, || json!({ "webhookId": id, "secret": shown }), || format!("{id}\nsecret {shown}"))?;
+    if let Ok(Some(why)) = tokio::time::timeout(START_TIMEOUT, refusal(client, &name)).await {
+        output::warn(&format!(
+            "the webhook is created, but delivers nothing: {why}. Nodes deliver only to targets in their setting \
+             webhook_targets (`wardlock dev --webhook-targets URL`); `wardlock webhook rm {id}` deletes it"
+        ));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Waits until the leader of a new webhook's shard has started to deliver it, or has recorded why it does not. Only that
+/// node knows which targets it allows.
+async fn refusal(client: &Client, name: &Name) -> Option<String> {
+    loop {
+        let found = read(client, Query::Hook { key: Key::hook(name.clone()) }).await.ok()?;
+        // This comes second, so that the error of a failed delivery is not taken for a refusal.
+        let has_started = client.admin().webhook_backlog(name, STATUS_TIMEOUT).await.ok()?.is_some();
+        match found {
+            Answer::Hook(Some(hook)) if !has_started && hook.error.is_some() => return hook.error,
+            Answer::Hook(Some(_)) if !has_started => tokio::time::sleep(START_POLL).await,
+            _ => return None,
+        }
+    }
 }
 
 async fn list(client: &Client, ls: &Ls, output: Format) -> Result<ExitCode, Failure> {

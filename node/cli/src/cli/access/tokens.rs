@@ -11,7 +11,7 @@ use wardlock_node::{
     access::{audit::time_text, token},
     clock::{Clock, SystemClock},
 };
-use wardlock_wire::policy::{Edit, TokenRecord};
+use wardlock_wire::policy::{AccessMode, Edit, TokenRecord};
 
 use super::policy::{change, check_confirmed, show_changed, state};
 use crate::{
@@ -77,7 +77,14 @@ pub(super) async fn run(client: &Client, command: TokenCommand, format: Format) 
             made["token"] = token.as_str().into();
             let changed = change(client, Edit::AddToken(id, record)).await?;
             output::show(format, || made, || token)?;
-            check_confirmed(&changed)
+            // A node without the change only rejects the bearer token, and a failure would make scripts discard it.
+            if let Err(unconfirmed) = check_confirmed(&changed) {
+                output::warn(&unconfirmed.message);
+            }
+            if changed.policy.mode == AccessMode::Off {
+                output::warn("access control is off, so the bearer token has no effect yet");
+            }
+            Ok(ExitCode::SUCCESS)
         }
         TokenCommand::Ls => {
             let tokens = state(client).await?.policy.tokens;

@@ -13,9 +13,12 @@ use wardlock_router::http::MovesDoc;
 
 use super::survey::Survey;
 use crate::{
-    cli::{args, connect::TIMEOUT},
+    cli::{
+        args,
+        connect::{Server, TIMEOUT},
+    },
     common::{
-        failure::Failure,
+        failure::{Code, Failure},
         output::{self, Format},
     },
 };
@@ -96,7 +99,7 @@ pub(in crate::cli) enum MembersCommand {
         /// Also wait until the cluster has this many nodes.
         #[arg(long, value_name = "COUNT")]
         nodes: Option<usize>,
-        /// Maximum time to wait, such as 90s or 10m. [default: no limit]
+        /// Maximum time to wait, such as 90s or 10m. [default: until the cluster has been unreachable or blocked for 15s]
         #[arg(long, value_name = "DURATION", value_parser = args::duration)]
         timeout: Option<Duration>,
     },
@@ -109,7 +112,12 @@ pub(in crate::cli) struct Waiting {
     no_wait: bool,
 }
 
-pub(super) async fn run(client: &Client, command: MembersCommand, format: Format) -> Result<ExitCode, Failure> {
+pub(super) async fn run(server: &Server, command: MembersCommand) -> Result<ExitCode, Failure> {
+    let (started, format) = (Instant::now(), server.output);
+    let client = &match command {
+        MembersCommand::Wait { timeout, .. } => connect_within(server, timeout.unwrap_or(PATIENCE)).await?,
+        _ => server.connect().await?,
+    };
     let set = |node, state| Order::SetState { node, state };
     let (order, Waiting { no_wait }) = match command {
         MembersCommand::Drain { node, waiting } => (set(node, NodeState::Draining), waiting),
@@ -129,7 +137,9 @@ pub(super) async fn run(client: &Client, command: MembersCommand, format: Format
                 format,
             );
         }
-        MembersCommand::Wait { nodes, timeout } => return wait(client, nodes, timeout, format).await,
+        MembersCommand::Wait { nodes, timeout } => {
+            return wait(client, nodes, timeout.and_then(|timeout| started.checked_add(timeout)), format).await;
+        }
     };
     let began = Instant::now();
     let progress = client.admin().change_membership(order, TIMEOUT).await.map_err(Failure::error)?;
@@ -145,10 +155,27 @@ pub(super) async fn run(client: &Client, command: MembersCommand, format: Format
     show(&progress, format!("{text} ({:.1} s)", began.elapsed().as_secs_f64()), format)
 }
 
+/// Connects to a cluster that may still be starting, as after a restore.
+async fn connect_within(server: &Server, limit: Duration) -> Result<Client, Failure> {
+    let (began, mut printed) = (Instant::now(), Instant::now());
+    loop {
+        match server.connect().await {
+            Err(failure) if failure.code == Code::Error && began.elapsed() < limit => {
+                if printed.elapsed() >= REMINDER {
+                    output::complain(&format!("waiting: {}\n", output::printable(&failure.message)));
+                    printed = Instant::now();
+                }
+                sleep(PAUSE).await;
+            }
+            connected => return connected,
+        }
+    }
+}
+
 async fn wait(
     client: &Client,
     nodes: Option<usize>,
-    timeout: Option<Duration>,
+    until: Option<Instant>,
     format: Format,
 ) -> Result<ExitCode, Failure> {
     let is_done = async |progress: &Progress| {
@@ -162,7 +189,6 @@ async fn wait(
             None => obstacle(&Survey::read(client).await.map_err(Failure::error)?, progress),
         })
     };
-    let until = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let progress = follow(client, client.admin().membership(TIMEOUT).await, until, is_done).await?;
     show(&progress, format!("{} nodes are reachable, and no moves are in progress", progress.nodes.len()), format)
 }
