@@ -134,7 +134,7 @@ fn run() -> Result<ExitCode, Failure> {
     let words = command_line::normalize(std::env::args_os().collect(), &root);
     log::set_format(log_format::requested(&words).unwrap_or_default());
     let parsed = root.try_get_matches_from_mut(&words);
-    let mut matches = match parsed.map_err(|error| command_line::suggest_wait(error, &words, &root)) {
+    let mut matches = match parsed.map_err(|error| command_line::suggest_time_limits(error, &words, &root)) {
         Err(error) if error.use_stderr() && log::is_json() => {
             stderr::complain(&error.to_string());
             return Ok(Code::Usage.into());

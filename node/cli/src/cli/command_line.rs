@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{
-    Args, Command,
+    Arg, Args, Command,
     error::{ContextKind, ContextValue, Error, ErrorKind},
 };
 
@@ -41,14 +41,16 @@ fn option_length(options: &Command, word: &str) -> Option<usize> {
     })
 }
 
-/// Points from an unknown `--timeout` to `--wait`, if that is how the command limits its wait.
-pub(super) fn suggest_wait(mut error: Error, words: &[OsString], root: &Command) -> Error {
+/// Points from an unknown `--timeout` to the flags with which the command limits a time.
+pub(super) fn suggest_time_limits(mut error: Error, words: &[OsString], root: &Command) -> Error {
     let command = words.iter().skip(1).fold(root, |command, word| command.find_subcommand(word).unwrap_or(command));
     let unknown = error.get(ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument);
     let is_timeout = matches!(unknown, Some(ContextValue::String(flag)) if flag == "--timeout");
-    if is_timeout && command.get_arguments().any(|option| option.get_long() == Some("wait")) {
+    let flags = command.get_arguments().filter_map(Arg::get_long).filter(|flag| ["wait", "at-most"].contains(flag));
+    let flags: Vec<String> = flags.map(|flag| format!("--{flag}")).collect();
+    if is_timeout && !flags.is_empty() {
         error.remove(ContextKind::Suggested);
-        error.insert(ContextKind::SuggestedArg, ContextValue::String("--wait".to_owned()));
+        error.insert(ContextKind::SuggestedArg, ContextValue::Strings(flags));
     }
     error
 }

@@ -69,6 +69,7 @@ impl Hosts {
             .replace("/var/lib/wardlock", root.join("data").to_str().unwrap())
             .replace("0.0.0.0:7401", &at(n))
             .replace("127.0.0.1:7400", &at(n))
+            .replace("127.0.0.1:7409", &at(n + 4))
     }
 
     /// Starts a node as its unit does.
