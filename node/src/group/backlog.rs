@@ -27,7 +27,7 @@ use wardlock_wire::internal::{Op, Refusal};
 use super::{ShardRequest, fair_queue::FairQueue, weight};
 use crate::access::Caller;
 
-/// With a slow commit after it, this is still less than the 1.5 s after which clients send a call again.
+/// With a slow commit after it, this is still less than the 1.5 s after which clients ask another replica.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 const STALL_GRACE: Duration = Duration::from_millis(800);
 /// How often the waits are checked.

@@ -11,6 +11,7 @@ mod health;
 mod hibernation;
 mod idempotency;
 mod large_answers;
+mod late_answers;
 mod load;
 #[path = "../log/support.rs"]
 mod log_support;

@@ -12,7 +12,8 @@
 //! 2. After the end no call can be entered, so none waits forever.
 //! 3. A call whose future is dropped frees its slot at once. The table is bounded.
 //! 4. A late reply to a call that no longer waits is dropped, even if another call has its slot.
-//! 5. A wait ends at its deadline, or later by at most [`GRAIN`] and the granularity of timers.
+//! 5. A wait ends at its deadline, or later by at most [`GRAIN`] and the granularity of timers. The call stays
+//!    entered, so its caller can wait again.
 
 use std::{
     cell::OnceCell,
@@ -179,10 +180,12 @@ impl Pending {
         self.open.store(false, Ordering::Release);
         let mut wakers = Vec::new();
         for slot in &mut table.slots {
-            if let SlotState::Waiting { waker, .. } = &mut slot.state {
-                wakers.extend(waker.take());
-                slot.state = SlotState::Answered(Box::new(Err(CallError::Lost)));
+            match &mut slot.state {
+                SlotState::Waiting { waker, .. } => wakers.extend(waker.take()),
+                SlotState::Overdue => {}
+                SlotState::Free | SlotState::Answered(_) => continue,
             }
+            slot.state = SlotState::Answered(Box::new(Err(CallError::Lost)));
         }
         // There are no deadlines left, so the deadline task ends.
         table.next = None;
@@ -203,6 +206,10 @@ impl Pending {
     fn poll(self: &Arc<Self>, id: u64, context: &Context<'_>, deadline: Option<Instant>) -> Poll<Option<CallResult>> {
         let mut table = self.lock();
         let Some(slot) = table.slot(id) else { return Poll::Ready(Some(Err(CallError::Lost))) };
+        if matches!(slot.state, SlotState::Overdue) {
+            slot.state = SlotState::Waiting { waker: None, until: None };
+            return Poll::Ready(None);
+        }
         let SlotState::Waiting { waker, until } = &mut slot.state else {
             if let Some(timing) = &slot.timing {
                 trace::slow_commit(**timing);
@@ -319,7 +326,7 @@ impl PendingCall {
     /// Returns the answer, or `None` if the deadline has passed.
     pub(crate) fn poll(&mut self, context: &Context<'_>, deadline: Option<Instant>) -> Poll<Option<CallResult>> {
         let polled = self.pending.poll(self.id, context, deadline);
-        self.over |= polled.is_ready();
+        self.over |= matches!(polled, Poll::Ready(Some(_)));
         polled
     }
 }

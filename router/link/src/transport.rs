@@ -353,7 +353,7 @@ impl PendingReply {
         poll_fn(move |context| self.poll_by(context, Some(deadline)))
     }
 
-    /// Polls [`PendingReply::by`]. The deadline may change between polls.
+    /// Polls [`PendingReply::by`]. The deadline may change between polls. After `None`, a further poll waits again.
     pub fn poll_by(&mut self, context: &Context<'_>, deadline: Option<Instant>) -> Poll<Option<CallResult>> {
         match &mut self.0 {
             ReplyState::Failed(error) => Poll::Ready(Some(Err(error.take().unwrap_or(CallError::Lost)))),

@@ -87,6 +87,21 @@ pub trait Backend: Send + Sync + 'static {
         }
     }
 
+    /// Like [`Backend::acquire_set_once`], or without an id, for a caller that gives up `timeout` after the set's wait.
+    fn acquire_set_within(
+        &self,
+        set: LockSetRequest,
+        id: Option<SetId>,
+        _timeout: Duration,
+    ) -> impl Future<Output = Result<AcquiredSet, AcquireSetError>> + Send {
+        async move {
+            match id {
+                Some(id) => self.acquire_set_once(set, id).await,
+                None => self.acquire_set(set, None).await,
+            }
+        }
+    }
+
     /// Cancels the set with this id, and returns when it neither waits nor holds a lock.
     fn cancel_set(&self, _set: LockSetRequest, _id: SetId) -> impl Future<Output = Result<(), AcquireSetError>> + Send {
         ready(Err(unsupported("cancel").into()))
@@ -343,6 +358,15 @@ impl Backend for Client {
 
     async fn acquire_set_once(&self, set: LockSetRequest, id: SetId) -> Result<AcquiredSet, AcquireSetError> {
         self.raw().acquire_set_once(set, id).await
+    }
+
+    async fn acquire_set_within(
+        &self,
+        set: LockSetRequest,
+        id: Option<SetId>,
+        timeout: Duration,
+    ) -> Result<AcquiredSet, AcquireSetError> {
+        self.shards().acquire_set(set, id, timeout).await
     }
 
     async fn cancel_set(&self, set: LockSetRequest, id: SetId) -> Result<(), AcquireSetError> {

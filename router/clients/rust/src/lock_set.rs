@@ -240,7 +240,7 @@ impl<'a> LockSet<'a> {
         let acquired = tokio::select! {
             biased;
             () = session.liveness().lost().cancelled() => return Err(LockError::SessionLost.into()),
-            acquired = session.client().acquire_all(&request, &ids) => acquired.map_err(|why| refused(session, why))?,
+            acquired = session.client().acquire_all(&request, &ids, Some(timeout)) => acquired.map_err(|why| refused(session, why))?,
             () = tokio::time::sleep(wait.saturating_add(timeout)) => return Err(Error::OutcomeUnknown.into()),
         };
         let guard = |AcquiredLock { key, grant, until }| {

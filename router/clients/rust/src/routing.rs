@@ -8,7 +8,7 @@
 //! to a node, also after a lost connection, asks for the map of any version. The client follows the new cluster when no
 //! node of the old one answers.
 
-mod answer_time;
+mod attempts;
 pub(crate) mod credentials;
 mod detour;
 mod leader_reach;
@@ -146,7 +146,6 @@ pub(crate) struct Routing {
     peers: Mutex<BTreeMap<NodeId, String>>,
     relays: detour::Relays,
     pub(crate) reporting: measure::Reporting,
-    answer_time: answer_time::AnswerTime,
     seeds: Vec<String>,
     /// The node to ask for the next map; 0 if there is none.
     pub(crate) map_source: AtomicU32,
@@ -182,7 +181,6 @@ impl ShardRouter {
             peers: Mutex::default(),
             relays: detour::Relays::new(),
             reporting: measure::Reporting::default(),
-            answer_time: answer_time::AnswerTime::default(),
             seeds,
             map_source: AtomicU32::new(0),
             verified_source: AtomicU32::new(0),

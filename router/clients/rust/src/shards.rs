@@ -24,6 +24,7 @@ use wardlock_wire::{
 
 use crate::{
     BootTime, Client, Error,
+    lock_set::{AcquireSetError, AcquiredSet, LockSetRequest, SetId},
     routing::{
         ShardRouter,
         request::{FOREVER, ShardReply, ShardRequest},
@@ -48,6 +49,17 @@ impl Client {
 }
 
 impl<'a> Shards<'a> {
+    /// Acquires a set like [`Raw::acquire_set_once`](crate::Raw::acquire_set_once), or without an id, for a caller that
+    /// gives up `timeout` after the set's wait.
+    pub async fn acquire_set(
+        self,
+        request: LockSetRequest,
+        id: Option<SetId>,
+        timeout: Duration,
+    ) -> Result<AcquiredSet, AcquireSetError> {
+        self.client.acquire_set_by_id(request, id, Some(timeout)).await
+    }
+
     /// Sends a command to the shard of its key, or to its session's home if it has no key. Every command is retried
     /// until its outcome is known, except [`Command::Break`] and [`Command::BreakGrant`], which must not run twice.
     pub fn write(

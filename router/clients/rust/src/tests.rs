@@ -5,6 +5,7 @@ mod closing;
 mod elections;
 mod fake;
 mod guards;
+mod late_answers;
 mod lock_sets;
 mod pool;
 mod retries;

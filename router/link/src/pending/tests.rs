@@ -102,6 +102,21 @@ async fn a_wait_without_an_answer_ends_at_its_own_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_is_completed_after_its_deadline_too() {
+    let pending = Pending::new();
+    let [mut answered, mut unpolled] = [(); 2].map(|()| pending.begin().expect("open"));
+    let deadline = Some(Instant::now() + SECOND);
+    assert!(unpolled.poll(&Context::from_waker(Waker::noop()), deadline).is_pending());
+    assert_eq!(poll_fn(|context| answered.poll(context, deadline)).await, None);
+    assert!(poll(&mut answered).is_pending());
+    pending.settle(answered.id(), Err(CallError::NotSent("late".into())));
+    assert_eq!(poll(&mut answered), Poll::Ready(Some(Err(CallError::NotSent("late".into())))));
+    pending.end();
+    assert_eq!(poll(&mut unpolled), lost());
+    assert_eq!(held(&pending), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dropped_wait_leaves_no_deadline() {
     let pending = Pending::new();
     let waiting = pending.begin().expect("open");

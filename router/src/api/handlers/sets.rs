@@ -122,8 +122,7 @@ impl<B: Backend> Api<B> {
                 cancelled.unwrap_or(Err(Error::OutcomeUnknown.into()))?;
                 return Reply::ok(&CANCELLED);
             }
-            Some(id) => timeout(wait + call.left(), self.backend().acquire_set_once(set, id)).await,
-            None => timeout(wait + call.left(), self.backend().acquire_set(set, None)).await,
+            id => timeout(wait + call.left(), self.backend().acquire_set_within(set, id, call.left())).await,
         };
         match taken.unwrap_or(Err(Error::OutcomeUnknown.into())) {
             Err(AcquireSetError::Refused(outcome)) => Err(call.refusal(outcome.into())),

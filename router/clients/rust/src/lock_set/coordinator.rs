@@ -29,7 +29,7 @@ use wardlock_protocol::{
 use super::{
     AcquireSetError,
     cancel::{Round, withdraw},
-    part::{Part, PartState, REPEAT, SetId, SetRequestIds, TOO_OLD, keep_reserved},
+    part::{Part, PartState, REPEAT, SetId, SetRequestIds, TOO_OLD, TimeLimit, keep_reserved},
 };
 use crate::{
     Client, Error, Raw,
@@ -100,32 +100,44 @@ struct SetCoordinator<'a> {
     /// The time from the start until the granted requests were sent, if not all locks were free. No lease begins
     /// earlier.
     waited: Duration,
+    limit: TimeLimit,
 }
 
 impl Raw<'_> {
     /// Acquires a set for a caller that keeps its session alive itself. With a `key`, the call goes on for a while if
     /// the caller disconnects, and a retry with the same key gets its result. Without one, everything is released then.
     pub async fn acquire_set(self, request: LockSetRequest, key: Option<u128>) -> Result<AcquiredSet, AcquireSetError> {
-        match key {
-            None => self.client.acquire_all(&request, &SetRequestIds::Random).await,
-            Some(key) => self.acquire_set_once(request, SetId::Keyed(key)).await,
-        }
+        self.client.acquire_set_by_id(request, key.map(SetId::Keyed), None).await
     }
 }
 
 impl Client {
-    /// Acquires all locks of a set, or none.
+    /// Acquires a set for a caller that keeps its session alive itself, and gives up `timeout` after the wait.
+    pub(crate) async fn acquire_set_by_id(
+        &self,
+        request: LockSetRequest,
+        id: Option<SetId>,
+        timeout: Option<Duration>,
+    ) -> Result<AcquiredSet, AcquireSetError> {
+        match id {
+            None => self.acquire_all(&request, &SetRequestIds::Random, timeout).await,
+            Some(id) => self.acquire_once(request, id, timeout).await,
+        }
+    }
+
+    /// Acquires all locks of a set, or none. The caller gives up `timeout` after the wait.
     pub(crate) async fn acquire_all(
         &self,
         request: &LockSetRequest,
         ids: &SetRequestIds,
+        timeout: Option<Duration>,
     ) -> Result<AcquiredSet, AcquireSetError> {
         self.ready(TIMEOUT).await?;
         let began = Instant::now();
         let until = began + request.wait.min(FOREVER);
         let mut round = Round::default();
         loop {
-            let mut set = SetCoordinator::new(self, request, ids, round.number)?;
+            let mut set = SetCoordinator::new(self, request, ids, round.number, TimeLimit::new(until, timeout))?;
             let credential = self.router().credentials.current();
             let acquired = set.acquire(request, began, round).await;
             match acquired {
@@ -166,6 +178,7 @@ impl SetCoordinator<'_> {
         request: &LockSetRequest,
         ids: &'a SetRequestIds,
         round: u32,
+        limit: TimeLimit,
     ) -> Result<SetCoordinator<'a>, Error> {
         let parts = divide(client, request, ids, round)?;
         let has_final_ids = parts.len() == 1;
@@ -177,6 +190,7 @@ impl SetCoordinator<'_> {
             has_final_ids,
             waited: Duration::ZERO,
             is_overtaken: false,
+            limit,
         })
     }
 
@@ -186,14 +200,14 @@ impl SetCoordinator<'_> {
         began: Instant,
         Round { number: round, after }: Round,
     ) -> Result<Vec<AcquiredLock>, AcquireSetError> {
-        let (client, until) = (self.client, began + request.wait.min(FOREVER));
+        let (client, limit, until) = (self.client, self.limit, began + request.wait.min(FOREVER));
         self.waited = after;
         if let [part] = self.parts.as_mut_slice() {
             let sent = client.router().clock.now();
             if request.wait.is_zero() {
-                part.reserve(client, Duration::ZERO).await?;
+                part.reserve(client, Duration::ZERO, limit).await?;
             } else {
-                part.reserve(client, rest_of_wait(until)).await.map_err(error_after_wait)?;
+                part.reserve(client, rest_of_wait(until), limit).await.map_err(error_after_wait)?;
             }
             self.waited += part.waited().ok_or(Error::OutcomeUnknown)?;
             return Ok(
@@ -202,7 +216,7 @@ impl SetCoordinator<'_> {
         }
         // For quotas, only the first request of the first part counts as the call.
         self.parts.iter_mut().skip(usize::from(round == 0)).for_each(|part| part.command.continue_call());
-        let asked = join_all(self.parts.iter_mut().map(|part| part.reserve(client, Duration::ZERO))).await;
+        let asked = join_all(self.parts.iter_mut().map(|part| part.reserve(client, Duration::ZERO, limit))).await;
         self.parts.iter_mut().for_each(|part| part.command.continue_call());
         if let Some(first) = asked.iter().position(Result::is_err) {
             self.is_overtaken = asked.contains(&Err(TOO_OLD));
@@ -265,10 +279,12 @@ impl SetCoordinator<'_> {
             }
             let reserved = async {
                 let wait = rest_of_wait(until);
-                let reserved = behind[0].reserve(client, wait).await;
+                let reserved = behind[0].reserve(client, wait, self.limit).await;
                 self.is_overtaken |= reserved == Err(TOO_OLD);
                 match before.first().zip(self.ids.fallback(round)) {
-                    Some((first, id)) if reserved == Err(TOO_OLD) => behind[0].fall_back(client, first, id, wait).await,
+                    Some((first, id)) if reserved == Err(TOO_OLD) => {
+                        behind[0].fall_back(client, first, id, wait, self.limit).await
+                    }
                     _ => reserved,
                 }
             };

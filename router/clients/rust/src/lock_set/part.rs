@@ -106,6 +106,28 @@ pub(super) enum PartState {
     Claimed(Vec<Grant>),
 }
 
+/// The time that a set's caller gives the shards to answer.
+#[derive(Clone, Copy)]
+pub(super) struct TimeLimit {
+    /// The most that one request takes beyond its wait.
+    each: Duration,
+    /// The end of the whole call. A shard that is told of it refuses a request in time for the caller to learn that.
+    deadline: Instant,
+}
+
+impl TimeLimit {
+    /// The limit of a call that may take `timeout` after its wait has ended, if it has a timeout.
+    pub(super) fn new(end_of_wait: Instant, timeout: Option<Duration>) -> TimeLimit {
+        let each = timeout.unwrap_or_default().max(GIVE_UP);
+        TimeLimit { each, deadline: end_of_wait + timeout.unwrap_or(FOREVER).min(FOREVER) }
+    }
+
+    /// Returns the deadline of a request that is sent now.
+    fn deadline_for(self, wait: Duration) -> Instant {
+        self.deadline.min(Instant::now() + wait.saturating_add(self.each).min(FOREVER))
+    }
+}
+
 /// The locks of a set that are in one shard.
 pub(super) struct Part {
     pub(super) shard: GroupId,
@@ -119,12 +141,17 @@ pub(super) struct Part {
 
 impl Part {
     /// Reserves the part, or acquires it if the set has no other.
-    pub(super) async fn reserve(&mut self, client: &Client, wait: Duration) -> Result<(), AcquireSetError> {
+    pub(super) async fn reserve(
+        &mut self,
+        client: &Client,
+        wait: Duration,
+        limit: TimeLimit,
+    ) -> Result<(), AcquireSetError> {
         if let PartState::Claimed(_) = self.state {
             return Ok(());
         }
         self.command.wait = to_millis(wait);
-        let until = Instant::now() + wait.saturating_add(GIVE_UP).min(FOREVER);
+        let until = limit.deadline_for(wait);
         self.state = PartState::Unknown;
         let mut is_queued = false;
         loop {
@@ -185,11 +212,12 @@ impl Part {
         first: &Part,
         id: RequestId,
         wait: Duration,
+        limit: TimeLimit,
     ) -> Result<(), AcquireSetError> {
         match client.shards().finish(first.repeat(), TIMEOUT).await? {
             Outcome::Reserved => {
                 self.command.request = id;
-                self.reserve(client, wait).await
+                self.reserve(client, wait, limit).await
             }
             // Another call has reserved all parts. A claim finds this one, and never acquires it a second time.
             Outcome::Claimed(_) => {

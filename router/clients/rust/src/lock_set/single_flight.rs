@@ -52,12 +52,24 @@ impl Raw<'_> {
     /// Acquires a set, or waits for the acquire that already runs for this id. The acquire goes on for a while if
     /// the caller disconnects, and a retry with the same id gets its result.
     pub async fn acquire_set_once(self, request: LockSetRequest, id: SetId) -> Result<AcquiredSet, AcquireSetError> {
+        self.client.acquire_once(request, id, None).await
+    }
+}
+
+impl Client {
+    /// See [`Raw::acquire_set_once`]. The acquire has the `timeout` of the call that starts it.
+    pub(super) async fn acquire_once(
+        &self,
+        request: LockSetRequest,
+        id: SetId,
+        timeout: Option<Duration>,
+    ) -> Result<AcquiredSet, AcquireSetError> {
         let key = match id {
             SetId::Keyed(key) => (request.session, key),
             SetId::Numbered { seq, .. } => (request.session, seq.into()),
         };
         let mut receiver = {
-            let mut running = self.client.inner.keyed_sets.lock();
+            let mut running = self.inner.keyed_sets.lock();
             match running.get(&key) {
                 Some((first, sender)) => {
                     // A retry may have less time left to wait.
@@ -70,7 +82,7 @@ impl Raw<'_> {
                     let (sender, receiver) = watch::channel(None);
                     let (request, sender) = (Arc::new(request), Arc::new(sender));
                     running.insert(key, (Arc::clone(&request), Arc::clone(&sender)));
-                    tokio::spawn(run(self.client.clone(), request, id, key, sender));
+                    tokio::spawn(run(self.clone(), request, id, timeout, key, sender));
                     receiver
                 }
             }
@@ -80,11 +92,18 @@ impl Raw<'_> {
     }
 }
 
-async fn run(client: Client, request: Arc<LockSetRequest>, id: SetId, key: Flight, sender: Arc<ResultSender>) {
+async fn run(
+    client: Client,
+    request: Arc<LockSetRequest>,
+    id: SetId,
+    timeout: Option<Duration>,
+    key: Flight,
+    sender: Arc<ResultSender>,
+) {
     let (running, ids) = (&client.inner.keyed_sets, SetRequestIds::Given(id));
     let done = tokio::select! {
         biased;
-        done = client.acquire_all(&request, &ids) => done,
+        done = client.acquire_all(&request, &ids, timeout) => done,
         () = running.abandoned(key, &sender) => return,
     };
     running.lock().remove(&key);

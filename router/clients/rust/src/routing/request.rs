@@ -17,7 +17,8 @@ use wardlock_wire::{
 use super::{ShardRouter, route_table::Target};
 use crate::clock::BootTime;
 
-/// How long a node may take to answer a call that it has no reason to hold. Calls with a short timeout allow less.
+/// How long a node may take to answer a call that it has no reason to hold, before another node is asked. Calls with a
+/// short timeout allow less.
 pub(crate) const SILENCE: Duration = Duration::from_millis(1_500);
 /// The longest timeout, so that deadlines do not overflow.
 pub(crate) const FOREVER: Duration = Duration::from_secs(366 * 24 * 3_600);
@@ -163,7 +164,7 @@ impl ShardRequest {
         }
     }
 
-    /// Returns how long a node may take to answer if it has no reason to hold the request.
+    /// Returns the time after which another replica is asked, if the node has no reason to hold the request.
     pub(crate) fn answer_timeout(&self, timeout: Duration) -> Duration {
         match self.is_large() {
             true => (3 * SILENCE).min((timeout * 4 / 5).max(Duration::from_millis(100))),

@@ -6,7 +6,8 @@
 //! |---|---|
 //! | not the leader, with a hint | the hinted node, at once |
 //! | no connection | the same node through another one, at once |
-//! | no leader, no quorum, stopping, not sent, no answer | the next replica, after a short pause |
+//! | no leader, no quorum, stopping, not sent | the next replica, after a short pause |
+//! | no answer yet | the same, while the attempt [stays open](super::attempts) |
 //! | a newer map exists | fetch that map, then send again |
 //! | overloaded | the leader, after a backoff and within the [budget](super::retry_budget) |
 //! | locked by a transaction | the same node, at once: the call waits there |
@@ -19,29 +20,30 @@
 //! 2. A command that must not run twice is not sent again once it may have been proposed.
 //! 3. If any attempt may have been proposed, a failed call returns [`Error::OutcomeUnknown`]. Every other error means
 //!    that nothing was changed.
+//! 4. The answer to any attempt ends the call, if it arrives within the timeout.
 //!
 //! Nearly every call is answered at its first attempt, so that path is cheap: the request is encoded in place, there is
 //! no timer, and the clock is read once. The state for retries is allocated only after a failed attempt.
 //!
 //! If no node accepts a call for [`GIVE_UP`], the call fails even if its timeout is longer. So a caller that wants to
-//! queue for an hour soon learns that the shard has no leader. A call that may have been proposed goes on until its
-//! timeout, because its answer is worth the wait.
+//! queue for an hour soon learns that the shard has no leader. A call that a node holds, or that may have been
+//! proposed, goes on until its timeout, because its answer is worth the wait.
 
 use std::{
-    future::{Future, poll_fn},
+    future::Future,
     pin::{Pin, pin},
-    sync::{Arc, atomic::Ordering},
+    sync::atomic::Ordering,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use wardlock_link::{
-    internal::{CallError, CallResult, PendingReply, requests::trace},
+    internal::{CallError, requests::trace},
     random,
 };
-use wardlock_placement::{GroupId, MapVersion, NodeId};
+use wardlock_placement::{MapVersion, NodeId};
 use wardlock_wire::{
     Lane,
     internal::{Body, Op, Refusal, Response},
@@ -49,12 +51,12 @@ use wardlock_wire::{
 
 use super::{
     ShardRouter,
-    detour::Detour,
+    attempts::{Attempt, OpenAttempts, Polled},
     leader_reach::LeaderReach,
     request::{FOREVER, ShardReply, ShardRequest},
-    route_table::{GroupRoute, RouteTable},
+    route_table::GroupRoute,
 };
-use crate::{Error, clock::BootTime};
+use crate::Error;
 
 /// The time after which a call fails if no node accepts it.
 pub(crate) const GIVE_UP: Duration = Duration::from_secs(5);
@@ -71,29 +73,6 @@ const OVERLOAD_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Dura
 /// The granularity of timers, with a margin.
 const TICK: Duration = Duration::from_millis(12);
 
-/// One attempt in flight.
-struct Attempt {
-    routes: Arc<RouteTable>,
-    group: GroupId,
-    node: NodeId,
-    began: Instant,
-    until: Instant,
-    sent: Option<BootTime>,
-    reply: PendingReply,
-    detour: Option<Box<Detour>>,
-}
-
-impl Attempt {
-    /// Returns `None` if the node did not answer in time.
-    fn poll(&mut self, context: &Context<'_>) -> Poll<Option<CallResult>> {
-        let answered = ready!(self.reply.poll_by(context, Some(self.until)));
-        if let (Some(Ok(_)), Some(group)) = (&answered, self.routes.group(self.group)) {
-            group.set_leader(self.node);
-        }
-        Poll::Ready(answered)
-    }
-}
-
 /// The next step after a failed attempt.
 pub(crate) enum RetryAction {
     /// Ask this node now: it should be the leader.
@@ -109,8 +88,10 @@ pub(crate) enum RetryAction {
 /// The state of a call that is sent more than once.
 pub(crate) struct RetryState {
     deadline: Instant,
-    /// Whether some attempt may have been proposed.
+    /// Whether an attempt that has ended may have been proposed.
     maybe_applied: bool,
+    /// Whether an overdue attempt is still open.
+    is_held: bool,
     /// The time since which no node has accepted the call.
     unserved_since: Option<Instant>,
     /// The error of the last attempt.
@@ -140,19 +121,15 @@ impl Future for CallFuture<'_> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let CallFuture { router, timeout, request, first_attempt, retries } = &mut *self;
         if let Some(sending) = request {
-            let answer_timeout = router.answer_time.extend(sending.answer_timeout(*timeout));
-            let (deadline, answered) = match first_attempt {
-                Some(attempt) => (attempt.began + (*timeout).min(FOREVER), ready!(attempt.poll(context))),
-                None => {
-                    let began = Instant::now();
-                    let deadline = began + (*timeout).min(FOREVER);
-                    *first_attempt = router.attempt(sending, None, began, deadline, answer_timeout, false);
-                    let answered = match first_attempt {
-                        Some(attempt) => ready!(attempt.poll(context)),
-                        None => None,
-                    };
-                    (deadline, answered)
-                }
+            let answer_timeout = sending.answer_timeout(*timeout);
+            let began = first_attempt.as_ref().map_or_else(Instant::now, |attempt| attempt.began);
+            let deadline = began + (*timeout).min(FOREVER);
+            if first_attempt.is_none() {
+                *first_attempt = router.attempt(sending, None, began, deadline, answer_timeout, None);
+            }
+            let answered = match first_attempt {
+                Some(attempt) => ready!(attempt.poll(context, Some(attempt.due))),
+                None => None,
             };
             let last_attempt = match (first_attempt.take(), answered) {
                 (Some(attempt), Some(Ok(response))) if sending.is_answered_by(&response) => {
@@ -183,50 +160,11 @@ impl ShardRouter {
         }
     }
 
-    /// Sends the request to `node`, or to the node that should lead its group. `None` if the map has no such group,
-    /// or if the client is closed.
-    fn attempt(
-        &self,
-        request: &mut ShardRequest,
-        node: Option<NodeId>,
-        began: Instant,
-        deadline: Instant,
-        answer_timeout: Duration,
-        is_retry: bool,
-    ) -> Option<Attempt> {
-        if self.is_closed_for(request) {
-            return None;
-        }
-        let routes = self.routes();
-        let (group, epoch) = request.target().and_then(|target| routes.resolve(target))?;
-        let node = node.or_else(|| group.leader()).or_else(|| group.replicas.first().copied())?;
-        let group = group.id;
-        // Only keep-alives need the time, because the session's TTL counts from it.
-        let sent = request.is_keep_alive().then(|| self.clock.now());
-        // It must not queue behind a flood of other calls.
-        let lane = if request.is_keep_alive() { Lane::Urgent } else { Lane::Client };
-        request.note_attempt(group, node, began);
-        let body = request.address(group, epoch, deadline.saturating_duration_since(began));
-        let witnessed = self.witnessed(node, body);
-        let direct = self.send_attempt(node, lane, witnessed.as_ref().unwrap_or(body), is_retry);
-        let (detour, reply, hops) = match self.detour(&direct, routes.map(), node, lane, body, is_retry) {
-            Some((detour, reply)) => (Some(detour), reply, 2),
-            None => (None, direct, 1),
-        };
-        let until = deadline.min(began + request.server_wait() + hops * answer_timeout);
-        Some(Attempt { routes, group, node, began, until, sent, reply, detour })
-    }
-
-    /// A closed client still cancels, releases and ends its sessions.
-    fn is_closed_for(&self, request: &ShardRequest) -> bool {
-        self.closing.is_closed() && !request.finishes
-    }
-
     /// Retries after a first attempt that was not answered or could not be made.
     fn retry(
         &self,
         mut request: ShardRequest,
-        first: Option<(Attempt, Option<CallResult>)>,
+        first: Option<Polled>,
         deadline: Instant,
         answer_timeout: Duration,
     ) -> BoxFuture<'_, Result<ShardReply, Error>> {
@@ -235,7 +173,12 @@ impl ShardRouter {
         let measured = self.measure(request.operation().and_then(Op::request_kind), answered, began);
         let retrying = async move {
             let retries = pin!(async {
-                let result = self.run_retries(&mut request, first, began, deadline, answer_timeout).await;
+                // Keep-alives are many and have more time.
+                let pause_max = if request.is_keep_alive() { 5 * PAUSE_MAX } else { PAUSE_MAX };
+                let mut call = RetryState::new(deadline, pause_max, "no shard map yet");
+                let mut open = OpenAttempts::default();
+                let result = self.run_retries(&mut request, &mut call, &mut open, first, began, answer_timeout).await;
+                let result = call.conclude(&request, &mut open, result).await;
                 request.note_end(result.as_ref().ok().map(|reply| &reply.response));
                 result
             });
@@ -247,76 +190,55 @@ impl ShardRouter {
         retrying.boxed()
     }
 
+    /// Makes attempts until one is answered, or until no further one can help.
     async fn run_retries(
         &self,
         request: &mut ShardRequest,
-        mut last_attempt: Option<(Attempt, Option<CallResult>)>,
+        call: &mut RetryState,
+        open: &mut OpenAttempts,
+        mut polled: Option<Polled>,
         first_began: Instant,
-        deadline: Instant,
         mut answer_timeout: Duration,
     ) -> Result<ShardReply, Error> {
-        // Keep-alives are many and have more time.
-        let pause_max = if request.is_keep_alive() { 5 * PAUSE_MAX } else { PAUSE_MAX };
-        let mut call = RetryState::new(deadline, pause_max, "no shard map yet");
-        let mut next_node = None;
-        let mut timed_out_at = None;
-        if let Some((first, _)) = &last_attempt {
+        let (mut next_node, mut resume_at) = (None, first_began);
+        if let Some((first, _)) = &polled {
             request.note_attempt(first.group, first.node, first.began);
         }
         loop {
-            if last_attempt.is_none() {
-                self.credentials.refresh(request.body_mut());
-                trace::retry(first_began.elapsed(), call.maybe_applied, Instant::now());
+            if polled.is_none() && resume_at > Instant::now() {
+                polled = open.next_result(resume_at).await;
             }
-            let (attempt, answered) = match last_attempt.take() {
-                Some(last_attempt) => last_attempt,
-                None => {
-                    match self.attempt(request, next_node.take(), Instant::now(), call.deadline, answer_timeout, true) {
-                        Some(mut attempt) => {
-                            let answered = poll_fn(|context| attempt.poll(context)).await;
-                            (attempt, answered)
-                        }
-                        None if self.is_closed_for(request) => return Err(call.final_error(Error::Closed)),
-                        None if request.target().is_none() => {
-                            return Err(Error::Malformed("this request needs the name of a group".into()));
-                        }
-                        None => {
-                            self.wait_for_map(self.routes().map().version, None, call.deadline).await;
-                            call.pause_before(RetryAction::Other).await?;
-                            continue;
-                        }
+            let Some((attempt, answered)) = polled.take() else {
+                self.credentials.refresh(request.body_mut());
+                trace::retry(first_began.elapsed(), call.is_in_doubt(request), Instant::now());
+                let node = next_node.take();
+                match self.attempt(request, node, Instant::now(), call.deadline, answer_timeout, Some(open)) {
+                    Some(attempt) => polled = Some(open.wait_with(attempt).await),
+                    None if self.is_closed_for(request) => return Err(Error::Closed),
+                    None if request.target().is_none() => {
+                        return Err(Error::Malformed("this request needs the name of a group".into()));
+                    }
+                    None => {
+                        self.wait_for_map(self.routes().map().version, None, call.deadline).await;
+                        resume_at = call.end_of_pause(&RetryAction::Other)?;
                     }
                 }
+                continue;
             };
-            let Attempt { routes, node, began, sent, detour, .. } = attempt;
-            let answered = match (answered, detour) {
-                (Some(Err(CallError::Refused(Refusal::Unreachable))), Some(detour)) => {
-                    self.relays.failed(&detour);
-                    Some(Err(detour.not_sent))
-                }
-                (None, Some(detour)) => {
-                    self.relays.failed(&detour);
-                    None
-                }
-                (answered, _) => answered,
-            };
-            if timed_out_at == Some(node) && matches!(answered, Some(Ok(_))) {
-                self.answer_time.was_late(answer_timeout, Instant::now());
-            }
-            if !request.server_wait().is_zero() && began.elapsed() > answer_timeout {
+            let answered = self.check_relay(&attempt, answered);
+            let (routes, node) = (attempt.routes.clone(), attempt.node);
+            if attempt.is_overdue || !request.server_wait().is_zero() && attempt.began.elapsed() > answer_timeout {
                 // The node accepted the call and held it, so earlier trouble is over.
                 (call.unserved_since, call.renewals) = (None, 0);
             }
+            call.is_held = answered.is_none() || open.has_overdue();
             self.reporting.note_answer(node, answered.as_ref());
             call.leader.note(routes.map(), node, answered.as_ref());
             let known = routes.map().version;
             let Some(group) = routes.group(attempt.group) else { continue };
             let next = match answered {
-                Some(Ok(response)) if call.maybe_applied && request.may_be_own_effect(&response) => {
-                    return Err(Error::OutcomeUnknown);
-                }
                 Some(Ok(response)) if request.is_answered_by(&response) => {
-                    return Ok(ShardReply { response, sent });
+                    return Ok(ShardReply { response, sent: attempt.sent });
                 }
                 Some(Ok(_)) => {
                     call.last = Error::unavailable("the shard's range has changed");
@@ -326,8 +248,9 @@ impl ShardRouter {
                 None => {
                     // Retries must not overload a cluster that is merely slow.
                     answer_timeout *= 2;
-                    timed_out_at = timed_out_at.or(Some(node));
-                    call.after_lost_answer(request, "the node does not answer")?
+                    open.keep_overdue(attempt);
+                    call.last = Error::unavailable("the node does not answer");
+                    RetryAction::Other
                 }
             };
             next_node = match next {
@@ -345,7 +268,8 @@ impl ShardRouter {
                     None
                 }
             };
-            call.pause_before(next).await?;
+            // A hint from one attempt does not shorten the backoff after another.
+            resume_at = resume_at.max(call.end_of_pause(&next)?);
         }
     }
 
@@ -366,6 +290,7 @@ impl RetryState {
         RetryState {
             deadline,
             maybe_applied: false,
+            is_held: false,
             unserved_since: None,
             last,
             pause: PAUSE_MIN,
@@ -395,7 +320,7 @@ impl RetryState {
             CallError::Refused(refusal) => refusal,
         };
         // The retry of a command that may have been applied only fetches its outcome.
-        let finishes = request.finishes || self.maybe_applied;
+        let finishes = request.finishes || self.is_in_doubt(request);
         if router.credentials.may_retry(request.body_mut(), &refusal, finishes, &mut self.renewals) {
             self.last = error_of(refusal);
             return Ok(RetryAction::Same);
@@ -426,7 +351,7 @@ impl RetryState {
             Refusal::Overloaded => {
                 // A node slows down readers of large answers in this way, so a read keeps its whole timeout.
                 self.unserved_since.take_if(|_| !request.is_write());
-                let is_new_write = request.is_write() && !self.maybe_applied;
+                let is_new_write = request.is_write() && !self.is_in_doubt(request);
                 // An attempt that is still unanswered at the deadline would turn a clear refusal into an unknown outcome.
                 let has_time = !is_new_write || Instant::now() + self.pause + OVERLOAD_BACKOFF.1 < self.deadline;
                 match request.is_urgent() || has_time && router.retry_budget.take(Instant::now()) {
@@ -454,7 +379,7 @@ impl RetryState {
             | Refusal::CredentialExpired
             | Refusal::OverQuota(_)
             | Refusal::TtlTooLong { .. }
-            | Refusal::SnapshotTooLarge { .. }) => return Err(self.final_error(error_of(refusal))),
+            | Refusal::SnapshotTooLarge { .. }) => return Err(error_of(refusal)),
         };
         self.last = last;
         Ok(next)
@@ -472,26 +397,50 @@ impl RetryState {
         Ok(RetryAction::Other)
     }
 
-    /// Returns the error for the caller (promise 3).
-    fn final_error(&self, error: Error) -> Error {
-        if self.maybe_applied { Error::OutcomeUnknown } else { error }
+    /// Whether the request is a write that may have been proposed.
+    fn is_in_doubt(&self, request: &ShardRequest) -> bool {
+        self.maybe_applied || self.is_held && request.is_write()
+    }
+
+    /// Returns the result for the caller. Unless `result` is certain, the open attempts get the rest of the timeout
+    /// (promises 3 and 4).
+    async fn conclude(
+        &mut self,
+        request: &ShardRequest,
+        open: &mut OpenAttempts,
+        result: Result<ShardReply, Error>,
+    ) -> Result<ShardReply, Error> {
+        let is_certain = |response: &Response| request.is_answered_by(response) && !request.may_be_own_effect(response);
+        if result.as_ref().is_ok_and(|reply| is_certain(&reply.response)) {
+            return result;
+        }
+        while !open.is_empty()
+            && let Some((attempt, answered)) = open.next_result(self.deadline).await
+        {
+            match answered {
+                Some(Ok(response)) if is_certain(&response) => return Ok(ShardReply { response, sent: attempt.sent }),
+                Some(Err(CallError::Lost | CallError::Refused(Refusal::OutcomeUnknown))) => self.maybe_applied = true,
+                _ => {}
+            }
+        }
+        if request.is_write() && (self.maybe_applied || !open.is_empty()) { Err(Error::OutcomeUnknown) } else { result }
     }
 
     /// Returns the error of a call whose time is over.
     fn give_up(&self) -> Error {
-        self.final_error(self.leader.failure().map_or_else(|| self.last.clone(), Error::unavailable))
+        self.leader.failure().map_or_else(|| self.last.clone(), Error::unavailable)
     }
 
-    /// Pauses before the next attempt, or ends the call with its error.
-    pub(crate) async fn pause_before(&mut self, next: RetryAction) -> Result<(), Error> {
+    /// Returns the time of the next attempt, or the call's error if there is to be none.
+    fn end_of_pause(&mut self, next: &RetryAction) -> Result<Instant, Error> {
         let now = Instant::now();
         let unserved_since = *self.unserved_since.get_or_insert(now);
-        let hopeless = !self.maybe_applied && now.duration_since(unserved_since) >= GIVE_UP;
+        let hopeless = !self.maybe_applied && !self.is_held && now.duration_since(unserved_since) >= GIVE_UP;
         if now >= self.deadline || hopeless {
             return Err(self.give_up());
         }
         if matches!(next, RetryAction::Hint(_)) {
-            return Ok(());
+            return Ok(now);
         }
         // The client's own tasks have no span. They must not log, because a blocked log would stop the keep-alives.
         if !tracing::Span::current().is_none() {
@@ -503,7 +452,12 @@ impl RetryState {
         if now + pause + TICK >= self.deadline {
             return Err(self.give_up());
         }
-        tokio::time::sleep(pause).await;
+        Ok(now + pause)
+    }
+
+    /// Pauses before the next attempt, or ends the call with its error.
+    pub(crate) async fn pause(&mut self) -> Result<(), Error> {
+        sleep_until(self.end_of_pause(&RetryAction::Other)?).await;
         Ok(())
     }
 }
@@ -547,7 +501,7 @@ impl ShardRouter {
                 Some(Err(error)) => Error::unavailable(error.to_string()),
                 None => Error::no_answer(format!("node {node} does not answer")),
             };
-            call.pause_before(RetryAction::Same).await?;
+            call.pause().await?;
             self.credentials.refresh(&mut body);
         }
     }

@@ -2,16 +2,24 @@
 //!
 //! A read goes to a random replica, so that all share the load. If that one does not answer, has moved, or cannot prove
 //! that its data is fresh enough, the next is asked. Each gets a part of the caller's timeout, so that one that is cut
-//! off does not use up all of it.
+//! off does not use up all of it. Its answer still counts if it arrives later.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    future::poll_fn,
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use futures_util::{
     FutureExt,
     future::{BoxFuture, try_join_all},
 };
-use tokio::time::Instant;
-use wardlock_link::{internal::requests::trace, random};
+use tokio::time::{Instant, timeout_at};
+use wardlock_link::{
+    internal::{PendingReply, requests::trace},
+    random,
+};
 use wardlock_placement::{GroupId, MapVersion};
 use wardlock_protocol::internal::{Answer, Query};
 use wardlock_wire::{
@@ -97,8 +105,15 @@ impl ShardRouter {
         max_age_ms: Option<u32>,
         timeout: Duration,
     ) -> Result<Aged, Error> {
-        let mut retried = None;
-        let result = self.ask_replicas(shard, query, max_age_ms, timeout, &mut retried).await;
+        let (mut retried, mut overdue) = (None, Vec::new());
+        let deadline = Instant::now() + timeout.min(FOREVER);
+        let mut result = self.ask_replicas(shard, query, max_age_ms, deadline, &mut retried, &mut overdue).await;
+        if result.is_err() {
+            let late = poll_fn(|context| poll_overdue(&mut overdue, context));
+            if let Ok(Some(response)) = timeout_at(deadline, late).await {
+                result = aged(response);
+            }
+        }
         if let Some(call) = retried {
             call.end(result.as_ref().map(|_| Some(RequestOutcome::Served)));
         }
@@ -111,11 +126,11 @@ impl ShardRouter {
         shard: Option<GroupId>,
         query: &Query,
         max_age_ms: Option<u32>,
-        timeout: Duration,
+        deadline: Instant,
         retried: &mut Option<RetriedCall<'a>>,
+        overdue: &mut Vec<PendingReply>,
     ) -> Result<Aged, Error> {
         let began = Instant::now();
-        let deadline = began + timeout.min(FOREVER);
         let mut call = RetryState::new(deadline, PAUSE_MAX, "no shard map yet");
         let mut request = ShardRequest::op(Op::Stale { query: query.clone(), max_age_ms }).for_caller_of(self);
         let (mut next, mut tries, mut answer_timeout) = (None, 0, FIRST_TIMEOUT);
@@ -124,7 +139,7 @@ impl ShardRouter {
             let target = shard.map(Target::Group).or_else(|| read_from(query));
             let Some((group, epoch)) = target.and_then(|target| routes.resolve(target)) else {
                 self.wait_for_map(routes.map().version, None, deadline).await;
-                call.pause_before(RetryAction::Other).await?;
+                call.pause().await?;
                 continue;
             };
             let replicas = &group.replicas;
@@ -141,18 +156,25 @@ impl ShardRouter {
             }
             request.note_attempt(group.id, node, now);
             let body = request.address(group.id, epoch, own_timeout);
-            let reply = self.send_attempt(node, Lane::Client, body, tries > 0);
+            let mut reply = self.send_attempt(node, Lane::Client, body, tries > 0);
             let known = routes.map().version;
-            let answered = reply.by(deadline.min(now + own_timeout + GRACE)).await;
+            let due = deadline.min(now + own_timeout + GRACE);
+            let first = poll_fn(|context| match poll_overdue(overdue, context) {
+                Poll::Ready(Some(response)) => Poll::Ready(Some(Ok(response))),
+                _ => reply.poll_by(context, Some(due)),
+            });
+            let answered = first.await;
             if tries == 0 && !matches!(answered, Some(Ok(_))) {
                 *retried = self.measure(Some(RequestKind::Read), answered.as_ref(), now);
             }
             self.reporting.note_answer(node, answered.as_ref());
             let then = match answered {
-                Some(Ok(Response::Stale { answer, age_ms })) => return Ok((answer, age_ms)),
-                Some(Ok(other)) => return Err(unexpected(&other)),
+                Some(Ok(response)) => return aged(response),
                 Some(Err(error)) => call.after_error(self, error, &mut request, group, node, known)?,
-                None => call.after_lost_answer(&request, "the node does not answer")?,
+                None => {
+                    overdue.push(reply);
+                    call.after_lost_answer(&request, "the node does not answer")?
+                }
             };
             next = group.next(node);
             tries += 1;
@@ -162,7 +184,27 @@ impl ShardRouter {
             if let RetryAction::Map(version) = then {
                 self.wait_for_map(MapVersion(version.0.saturating_sub(1)), Some(node), deadline).await;
             }
-            call.pause_before(RetryAction::Other).await?;
+            call.pause().await?;
         }
+    }
+}
+
+/// Returns the first response to an overdue attempt, or `None` if all have failed.
+fn poll_overdue(overdue: &mut Vec<PendingReply>, context: &Context<'_>) -> Poll<Option<Response>> {
+    for at in (0..overdue.len()).rev() {
+        if let Poll::Ready(answered) = overdue[at].poll_by(context, None) {
+            overdue.remove(at);
+            if let Some(Ok(response)) = answered {
+                return Poll::Ready(Some(response));
+            }
+        }
+    }
+    if overdue.is_empty() { Poll::Ready(None) } else { Poll::Pending }
+}
+
+fn aged(response: Response) -> Result<Aged, Error> {
+    match response {
+        Response::Stale { answer, age_ms } => Ok((answer, age_ms)),
+        other => Err(unexpected(&other)),
     }
 }

@@ -150,3 +150,14 @@ async fn a_set_that_begins_again_after_its_wait_reports_a_timeout() {
         assert!(matches!(error.why, LockError::WaitTimeout(_)), "{names:?}: {error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_shard_has_the_whole_timeout_of_the_set() {
+    let (fake, _) = shards(|_, command| match command {
+        Command::Reserve(ask) => Some(Reply::After(8 * SECOND, Ok(Response::Outcome(claimed(ask))))),
+        _ => None,
+    });
+    let session = session(&fake).await;
+    let guards = session.locks(["{a}1", "{a}2"]).timeout(9 * SECOND).acquire().await.expect("answered in time");
+    assert_eq!(guards.iter().len(), 2);
+}
