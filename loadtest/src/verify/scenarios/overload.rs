@@ -34,7 +34,7 @@ const RECOVERY_MAX: f64 = 5.0;
 /// One client floods the cluster with locks. A modest one takes ten a second, and holds one throughout. The nodes get a
 /// slow disk, whose --fsync is 10ms by default, so that this generator is not the limit.
 /// The run fails if useful work falls below 0.7 of its peak, the
-/// modest client is refused, a lock is lost, a leader is deposed, or latency is not normal within 5 s.
+/// modest client is refused, the outcome of a call is unknown, a lock is lost, a leader is deposed, or latency is not normal within 5 s.
 #[derive(Args, Debug)]
 pub(crate) struct OverloadArgs {
     /// Protocols to test. [default: all]
@@ -46,6 +46,9 @@ pub(crate) struct OverloadArgs {
     /// Duration of each load. Short loads vary more, since only some share the disk with a log compaction.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = args::nonzero_duration)]
     duration: Duration,
+    /// Timeout of the flood's acquires over QUIC. The other fronts have the gateway's.
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = args::nonzero_duration)]
+    timeout: Duration,
     /// Emulated throughput of each node's disk, in MiB a second; 0 is unlimited.
     #[arg(long, value_name = "MIB", default_value_t = 4, help_heading = "Cluster")]
     disk_mib: u32,
@@ -98,8 +101,8 @@ pub(crate) async fn command(options: &OverloadArgs) -> anyhow::Result<ExitCode> 
 async fn measure(front: Front, cluster: &Cluster, client: &Client, options: &OverloadArgs) -> anyhow::Result<Curve> {
     let name = format!("{front:?}").to_lowercase();
     let elections_before = elections(cluster, client).await?;
-    let flood = Locker::connect(front, cluster, "flood", load::IN_FLIGHT).await?;
-    let modest = Locker::connect(front, cluster, "modest", 16).await?;
+    let flood = Locker::connect(front, cluster, "flood", load::IN_FLIGHT, options.timeout).await?;
+    let modest = Locker::connect(front, cluster, "modest", 16, load::DEADLINE).await?;
     let held = modest.acquire().await?;
     let measuring = async {
         let normal = load::normal_latency(&modest).await?;
@@ -145,6 +148,7 @@ impl Curve {
         let checks = [
             (any(&|step| step.factor > 1.0 && self.of_peak(step) < USEFUL_MIN), "useful work fell under overload"),
             (any(&|step| step.modest_failures > 0), "the modest client was refused"),
+            (any(&|step| step.unknown_outcomes > 0), "the outcome of a call was unknown"),
             (any(&|step| step.lost_locks > 0) || !self.holder_kept_lock, "a live holder lost its lock"),
             (any(&|step| step.recovery_s > RECOVERY_MAX), "latency stayed high after the load"),
             (self.leaders_deposed > 0, "a leader was deposed"),
@@ -155,9 +159,10 @@ impl Curve {
 
 fn table(curves: &[Curve]) -> String {
     let mut text =
-        "front   load  sent/s  useful/s  of peak  p50 ms  p99 ms  modest p99  recovery s  failures\n".to_owned();
+        "front   load  sent/s  useful/s  of peak  p50 ms  p99 ms  modest p99  recovery s  unknown  failures\n"
+            .to_owned();
     for (curve, step) in curves.iter().flat_map(|curve| curve.steps.iter().map(move |step| (curve, step))) {
-        let Step { factor, sent_per_s, useful_per_s, recovery_s, .. } = step;
+        let Step { factor, sent_per_s, useful_per_s, recovery_s, unknown_outcomes, .. } = step;
         let [p50, p99, modest] =
             [step.latency_ms.median, step.latency_ms.p99, step.modest_ms.p99].map(|it| or_dash(it, 0));
         let failures = Vec::from_iter(step.failures.iter().map(|(why, count)| format!("{count} {why}"))).join(", ");
@@ -165,7 +170,7 @@ fn table(curves: &[Curve]) -> String {
         let _ = writeln!(
             text,
             "{front:6}{factor:6}{sent_per_s:8.0}{useful_per_s:10.0}{of_peak:9.2}{p50:>8}{p99:>8}{modest:>12}\
-             {recovery_s:12.1}  {failures}"
+             {recovery_s:12.1}{unknown_outcomes:9}  {failures}"
         );
     }
     text

@@ -42,6 +42,10 @@ const VALUE_BYTES: usize = 1_000;
 const TTL: Duration = Duration::from_secs(10);
 /// The calls in flight on one connection to the Redis or the etcd front.
 const PER_CONNECTION: u32 = 128;
+/// The words in a failure that leaves the outcome open: the fronts' own, and those for a call without any answer.
+const UNKNOWN: [&str; 4] = ["outcome unknown", "outcome-unknown", "timeout", "connection lost"];
+/// The etcd front's message for an unknown outcome.
+const ETCD_UNKNOWN: &str = "etcdserver: request timed out";
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 pub(super) enum Front {
@@ -58,6 +62,8 @@ pub(super) struct Locker {
     prefix: String,
     value: String,
     count: AtomicUsize,
+    /// The timeout of an acquire over QUIC.
+    timeout: Duration,
 }
 
 enum Link {
@@ -72,7 +78,13 @@ pub(super) struct Held(usize, String);
 
 impl Locker {
     /// Connects to the first node's gateway, for this many calls in flight.
-    pub(super) async fn connect(front: Front, cluster: &Cluster, id: &str, calls: u32) -> anyhow::Result<Arc<Locker>> {
+    pub(super) async fn connect(
+        front: Front,
+        cluster: &Cluster,
+        id: &str,
+        calls: u32,
+        timeout: Duration,
+    ) -> anyhow::Result<Arc<Locker>> {
         let [http, redis, grpc] = cluster.gateway(1)?.map(|address| address.to_string());
         let streams = async |at: &str| try_join_all((0..calls.div_ceil(PER_CONNECTION)).map(|_| connect(at))).await;
         let link = match front {
@@ -104,7 +116,7 @@ impl Locker {
             }
         };
         let prefix = format!("{id}/{:x}-", random::any::<u32>());
-        Ok(Arc::new(Locker { link, prefix, value: "v".repeat(VALUE_BYTES), count: 0.into() }))
+        Ok(Arc::new(Locker { link, prefix, value: "v".repeat(VALUE_BYTES), count: 0.into(), timeout }))
     }
 
     fn name(&self, number: usize) -> String {
@@ -119,7 +131,7 @@ impl Locker {
             Link::Quic(client, session) => {
                 let metadata = Metadata::from([("value".to_owned(), value.clone())]);
                 let acquire = Acquire { metadata, ..Acquire::new(*session, client.raw().new_request_id(), key(&name)) };
-                match client.shards().write(Command::Acquire(acquire), TIMEOUT / 2).await.map_err(failure)? {
+                match client.shards().write(Command::Acquire(acquire), self.timeout).await.map_err(failure)? {
                     Outcome::Granted(grant) => grant.lock_id.to_string(),
                     other => return Err(unexpected(&other)),
                 }
@@ -255,7 +267,16 @@ async fn in_time<T>(call: impl Future<Output = T>) -> Result<T, Failure> {
 }
 
 fn ended(ended: Ended) -> Failure {
-    if let Ended::Status(_, message) = ended { headline(&message) } else { Failure::new("connection lost") }
+    match ended {
+        Ended::Status(_, message) if message == ETCD_UNKNOWN => Failure::new(UNKNOWN[0]),
+        Ended::Status(_, message) => headline(&message),
+        _ => Failure::new("connection lost"),
+    }
+}
+
+/// Whether a call that has failed in this way may have taken effect.
+pub(super) fn is_unknown(failure: &Failure) -> bool {
+    UNKNOWN.iter().any(|words| failure.0.contains(words))
 }
 
 fn headline(error: &str) -> Failure {
@@ -268,4 +289,22 @@ fn text(value: &Value) -> String {
 
 fn key(name: &str) -> Key {
     Key::lock(Name::new(name).expect("the names are short"))
+}
+
+#[cfg(test)]
+mod tests {
+    use wardlock_client::Error;
+    use wardlock_router::api::Problem;
+
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_is_told_from_a_refusal() {
+        for (error, expected) in [(Error::OutcomeUnknown, true), (Error::Overloaded, false)] {
+            assert_eq!(is_unknown(&Failure(Problem::from(error.clone()).code().to_string())), expected);
+            assert_eq!(is_unknown(&failure(error)), expected);
+        }
+        assert!(is_unknown(&ended(Ended::Status(14, ETCD_UNKNOWN.into()))));
+        assert!(!is_unknown(&ended(Ended::Status(14, "overloaded: retry later".into()))));
+    }
 }

@@ -9,7 +9,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::fronts::Locker;
+use super::fronts::{Locker, is_unknown};
 use crate::{drivers::Failure, report::stats::Spread};
 
 /// Maximum number of the flood's locks in flight. Further ones are not sent, which the results show.
@@ -17,7 +17,7 @@ pub(super) const IN_FLIGHT: u32 = 8_192;
 /// The same while the capacity is measured.
 const CLOSED_LOOP: usize = 512;
 /// A later grant is of no use to its caller.
-const DEADLINE: Duration = Duration::from_secs(5);
+pub(super) const DEADLINE: Duration = Duration::from_secs(5);
 /// The locks a second of the modest client.
 const MODEST_RATE: f64 = 10.0;
 
@@ -29,6 +29,8 @@ pub(super) struct Step {
     pub(super) useful_per_s: f64,
     pub(super) latency_ms: Spread,
     pub(super) failures: BTreeMap<String, u64>,
+    /// The calls of both clients that may or may not have taken effect.
+    pub(super) unknown_outcomes: usize,
     pub(super) lost_locks: usize,
     pub(super) modest_ms: Spread,
     pub(super) modest_failures: usize,
@@ -139,6 +141,7 @@ pub(super) async fn step(
         useful_per_s: useful_rate(&of_flood, began, duration),
         latency_ms: spread(&of_flood),
         failures,
+        unknown_outcomes: of_flood.iter().chain(&of_modest).filter(|it| it.as_ref().is_err_and(is_unknown)).count(),
         lost_locks: of_flood.iter().chain(&of_modest).flatten().filter(|it| it.was_lost).count(),
         modest_ms: spread(&of_modest),
         modest_failures: of_modest.iter().filter(|outcome| outcome.is_err()).count(),
