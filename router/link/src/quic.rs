@@ -1,9 +1,9 @@
 //! The link over QUIC. No code outside of this module names the QUIC library.
 //!
-//! An [`Endpoint`] is one UDP socket. Two nodes share one connection, whichever of them dialed it, and call each other
-//! over it. A client dials nodes and is never called. A connection has one stream for each lane and direction, open
-//! from its start to its end. A stream begins with the number of its lane, then come frames. The first frame on the
-//! urgent lane is a hello.
+//! An [`Endpoint`] is one UDP socket, with [spare ones](ports) for connections that a NAT has broken. Two nodes share
+//! one connection, whichever of them dialed it, and call each other over it. A client dials nodes and is never called.
+//! A connection has one stream for each lane and direction, open from its start to its end. A stream begins with the
+//! number of its lane, then come frames. The first frame on the urgent lane is a hello.
 //!
 //! # Promises
 //! 1. [`Peer`] is what the verified certificate says. A node has a node's name in its certificate and the same number
@@ -27,6 +27,7 @@ mod error;
 mod hello;
 mod lane;
 mod peer_timeout;
+mod ports;
 mod probe;
 mod renewal;
 mod resolve;
@@ -49,7 +50,7 @@ use std::{
 };
 
 use dial::Dial;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use table::PeerTable;
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
@@ -94,6 +95,7 @@ struct Shared {
     service: Arc<dyn CallHandler>,
     config: LinkConfig,
     quic: quinn::Endpoint,
+    spare_ports: ports::SparePorts,
     /// Whether the datagrams go through a [`Tunnel`].
     is_tunneled: bool,
     dialing: Fresh<quinn::ClientConfig>,
@@ -199,14 +201,15 @@ impl Endpoint {
             io::ErrorKind::AddrInUse => BindError::InUse(address),
             _ => BindError::Bind { address, source },
         };
-        #[cfg(target_os = "linux")]
-        let runtime = Arc::new(socket::LinkRuntime);
-        #[cfg(not(target_os = "linux"))]
-        let runtime = Arc::new(quinn::TokioRuntime);
+        let runtime = settings::runtime();
         let socket = match carrier {
-            Carrier::Udp(address) => settings::socket(address)
-                .and_then(|udp| quinn::Runtime::wrap_udp_socket(&*runtime, udp))
-                .map_err(bind)?,
+            Carrier::Udp(address) => {
+                let udp = settings::socket(address).map_err(bind)?;
+                if node.is_some() && !address.ip().is_loopback() {
+                    settings::report_small_buffer(&udp);
+                }
+                runtime.wrap_udp_socket(udp).map_err(bind)?
+            }
             Carrier::Tunnel(socket) => socket,
         };
         let quic = quinn::Endpoint::new_with_abstract_socket(settings::endpoint(identity), server, socket, runtime);
@@ -219,6 +222,7 @@ impl Endpoint {
             clients: AddressShares::new(config.clients),
             config,
             quic,
+            spare_ports: ports::SparePorts::default(),
             is_tunneled,
             dialing,
             runtime: Handle::current(),
@@ -343,12 +347,13 @@ impl Endpoint {
         self.0.writers.close();
         let _ = tokio::time::timeout(FLUSH, self.0.writers.wait()).await;
         self.halt();
-        let _ = tokio::time::timeout(FLUSH, self.0.quic.wait_idle()).await;
+        let _ = tokio::time::timeout(FLUSH, join(self.0.quic.wait_idle(), self.0.spare_ports.closed())).await;
     }
 
     fn halt(&self) {
         self.0.table.stop_dialing();
-        self.0.quic.close(quinn::VarInt::from_u32(code::CloseCode::Done as u32), b"stopping");
+        code::stop(&self.0.quic);
+        self.0.spare_ports.close();
     }
 }
 

@@ -9,6 +9,7 @@ mod dns;
 mod expiry;
 mod hostile;
 mod memory;
+mod nat;
 mod quic;
 mod renewal;
 mod wakeups;

@@ -35,3 +35,8 @@ pub(super) enum CloseCode {
 pub(super) fn close(connection: &quinn::Connection, code: CloseCode, reason: &str) {
     connection.close(VarInt::from_u32(code as u32), reason.as_bytes());
 }
+
+/// Closes all connections of a socket, because the process stops.
+pub(super) fn stop(socket: &quinn::Endpoint) {
+    socket.close(VarInt::from_u32(CloseCode::Done as u32), b"stopping");
+}

@@ -2,16 +2,21 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
 use wardlock_placement::NodeId;
 
 use super::{
     DialError, Shared,
     code::{self, CloseCode},
     connection::Connection,
-    hello, probe,
+    hello,
+    ports::Handshake,
+    probe,
     renewal::{Certificates, Renewal},
-    threads::{Driver, with_driver},
+    threads::Driver,
     tunnel,
 };
 use crate::{
@@ -132,14 +137,11 @@ async fn connect(
     timeout: Duration,
     mode: Dial,
 ) -> Option<Result<NodeId, DialError>> {
-    let handshake = async {
-        let name = node.map_or(SEED_NAME.to_owned(), node_name);
-        let (config, shown) = shared.dialing.get_with_identity().await;
-        let (connecting, driver) = with_driver(|| shared.quic.connect_with(config, address, &name));
-        Ok((connecting.map_err(|error| DialError::Unreachable(error.to_string()))?.await?, driver, shown))
-    };
-    match tokio::time::timeout(timeout, handshake).await.ok()? {
-        Ok((quic, driver, shown)) => {
+    let deadline = Instant::now() + timeout;
+    let name = node.map_or(SEED_NAME.to_owned(), node_name);
+    let (config, shown) = timeout_at(deadline, shared.dialing.get_with_identity()).await.ok()?;
+    match (Handshake { shared, config, address, name: &name }).run(deadline).await? {
+        Ok((quic, driver)) => {
             tokio::time::timeout(shared.config.handshake_timeout, greet(shared, quic, driver, shown, mode)).await.ok()
         }
         Err(error) => Some(Err(error)),

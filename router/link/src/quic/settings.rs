@@ -11,11 +11,14 @@ use quinn_proto::{
     crypto::{CryptoError, HmacKey},
 };
 use rustls::crypto::tls13::{Hkdf, OkmBlock};
-use socket2::Socket;
+use socket2::{SockRef, Socket};
 use wardlock_wire::Lane;
 
 use super::accept::HANDSHAKES;
-use crate::tls::{Identity, PROTOCOLS, TlsError};
+use crate::{
+    log_queue,
+    tls::{Identity, PROTOCOLS, TlsError},
+};
 
 /// The limits and timings of an endpoint.
 #[derive(Clone, Debug)]
@@ -152,4 +155,28 @@ pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     let _ = socket.set_recv_buffer_size(SOCKET_BYTES);
     let _ = socket.set_send_buffer_size(SOCKET_BYTES);
     Ok(socket.into())
+}
+
+/// Logs it if the kernel has cut a socket's receive buffer.
+pub(super) fn report_small_buffer(socket: &UdpSocket) {
+    let Ok(reported) = SockRef::from(socket).recv_buffer_size() else { return };
+    // Linux reports twice the size, to allow for its bookkeeping.
+    if cfg!(target_os = "linux") && reported / 2 < SOCKET_BYTES {
+        log_queue::emit(move || {
+            tracing::info!(
+                "the UDP receive buffer is limited to {} bytes, so a busy node may drop datagrams; set the sysctls \
+                 net.core.rmem_max and net.core.wmem_max to {SOCKET_BYTES}",
+                reported / 2
+            );
+        });
+    }
+}
+
+/// Returns the runtime for the QUIC library's sockets and tasks.
+pub(super) fn runtime() -> Arc<dyn quinn::Runtime> {
+    #[cfg(target_os = "linux")]
+    let runtime = super::socket::LinkRuntime;
+    #[cfg(not(target_os = "linux"))]
+    let runtime = quinn::TokioRuntime;
+    Arc::new(runtime)
 }
