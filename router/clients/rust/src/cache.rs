@@ -1,8 +1,9 @@
 //! Caches: local views of the values, the locks or the services under a prefix.
 //!
 //! A task opens a watch, lists the prefix, and then follows the events. Most events lack some fields of their entry, so
-//! the task takes them as a reason to read the entry again. Every few seconds it asks each shard for the events that the
-//! watch has not delivered yet. That bounds the cache's age, which the silence of a watch cannot do.
+//! the task takes them as a reason to read the entry again, or one instance of a service. Every few seconds it asks each
+//! shard for the events that the watch has not delivered yet. That bounds the cache's age, which the silence of a watch
+//! cannot do.
 //!
 //! # Promises
 //! 1. An entry never goes back to an earlier state, unless the cluster is restored: reads are linearizable and made one
@@ -10,7 +11,9 @@
 //! 2. The cache has every change that was complete [`Cache::age`] ago.
 //! 3. After a gap the task loads everything again, and replaces the contents in one step.
 
+mod changes;
 mod entry;
+mod instances;
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -25,7 +28,10 @@ use tokio::{
 use wardlock_link::random;
 use wardlock_protocol::{ConfigView, Event, Grant, InstanceView, Name, limits};
 
-use self::entry::{Entry, TIMEOUT, Update};
+use self::{
+    changes::Changes,
+    entry::{Entry, TIMEOUT, Update},
+};
 use crate::{BootTime, Client, Clock, Error, Watch, WatchError};
 
 /// The time between two checks that the cache is up to date.
@@ -77,6 +83,7 @@ impl Client {
     }
 
     /// Loads the instances of the services whose names start with `prefix`, healthy or not, and keeps them up to date.
+    /// An entry is sorted by instance id. A change costs at most the read of one instance, unless the list is about as cheap.
     pub async fn cache_services(&self, prefix: impl Into<String>) -> Result<Cache<Vec<InstanceView>>, WatchError> {
         open(self.clone(), prefix.into()).await
     }
@@ -165,8 +172,8 @@ struct Updater<T> {
     view: watch::Sender<View<T>>,
     /// `None` after a gap.
     watch: Option<Watch>,
-    /// The newest event of each name whose entry has not been updated yet.
-    changes: BTreeMap<Name, Arc<Event>>,
+    /// The events of each name whose entry has not been updated yet.
+    changes: BTreeMap<Name, Changes>,
     next_check: Instant,
 }
 
@@ -225,13 +232,16 @@ impl<T: Entry> Updater<T> {
     /// Updates the entries that have changed. Those whose read fails stay for the next attempt.
     async fn apply_changes(&mut self) -> Result<(), Error> {
         while !self.changes.is_empty() {
-            let events: Vec<Arc<Event>> = self.changes.values().take(READS).cloned().collect();
-            let updates = join_all(events.iter().map(|event| update_for(&self.client, &self.view, event))).await;
+            let names: Vec<Name> = self.changes.keys().take(READS).cloned().collect();
+            let updates = join_all(names.iter().map(|name| {
+                let known = self.view.borrow().entries.get(name.as_str()).cloned();
+                T::update(&self.client, name, known, &self.changes[name], READS / names.len())
+            }));
+            let updates = updates.await;
             let mut result = Ok(());
             self.view.send_if_modified(|view| {
                 let mut is_modified = false;
-                for (event, update) in events.iter().zip(updates) {
-                    let name = &event.key.name;
+                for (name, update) in names.iter().zip(updates) {
                     is_modified |= match update {
                         Ok(Update::Keep) => false,
                         Ok(Update::Remove) => view.entries.remove(name.as_str()).is_some(),
@@ -262,24 +272,6 @@ impl<T: Entry> Updater<T> {
     }
 }
 
-/// Remembers an event, unless a newer one of its name is known: a check runs ahead of the watch.
-fn note(changes: &mut BTreeMap<Name, Arc<Event>>, event: Arc<Event>) {
-    if changes.get(&event.key.name).is_none_or(|known| known.revision < event.revision) {
-        changes.insert(event.key.name.clone(), event);
-    }
-}
-
-/// Returns the update for an event. A name without an entry is always read, because the event may be older than its
-/// deletion (promise 1).
-async fn update_for<T: Entry>(
-    client: &Client,
-    view: &watch::Sender<View<T>>,
-    event: &Event,
-) -> Result<Update<T>, Error> {
-    let name = &event.key.name;
-    let known = view.borrow().entries.get(name.as_str()).and_then(|entry| entry.after(event));
-    match known {
-        Some(update) => Ok(update),
-        None => Ok(T::read(client, name).await?.map_or(Update::Remove, Update::Set)),
-    }
+fn note(changes: &mut BTreeMap<Name, Changes>, event: Arc<Event>) {
+    changes.entry(event.key.name.clone()).or_default().note(event);
 }

@@ -22,7 +22,7 @@
 //! | bind locks to a session of your own | [`Client::session`], then [`Session::lock`] |
 //! | elect or follow a leader | [`Client::election`], [`Client::observe_leader`] |
 //! | read and write configuration | [`Client::config`], [`Client::txn`] |
-//! | register or find a service | [`Session::register`], [`Client::service`] |
+//! | register or find a service | [`Client::register`], [`Client::service`] |
 //! | follow changes | [`Client::watch`] |
 //! | read without a call | [`Client::cache_values`], [`Client::cache_locks`], [`Client::cache_services`] |
 //! | test your code against a real cluster | [`testing::DevCluster`] |
@@ -104,6 +104,7 @@ pub use self::{
     raw::Raw,
     services::{
         RegisterError, Registration, RegistrationBuilder, Service,
+        lasting::{LastingRegistration, LastingRegistrationBuilder},
         watch::{Endpoint, ServiceWatch},
     },
     session::{OpenError, Session, SessionBuilder, liveness::SessionState},
@@ -128,6 +129,7 @@ pub mod internal {
         error::text::{blocked_text, limit_text},
         job::{Run, Start, lacks_jobs, record_run, start_by_lock_delay, start_run},
         routing::{measure::mark_as_gateway, retry_budget::failing_fast, witness::set_witnesses},
+        services::{lasting::open_registration, watch::current_endpoints},
         session::home::{session_for, session_id_for},
         shards::Shards,
         watch::backlog::set_watch_memory,

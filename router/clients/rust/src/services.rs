@@ -1,9 +1,8 @@
-//! Services: instances that stay registered while their session lives, and the lookup of them.
+//! Services: the registration of instances, and their lookup.
 //!
 //! ```no_run
 //! # async fn example(client: wardlock_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! let session = client.session("web-1").open().await?;
-//! let registration = session.register("web", "web-1").address("10.0.0.7").port(8080).tag("eu").open().await?;
+//! let registration = client.register("web", "web-1").address("10.0.0.7").port(8080).tag("eu").open().await?;
 //! for instance in client.service("web").healthy().tag("eu").list().await? {
 //!     println!("{} at {}:{}", instance.instance, instance.spec.address, instance.spec.port);
 //! }
@@ -12,6 +11,9 @@
 //! # }
 //! ```
 
+mod keeper;
+pub(crate) mod lasting;
+mod new_instance;
 pub(crate) mod watch;
 
 use std::{borrow::Cow, fmt, time::Duration};
@@ -19,6 +21,7 @@ use std::{borrow::Cow, fmt, time::Duration};
 use wardlock_link::random;
 use wardlock_protocol::internal::*;
 
+use self::new_instance::{NewInstance, setters};
 use crate::{
     Client, Error, Session, SessionState, error::text::limit_text, routing::unpack::unpack,
     session::cleanup::CleanupJob,
@@ -53,71 +56,31 @@ pub enum RegisterError {
 #[must_use = "an instance is registered by `open`"]
 pub struct RegistrationBuilder<'a> {
     session: &'a Session,
-    service: Cow<'a, str>,
-    instance: Cow<'a, str>,
-    spec: InstanceSpec,
-    health: Health,
+    new: NewInstance,
 }
 
 impl Session {
     /// Prepares the registration of `instance` in `service`, for as long as this session lives. If two sessions
-    /// register the same instance, the later one replaces the earlier.
+    /// register the same instance, the later one replaces the earlier. An instance of [`Client::register`] also
+    /// outlasts an outage.
     pub fn register<'a>(
         &'a self,
         service: impl Into<Cow<'a, str>>,
         instance: impl Into<Cow<'a, str>>,
     ) -> RegistrationBuilder<'a> {
-        let (address, metadata) = (String::new(), Metadata::new());
-        let spec = InstanceSpec { address, port: 0, tags: Vec::new(), weight: 1, metadata };
-        let (service, instance) = (service.into(), instance.into());
-        RegistrationBuilder { session: self, service, instance, spec, health: Health::Passing }
+        RegistrationBuilder {
+            session: self,
+            new: NewInstance::new(service.into().into_owned(), instance.into().into_owned()),
+        }
     }
 }
 
 impl RegistrationBuilder<'_> {
-    /// Sets the host name or IP address. Required.
-    pub fn address(mut self, address: impl Into<String>) -> Self {
-        self.spec.address = address.into();
-        self
-    }
-
-    /// Sets the port. Required.
-    pub fn port(mut self, port: u16) -> Self {
-        self.spec.port = port;
-        self
-    }
-
-    /// Adds a tag, by which clients can select instances.
-    pub fn tag(mut self, tag: impl Into<String>) -> Self {
-        let tag = tag.into();
-        if let Err(index) = self.spec.tags.binary_search(&tag) {
-            self.spec.tags.insert(index, tag);
-        }
-        self
-    }
-
-    /// Sets the share of this instance in weighted samples. The default is 1. An instance of weight 0 is sampled only
-    /// if no others are left.
-    pub fn weight(mut self, weight: u16) -> Self {
-        self.spec.weight = weight;
-        self
-    }
-
-    /// Adds an entry to the instance's metadata.
-    pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
-        self.spec.metadata.insert(key.into(), value.into());
-        self
-    }
-
-    /// Sets the health. The default is [`Health::Passing`].
-    pub fn health(mut self, health: Health) -> Self {
-        self.health = health;
-        self
-    }
+    setters!();
 
     /// Registers the instance.
     pub async fn open(self) -> Result<Registration, RegisterError> {
-        let RegistrationBuilder { session, service, instance, spec, health } = self;
+        let RegistrationBuilder { session, new: NewInstance { service, instance, spec, health } } = self;
         let (key, instance) = (Key::service(Name::new(&service)?), Name::new(&instance)?);
         if session.state() == SessionState::Lost {
             return Err(RegisterError::SessionLost);

@@ -290,11 +290,31 @@ impl Watch {
     /// Returns all events that were complete at the start of this call and have not been delivered; `next` still delivers
     /// them. These reads are linearizable, whereas a poll can be silent because its leader has been deposed.
     pub(crate) async fn undelivered(&mut self) -> Result<Vec<Event>, WatchError> {
+        Ok(self.read_ahead().await?.into_iter().flat_map(|(events, _)| events).collect())
+    }
+
+    /// Like [`Watch::undelivered`], but delivers the events. It is for a watch that is polled now and then, and whose
+    /// `next` is never called, so that it costs nothing in between. It does not go on behind a gap.
+    pub(crate) async fn poll(&mut self) -> Result<Vec<Event>, WatchError> {
+        let read = self.read_ahead().await?;
+        if *self.client.router().origin.borrow() != self.origin {
+            return Err(WatchError::Restored);
+        }
+        let mut all = Vec::new();
+        for (part, (events, upto)) in self.parts.iter_mut().zip(read) {
+            (part.position, part.page) = (upto, Page::empty(upto));
+            all.extend(events);
+        }
+        Ok(all)
+    }
+
+    /// Reads the undelivered events of each part, and the revision up to which they are complete.
+    async fn read_ahead(&mut self) -> Result<Vec<(Vec<Event>, Revision)>, WatchError> {
         let token = self.token();
         let (router, patterns) = (self.client.router(), &self.patterns);
         let reads = token.positions.iter().map(|(group, after)| read_until_now(router, *group, *after, patterns));
-        let parts: Option<Vec<Vec<Event>>> = try_join_all(reads).await?.into_iter().collect();
-        Ok(parts.ok_or(WatchError::Compacted { resume: token })?.concat())
+        let parts: Option<Vec<_>> = try_join_all(reads).await?.into_iter().collect();
+        parts.ok_or(WatchError::Compacted { resume: token })
     }
 
     /// Returns the next event of a part, if it is here. Otherwise makes sure that it will come.

@@ -12,8 +12,8 @@ use futures_util::{FutureExt, future::BoxFuture};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use wardlock_client::{
-    Cache, Client, ConfigError, Error, EventKind, Guard, Guards, Identity, Kind, Leadership, LockError, NodeId,
-    OpenError, RegisterError, Registration, Session, SessionState, SetError, Token, TxnError, Version, WatchError,
+    Cache, Client, ConfigError, Error, EventKind, Guard, Guards, Identity, Kind, LastingRegistration, Leadership,
+    LockError, NodeId, OpenError, RegisterError, Session, SessionState, SetError, Token, TxnError, Version, WatchError,
     raw::{
         Dialer,
         link::{
@@ -47,7 +47,7 @@ enum Held {
     Lock(Guard),
     Set(Guards),
     Leadership(Leadership),
-    Instance(Registration),
+    Instance(LastingRegistration),
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -186,10 +186,10 @@ async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
             json!({"succeeded": txn.put(path, "text/plain", value).commit().await?.success})
         }
         "register" => {
-            let session = client.session(client.client_id()).open().await?;
-            let instance = session.register(text(command, "service"), text(command, "instance"));
+            let instance = client.register(text(command, "service"), text(command, "instance"));
             let instance = instance.address(text(command, "address")).port(number(command, "port") as u16);
-            hold(command, std::future::pending(), Held::Instance(instance.open().await?));
+            let registration = instance.open().await?;
+            hold(command, registration.ended().map(drop), Held::Instance(registration));
             json!({})
         }
         "instances" => {
@@ -315,7 +315,7 @@ impl Held {
             Held::Lock(guard) => guard.is_held().then(|| guard.session()),
             Held::Set(guards) => guards.iter().next().filter(|_| guards.is_held()).map(Guard::session),
             Held::Leadership(leadership) => leadership.is_held().then(|| leadership.session()),
-            Held::Instance(registration) => Some(registration.session()),
+            Held::Instance(registration) => return registration.ended().now_or_never().map_or("held", |_| "lost"),
         };
         match session.map(Session::state) {
             Some(SessionState::Healthy) => "held",

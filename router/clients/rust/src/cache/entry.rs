@@ -1,6 +1,6 @@
 //! The three kinds of entries, and how a cache reads each.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use wardlock_protocol::{
     ConfigView, Event, Grant, InstanceView, Key, Kind, Name, Object, What,
@@ -8,6 +8,7 @@ use wardlock_protocol::{
     limits,
 };
 
+use super::{changes::Changes, instances};
 use crate::{Client, Error, routing::unpack::unpack};
 
 /// The timeout of one read.
@@ -17,11 +18,17 @@ const PAGE: u32 = limits::PAGE as u32;
 /// The names of one page of a list, each with its entry if the list shows all of it.
 type Page<T> = Vec<(Name, Option<T>)>;
 
-/// The effect of an event on an entry.
+/// The effect of events on an entry.
 pub(super) enum Update<T> {
     Keep,
     Set(T),
     Remove,
+}
+
+impl<T> From<Option<T>> for Update<T> {
+    fn from(entry: Option<T>) -> Update<T> {
+        entry.map_or(Update::Remove, Update::Set)
+    }
 }
 
 /// The state of one name in a cache.
@@ -40,6 +47,23 @@ pub(super) trait Entry: PartialEq + Sized + Send + Sync + 'static {
     /// Returns the effect of an event, if that is known without a read.
     fn after(&self, _: &Event) -> Option<Update<Self>> {
         None
+    }
+
+    /// Returns the effect of the changes on the `known` entry, with at most `max_reads` reads in flight.
+    fn update(
+        client: &Client,
+        name: &Name,
+        known: Option<Arc<Self>>,
+        changes: &Changes,
+        _max_reads: usize,
+    ) -> impl Future<Output = Result<Update<Self>, Error>> + Send {
+        async move {
+            // A name without an entry is always read, because the event may be older than its deletion (promise 1).
+            match known.zip(changes.in_order().pop()).and_then(|(entry, event)| entry.after(event)) {
+                Some(update) => Ok(update),
+                None => Ok(Self::read(client, name).await?.into()),
+            }
+        }
     }
 }
 
@@ -113,5 +137,15 @@ impl Entry for Vec<InstanceView> {
     async fn read(client: &Client, service: &Name) -> Result<Option<Self>, Error> {
         let instances = client.service(service.as_str()).timeout(TIMEOUT).list().await?;
         Ok(Some(instances).filter(|instances| !instances.is_empty()))
+    }
+
+    async fn update(
+        client: &Client,
+        service: &Name,
+        known: Option<Arc<Self>>,
+        changes: &Changes,
+        max_reads: usize,
+    ) -> Result<Update<Self>, Error> {
+        instances::update(client, service, known.as_deref().map_or(&[], Vec::as_slice), changes, max_reads).await
     }
 }

@@ -73,6 +73,20 @@ async fn open(client: &Client, service: &str, timeout: Duration) -> Result<Watch
     client.watch().name(Kind::Service, service).timeout(timeout).open().await
 }
 
+/// Returns the healthy instances with every change that was complete before this call. It reads only the changes since the
+/// last call. Do not mix it with [`ServiceWatch::next`]. Dropping the future is harmless.
+pub async fn current_endpoints(watch: &mut ServiceWatch) -> Result<Vec<Endpoint>, WatchError> {
+    match watch.watch.poll().await {
+        Ok(events) => events.iter().for_each(|event| watch.apply(event)),
+        Err(WatchError::Compacted { .. } | WatchError::Restored) => watch.reopen().await?,
+        Err(other) => return Err(other),
+    }
+    if watch.stale {
+        watch.list().await?;
+    }
+    Ok(watch.healthy())
+}
+
 impl ServiceWatch {
     /// Returns the healthy instances in the order of their ids: at the first call the current ones, then again after
     /// each change. After an error it can be called again and misses no change. Dropping the future is harmless.
@@ -127,13 +141,15 @@ impl ServiceWatch {
                 Ok(())
             }
             // The cluster was restored to another history, so the list may be wrong.
-            Err(WatchError::Restored) => {
-                self.stale = true;
-                self.watch = open(&self.client, &self.service, self.timeout).await?;
-                Ok(())
-            }
+            Err(WatchError::Restored) => self.reopen().await,
             Err(other) => Err(other),
         }
+    }
+
+    async fn reopen(&mut self) -> Result<(), WatchError> {
+        self.stale = true;
+        self.watch = open(&self.client, &self.service, self.timeout).await?;
+        Ok(())
     }
 
     fn apply(&mut self, event: &Event) {

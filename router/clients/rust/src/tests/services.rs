@@ -1,14 +1,17 @@
 //! Tests of services, over shards with real machines.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
 use tokio::time::timeout;
 use wardlock_machine::internal::*;
 use wardlock_placement::GroupId;
-use wardlock_wire::internal::{Op, Response};
+use wardlock_wire::internal::{Op, Refusal, Response};
 
 use super::fake::*;
 use crate::{Client, Endpoint, RegisterError, ServiceWatch, Session};
@@ -17,19 +20,24 @@ use crate::{Client, Endpoint, RegisterError, ServiceWatch, Session};
 const HELD: Duration = Duration::from_millis(20);
 
 /// One shard, which attaches each session at its first registration.
-struct Shard(Mutex<Machine>);
+pub(super) struct Shard {
+    machine: Mutex<Machine>,
+    pub(super) is_down: AtomicBool,
+    /// The encoded size of all answers to queries.
+    pub(super) answered_bytes: AtomicUsize,
+}
 
 impl Shard {
-    fn new() -> Arc<Shard> {
+    pub(super) fn new() -> Arc<Shard> {
         let mut machine = Machine::new();
         let (epoch, incarnation) = (RangeEpoch(1), Incarnation(7));
         machine.follow_entry(Term(1), batch(Command::SetRange { first: 0, last: u64::MAX, epoch, incarnation }));
-        Arc::new(Shard(Mutex::new(machine)))
+        Arc::new(Shard { machine: Mutex::new(machine), is_down: false.into(), answered_bytes: 0.into() })
     }
 
-    fn apply(&self, command: Command) -> Outcome {
+    pub(super) fn apply(&self, command: Command) -> Outcome {
         let mut outcomes = Vec::new();
-        let mut machine = self.0.lock().unwrap();
+        let mut machine = self.machine.lock().unwrap();
         machine.apply_entry(Term(1), batch(command), &mut outcomes, &mut Effects::default());
         outcomes.remove(0)
     }
@@ -37,6 +45,7 @@ impl Shard {
     fn answer(&self, op: &Op) -> Reply {
         let at_once = Duration::from_millis(1);
         match op {
+            _ if self.is_down.load(Ordering::Relaxed) => refuse(Refusal::NotLeader { hint: None }),
             Op::Write(command) => {
                 if let Command::Register(Register { session, .. }) = command
                     && let Outcome::Pending { nonce } = self.apply(Command::BeginAttach { session: *session })
@@ -48,8 +57,12 @@ impl Shard {
                 Reply::After(at_once, Ok(Response::Outcome(self.apply(command.clone()))))
             }
             Op::Read(query) | Op::Watch { query, .. } => {
-                let answer = self.0.lock().unwrap().answer(query);
+                let answer = self.machine.lock().unwrap().answer(query);
                 let idle = matches!(&answer, Answer::Events(Ok(page)) if page.events.is_empty());
+                // A real shard holds an idle poll for much longer.
+                if !(idle && matches!(op, Op::Watch { .. })) {
+                    self.answered_bytes.fetch_add(postcard::to_allocvec(&answer).unwrap().len(), Ordering::Relaxed);
+                }
                 let after = if idle && matches!(op, Op::Watch { .. }) { HELD } else { at_once };
                 Reply::After(after, Ok(Response::Answer(answer)))
             }
@@ -57,14 +70,14 @@ impl Shard {
         }
     }
 
-    async fn client(self: &Arc<Shard>) -> (Client, Arc<Fake>) {
+    pub(super) async fn client(self: &Arc<Shard>) -> (Client, Arc<Fake>) {
         let shard = Arc::clone(self);
         let fake = Fake::new(map(1, 1), move |_, _: GroupId, op| shard.answer(op));
         (fake.client().await, fake)
     }
 
     /// Registers an instance without a `Registration`.
-    fn register(&self, request: u128, session: &Session, id: &str, port: u16) {
+    pub(super) fn register(&self, request: u128, session: &Session, id: &str, port: u16) {
         let spec = InstanceSpec { address: "h".into(), port, tags: Vec::new(), weight: 1, metadata: Metadata::new() };
         let done = self.apply(Command::Register(Register {
             request,
@@ -83,11 +96,11 @@ fn batch(command: Command) -> Batch {
     Batch { at: Stamp(0), wall: WallMs(0), epoch: RangeEpoch(1), commands: vec![command] }
 }
 
-fn name(text: &str) -> Name {
+pub(super) fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-fn key() -> Key {
+pub(super) fn key() -> Key {
     Key::service(name("pay"))
 }
 

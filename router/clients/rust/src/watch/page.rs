@@ -107,13 +107,14 @@ pub(super) async fn read(
     }
 }
 
-/// Reads the events of one shard from a revision up to the current one. Returns `None` if there is a gap.
+/// Reads the events of one shard from a revision up to the current one, and returns that too. Returns `None` if there is
+/// a gap.
 pub(super) async fn read_until_now(
     router: &Arc<ShardRouter>,
     group: GroupId,
     mut after: Revision,
     patterns: &Arc<[Pattern]>,
-) -> Result<Option<Vec<Event>>, Error> {
+) -> Result<Option<(Vec<Event>, Revision)>, Error> {
     let read_after = |after| read(router, group, after, patterns, Size::Needed, READING);
     // A page does not say whether it is the last, so the end must be known in advance.
     let Err(NoEvents::Ahead { now }) = read_after(Revision(u64::MAX)).await? else {
@@ -128,5 +129,5 @@ pub(super) async fn read_until_now(
         events.extend(page.events);
         after = page.upto;
     }
-    Ok(Some(events))
+    Ok(Some((events, after)))
 }
