@@ -10,6 +10,7 @@ use wardlock_client::Client;
 use wardlock_router::{
     dns,
     dns::{Listener, Zone, ZoneError},
+    internal::CachingDirectory,
 };
 use wardlock_wire::access::{Credential, Proof};
 
@@ -84,7 +85,9 @@ impl DnsThread {
                     let listener = Listener::bind(settings.listen).await?;
                     // The starting thread waits for this.
                     let _ = send.send(Ok(listener.local_addr()?));
-                    stopped.run_until_cancelled(dns::serve(listener, settings.zone, client)).await;
+                    stopped
+                        .run_until_cancelled(dns::serve(listener, settings.zone, CachingDirectory::new(client)))
+                        .await;
                     Ok(())
                 })
             });

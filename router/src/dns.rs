@@ -2,8 +2,7 @@
 //!
 //! | name | types | answer |
 //! |---|---|---|
-//! | `payments.service.wardlock` | SRV, A, AAAA | up to 32 healthy instances of `payments`, drawn by weight for each
-//! query |
+//! | `payments.service.wardlock` | SRV, A, AAAA | the healthy instances of `payments`, shuffled by weight for each query |
 //! | `_payments._tcp.service.wardlock`, `_udp` | the same | the same, by the name of RFC 2782 |
 //! | `i-1.payments.service.wardlock` | SRV, A, AAAA | the instance `i-1`, healthy or not |
 //! | `7f000001.addr.wardlock` | A, AAAA | the address in the name: a target for instances whose id is not a DNS label |
@@ -23,15 +22,17 @@
 //! 1. The data of an answer is at most [`MAX_AGE`] old, and resolvers cache it for a second at most.
 //! 2. Only queries about the zone are answered. No input causes a panic, or an allocation beyond the limits of
 //!    [`server`].
-//! 3. No answer is larger than the client accepts: a longer one is cut and marked as truncated.
+//! 3. No answer is larger than the client accepts: a longer one is cut and marked as truncated. It then has the same
+//!    records for each query of that client, until the service changes.
 //!
 //! # Modules
-//! `question` parses queries, `zone` interprets names, [`answer`](answer::answer) builds the response, [`server`] owns
-//! the sockets, and `directory` reads the cluster. `hickory-proto` has the message format.
+//! `question` parses queries, `zone` interprets names, [`answer`](answer::answer) finds the records, `response`
+//! encodes them, [`server`] owns the sockets, and `directory` reads the cluster. `hickory-proto` has the message format.
 
 pub mod answer;
-mod directory;
+pub(crate) mod directory;
 mod question;
+mod response;
 pub mod server;
 mod zone;
 
@@ -47,7 +48,7 @@ use crate::Error;
 
 /// The greatest age of the data in an answer.
 pub const MAX_AGE: Duration = Duration::from_millis(500);
-/// The most instances of one answer.
+/// Maximum number of instances in a query's first read from the cluster. A larger service needs further reads.
 pub const INSTANCES: u32 = 32;
 /// The timeout of a read from the cluster.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -67,8 +68,7 @@ pub struct InstanceRecord {
 
 /// The source of services and instances.
 pub trait Directory: Send + Sync + 'static {
-    /// Returns up to [`INSTANCES`] healthy instances of a service, drawn by weight, or `None` if it has no instance at
-    /// all.
+    /// Returns the healthy instances of a service, shuffled by weight, or `None` if it has no instance at all.
     fn service(&self, service: Name) -> impl Future<Output = Result<Option<Vec<InstanceRecord>>, Error>> + Send;
 
     /// Returns one instance of a service.

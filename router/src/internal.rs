@@ -22,6 +22,7 @@ use crate::{
 };
 pub use crate::{
     api::handlers::cluster::ClientCertificate,
+    dns::directory::CachingDirectory,
     memory::{connections as connections_in_memory, set as set_memory},
     turnover::Turnover,
 };

@@ -1,12 +1,15 @@
 //! Answers a DNS query.
 
-use std::{net::IpAddr, pin::pin};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    pin::pin,
+};
 
 use hickory_proto::{
     op::{Edns, Message, OpCode, ResponseCode},
     rr::{
-        DNSClass, Name, RData, Record, RecordType,
-        rdata::{A, AAAA, CNAME, SOA, SRV},
+        DNSClass, RData, Record, RecordType,
+        rdata::{CNAME, SOA, SRV},
     },
 };
 use metrics::counter;
@@ -17,6 +20,7 @@ use wardlock_wire::internal::{RequestKind, RequestOutcome};
 use super::{
     Directory, InstanceRecord,
     question::{self, ParsedQuery, Question},
+    response::{self, Answer, address_data},
     zone::{NameKind, Zone, is_protocol},
 };
 use crate::{
@@ -24,8 +28,11 @@ use crate::{
     api::{Origin, measure::Measured},
 };
 
-/// The most bytes of an answer over UDP, whatever the client accepts: packets of this size are not fragmented.
-pub const UDP_BYTES: usize = 1_232;
+/// Maximum size of an answer over UDP, whatever the client accepts. It is the greatest size that HAProxy recommends, and
+/// it bounds what a query with a forged source address can send to a third party.
+pub const UDP_BYTES: usize = 8_192;
+/// The size of a query that this server announces to accept: packets of this size are not fragmented.
+const ANNOUNCED_BYTES: u16 = 1_232;
 /// The most bytes over UDP for a client without EDNS.
 const PLAIN_UDP_BYTES: usize = 512;
 /// The most bytes over TCP.
@@ -36,7 +43,7 @@ const TCP_BYTES: usize = 65_535;
 pub enum Over {
     /// Answers can be truncated.
     Udp,
-    /// Answers are complete.
+    /// Answers are complete, up to the 64 KiB of a message.
     Tcp,
 }
 
@@ -44,12 +51,28 @@ pub enum Over {
 #[derive(Default)]
 struct RecordSet {
     code: Option<ResponseCode>,
-    answers: Vec<Record>,
-    additionals: Vec<Record>,
+    answers: Vec<Answer>,
+}
+
+impl RecordSet {
+    fn of(zone: &Zone, data: Option<RData>) -> RecordSet {
+        RecordSet { code: None, answers: data.and_then(|data| Answer::new(zone.ttl(), &data)).into_iter().collect() }
+    }
 }
 
 /// Returns the answer to a message, or `None` if it must not be answered.
 pub async fn answer<D: Directory>(zone: &Zone, directory: &D, bytes: &[u8], over: Over) -> Option<Vec<u8>> {
+    answer_client(zone, directory, bytes, over, Ipv4Addr::UNSPECIFIED.into()).await
+}
+
+/// Like [`answer`]. The client's address selects the records of a truncated answer.
+pub(super) async fn answer_client<D: Directory>(
+    zone: &Zone,
+    directory: &D,
+    bytes: &[u8],
+    over: Over,
+    client: IpAddr,
+) -> Option<Vec<u8>> {
     let question = match question::parse(bytes) {
         ParsedQuery::Nothing => {
             count("invalid", "ignored");
@@ -64,7 +87,7 @@ pub async fn answer<D: Directory>(zone: &Zone, directory: &D, bytes: &[u8], over
     let origin = Origin { protocol: Protocol::Dns, client: None, headers: None };
     let mut measured = Measured::begin(origin, Some(RequestKind::Read), Instant::now());
     let records = measured.run(pin!(look_up(zone, directory, &question))).await;
-    let message = write(zone, &question, records);
+    let message = without_answers(zone, &question, &records);
     measured.end(outcome(message.metadata.response_code));
     count(type_name(question.query.query_type()), code_name(message.metadata.response_code));
     let most = match (over, question.payload) {
@@ -72,7 +95,7 @@ pub async fn answer<D: Directory>(zone: &Zone, directory: &D, bytes: &[u8], over
         (Over::Udp, None) => PLAIN_UDP_BYTES,
         (Over::Udp, Some(payload)) => usize::from(payload).clamp(PLAIN_UDP_BYTES, UDP_BYTES),
     };
-    fit(message, most)
+    response::encode(message, records.answers, most, client)
 }
 
 async fn look_up<D: Directory>(zone: &Zone, directory: &D, question: &Question) -> RecordSet {
@@ -90,13 +113,9 @@ async fn look_up<D: Directory>(zone: &Zone, directory: &D, question: &Question) 
     }
     let found = match meaning {
         NameKind::Foreign | NameKind::Nothing => Ok(None),
-        NameKind::Apex | NameKind::Branch => Ok(Some(RecordSet {
-            answers: soa(zone).filter(|_| meaning == NameKind::Apex && kind == RecordType::SOA).into_iter().collect(),
-            ..RecordSet::default()
-        })),
-        NameKind::Address(at) => {
-            Ok(Some(RecordSet { answers: address(zone, name, at, kind).into_iter().collect(), ..RecordSet::default() }))
-        }
+        NameKind::Apex if kind == RecordType::SOA => Ok(Some(RecordSet::of(zone, soa(zone)))),
+        NameKind::Apex | NameKind::Branch => Ok(Some(RecordSet::default())),
+        NameKind::Address(at) => Ok(Some(RecordSet::of(zone, address(at, kind)))),
         NameKind::Service(service) => look_up_service(zone, directory, question, &service).await,
         NameKind::Instance { service, instance } => {
             look_up_instance(zone, directory, question, &service, &instance).await
@@ -149,51 +168,40 @@ fn records(zone: &Zone, question: &Question, service: &str, found: &[InstanceRec
     let mut has_address = false;
     for found in found {
         let Some((target, at)) = zone.target(service, found) else { continue };
-        if kind == RecordType::SRV {
-            let srv = SRV::new(0, found.weight, found.port, target.clone());
-            add(&mut set.answers, Some(Record::from_rdata(name.clone(), zone.ttl(), RData::SRV(srv))));
-            add(&mut set.additionals, at.map(|at| Record::from_rdata(target, zone.ttl(), data(at))));
+        let (data, target_address) = if kind == RecordType::SRV {
+            (Some(RData::SRV(SRV::new(0, found.weight, found.port, target))), at)
         } else if let Some(at) = at {
             has_address = true;
-            add(&mut set.answers, address(zone, name, at, kind));
+            (address(at, kind), None)
         } else {
             alias = alias.or(Some(target));
+            continue;
+        };
+        if let Some(mut answer) = data.and_then(|data| Answer::new(zone.ttl(), &data)) {
+            (answer.target_address, answer.is_spare) = (target_address, found.weight == 0);
+            set.answers.push(answer);
         }
     }
     // A name has either addresses or one alias. Resolvers refuse answers with both, or with two aliases.
     let alias = alias.filter(|target| !has_address && target != name);
-    set.answers.extend(alias.map(|target| Record::from_rdata(name.clone(), 0, RData::CNAME(CNAME(target)))));
+    set.answers.extend(alias.and_then(|target| Answer::new(0, &RData::CNAME(CNAME(target)))));
     set
 }
 
-/// Adds a record unless it is there already. Instances on one host share an address, and a record must not come twice
-/// (RFC 2181, section 5).
-fn add(records: &mut Vec<Record>, record: Option<Record>) {
-    records.extend(record.filter(|record| !records.contains(record)));
-}
-
-/// Returns the record of an address if the query asks for its type.
-fn address(zone: &Zone, name: &Name, at: IpAddr, kind: RecordType) -> Option<Record> {
-    let record = Record::from_rdata(name.clone(), zone.ttl(), data(at));
-    (record.record_type() == kind).then_some(record)
-}
-
-fn data(at: IpAddr) -> RData {
-    match at {
-        IpAddr::V4(v4) => RData::A(A(v4)),
-        IpAddr::V6(v6) => RData::AAAA(AAAA(v6)),
-    }
+/// Returns the data of an address if the query asks for its type.
+fn address(at: IpAddr, kind: RecordType) -> Option<RData> {
+    Some(address_data(at)).filter(|data| data.record_type() == kind)
 }
 
 /// The record that tells resolvers how long to cache a negative answer: not at all, because the name may be registered
 /// soon.
-fn soa(zone: &Zone) -> Option<Record> {
+fn soa(zone: &Zone) -> Option<RData> {
     let (primary, person) = (zone.child("ns")?, zone.child("hostmaster")?);
-    let soa = SOA::new(primary, person, 1, 3_600, 600, 86_400, 0);
-    Some(Record::from_rdata(zone.origin().clone(), zone.ttl(), RData::SOA(soa)))
+    Some(RData::SOA(SOA::new(primary, person, 1, 3_600, 600, 86_400, 0)))
 }
 
-fn write(zone: &Zone, question: &Question, records: RecordSet) -> Message {
+/// Builds all of the response but its answers.
+fn without_answers(zone: &Zone, question: &Question, records: &RecordSet) -> Message {
     let mut message = Message::response(question.id, OpCode::Query);
     let code = records.code.unwrap_or(ResponseCode::NoError);
     message.metadata.recursion_desired = question.recursion_desired;
@@ -202,36 +210,14 @@ fn write(zone: &Zone, question: &Question, records: RecordSet) -> Message {
     let ours = matches!(code, ResponseCode::NoError | ResponseCode::NXDomain);
     message.metadata.authoritative = ours;
     if ours && records.answers.is_empty() {
-        message.authorities.extend(soa(zone));
+        message.authorities.extend(soa(zone).map(|soa| Record::from_rdata(zone.origin().clone(), zone.ttl(), soa)));
     }
-    message.answers = records.answers;
-    message.additionals = records.additionals;
     if question.payload.is_some() {
         let mut edns = Edns::new();
-        edns.set_max_payload(UDP_BYTES as u16);
+        edns.set_max_payload(ANNOUNCED_BYTES);
         message.set_edns(edns);
     }
     message
-}
-
-/// Encodes a message, and truncates it to `most` bytes. The additional addresses go first, because the client can query
-/// them.
-fn fit(mut message: Message, most: usize) -> Option<Vec<u8>> {
-    loop {
-        let bytes = message.to_vec().ok()?;
-        if bytes.len() <= most {
-            return Some(bytes);
-        }
-        if !message.additionals.is_empty() {
-            message.additionals.clear();
-        } else if message.answers.is_empty() {
-            // A header and a name fit into any message.
-            return None;
-        } else {
-            message.metadata.truncation = true;
-            message.answers.truncate(message.answers.len() / 2);
-        }
-    }
 }
 
 /// Starts the counters of the usual queries at zero.

@@ -4,7 +4,7 @@
 
 use std::{
     io::{self, ErrorKind},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{
     Directory,
-    answer::{Over, answer},
+    answer::{Over, answer_client},
     zone::Zone,
 };
 use crate::{
@@ -86,7 +86,7 @@ async fn datagrams<D: Directory>(socket: &UdpSocket, zone: &Zone, directory: &D)
                 Ok((length, from)) => {
                     let bytes = buffer[..length].to_vec();
                     running.push(async move {
-                        if let Some(reply) = answer(zone, directory, &bytes, Over::Udp).await {
+                        if let Some(reply) = answer_client(zone, directory, &bytes, Over::Udp, from.ip()).await {
                             // If the response is lost, the client asks again.
                             let _ = socket.send_to(&reply, from).await;
                         }
@@ -109,7 +109,7 @@ async fn connections<D: Directory>(listener: &TcpListener, zone: &Zone, director
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) => {
                     let place = places.take(from.ip()).zip(limit.open());
-                    running.extend(place.map(|place| converse(stream, place, zone, directory)));
+                    running.extend(place.map(|place| converse(stream, from.ip(), place, zone, directory)));
                 }
                 // For example, there are no more file descriptors.
                 Err(_) => sleep(PAUSE).await,
@@ -119,11 +119,17 @@ async fn connections<D: Directory>(listener: &TcpListener, zone: &Zone, director
 }
 
 /// Serves one connection, query by query.
-async fn converse<D: Directory>(mut stream: TcpStream, _place: (Place, OpenSocket), zone: &Zone, directory: &D) {
+async fn converse<D: Directory>(
+    mut stream: TcpStream,
+    client: IpAddr,
+    _place: (Place, OpenSocket),
+    zone: &Zone,
+    directory: &D,
+) {
     let _ = stream.set_nodelay(true);
     loop {
         let Ok(Some(question)) = timeout(IDLE, read(&mut stream)).await else { return };
-        let Some(reply) = answer(zone, directory, &question, Over::Tcp).await else { return };
+        let Some(reply) = answer_client(zone, directory, &question, Over::Tcp, client).await else { return };
         let Ok(length) = u16::try_from(reply.len()) else { return };
         let message = [&length.to_be_bytes()[..], &reply].concat();
         if !matches!(timeout(IDLE, stream.write_all(&message)).await, Ok(Ok(()))) {

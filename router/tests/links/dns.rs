@@ -171,7 +171,9 @@ async fn udp_and_tcp_give_the_same_answer() {
         Over::Udp,
     )
     .await;
-    let beside: Vec<String> = all.additionals.iter().map(|record| format!("{} {}", record.name, record.data)).collect();
+    let mut beside: Vec<String> =
+        all.additionals.iter().map(|record| format!("{} {}", record.name, record.data)).collect();
+    beside.sort_unstable();
     assert_eq!(beside, ["i-1.p.service.wardlock. 10.0.0.1", "i-2.p.service.wardlock. ::1"]);
 }
 
@@ -295,32 +297,68 @@ async fn only_questions_about_the_zone_are_answered() {
     );
 }
 
+/// Instances with different addresses.
+fn fleet(count: usize) -> Vec<InstanceRecord> {
+    (0..count).map(|number| instance(number, &format!("10.0.{}.{}", number / 256, number % 256))).collect()
+}
+
 #[tokio::test]
-async fn an_answer_fits_the_size_that_its_client_takes() {
-    let fake = Fake::of("payments", (0..32).map(|number| instance(number, &format!("10.0.0.{number}"))));
+async fn an_answer_fills_the_size_that_its_client_takes() {
+    let fake = Fake::of("payments", fleet(2_000));
     let srv = question("payments.service.wardlock.", RecordType::SRV);
-    let size = async |message: &Message, over| {
-        let bytes = answer(&zone(), &fake, &message.to_vec().expect("it encodes"), over).await.expect("an answer");
-        (bytes.len(), Message::from_vec(&bytes).expect("it decodes"))
-    };
-    let (whole, all) = size(&srv, Over::Tcp).await;
-    assert!(whole > UDP_BYTES && all.answers.len() == 32 && all.additionals.len() == 32, "{whole}");
-    for (asked, most) in [
-        (srv.clone(), 512),
-        (with_edns(srv.clone(), 100), 512),
-        (with_edns(srv.clone(), 900), 900),
-        (with_edns(srv.clone(), 4_096), UDP_BYTES),
-        (with_edns(srv.clone(), u16::MAX), UDP_BYTES),
+    for (asked, over, most) in [
+        (srv.clone(), Over::Udp, 512),
+        (with_edns(srv.clone(), 100), Over::Udp, 512),
+        (with_edns(srv.clone(), 900), Over::Udp, 900),
+        (with_edns(srv.clone(), 4_096), Over::Udp, 4_096),
+        (with_edns(srv.clone(), u16::MAX), Over::Udp, UDP_BYTES),
+        (with_edns(srv.clone(), 900), Over::Tcp, 65_535),
     ] {
-        let (bytes, cut) = size(&asked, Over::Udp).await;
-        assert!(bytes <= most && cut.metadata.truncation, "{bytes} of {most}: {cut:?}");
-        assert!(!cut.answers.is_empty() && cut.edns.is_some() == asked.edns.is_some());
-        let (whole, all) = size(&asked, Over::Tcp).await;
-        assert!(whole > most && !all.metadata.truncation && all.answers.len() == 32);
+        let bytes = answer(&zone(), &fake, &asked.to_vec().expect("it encodes"), over).await.expect("an answer");
+        assert!((most - 60..=most).contains(&bytes.len()), "{} of {most}", bytes.len());
+        let cut = Message::from_vec(&bytes).expect("it decodes");
+        assert!(cut.metadata.truncation && cut.edns.is_some() == asked.edns.is_some(), "{most}");
     }
-    // An answer is not truncated if only its additional records do not fit.
-    let (_, few) = size(&with_edns(question("payments.service.wardlock.", RecordType::A), 1_232), Over::Udp).await;
-    assert!(few.answers.len() == 32 && !few.metadata.truncation);
+}
+
+#[tokio::test]
+async fn an_answer_has_every_instance_that_fits() {
+    for (count, kind, over, has_all_addresses) in [
+        (60, RecordType::SRV, Over::Udp, true),
+        (150, RecordType::SRV, Over::Udp, false),
+        (500, RecordType::A, Over::Udp, false),
+        (600, RecordType::SRV, Over::Tcp, true),
+        (1_200, RecordType::SRV, Over::Tcp, false),
+        (4_000, RecordType::A, Over::Tcp, false),
+    ] {
+        let (fleet, asked) = (fleet(count), with_edns(question("payments.service.wardlock.", kind), 8_192));
+        let all = ask(&Fake::of("payments", fleet.clone()), &asked, over).await;
+        // An answer is not truncated if only its additional records do not fit.
+        assert_eq!((all.answers.len(), all.metadata.truncation), (count, false));
+        assert_eq!(all.additionals.len() == count, has_all_addresses, "{count}");
+        let addresses: BTreeMap<String, String> = fleet
+            .into_iter()
+            .map(|one| (format!("{}.payments.service.wardlock.", one.instance), one.address))
+            .collect();
+        assert!(all.additionals.iter().all(|record| addresses[&record.name.to_string()] == record.data.to_string()));
+    }
+}
+
+#[tokio::test]
+async fn a_truncated_answer_has_the_same_instances_in_the_order_of_each_draw() {
+    let srv = with_edns(question("payments.service.wardlock.", RecordType::SRV), 1_232);
+    let subset = async |instances: &[InstanceRecord]| {
+        records(&ask(&Fake::of("payments", instances.to_vec()), &srv, Over::Udp).await)
+    };
+    let mut instances = fleet(60);
+    let mut first = subset(&instances).await;
+    instances.reverse();
+    first.reverse();
+    assert_eq!(subset(&instances).await, first);
+
+    // Instances of weight 0 displace no others.
+    instances.extend(fleet(200).split_off(60).into_iter().map(|one| InstanceRecord { weight: 0, ..one }));
+    assert_eq!(subset(&instances).await, first);
 }
 
 #[tokio::test]
