@@ -1,6 +1,8 @@
 //! `wardlock service`: registers and finds instances of services.
 
+mod readiness;
 mod register;
+mod sockets;
 
 use std::process::ExitCode;
 
@@ -97,8 +99,8 @@ struct Show {
 /// Remove an instance.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-`wardlock service register` removes its own instance when it is stopped. Use this command for other instances. A \
-process that keeps the instance registered may register it again.
+`wardlock service register` removes its own instance when it is stopped. Use this command for other instances. \
+`wardlock service register` then leaves the instance out until it is restarted, but other clients may register it again.
 
 Exit status: 0, or 1 if there is no such instance.
 

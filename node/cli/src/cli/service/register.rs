@@ -1,23 +1,27 @@
 //! `wardlock service register`: keeps an instance registered while this process or its command runs.
 //!
-//! Unlike a lock, a registration can be resumed. If a long outage ends the session, a new session registers the
-//! instance again, and the command keeps running.
+//! Unlike a lock, a registration can be resumed. If a long outage ends the session, the client registers the instance
+//! again, and the command keeps running. The instance is healthy only while it [can serve](super::readiness), and it is
+//! removed before its command is told to stop.
 
-use std::{ffi::OsString, process::ExitCode, time::Duration};
+use std::{ffi::OsString, future::pending, pin::pin, process::ExitCode, time::Duration};
 
 use clap::{Args, ValueEnum};
+use futures_util::future::maybe_done;
+use rustix::process::Signal;
 use serde_json::json;
-use wardlock_client::{Client, RegisterError, Registration};
+use tokio::time::{sleep, timeout};
+use wardlock_client::{Client, LastingRegistration, RegisterError, internal::open_registration};
 use wardlock_machine::{Health, InstanceSpec, Metadata, Name, limits};
 
+use super::readiness::Readiness;
 use crate::{
     cli::{
         args,
         connect::{self, Server},
-        hold,
         supervise::{
             child::Running,
-            protocol::{Request, Start},
+            protocol::{Report, Request, Start},
         },
         view,
     },
@@ -29,15 +33,27 @@ use crate::{
     },
 };
 
-/// The pause before the instance is registered again.
+/// The pause before a refused instance is registered again.
 const AGAIN: Duration = Duration::from_secs(1);
+/// The default of `--listen-timeout` with a command.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The signals that tell a server to stop. Many servers go on after HUP, and a JVM also after QUIT.
+const STOPPING: [Signal; 2] = [Signal::INT, Signal::TERM];
+/// The maximum time for which such a signal waits for the removal of the instance.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Register an instance, and keep it registered until SIGINT or SIGTERM or while a command runs.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-With a command, the instance is removed when the command exits. The command's environment has WARDLOCK_SERVICE and \
-WARDLOCK_INSTANCE. Signals are forwarded to it, and it is stopped if wardlock dies, as with `wardlock lock run`; the \
-instance then expires within --ttl plus one second. If two processes register the same id, the last one wins.
+If --address belongs to this machine, the instance is critical until its port is open (TCP or UDP), and again whenever \
+the port closes. It is also critical while the command is suspended. Both checks need Linux.
+
+The command's environment has WARDLOCK_SERVICE and WARDLOCK_INSTANCE. Signals are forwarded to it. The instance is \
+removed before the command gets SIGINT or SIGTERM, and when the command exits. If wardlock dies, the command is \
+stopped, as with `wardlock lock run`, and the instance expires within --ttl plus one second.
+
+After an outage, the instance is registered again. If two processes register the same id, the later one wins, and the \
+earlier one takes the id back when it is free.
 
 Exit status: that of the command (128 + N if signal N killed it), 126 command not executable, 127 command not found. \
 Without a command: 0 after a signal, 76 if the cluster rejects the credential.
@@ -75,13 +91,18 @@ pub(super) struct Register {
     #[arg(long = "meta", value_name = "KEY=VALUE", value_parser = pair)]
     metadata: Vec<(String, String)>,
 
-    /// Health of the instance.
+    /// Health of the instance while it can serve.
     #[arg(long, value_enum, default_value_t)]
     health: HealthArg,
 
     /// Session TTL: the instance expires this long after this process dies.
     #[arg(long, value_name = "DURATION", default_value = "10", value_parser = args::ttl, allow_negative_numbers = true)]
     ttl: Duration,
+
+    /// How long to wait for the port to open. After that the instance counts as ready without it. [default: 30 seconds with
+    /// a command, otherwise 0]
+    #[arg(long, value_name = "DURATION", value_parser = args::seconds, allow_negative_numbers = true)]
+    listen_timeout: Option<Duration>,
 
     /// Command to run, with its arguments. No shell is involved.
     #[arg(last = true, value_name = "COMMAND")]
@@ -139,6 +160,7 @@ struct Instance {
     spec: InstanceSpec,
     health: Health,
     ttl: Duration,
+    readiness: Readiness,
 }
 
 impl Instance {
@@ -160,46 +182,53 @@ impl Instance {
             return Err(Failure::usage(format!("--meta may have at most {entries} entries and {bytes} bytes")));
         }
         let spec = InstanceSpec { address: args.address.clone(), port: args.port, tags, weight: args.weight, metadata };
-        Ok(Instance { service: args.name.clone(), id, spec, health: args.health.into(), ttl: args.ttl })
+        let listen_timeout = args.listen_timeout.or((!args.command.is_empty()).then_some(LISTEN_TIMEOUT));
+        let readiness = Readiness::new(&spec.address, spec.port, listen_timeout.unwrap_or_default());
+        Ok(Instance { service: args.name.clone(), id, spec, health: args.health.into(), ttl: args.ttl, readiness })
     }
 
-    async fn register(&self, client: &Client) -> Result<Registration, Failure> {
-        let session = hold::open(client, &self.service, self.ttl, None).await?;
+    fn current_health(&self) -> Health {
+        if self.readiness.check() { self.health } else { Health::Critical }
+    }
+
+    async fn register(&self, client: &Client) -> Result<LastingRegistration, Failure> {
+        let client = client.with_client_id(connect::client_id()).with_session_ttl(self.ttl);
         let spec = &self.spec;
-        let new = session.register(self.service.as_str(), self.id.as_str());
-        let new = new.address(spec.address.as_str()).port(spec.port).weight(spec.weight).health(self.health);
+        let new = client.register(self.service.as_str(), self.id.as_str());
+        let new = new.address(spec.address.as_str()).port(spec.port).weight(spec.weight).health(self.current_health());
         let new = spec.tags.iter().fold(new, |new, tag| new.tag(tag.as_str()));
         let new = spec.metadata.iter().fold(new, |new, (key, value)| new.metadata(key.as_str(), value.as_str()));
-        new.open().await.map_err(Failure::error)
+        let warn = |message| output::complain(&format!("wardlock: {message}\n"));
+        open_registration(new, connect::metadata(None)?, warn).await.map_err(Failure::error)
     }
 
     /// Registers the instance, retrying until it succeeds.
-    async fn register_again(&self, client: &Client) -> Registration {
+    async fn register_again(&self, client: &Client) -> LastingRegistration {
         loop {
+            sleep(AGAIN).await;
             match self.register(client).await {
                 Ok(registration) => return registration,
                 Err(failure) => output::complain(&format!("wardlock: not registered: {}; retrying\n", failure.message)),
             }
-            tokio::time::sleep(AGAIN).await;
         }
     }
 
-    /// Keeps the instance registered. Completes only if the cluster refuses the credential and no command runs: a command
-    /// goes on serving the clients that know it, and is registered again if the identity is restored.
-    async fn keep(&self, client: &Client, registration: &mut Registration, has_command: bool) -> Failure {
+    /// Keeps the instance's health up to date. Completes only if the cluster refuses the credential and no command runs: a
+    /// command goes on serving the clients that know it, and is registered again if the identity is restored.
+    async fn keep(&self, client: &Client, registration: &mut LastingRegistration, has_command: bool) -> Failure {
         loop {
-            registration.session().cancelled().cancelled().await;
-            let refusal = registration.session().refusal();
-            if let Some(refusal) = refusal.filter(|_| !has_command) {
-                return Failure::new(Code::Lost, format!("the registration was lost: {refusal}"));
+            match timeout(self.readiness.interval(), registration.ended()).await {
+                Err(_) => registration.set_health(self.current_health()),
+                // An operator has taken the instance out of service.
+                Ok(RegisterError::Taken) => return pending().await,
+                Ok(_) if has_command => *registration = self.register_again(client).await,
+                Ok(refusal) => return Failure::new(Code::Lost, format!("the registration was lost: {refusal}")),
             }
-            output::complain("wardlock: the session was lost; registering the instance again\n");
-            *registration = self.register_again(client).await;
         }
     }
 
-    fn announce(&self, output: Format, registration: &Registration) -> impl Future<Output = Failure> + use<> {
-        let (service, id, session) = (self.service.as_str(), self.id.as_str(), registration.session().id().to_string());
+    fn announce(&self, output: Format, registration: &LastingRegistration) -> impl Future<Output = Failure> + use<> {
+        let (service, id, session) = (self.service.as_str(), self.id.as_str(), registration.session_id().to_string());
         let document = json!({ "success": true, "service": service, "instanceId": id, "sessionId": session });
         let at = view::endpoint(&self.spec.address, self.spec.port);
         let text = format!("registered {} of {} at {at}", output::printable(id), output::printable(service));
@@ -217,62 +246,111 @@ pub(super) async fn run(args: Register, server: &Server) -> Result<ExitCode, Fai
         Ok((client, registration))
     };
     let (client, mut registration) = signals.interrupt(opening).await?;
-    let code = match args.command.is_empty() {
-        true => tokio::select! {
+    if args.command.is_empty() {
+        let code = tokio::select! {
             failure = instance.announce(server.output, &registration) => Err(failure),
             failure = instance.keep(&client, &mut registration, false) => Err(failure),
-            _ = signals.next() => Ok(0),
-        },
-        false => {
-            let environment =
-                [("WARDLOCK_SERVICE", instance.service.to_string()), ("WARDLOCK_INSTANCE", instance.id.to_string())];
-            // The command outlives an outage, so it has no deadline.
-            let start = Start { command: args.command, ttl: instance.ttl, valid_until: Duration::MAX };
-            match Running::start(&start, &environment, "registration").await {
-                Ok(child) => Ok(supervise(child, &instance, &client, &mut registration, &mut signals).await),
-                Err(failure) => Err(failure),
-            }
+            _ = signals.next() => Ok(ExitCode::SUCCESS),
+        };
+        until_signal(deregister(registration), &mut signals).await;
+        return code;
+    }
+    let environment =
+        [("WARDLOCK_SERVICE", instance.service.to_string()), ("WARDLOCK_INSTANCE", instance.id.to_string())];
+    // The command outlives an outage, so it has no deadline.
+    let start = Start { command: args.command, ttl: instance.ttl, valid_until: Duration::MAX };
+    match Running::start(&start, &environment, "registration").await {
+        Ok(mut child) => {
+            let keeping = instance.keep(&client, &mut registration, true);
+            let end = supervise(&mut child, keeping, &instance.readiness, &mut signals).await;
+            Ok(shut_down(child, end, registration, &mut signals).await.into())
         }
-    };
-    deregister(registration, &mut signals).await;
-    code.map(ExitCode::from)
+        Err(failure) => {
+            until_signal(deregister(registration), &mut signals).await;
+            Err(failure)
+        }
+    }
 }
 
-/// Keeps the instance registered until the child has ended, and returns the exit status.
+/// The reason why a command serves no longer.
+enum End {
+    /// It has ended with this exit status, and so has all that it started.
+    Exited(u8),
+    /// It has exited, and the processes that it has left are being stopped.
+    LeftProcesses,
+    /// It is to get this signal.
+    Stopping(Signal),
+}
+
+/// Runs `keeping` for as long as the child serves.
 async fn supervise(
-    mut child: Running,
-    instance: &Instance,
-    client: &Client,
-    registration: &mut Registration,
+    child: &mut Running,
+    keeping: impl Future<Output = Failure>,
+    readiness: &Readiness,
     signals: &mut Signals,
-) -> u8 {
-    let keeping = instance.keep(client, registration, true);
-    tokio::pin!(keeping);
+) -> End {
+    let mut keeping = pin!(keeping);
     loop {
         tokio::select! {
-            report = child.report() => if let Some(exit) = child.handle(report).await { return exit.code },
-            signal = signals.next() => child.request(Request::Signal(signal.as_raw())).await,
+            report = child.report() => match (report, child.handle(report).await) {
+                (_, Some(exit)) => return End::Exited(exit.code),
+                (Some(Report::LeftBehind), _) => return End::LeftProcesses,
+                (Some(Report::WantsTerminal(pid)), _) => readiness.follow_command(pid),
+                _ => {}
+            },
+            signal = signals.next() => {
+                if STOPPING.contains(&signal) {
+                    return End::Stopping(signal);
+                }
+                child.request(Request::Signal(signal.as_raw())).await;
+            }
             _ = &mut keeping => {}
         }
     }
 }
 
-/// Removes the instance and closes its session, until both are done or a signal comes. In the latter case the TTL
-/// ends them.
-async fn deregister(registration: Registration, signals: &mut Signals) {
-    let session = registration.session().clone();
-    let leaving = async {
-        match registration.deregister().await {
-            Ok(()) | Err(RegisterError::SessionLost | RegisterError::Taken) => {}
-            Err(_) if session.refusal().is_some() => {}
-            Err(error) => output::complain(&format!(
-                "wardlock: could not remove the instance, so it expires with its session: {error}\n"
-            )),
+/// Removes the instance, lets the child end, and returns its exit status.
+async fn shut_down(mut child: Running, end: End, registration: LastingRegistration, signals: &mut Signals) -> u8 {
+    let mut removal = pin!(maybe_done(deregister(registration)));
+    let code = match end {
+        End::Exited(code) => code,
+        End::LeftProcesses => wait_for_exit(&mut child, &mut removal, signals).await,
+        End::Stopping(signal) => {
+            // An outage must not keep the command from stopping. Signals that come meanwhile wait their turn.
+            let _ = timeout(REMOVAL_TIMEOUT, &mut removal).await;
+            child.request(Request::Signal(signal.as_raw())).await;
+            wait_for_exit(&mut child, &mut removal, signals).await
         }
-        let _ = session.close().await;
     };
+    drop(child);
+    until_signal(removal, signals).await;
+    code
+}
+
+/// Forwards signals and runs `removal` until the child has ended. Returns its exit status.
+async fn wait_for_exit(child: &mut Running, removal: impl Future<Output = ()>, signals: &mut Signals) -> u8 {
+    let (mut removal, mut is_removed) = (pin!(removal), false);
+    loop {
+        tokio::select! {
+            report = child.report() => if let Some(exit) = child.handle(report).await { return exit.code },
+            signal = signals.next() => child.request(Request::Signal(signal.as_raw())).await,
+            () = &mut removal, if !is_removed => is_removed = true,
+        }
+    }
+}
+
+async fn deregister(registration: LastingRegistration) {
+    if let Err(error) = registration.deregister().await {
+        output::complain(&format!(
+            "wardlock: could not remove the instance, so it expires with its session: {error}\n"
+        ));
+    }
+}
+
+/// Waits for the removal of the instance, unless a signal comes. In that case the TTL removes it.
+async fn until_signal(removal: impl Future<Output = ()>, signals: &mut Signals) {
     tokio::select! {
-        () = leaving => {}
+        () = removal => {}
         _ = signals.next() => {}
     }
 }
