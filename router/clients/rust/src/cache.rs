@@ -83,7 +83,7 @@ impl Client {
     }
 
     /// Loads the instances of the services whose names start with `prefix`, healthy or not, and keeps them up to date.
-    /// An entry is sorted by instance id. A change costs at most the read of one instance, unless the list is about as cheap.
+    /// An entry is sorted by instance id. A change costs about its own size, however large the service is.
     pub async fn cache_services(&self, prefix: impl Into<String>) -> Result<Cache<Vec<InstanceView>>, WatchError> {
         open(self.clone(), prefix.into()).await
     }

@@ -28,8 +28,8 @@ pub(super) struct LocalPort {
 }
 
 impl LocalPort {
-    /// Returns `None` if the address is another machine's, or if the system has no such tables. A host name is not resolved:
-    /// it is this machine's if its first label is `localhost` or that of the machine's own name.
+    /// Returns `None` if the address is another machine's, or if the system has no such tables. A host name is not
+    /// resolved: it is this machine's if its first label is `localhost` or that of the machine's own name.
     pub(super) fn of(address: &str, number: u16) -> Option<LocalPort> {
         let ip = address.parse().ok().map(|ip: IpAddr| ip.to_canonical());
         let is_local = match ip {

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{Client, Error};
 
-/// An instance to keep registered. Its methods set the options, and [`open`](LastingRegistrationBuilder::open) registers it.
+/// An instance to keep registered. Its methods set the options, and [`open`](Self::open) registers it.
 #[derive(Clone, Debug)]
 #[must_use = "an instance is registered by `open`"]
 pub struct LastingRegistrationBuilder {
