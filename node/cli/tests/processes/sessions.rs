@@ -32,7 +32,7 @@ async fn all_sessions_of_one_client_are_closed_and_no_other() {
         let open = Command::OpenSession { session: client.raw().new_session_id(), holder };
         assert!(matches!(client.shards().write(open, TIMEOUT).await, Ok(Outcome::Opened { .. })));
     };
-    stream::iter(1..leaked).for_each_concurrent(100, &open).await;
+    stream::iter(1..leaked).for_each_concurrent(100, open).await;
     fleet.token(1, "leaked");
     let other = fleet.ok(&format!("session open --client-id test-2 --ttl 600 {at}"));
 

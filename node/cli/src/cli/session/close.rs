@@ -130,7 +130,7 @@ async fn close_each(client: &Client, sessions: Vec<SessionId>, closed: &Cell<u64
         }
         Ok(())
     };
-    stream::iter(sessions).map(&close_listed).buffer_unordered(IN_FLIGHT).try_collect().await
+    stream::iter(sessions).map(close_listed).buffer_unordered(IN_FLIGHT).try_collect().await
 }
 
 async fn close(client: &Client, session: SessionId) -> Result<Outcome, Failure> {
