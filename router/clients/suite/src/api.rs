@@ -6,9 +6,13 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use http::{Request, header};
 use http_body_util::{BodyExt, Full};
+use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::net::TcpStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 
 use crate::{
     outcome::Outcome,
@@ -47,18 +51,47 @@ pub(crate) async fn get(gateway: SocketAddr, path: &str, query: &Value) -> Resul
 
 /// Succeeds if the server answers a `GET` of the path with 200.
 pub(crate) async fn probe(server: SocketAddr, path: &str) -> Result<()> {
-    let (status, body) = send(server, Request::get(path).body(Bytes::new())?).await?;
-    ensure!(status == 200, "{server}{path}: {status} {}", String::from_utf8_lossy(&body));
-    Ok(())
+    page(server, path).await.map(drop)
 }
 
-async fn send(server: SocketAddr, mut request: Request<Bytes>) -> Result<(u16, Bytes)> {
-    request.headers_mut().insert(header::HOST, server.to_string().try_into()?);
-    let stream = TokioIo::new(TcpStream::connect(server).await?);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-    tokio::spawn(connection);
-    let response = sender.send_request(request.map(Full::new)).await?;
-    Ok((response.status().as_u16(), response.into_body().collect().await?.to_bytes()))
+/// Returns the text at a path outside the API.
+pub(crate) async fn page(server: SocketAddr, path: &str) -> Result<String> {
+    let (status, body) = send(server, Request::get(path).body(Bytes::new())?).await?;
+    let body = String::from_utf8_lossy(&body);
+    ensure!(status == 200, "{server}{path}: {status} {body}");
+    Ok(body.into_owned())
+}
+
+async fn send(server: SocketAddr, request: Request<Bytes>) -> Result<(u16, Bytes)> {
+    Connection::over(TcpStream::connect(server).await?, server).await?.send(request).await
+}
+
+/// An HTTP/1.1 connection.
+pub(crate) struct Connection {
+    sender: SendRequest<Full<Bytes>>,
+    server: SocketAddr,
+}
+
+impl Connection {
+    pub(crate) async fn over(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        server: SocketAddr,
+    ) -> Result<Connection> {
+        let (sender, connection) = handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(connection);
+        Ok(Connection { sender, server })
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        !self.sender.is_closed()
+    }
+
+    /// Returns the status and the body of the response.
+    pub(crate) async fn send(&mut self, mut request: Request<Bytes>) -> Result<(u16, Bytes)> {
+        request.headers_mut().insert(header::HOST, self.server.to_string().try_into()?);
+        let response = self.sender.send_request(request.map(Full::new)).await?;
+        Ok((response.status().as_u16(), response.into_body().collect().await?.to_bytes()))
+    }
 }
 
 /// Returns a string without its quotes, and any other value as JSON.

@@ -1,6 +1,6 @@
 //! Right and wrong certificates, for clients and for the proxy.
 //!
-//! A gateway serves plain HTTP on loopback, and the suite listens nowhere else. So the proxy terminates TLS, with the
+//! A gateway serves plain HTTP on loopback, and the scenarios listen nowhere else. So the proxy terminates TLS, with the
 //! library and the certificates that a gateway uses.
 
 use std::{
@@ -10,10 +10,10 @@ use std::{
 };
 
 use anyhow::Result;
-use rustls::{RootCertStore, ServerConfig, server::WebPkiClientVerifier};
+use rustls::{ClientConfig, RootCertStore, ServerConfig, server::WebPkiClientVerifier};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use serde_json::{Value, json};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::process;
 
@@ -59,13 +59,27 @@ impl Certs {
 
 fn acceptor(directory: &Path) -> Result<TlsAcceptor> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(directory.join("ca.pem"))?)?;
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build()?;
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots(directory)?, provider.clone()).build()?;
     let chain = CertificateDer::pem_file_iter(directory.join("node-1.pem"))?.collect::<Result<_, _>>()?;
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, PrivateKeyDer::from_pem_file(directory.join("node-1.key"))?)?;
     Ok(Arc::new(config).into())
+}
+
+/// Returns a TLS client with the CA and the client certificate in a directory.
+pub(crate) fn connector(directory: &Path) -> Result<TlsConnector> {
+    let chain = CertificateDer::pem_file_iter(directory.join("client.pem"))?.collect::<Result<_, _>>()?;
+    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots(directory)?)
+        .with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(directory.join("client.key"))?)?;
+    Ok(Arc::new(config).into())
+}
+
+fn roots(directory: &Path) -> Result<Arc<RootCertStore>> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(directory.join("ca.pem"))?)?;
+    Ok(Arc::new(roots))
 }

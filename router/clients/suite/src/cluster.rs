@@ -208,8 +208,8 @@ impl Cluster {
     }
 }
 
-/// Starts a server whose output goes to a file.
+/// Starts a server whose output is appended to a file.
 pub(crate) fn spawn_logged(command: &mut Command, log: &Path) -> Result<Process> {
-    let log = File::create(log)?;
+    let log = File::options().create(true).append(true).open(log)?;
     Process::spawn(command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log))
 }

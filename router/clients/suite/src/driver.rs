@@ -83,7 +83,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
-    process::{ChildStderr, ChildStdin, ChildStdout},
+    process::{ChildStderr, ChildStdin, ChildStdout, Command},
     sync::{mpsc, watch},
 };
 
@@ -115,7 +115,10 @@ struct Output {
 
 impl Driver {
     pub(crate) fn start(client: &Client) -> Result<Driver> {
-        let mut command = client.command("driver")?;
+        Driver::spawn(&mut client.command("driver")?)
+    }
+
+    pub(crate) fn spawn(command: &mut Command) -> Result<Driver> {
         let mut process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()))?;
         let (commands, queued) = mpsc::unbounded_channel();
         let (written, output) = watch::channel(Output::default());

@@ -9,6 +9,7 @@ mod certs;
 mod chaos;
 mod client;
 mod cluster;
+mod deployment;
 mod driver;
 mod failure;
 mod mistakes;
@@ -49,6 +50,8 @@ enum Command {
     Chaos(Selected<chaos::Options>),
     /// Restart leaders, and run a scheduled job on hosts whose clocks differ
     Work(Selected<work::Options>),
+    /// Run a fleet behind HAProxy and NAT through restarts and faults. Needs root
+    Deployment(Selected<deployment::Options>),
     /// Compare the rate and the CPU time of each language's clients for Wardlock, etcd and Redis
     Rates(Selected<rates::Options>),
 }
@@ -86,6 +89,7 @@ async fn execute(Cli { binary, command }: Cli) -> Result<()> {
         Command::Mistakes(it) => mistakes::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Chaos(it) => chaos::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Work(it) => work::run(&binary, &Client::select(&it.clients)?, &it.options).await,
+        Command::Deployment(it) => deployment::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Rates(it) => rates::run(&binary, &Client::select(&it.clients)?, &it.options).await,
     }
 }

@@ -1,0 +1,149 @@
+//! What each step has cost the clients, and the table of all steps.
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+use anyhow::{Error, Result};
+
+use super::steps::Step;
+
+const HEADINGS: [&str; 8] = [
+    "step",
+    "failed calls",
+    "failed HTTP writes",
+    "lost locks",
+    "lost places",
+    "longest pause",
+    "all back after",
+    "result",
+];
+
+/// What the clients have seen during one step.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) calls: Attempts,
+    pub(super) writes: Attempts,
+    pub(super) lost_locks: usize,
+    pub(super) lost_places: usize,
+    /// The longest time that a client has needed to acquire and release a free lock, with all its failed attempts.
+    pub(super) longest_pause: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Attempts {
+    total: usize,
+    /// The number of failures of each caller, and its first error.
+    failures: BTreeMap<String, (usize, String)>,
+}
+
+impl Attempts {
+    /// Counts an attempt, and returns its result if it has succeeded.
+    pub(super) fn count<T>(&mut self, caller: &str, result: Result<T>) -> Option<T> {
+        self.total += 1;
+        if let Err(error) = &result {
+            self.failures.entry(caller.to_owned()).or_insert_with(|| (0, format!("{error:#}"))).0 += 1;
+        }
+        result.ok()
+    }
+
+    fn failed(&self) -> usize {
+        self.failures.values().map(|(count, _)| count).sum()
+    }
+}
+
+impl fmt::Display for Attempts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {}", self.failed(), self.total)
+    }
+}
+
+pub(super) struct Row {
+    pub(super) step: Step,
+    pub(super) tally: Tally,
+    /// The time from the end of the step until everything worked again, if it did.
+    pub(super) recovery: Option<Duration>,
+    pub(super) problems: Vec<Error>,
+}
+
+impl Row {
+    pub(super) fn has_passed(&self) -> bool {
+        let Tally { calls, writes, lost_locks, lost_places, .. } = &self.tally;
+        let losses = calls.failed() + writes.failed() + lost_locks + lost_places;
+        self.problems.is_empty() && (losses == 0 || !self.step.is_planned())
+    }
+
+    fn cells(&self) -> [String; HEADINGS.len()] {
+        let seconds = |duration: Duration| format!("{:.2} s", duration.as_secs_f64());
+        [
+            self.step.to_string(),
+            self.tally.calls.to_string(),
+            self.tally.writes.to_string(),
+            self.tally.lost_locks.to_string(),
+            self.tally.lost_places.to_string(),
+            seconds(self.tally.longest_pause),
+            self.recovery.map_or("never".to_owned(), seconds),
+            if self.has_passed() { "passed" } else { "FAILED" }.to_owned(),
+        ]
+    }
+
+    fn explanation(&self) -> String {
+        let problems = self.problems.iter().map(|problem| format!("{problem:#}"));
+        let failures = self.tally.calls.failures.iter().chain(&self.tally.writes.failures);
+        let failures = failures.map(|(caller, (count, first))| format!("{caller}: {count} failed, first with {first}"));
+        let lines: String = problems.chain(failures).map(|line| format!("    {:.400}\n", line.trim_end())).collect();
+        format!("FAILED {}\n{lines}\n", self.step)
+    }
+}
+
+/// Returns the errors of the failed steps, and the table of all steps.
+pub(super) fn render(rows: &[Row]) -> String {
+    let explanations: String = rows.iter().filter(|row| !row.has_passed()).map(Row::explanation).collect();
+    explanations + &table(HEADINGS, rows.iter().map(Row::cells).collect())
+}
+
+/// Returns a table in Markdown, with aligned columns.
+pub(super) fn table<const N: usize>(headings: [&str; N], mut rows: Vec<[String; N]>) -> String {
+    rows.insert(0, headings.map(str::to_owned));
+    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    rows.insert(1, widths.map(|width| "-".repeat(width)));
+    let line = |row: &[String; N]| {
+        let cells: Vec<_> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        format!("| {} |\n", cells.join(" | "))
+    };
+    rows.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::anyhow;
+
+    use super::*;
+
+    fn row(step: Step) -> Row {
+        Row { step, tally: Tally::default(), recovery: Some(Duration::ZERO), problems: Vec::new() }
+    }
+
+    #[test]
+    fn only_a_fault_may_cost_something() {
+        let losses: [fn(&mut Tally); 4] = [
+            |tally| _ = tally.calls.count::<()>("go", Err(anyhow!("unavailable"))),
+            |tally| _ = tally.writes.count::<()>("http", Err(anyhow!("reset"))),
+            |tally| tally.lost_locks += 1,
+            |tally| tally.lost_places += 1,
+        ];
+        for lose in losses {
+            let (mut planned, mut fault) = (row(Step::AddRouter), row(Step::BreakNat));
+            assert!(planned.has_passed());
+            lose(&mut planned.tally);
+            lose(&mut fault.tally);
+            assert!(!planned.has_passed());
+            assert!(fault.has_passed());
+        }
+    }
+
+    #[test]
+    fn a_fault_fails_if_something_does_not_return() {
+        let row = Row { recovery: None, problems: vec![anyhow!("a cache is stale")], ..row(Step::LoseMajority) };
+        assert!(!row.has_passed());
+        assert!(render(&[row]).contains("a cache is stale"));
+    }
+}
