@@ -72,8 +72,7 @@ impl Proxy {
             let listener = TcpListener::bind(ANY_PORT).await?;
             addresses.push(format!("{}://{}", if tls.is_some() { "https" } else { "http" }, listener.local_addr()?));
             let (network, gateways) = (self.network.clone(), cluster.gateways.clone());
-            self.tasks
-                .spawn(Entrance { network, gateways, index: index % 2, tls, is_old: kind == "old" }.serve(listener));
+            self.tasks.spawn(Entrance { network, gateways, index, tls, is_old: kind == "old" }.serve(listener));
         }
         Ok(json!({"addresses": addresses}))
     }

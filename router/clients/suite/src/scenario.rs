@@ -2,16 +2,17 @@
 //!
 //! | Step | Does |
 //! |---|---|
-//! | `connect a via=[up,up] …` | Creates a client behind its own proxy, with a TTL of 120 s unless you give one. An address is `up`, `down`, `old` (no socket), `tls` or `misnamed` (TLS for another host). |
+//! | `connect a via=[up,up] …` | Creates a client behind its own proxy, with a TTL of 120 s unless you give one. An address is `up`, `down`, `old` (no socket), `tls` or `misnamed` (TLS for another host). Copies share the proxy. |
 //! | `a OP …` | Sends a [command](crate::driver) to the object `a`. |
 //! | `await x`, `peek x` | Waits for the response; returns it or `pending`. |
 //! | `event x`, `events x` | Waits for the object's next event; returns their `count`. |
 //! | `http METHOD PATH …` | Calls the cluster directly. |
-//! | `proxy a hold\|delay\|fail requests\|responses KIND` | Holds messages back, delays them `by` a time, or answers with a `status` and a `code`. `KIND` is optional: `open`, `keepalive`, `close`, `acquire`, `cancel`, `release`, `start`, `finish`, `put`, `txn` or `watch`. |
+//! | `proxy a hold\|delay\|fail requests\|responses KIND` | Holds messages back, delays them `by` a time, or answers with a `status` and a `code`. `KIND` is optional: `open`, `keepalive`, `close`, `acquire`, `cancel`, `release`, `start`, `finish`, `put`, `txn`, `list` (of a service's instances) or `watch`. |
 //! | `proxy a cut`, `proxy a pass` | Holds everything back; ends all faults and delivers the held messages. |
 //! | `proxy a disconnect`, `proxy a silence` | Closes the present connections; drops all their messages from now on. Held messages are lost. |
+//! | `proxy a dismiss` | Closes the present sockets with code 1001, as a gateway does on purpose. Held messages are lost. |
 //! | `proxy a unroute` | Answers new connections with 404, until `pass`. |
-//! | `proxy a repeat KIND`, `proxy a stats` | Sends the first such call again; returns `connections`, `held`, `sent.KIND` and `answered.KIND`. |
+//! | `proxy a repeat KIND`, `proxy a stats` | Sends the first such call again; returns `connections` (all so far), `open.N` (those now open to address N, from 0), `held`, `sent.KIND` and `answered.KIND`. |
 //! | `kill leader`, `kill router N`, `start router N` | Kills and starts the processes of the scenario's own cluster. |
 //! | `driver stop`, `driver continue` | Sends SIGSTOP and SIGCONT to the driver. |
 //! | `flood locks\|config prefix=P` | Causes more events than the cluster stores. |
@@ -111,10 +112,9 @@ impl<'a> Scenario<'a> {
 
     /// Closes the clients, so that they do not burden a shared driver. Rule 9 has its own scenarios.
     async fn close_clients(&self) {
-        let closing = self.proxies.iter().filter_map(|(name, proxy)| {
-            proxy.network().pass();
-            let client = self.objects[name][0];
-            self.driver.try_response(client)?.is_ok().then(|| self.driver.call("close", client, json!({})))
+        self.proxies.values().for_each(|proxy| proxy.network().pass());
+        let closing = self.proxies.keys().flat_map(|name| &self.objects[name]).filter_map(|client| {
+            self.driver.try_response(*client)?.is_ok().then(|| self.driver.call("close", *client, json!({})))
         });
         let _ = timeout(Duration::from_secs(5), try_join_all(closing)).await;
     }
@@ -176,7 +176,7 @@ impl<'a> Scenario<'a> {
                 let proxy = self.proxies.get(name).with_context(|| format!("there is no client {name}"))?;
                 return Ok(vec![Outcome::ok(faults::execute(&mut proxy.network(), words, &fields)?)]);
             }
-            ["connect", name] => self.connect(name, fields).await?,
+            ["connect", name] => self.connect(name, fields, copies.len()).await?,
             ["contend", name] => return self.contend(self.handles(name)?[0], &fields).await,
             ["sleep", time] => sleep(values.duration(time).context("that is no duration")?).await,
             ["driver", "stop"] => driver.signal(Signal::STOP)?,
@@ -198,7 +198,7 @@ impl<'a> Scenario<'a> {
         self.objects.get(name).cloned().with_context(|| format!("no step has created {name}"))
     }
 
-    async fn connect(&mut self, name: &str, mut fields: Value) -> Result<()> {
+    async fn connect(&mut self, name: &str, mut fields: Value, copies: usize) -> Result<()> {
         let fields = fields.as_object_mut().context("fields are an object")?;
         let kinds: Vec<String> = serde_json::from_value(fields.remove("via").unwrap_or(json!(["up", "up"])))?;
         let proxy = Proxy::start(self.cluster, self.client.transport, &kinds).await?;
@@ -206,11 +206,11 @@ impl<'a> Scenario<'a> {
         settings["clientId"] = format!("{}{name}", self.values.prefix).into();
         settings["ttlMs"] = (LONG_TTL.as_millis() as u64).into();
         fields.iter().for_each(|(name, value)| settings[name] = value.clone());
-        let handle = self.driver.send("connect", None, settings);
-        self.objects.insert(name.to_owned(), vec![handle]);
+        let handles: Vec<_> = (0..copies).map(|_| self.driver.send("connect", None, settings.clone())).collect();
+        self.objects.insert(name.to_owned(), handles.clone());
         self.proxies.insert(name.to_owned(), proxy);
         // A client may connect now or at its first call, so `command` reports an error in both cases.
-        self.driver.response(handle).await.map(drop)
+        try_join_all(handles.into_iter().map(|handle| self.driver.response(handle))).await.map(drop)
     }
 
     /// Sends a command of the driver protocol to each object of `subject`.

@@ -11,6 +11,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// The id of a call that the proxy repeats. No client counts this far.
 const REPEATED_ID: u64 = 1 << 62;
+/// A gateway's close frame with the code 1001.
+const GOING_AWAY: [u8; 4] = [0x88, 2, 0x03, 0xe9];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Direction {
@@ -56,7 +58,14 @@ struct Connection {
     /// The kinds of the calls in flight, by their ids.
     kinds: HashMap<u64, &'static str>,
     is_silent: bool,
-    is_udp: bool,
+    route: Route,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Route {
+    /// A TCP connection to the client's address with this index.
+    Tcp(usize),
+    Udp,
 }
 
 /// The messages that leave the network on one connection. Both queues end when the connection is to be closed.
@@ -80,11 +89,11 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    pub(crate) fn open(&mut self, is_udp: bool) -> (ConnectionId, Outlets) {
+    pub(crate) fn open(&mut self, route: Route) -> (ConnectionId, Outlets) {
         let ((to_cluster, requests), (to_client, responses)) = (unbounded_channel(), unbounded_channel());
         self.opened += 1;
         let id = ConnectionId(self.opened);
-        let connection = Connection { to_cluster, to_client, kinds: HashMap::new(), is_silent: false, is_udp };
+        let connection = Connection { to_cluster, to_client, kinds: HashMap::new(), is_silent: false, route };
         self.connections.insert(id, connection);
         (id, Outlets { to_cluster: requests, to_client: responses })
     }
@@ -94,9 +103,9 @@ impl Network {
     }
 
     pub(crate) fn receive(&mut self, id: ConnectionId, direction: Direction, message: Message) {
-        let Some(&Connection { is_silent: false, is_udp, .. }) = self.connections.get(&id) else { return };
+        let Some(&Connection { is_silent: false, route, .. }) = self.connections.get(&id) else { return };
         let Message::Items(items) = message else {
-            let action = self.action_for(direction, |fault| is_udp || fault.kind.is_none());
+            let action = self.action_for(direction, |fault| route == Route::Udp || fault.kind.is_none());
             return self.apply(action, id, direction, message);
         };
         let mut passing = Vec::new();
@@ -193,7 +202,15 @@ impl Network {
     /// Closes the present connections. A proxy cannot close a QUIC connection, so that falls silent instead.
     pub(crate) fn disconnect(&mut self) {
         self.silence();
-        self.connections.retain(|_, connection| connection.is_udp);
+        self.connections.retain(|_, connection| connection.route == Route::Udp);
+    }
+
+    /// Closes the present sockets as a gateway does when it shuts down, or when they reach their maximum age.
+    pub(crate) fn dismiss(&mut self) {
+        for id in self.connections.keys() {
+            self.deliver(*id, Direction::Responses, Message::Bytes(GOING_AWAY.to_vec()));
+        }
+        self.disconnect();
     }
 
     /// Lets a silent flow of datagrams work again, because a new QUIC connection begins in it.
@@ -211,7 +228,14 @@ impl Network {
     }
 
     pub(crate) fn stats(&self) -> Value {
-        json!({"connections": self.opened, "held": self.held.len(), "sent": self.sent, "answered": self.answered})
+        let mut open = BTreeMap::<usize, u64>::new();
+        for connection in self.connections.values() {
+            if let Route::Tcp(address) = connection.route {
+                *open.entry(address).or_default() += 1;
+            }
+        }
+        let held = self.held.len();
+        json!({"connections": self.opened, "open": open, "held": held, "sent": self.sent, "answered": self.answered})
     }
 }
 
@@ -231,6 +255,7 @@ fn kind_of(call: &Value) -> &'static str {
         ("POST", ["jobs", .., "finish"]) => "finish",
         ("PUT", ["config", ..]) => "put",
         ("POST", ["txn"]) => "txn",
+        ("GET", ["services", _]) => "list",
         ("GET", ["watch"]) => "watch",
         _ => "other",
     }
@@ -247,7 +272,7 @@ mod tests {
     #[test]
     fn a_fault_hits_only_its_kind_of_call() {
         let mut network = Network::default();
-        let (id, mut outlets) = network.open(false);
+        let (id, mut outlets) = network.open(Route::Tcp(0));
         let (acquire, release) = (call(1, "/locks/a/b/acquire"), call(2, "/api/v1/locks:release"));
         network.inject(Fault { direction: Direction::Requests, kind: Some("acquire".into()), action: Action::Hold });
         network.receive(id, Direction::Requests, Message::Items(vec![acquire.clone(), release.clone()]));
@@ -261,8 +286,8 @@ mod tests {
     fn a_fault_for_one_kind_hits_all_datagrams_but_no_control_frames() {
         let mut network = Network::default();
         network.inject(Fault { direction: Direction::Responses, kind: Some("put".into()), action: Action::Hold });
-        for (is_udp, delivered) in [(true, 0), (false, 1)] {
-            let (id, outlets) = network.open(is_udp);
+        for (route, delivered) in [(Route::Udp, 0), (Route::Tcp(0), 1)] {
+            let (id, outlets) = network.open(route);
             network.receive(id, Direction::Responses, Message::Bytes(vec![1]));
             assert_eq!(outlets.to_client.len(), delivered);
         }
@@ -271,7 +296,7 @@ mod tests {
     #[test]
     fn the_client_never_sees_the_answer_to_a_repeated_call() {
         let mut network = Network::default();
-        let (id, outlets) = network.open(false);
+        let (id, outlets) = network.open(Route::Tcp(0));
         network.receive(id, Direction::Requests, Message::Items(vec![call(1, "/locks/a/acquire")]));
         network.repeat("acquire").unwrap();
         network.receive(id, Direction::Responses, Message::Items(vec![json!({"id": REPEATED_ID, "status": 200})]));

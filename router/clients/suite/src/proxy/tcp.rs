@@ -12,7 +12,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{
     SharedNetwork, frame,
-    network::{ConnectionId, Direction, Message},
+    network::{ConnectionId, Direction, Message, Route},
 };
 use crate::cluster::Gateways;
 
@@ -20,7 +20,7 @@ use crate::cluster::Gateways;
 pub(super) struct Entrance {
     pub(super) network: SharedNetwork,
     pub(super) gateways: Gateways,
-    /// The gateway behind this address.
+    /// The index of this address in the client's list. The addresses lead to the two gateways in turn.
     pub(super) index: usize,
     pub(super) tls: Option<TlsAcceptor>,
     /// Whether the gateway seems to have no socket, like one of version 0.1.0.
@@ -50,11 +50,11 @@ impl Entrance {
     }
 
     async fn forward(&self, client: impl AsyncRead + AsyncWrite) -> io::Result<()> {
-        let address = self.gateways.lock().unwrap()[self.index];
+        let address = self.gateways.lock().unwrap()[self.index % 2];
         let gateway = TcpStream::connect(address).await?;
         gateway.set_nodelay(true)?;
         let ((from_client, to_client), (from_gateway, to_gateway)) = (tokio::io::split(client), gateway.into_split());
-        let (id, outlets) = self.network.lock().unwrap().open(false);
+        let (id, outlets) = self.network.lock().unwrap().open(Route::Tcp(self.index));
         let read = async {
             tokio::select! {
                 _ = self.read(id, Direction::Requests, BufReader::new(from_client)) => {}

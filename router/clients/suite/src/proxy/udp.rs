@@ -11,7 +11,7 @@ use tokio::{net::UdpSocket, task::JoinSet};
 
 use super::{
     ANY_PORT, SharedNetwork,
-    network::{ConnectionId, Direction, Message, Outlets},
+    network::{ConnectionId, Direction, Message, Outlets, Route},
 };
 
 const DATAGRAM_BYTES: usize = 1 << 16;
@@ -26,7 +26,7 @@ pub(super) async fn relay(network: SharedNetwork, socket: UdpSocket, node: Socke
         let id = match flows.entry(client) {
             Entry::Occupied(flow) => *flow.get(),
             Entry::Vacant(flow) => {
-                let (id, outlets) = locked.open(true);
+                let (id, outlets) = locked.open(Route::Udp);
                 tasks.spawn(Flow { network: network.clone(), id, socket: socket.clone(), client, node }.run(outlets));
                 *flow.insert(id)
             }

@@ -16,6 +16,7 @@ pub(super) fn execute(network: &mut Network, words: &[&str], fields: &Value) -> 
         ["unroute"] => network.is_unrouted = true,
         ["silence"] => network.silence(),
         ["disconnect"] => network.disconnect(),
+        ["dismiss"] => network.dismiss(),
         ["repeat", kind] => network.repeat(kind)?,
         ["cut"] => {
             for direction in [Direction::Requests, Direction::Responses] {
