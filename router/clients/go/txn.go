@@ -6,7 +6,8 @@ import (
 )
 
 // A Txn is a transaction. If all its conditions hold, the operations in Then run, and otherwise those in Else. Other
-// clients see all of its changes or none.
+// clients that read its paths see all of its changes or none. If it spans shards, a cache, a watch or a list can show a
+// part of them for a moment.
 type Txn struct {
 	If   []Condition
 	Then []Op
