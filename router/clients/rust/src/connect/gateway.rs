@@ -106,7 +106,9 @@ impl Gateway {
     ) -> Result<Response<Incoming>, String> {
         let request = request.header(header::HOST, &self.authority).body(Empty::new()).map_err(|e| e.to_string())?;
         let stream = connect((self.host.as_str(), self.port)).await;
-        let stream = stream.map_err(|e| format!("{e}{NOT_RUNNING}"))?;
+        // `wardlock dev` is no advice for an installed cluster that is down.
+        let advice = if self.is_tls || !self.is_loopback() { "" } else { NOT_RUNNING };
+        let stream = stream.map_err(|e| format!("{e}{advice}"))?;
         stream.set_nodelay(true).map_err(|e| e.to_string())?;
         let Some(identity) = identity.filter(|_| self.is_tls) else { return exchange(stream, request).await };
         let config = identity.client_config(&[b"http/1.1"]).map_err(|e| e.to_string())?;

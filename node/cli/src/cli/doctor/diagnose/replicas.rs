@@ -179,6 +179,8 @@ pub(super) fn nodes(Observations { survey, .. }: &Observations, diagnosis: &mut 
             );
             (effect, act)
         };
+        // Only this node was asked, so the client's words would read as an outage of all.
+        let why = why.trim_start_matches("no node answers: ");
         diagnosis.wrong("node-silent", format!("node {node} is unreachable: {why}"), &effect, act);
     }
     diagnosis.fine_since(before, format!("{} nodes are reachable", survey.nodes.len()));
