@@ -128,6 +128,12 @@ impl Problem {
         self
     }
 
+    /// Adds advice to the detail.
+    pub(crate) fn advising(mut self, advice: &str) -> Problem {
+        self.0.detail = format!("{}; {advice}", self.0.detail);
+        self
+    }
+
     /// Names the object, such as `locks[2]`, that contains the wrong field or is wrong as a whole.
     pub(crate) fn within(mut self, object: String) -> Problem {
         self.0.detail = format!("{object}: {}", self.0.detail);

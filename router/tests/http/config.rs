@@ -101,6 +101,22 @@ async fn a_value_is_sent_raw_or_in_a_document() {
 }
 
 #[tokio::test]
+async fn a_bare_value_is_refused_with_the_two_ways_to_store_it() {
+    let detail = async |content_type, body: &str| {
+        let headers = [("content-type", content_type)];
+        let (_, _, answer) = ask(&Fake::new().gateway(), "PUT", PATH, &headers, body.as_bytes()).await;
+        json_of(&answer)["detail"].as_str().unwrap().to_owned()
+    };
+    for content_type in ["application/json", "application/x-www-form-urlencoded"] {
+        for bare in [r#"{"max": 5}"#, "{}", "100", "[1]", "max: 5"] {
+            let detail = detail(content_type, bare).await;
+            assert!(detail.contains(r#"{"value": …}"#) && detail.contains("?raw"), "{bare}: {detail}");
+        }
+    }
+    assert_eq!(detail("application/json", r#"{"value": 1, "max": 5}"#).await, r#"unknown field "max""#);
+}
+
+#[tokio::test]
 async fn invalid_requests_never_reach_the_cluster() {
     let (yaml, json) = (("content-type", "application/yaml"), ("content-type", "application/json"));
     let large = vec![7; limits::CONFIG_VALUE_BYTES + 1];

@@ -174,9 +174,10 @@ impl<B: Backend> Api<B> {
             (false, None) if raw => plain(call.body, &HeaderValue::from_static(BYTES))?,
             (false, None) if !call.body.is_empty() && !is_document(call.body) => file(call.body)?,
             _ => {
-                let request: PutConfigRequest = input::json(call.body)?;
+                let explain = |problem| explain_bare_value(problem, call);
+                let request: PutConfigRequest = input::json(call.body).map_err(explain)?;
                 condition = condition.and(request.expected_version.value())?;
-                document(request.value, request.content_type, request.encoding)?
+                document(request.value, request.content_type, request.encoding).map_err(explain)?
             }
         };
         self.configure(path, "put-config", Change::Put(content), condition, call).await
@@ -276,6 +277,17 @@ impl<B: Backend> Api<B> {
 /// The current version of a path; 0 if it has no value.
 fn live(last: Option<&ConfigView>) -> Version {
     last.filter(|last| !last.deleted).map_or(Version(0), |last| last.version)
+}
+
+/// Tells a caller that has sent the value itself as the body how to store it.
+fn explain_bare_value(problem: Problem, call: &Call<'_>) -> Problem {
+    if is_document(call.body) {
+        problem
+    } else if call.is_json {
+        problem.advising(r#"send the value as {"value": …}"#)
+    } else {
+        problem.advising(r#"send the value as {"value": …}, or add ?raw to the URL to store the body as it is"#)
+    }
 }
 
 /// Whether a body without a content type is a document with a value. `curl -T` sends files without a type.
