@@ -1,6 +1,6 @@
-//! The console: a Unix socket in a node's data directory, through which a client reaches the whole cluster with all
-//! rights. It is the way in when the rules let no operator in. Only the node's user can open it, who can read the data
-//! anyway.
+//! The admin socket: a Unix socket in a node's data directory, through which a client reaches the whole cluster with all
+//! rights. It is the way in without a client certificate, and when the rules let no operator in. Only root and the node's
+//! user can open it, who can read the data anyway.
 //!
 //! Each call has a connection of its own. The node sends its number, the client the number of the node to call and one
 //! frame, and the node one frame.
@@ -152,6 +152,7 @@ async fn connect(address: &Address) -> io::Result<(UnixStream, NodeId)> {
 
 async fn exchange(address: &Address, to: NodeId, body: Body) -> CallResult {
     let (mut stream, _) = connect(address).await.map_err(|error| CallError::NotSent(error.to_string()))?;
+    let is_about_node = matches!(body, Body::Status | Body::Health | Body::Delays | Body::Clients | Body::Metrics);
     let answered = async {
         stream.write_u32(to.0).await?;
         let body = legacy::write_call(&body).unwrap_or(body);
@@ -159,7 +160,13 @@ async fn exchange(address: &Address, to: NodeId, body: Body) -> CallResult {
         read(&mut stream).await
     };
     match answered.await {
-        Ok(Message::Reply { result, .. }) => Ok(legacy::read_reply(result)?),
+        Ok(Message::Reply { result, .. }) => match legacy::read_reply(result) {
+            // That is how the node reports a call that it could not send, and these calls need no quorum.
+            Err(Refusal::NoQuorum) if is_about_node => {
+                Err(CallError::NotSent(format!("the node on this host has no connection to node {to}")))
+            }
+            result => Ok(result?),
+        },
         _ => Err(CallError::Lost),
     }
 }

@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt, process::Output};
 
 use crate::support::{
     fleet::{Fleet, TIMEOUT},
-    wait_until,
+    unwrapped, wait_until,
 };
 
 /// Starts a node without access rules, whose only HTTP listener requires a client certificate.
@@ -63,4 +63,13 @@ fn doctor_names_the_node_that_a_bootstrap_waits_for() {
     fleet.logs(1, "waiting for a cluster");
     let (status, said) = on_host(&fleet, "doctor");
     assert!(status != Some(0) && said.contains("no answer from node 2"), "{said}");
+}
+
+#[test]
+fn doctor_says_that_the_local_node_cannot_reach_another() {
+    let mut fleet = Fleet::of(3);
+    fleet.kill(3);
+    wait_until("doctor names the link", TIMEOUT, || {
+        unwrapped(&on_host(&fleet, "doctor --server unix:d1").1).contains("on this host has no connection to node 3")
+    });
 }
