@@ -156,9 +156,9 @@ impl Backlog {
     }
 }
 
-/// The other half of a short timeout is for the commit and the answer.
+/// Most of a short timeout is for the commit and the answer: a write that is proposed too late has an unknown outcome.
 fn end_of_wait(request: &ShardRequest, now: Duration) -> Duration {
-    now + MAX_WAIT.min(request.until.saturating_sub(now) / 2)
+    now + MAX_WAIT.min(request.until.saturating_sub(now) / 4)
 }
 
 /// The sender of a write: its connection and identity, then its client, then its session. A gateway has one connection

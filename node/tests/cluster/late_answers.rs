@@ -79,7 +79,7 @@ fn a_gateway_reports_the_grants_of_slow_disks() {
     });
 }
 
-/// The shard holds a write for up to half of its timeout, and then commits it or refuses it.
+/// The commit and the round trip to the client take over half of the timeout, and the shard must allow for them.
 #[test]
 fn a_flood_with_a_short_timeout_is_granted_or_refused() {
     paused(async {
@@ -88,7 +88,7 @@ fn a_flood_with_a_short_timeout_is_granted_or_refused() {
         sleep(TIMEOUT).await;
         let session = open_session(&client, 600_000).await;
         client.shards().write(acquire(&client, session, "{one}/first", 0), TIMEOUT).await.unwrap();
-        let delay = Duration::from_millis(50);
+        let delay = Duration::from_millis(130);
         cluster.network.set_conditions(LinkConditions { delay, ..LinkConditions::default() });
 
         let locks = (0..500).map(|n| heavy_acquire(&client, session, &format!("{{one}}/{n}")));
