@@ -35,7 +35,7 @@ use self::{
     servers::{MAX_CONNECTION_AGE, Servers},
     spread::Spread,
     steps::Step,
-    workload::Workload,
+    workload::{TTL, Workload},
 };
 use crate::{
     client::{Client, Transport},
@@ -120,9 +120,17 @@ async fn judge(step: Step, servers: &mut Servers, workload: &Workload) -> Row {
     let queues = workload.form_queues().await.context("the clients cannot queue");
     let taken = step.take(servers).await.context("the step could not be completed");
     let ended = Instant::now();
-    let recovered = recover(servers, workload, RECOVERY_TIMEOUT).await.context("not everything has returned");
-    let recovery = recovered.is_ok().then(|| ended.elapsed());
-    sleep(AFTERMATH).await;
+    let mut recovered = recover(servers, workload, RECOVERY_TIMEOUT).await;
+    let recovery = ended.elapsed();
+    if recovered.is_ok() && !step.is_planned() {
+        // An instance is still listed for a TTL after its client has given up the session.
+        sleep(TTL + AFTERMATH).await;
+        recovered = recover(servers, workload, RECOVERY_TIMEOUT).await;
+    } else {
+        sleep(AFTERMATH).await;
+    }
+    let recovered = recovered.context("not everything has returned");
+    let recovery = recovered.is_ok().then_some(recovery);
     if let Ok(queues) = &queues {
         workload.drain(queues).await;
     }
