@@ -86,7 +86,7 @@ pub(super) fn report(client: Client) -> BoxFuture<'static, Result<Value, Error>>
 async fn examine(client: &Client) -> Result<(Diagnosis, Observations), Error> {
     let before = look(client).await?;
     let first = diagnose::diagnose(&before);
-    if first.findings.is_empty() {
+    if first.findings.is_empty() && first.notes.iter().all(|note| note.code != "leader-far") {
         return Ok((first, before));
     }
     tokio::time::sleep(AGAIN).await;
@@ -94,6 +94,7 @@ async fn examine(client: &Client) -> Result<(Diagnosis, Observations), Error> {
     if let (Ok(earlier), Ok(later)) = (&before.awaited, &mut after.awaited) {
         diagnose::keep_lasting_waits(earlier, later);
     }
+    delays::keep_shortest(&before.delays, &mut after.delays);
     Ok((diagnose::diagnose(&after), after))
 }
 

@@ -18,6 +18,16 @@ pub(super) async fn ask(client: &Client) -> Vec<(NodeId, Delays)> {
     join_all(answers).await.into_iter().flatten().collect()
 }
 
+/// Keeps the shorter of two measurements of each round trip, so that a busy moment does not pass for distance.
+pub(super) fn keep_shortest(earlier: &[(NodeId, Delays)], later: &mut [(NodeId, Delays)]) {
+    for (node, delays) in later {
+        let Some((_, earlier)) = earlier.iter().find(|(other, _)| other == node) else { continue };
+        for (peer, time) in &mut delays.round_trips {
+            *time = earlier.round_trips.get(peer).copied().unwrap_or(Duration::MAX).min(*time);
+        }
+    }
+}
+
 pub(super) fn document(all: &[(NodeId, Delays)]) -> Value {
     Value::from_iter(all.iter().map(|(node, Delays { fsync, round_trips })| {
         let round_trips = BTreeMap::from_iter(round_trips.iter().map(|(other, time)| (other.0, millis(*time))));
