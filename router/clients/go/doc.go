@@ -29,5 +29,5 @@
 // context ends, and then reports [ErrOutcomeUnknown].
 //
 // Comments in the source cite the nine rules that all of Wardlock's clients follow. They are in
-// router/clients/README.md.
+// router/clients/RULES.md.
 package wardlock

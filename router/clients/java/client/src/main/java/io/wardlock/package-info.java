@@ -7,6 +7,6 @@
  *
  * <p>One daemon thread keeps the sessions alive and retries the calls. Your callbacks run on other threads, so one that
  * blocks loses no lock. The client logs through {@link java.lang.System.Logger}, as {@code io.wardlock}. "Rule 3" and
- * the like refer to the nine rules that all Wardlock clients follow, in {@code router/clients/README.md}.
+ * the like refer to the nine rules that all Wardlock clients follow, in {@code router/clients/RULES.md}.
  */
 package io.wardlock;
