@@ -22,6 +22,7 @@ use std::{
 
 use anyhow::Context;
 use tokio::{net::UdpSocket, sync::oneshot};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::bench::workload::FastRng;
 
@@ -30,7 +31,7 @@ const LARGEST: usize = 65_536;
 const BUFFER: usize = 4 << 20;
 /// The largest number of delayed datagrams. More are dropped.
 const DELAYED: usize = 20_000;
-/// The largest number of peers and clients of a node.
+/// The largest number of source ports for a node. Beyond it, the one that has been idle longest is forgotten.
 const FLOWS: usize = 1_024;
 
 /// The source or the destination of a datagram.
@@ -240,6 +241,13 @@ fn bind() -> anyhow::Result<UdpSocket> {
     Ok(UdpSocket::from_std(socket)?)
 }
 
+/// The way from one source port to a node and back.
+struct Flow {
+    socket: Arc<UdpSocket>,
+    used: Instant,
+    _answers: AbortOnDropHandle<()>,
+}
+
 /// Forwards the datagrams that arrive at a node's public socket, and the node's answers.
 async fn serve(
     node: u32,
@@ -248,15 +256,18 @@ async fn serve(
     shared: Arc<Shared>,
     late: mpsc::SyncSender<Late>,
 ) {
-    let mut flows: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
+    let mut flows: HashMap<SocketAddr, Flow> = HashMap::new();
     let mut buffer = vec![0; LARGEST];
     loop {
         // An error concerns an earlier datagram whose receiver has gone.
         let Ok((length, source)) = public.recv_from(&mut buffer).await else { continue };
         let from = shared.nodes.get(&source).map_or(End::Client, |node| End::Node(*node));
         if !flows.contains_key(&source) {
-            if flows.len() >= FLOWS {
-                continue;
+            // A client that gets no answer tries one port after another.
+            if flows.len() >= FLOWS
+                && let Some((&idle, _)) = flows.iter().min_by_key(|(_, flow)| flow.used)
+            {
+                flows.remove(&idle);
             }
             let Ok(flow) = bind() else { continue };
             if flow.connect(listen).await.is_err() {
@@ -264,11 +275,13 @@ async fn serve(
             }
             let flow = Arc::new(flow);
             let back = (Arc::clone(&flow), Arc::clone(&public), source);
-            tokio::spawn(answer(End::Node(node), from, back, Arc::clone(&shared), late.clone()));
-            flows.insert(source, flow);
+            let answers = tokio::spawn(answer(End::Node(node), from, back, Arc::clone(&shared), late.clone()));
+            let _answers = AbortOnDropHandle::new(answers);
+            flows.insert(source, Flow { socket: flow, used: Instant::now(), _answers });
         }
-        let flow = &flows[&source];
-        shared.forward(from, End::Node(node), &Datagram { socket: flow, to: None, bytes: &buffer[..length] }, &late);
+        let Some(Flow { socket, used, .. }) = flows.get_mut(&source) else { continue };
+        *used = Instant::now();
+        shared.forward(from, End::Node(node), &Datagram { socket, to: None, bytes: &buffer[..length] }, &late);
     }
 }
 
