@@ -49,6 +49,7 @@ use crate::memory::slow_readers::Unread;
 use crate::{
     Client, Error,
     api::{Code, Problem, Reply, path::PREFIX},
+    turnover::Turnover,
 };
 
 /// The bounds of the time for which the response to a read is shared.
@@ -184,6 +185,10 @@ impl RequestHandler for Arc<ConsoleHandler> {
 
     async fn upgraded(&self, accepted: Accepted, stream: impl AsyncRead + AsyncWrite + Unpin + Send, early: Bytes) {
         self.api.upgraded(accepted, stream, early).await;
+    }
+
+    fn turnover(&self) -> Option<&Turnover> {
+        self.api.turnover()
     }
 
     async fn takes_tokens(&self) -> bool {

@@ -28,6 +28,7 @@ use crate::{
         server::{self, RequestHandler},
     },
     open_files,
+    turnover::Turnover,
 };
 
 /// The time after which a silent connection is closed.
@@ -75,6 +76,10 @@ impl<B: Backend> RequestHandler for Probes<B> {
                 }
             });
         respond(served.await)
+    }
+
+    fn turnover(&self) -> Option<&Turnover> {
+        None
     }
 
     async fn takes_tokens(&self) -> bool {

@@ -250,9 +250,7 @@ pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
     }
 
     /// Decides when connections should move on, if they ever should.
-    fn turnover(&self) -> Option<&Turnover> {
-        None
-    }
+    fn turnover(&self) -> Option<&Turnover>;
 
     /// Whether clients may connect without a certificate.
     fn takes_tokens(&self) -> impl Future<Output = bool> + Send;
