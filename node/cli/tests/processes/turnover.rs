@@ -1,6 +1,10 @@
 //! A gateway that stops gives its load balancer time to notice.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    time::{Duration, Instant},
+};
 
 use crate::support::{Signal, TIMEOUT, exchange, fleet::Fleet, wait_until};
 
@@ -16,6 +20,15 @@ fn readiness(fleet: &Fleet, process: u16) -> Option<u16> {
     exchange(fleet.base + process, "GET", "/readyz", b"", &[]).ok().map(|answer| answer.status)
 }
 
+/// Returns all that a gateway sends until it closes a connection that the client would keep open.
+fn keep_alive_response(port: u16) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    stream.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
 /// Stops a process, checks that it serves while it is unready, and returns how long it took to exit.
 fn stop_while_writing(fleet: &mut Fleet, process: u16) -> Duration {
     let began = Instant::now();
@@ -23,6 +36,8 @@ fn stop_while_writing(fleet: &mut Fleet, process: u16) -> Duration {
     wait_until("the gateway is unready", TIMEOUT, || readiness(fleet, process) == Some(503));
     let written = exchange(fleet.base + process, "PUT", "/api/v1/config/a?raw", b"1", &[]).unwrap();
     assert!((200..300).contains(&written.status), "{written:?}");
+    let response = keep_alive_response(fleet.base + process);
+    assert!(response.contains("connection: close"), "{response}");
     assert!(fleet.nodes.remove(&process).unwrap().wait().unwrap().success());
     began.elapsed()
 }
