@@ -113,9 +113,9 @@ impl<'a> Scenario<'a> {
     /// Closes the clients, so that they do not burden a shared driver. Rule 9 has its own scenarios.
     async fn close_clients(&self) {
         self.proxies.values().for_each(|proxy| proxy.network().pass());
-        let closing = self.proxies.keys().flat_map(|name| &self.objects[name]).filter_map(|client| {
-            self.driver.try_response(*client)?.is_ok().then(|| self.driver.call("close", *client, json!({})))
-        });
+        let clients = self.proxies.keys().flat_map(|name| &self.objects[name]);
+        let connected = clients.filter(|client| self.driver.try_response(**client).is_some_and(|it| it.is_ok()));
+        let closing = connected.map(|client| self.driver.call("close", *client, json!({})));
         let _ = timeout(Duration::from_secs(5), try_join_all(closing)).await;
     }
 
