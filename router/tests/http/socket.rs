@@ -460,8 +460,10 @@ async fn open_with_max_age(fake: &Fake, agent: &str) -> Socket {
 async fn an_old_socket_is_closed_without_delay_if_its_client_can_send_all_calls_again() {
     let (mut numbered, mut keyed) = (wait(1), wait(1));
     (numbered["body"]["seq"], keyed["key"]) = (json!(1), json!("k"));
-    for (agent, call) in [("wardlock-go", livez(1)), ("other", numbered), ("other", keyed)] {
+    let page = json!({"id": 1, "method": "GET", "path": "/watch?lock=a&wait=0"});
+    for (agent, call) in [("wardlock-go", livez(1)), ("other", numbered), ("other", keyed), ("other", page)] {
         let (fake, began) = (Fake::new(), Instant::now());
+        fake.watches.lock().unwrap().push_back(Err(wardlock_router::WatchError::Restored));
         let mut socket = open_with_max_age(&fake, agent).await;
         socket.send(json!([call])).await;
         // The gateway must answer each call that it has not closed the socket before.

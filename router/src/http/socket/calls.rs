@@ -163,7 +163,7 @@ impl<B: Backend> Calls<B> {
             _ if request.route.method().is_safe() => Kind::Read,
             _ => Kind::Change,
         };
-        self.reconnects = self.reconnects || request.is_numbered();
+        self.reconnects = self.reconnects || request.shows_retries();
         let is_unkeyed = !request.has_key() && !request.route.method().is_safe();
         let Request { route, input } = request.into_owned();
         let unkeyed = is_unkeyed.then(|| input.body());

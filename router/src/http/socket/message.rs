@@ -241,9 +241,10 @@ impl Request<&str> {
         }
     }
 
-    /// Whether the client shows that it retries calls: the call has a key or a `seq`.
-    pub(super) fn is_numbered(&self) -> bool {
-        self.has_key() || has_seq(self.input.body)
+    /// Whether the call is one that a client makes so that it can go on after a broken connection: it has a key or a
+    /// `seq`, or asks for a page of a watch.
+    pub(super) fn shows_retries(&self) -> bool {
+        self.route == Route::Watch || self.has_key() || has_seq(self.input.body)
     }
 
     pub(super) fn has_key(&self) -> bool {
