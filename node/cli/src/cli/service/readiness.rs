@@ -32,7 +32,7 @@ struct State {
     is_suspended: bool,
 }
 
-/// What is known of the port.
+/// The state of the port at the last check.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Phase {
     /// It has yet to open.

@@ -2,7 +2,7 @@
 //!
 //! Unlike a lock, a registration can be resumed. If a long outage ends the session, the client registers the instance
 //! again, and the command keeps running. The instance is healthy only while it [can serve](super::readiness), and it is
-//! removed before its command is told to stop.
+//! removed before this process forwards a stop signal, so that no client is sent to a server that is shutting down.
 
 use std::{ffi::OsString, future::pending, pin::pin, process::ExitCode, time::Duration};
 
@@ -272,7 +272,7 @@ pub(super) async fn run(args: Register, server: &Server) -> Result<ExitCode, Fai
     }
 }
 
-/// The reason why a command serves no longer.
+/// The reason to remove the instance of a command.
 enum End {
     /// It has ended with this exit status, and so has all that it started.
     Exited(u8),

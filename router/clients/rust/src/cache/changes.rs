@@ -8,7 +8,7 @@ use wardlock_protocol::{Event, Name, What};
 #[derive(Default)]
 pub(super) struct Changes(BTreeMap<Part, Arc<Event>>);
 
-/// What an event replaces.
+/// The part of an entry that an event changes. Only the newest event of each part is kept.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
     Entry,

@@ -111,7 +111,7 @@ pub(super) enum PartState {
 pub(super) struct TimeLimit {
     /// The most that one request takes beyond its wait.
     each: Duration,
-    /// The end of the whole call. A shard that is told of it refuses a request in time for the caller to learn that.
+    /// The deadline of the whole call. Each request carries it, so that a busy shard refuses before the caller gives up.
     deadline: Instant,
 }
 

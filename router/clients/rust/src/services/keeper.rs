@@ -28,7 +28,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// Minimum time between two warnings that the instance cannot be registered.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What to register, and how.
+/// The instance to register, with the client and the settings for its sessions.
 pub(super) struct Plan {
     pub(super) client: Client,
     pub(super) new: Arc<NewInstance>,
@@ -37,7 +37,7 @@ pub(super) struct Plan {
     pub(super) warn: Box<dyn Fn(String) + Send + Sync>,
 }
 
-/// What the handle knows of its task.
+/// The state that the task publishes to its handle.
 pub(super) struct Status {
     pub(super) session: SessionId,
     pub(super) ended: Option<RegisterError>,

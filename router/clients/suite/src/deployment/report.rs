@@ -1,4 +1,4 @@
-//! What each step has cost the clients, and the table of all steps.
+//! Counts the failures of each step, and prints the table of all steps.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -17,7 +17,7 @@ const HEADINGS: [&str; 8] = [
     "result",
 ];
 
-/// What the clients have seen during one step.
+/// The clients' calls, losses and longest pause during one step.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) calls: Attempts,
