@@ -4,14 +4,17 @@
 //! no random number: each [`Batch`] carries the time at which its leader proposed it, so every replica
 //! ends the same lease at the same log index.
 //!
+//! The example uses the types of `internal`, as a node does. The crate's root has frozen types of the same names, which
+//! exist for programs that were written against a release.
+//!
 //! ```
-//! use wardlock_machine::*;
+//! use wardlock_machine::internal::*;
 //!
 //! let mut machine = Machine::new();
 //! let mut apply = |at, commands| {
 //!     let batch = Batch { at: Stamp(at), wall: WallMs(at), epoch: RangeEpoch(1), commands };
 //!     let (mut outcomes, mut effects) = (Vec::new(), Effects::default());
-//!     machine.apply(Term(1), batch, &mut outcomes, &mut effects);
+//!     machine.apply_entry(Term(1), batch, &mut outcomes, &mut effects);
 //!     outcomes
 //! };
 //! let session = SessionId::new(Incarnation(1), 7);

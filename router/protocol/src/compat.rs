@@ -13,6 +13,18 @@ use crate::{
     internal, *,
 };
 
+/// The commands of a shard and their outcomes, and the parts that they are made of.
+pub mod command {
+    pub use super::{Acquire, Batch, Command, Outcome};
+    pub use crate::commands::{config::*, convert::*, hooks::*, outcome_parts::*, services::*, sets::*, txn::*};
+}
+
+/// The queries of a shard and their answers, and the views that answers are made of.
+pub mod query {
+    pub use super::{Answer, Query};
+    pub use crate::queries::{size::ENTRY_FIXED_BYTES, views::*};
+}
+
 /// A value that version 0.4.0 has no type for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotReleased;

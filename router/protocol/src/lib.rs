@@ -9,7 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod blob;
-pub mod command;
+mod commands;
 mod compat;
 mod event;
 mod facts;
@@ -22,14 +22,14 @@ pub mod keyed;
 pub mod limits;
 mod past;
 mod path;
-pub mod query;
+mod queries;
 mod secret;
 mod terms;
 mod time;
 mod waits;
 
 pub use blob::Blob;
-pub use command::*;
+pub use compat::{command, command::*, query, query::*};
 pub use event::*;
 pub use facts::{CommandFacts, QueryTarget};
 pub use ids::*;
@@ -37,7 +37,6 @@ pub use instance::*;
 pub use keyed::{KEY_RECORD, keyed_request};
 pub use past::PastGrant;
 pub use path::{NoPath, check_path};
-pub use query::*;
 pub use secret::Secret;
 pub use terms::*;
 pub use waits::*;

@@ -22,6 +22,16 @@ use crate::{
     *,
 };
 
+/// The messages, which are calls and their replies, and the parts that they are made of.
+///
+/// A connection has a few long-lived streams, one for each [`Lane`] and direction. Every frame has one [`Message`].
+/// Replies may come in any order; each has the id of its call. The caller chooses the ids, which are unique on the
+/// connection.
+pub mod message {
+    pub use super::{Body, Message, Op, Refusal, Response};
+    pub use crate::messages::parts::*;
+}
+
 /// The content of a frame.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Message {

@@ -11,7 +11,7 @@ pub mod frame;
 pub mod health;
 #[doc(hidden)]
 pub mod internal;
-pub mod message;
+mod messages;
 pub mod observed_leader;
 pub mod policy;
 pub mod presence;
@@ -19,8 +19,8 @@ pub mod raft;
 mod starts;
 pub mod stats;
 
+pub use compat::{message, message::*};
 pub use health::*;
-pub use message::*;
 pub use observed_leader::ObservedLeader;
 pub use presence::*;
 pub use starts::Starts;

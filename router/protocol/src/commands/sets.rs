@@ -6,7 +6,7 @@ use super::{Blocked, Grant, Limit, Metadata, Mode};
 use crate::ids::*;
 
 /// Reserves one shard's part of a set. A reserved lock is kept free for the set until the set claims it
-/// ([`Command::Claim`](super::Command::Claim)), gives it back ([`Command::Cancel`](super::Command::Cancel)) or runs out
+/// ([`Command::Claim`](crate::Command::Claim)), gives it back ([`Command::Cancel`](crate::Command::Cancel)) or runs out
 /// of time. So a set over many shards is taken only if all of its locks are free for it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reserve {

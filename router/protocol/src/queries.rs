@@ -1,14 +1,16 @@
 //! The queries of a shard, and their answers. A query changes nothing and is not logged. The node makes it linearizable
 //! before it asks the machine.
 
+pub(crate) mod size;
+pub(crate) mod views;
+
 use serde::{Deserialize, Serialize};
 
-use super::JobRecord;
+use self::views::*;
 use crate::{
-    command::{DeadLetter, TxnId},
+    commands::{hooks::DeadLetter, jobs::JobRecord, txn::TxnId},
     event::{EventPage, NoEvents, Pattern},
     ids::*,
-    query::*,
     waits::Wait,
 };
 
@@ -167,7 +169,7 @@ pub enum Query {
         prefix: String,
         /// Only names after this one.
         after: Option<String>,
-        /// Maximum number of entries, at most [`JOB_PAGE`](super::JOB_PAGE).
+        /// Maximum number of entries, at most [`JOB_PAGE`](crate::internal::JOB_PAGE).
         limit: u32,
     },
     /// A full page of the jobs for a backup, whose right does not depend on their names. The answer is [`Answer::Jobs`].

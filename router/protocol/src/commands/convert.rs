@@ -1,17 +1,7 @@
-//! The commands of a shard and their outcomes, and the parts that they are made of.
-
-mod config;
-mod conflicts;
-mod hooks;
-mod outcome;
-mod services;
-mod sets;
-mod txn;
+//! The command that changes the mode of a grant.
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{config::*, hooks::*, outcome::*, services::*, sets::*, txn::*};
-pub use crate::compat::{Acquire, Batch, Command, Outcome};
 use crate::{ids::*, terms::*};
 
 /// Changes the mode of a grant in one apply, so that no other session gets the lock in between. The result is a new

@@ -20,11 +20,11 @@ const WHOLE_ACQUIRE: u32 = 127;
 pub(super) mod whole_acquire {
     use super::*;
 
-    pub(in crate::internal) fn serialize<S: Serializer>(acquire: &Acquire, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(in crate::commands) fn serialize<S: Serializer>(acquire: &Acquire, serializer: S) -> Result<S::Ok, S::Error> {
         (acquire, acquire.added_fields()).serialize(serializer)
     }
 
-    pub(in crate::internal) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Acquire, D::Error> {
+    pub(in crate::commands) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Acquire, D::Error> {
         Deserialize::deserialize(deserializer).map(join)
     }
 }

@@ -173,7 +173,7 @@ pub enum Outcome {
         /// The job. Without one, a client of an earlier release has left a lock-delay in its place.
         job: Option<Box<JobRecord>>,
     },
-    /// The shard has [`JOBS`](super::JOBS) records, and none of these jobs is due; nothing changed.
+    /// The shard has [`JOBS`](super::jobs::JOBS) records, and none of these jobs is due; nothing changed.
     TooManyJobs,
 }
 

@@ -1,14 +1,29 @@
 //! The commands of a shard.
 //!
 //! A leader packs many commands into one [`Batch`] with one stamp; the batch is one entry of the shard's log. The state
-//! machine returns one [`Outcome`](super::Outcome) for each command, in order.
+//! machine returns one [`Outcome`] for each command, in order. Both enums grow at their ends.
+
+mod acquire;
+pub(crate) mod config;
+mod conflicts;
+pub(crate) mod convert;
+mod encoding;
+pub(crate) mod hooks;
+pub(crate) mod jobs;
+pub(crate) mod outcome_parts;
+mod outcomes;
+pub(crate) mod services;
+pub(crate) mod sets;
+pub(crate) mod txn;
 
 use serde::{Deserialize, Serialize};
 
-#[cfg(doc)]
-use super::Outcome;
-use super::{Acquire, FinishRun, StartRun};
-use crate::{command::*, ids::*, instance::Health, terms::*, waits::BreakDeadlock};
+pub use self::{acquire::Acquire, outcomes::Outcome};
+use self::{config::*, convert::*, hooks::*, jobs::*, outcome_parts::*, services::*, sets::*, txn::*};
+use crate::{ids::*, instance::Health, terms::*, waits::BreakDeadlock};
+
+/// The metadata with the create revision of an etcd key, if that is not its fencing token.
+pub const CREATE_REVISION: &str = "etcd/created";
 
 /// One log entry of a shard: commands that one leader proposed together.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -311,7 +326,7 @@ pub enum Command {
 
     // The etcd front. Both skip a few fencing tokens first, as [`Acquire::spaced`] does.
     /// Restarts a session's wait in an election. If all waiters ahead have a
-    /// [`CREATE_REVISION`](super::CREATE_REVISION), it gets a skipped token as its own. The outcome is
+    /// [`CREATE_REVISION`], it gets a skipped token as its own. The outcome is
     /// [`Outcome::Numbered`], or [`Outcome::Done`] if it has no number.
     NumberWaiter {
         /// The waiter's session.
@@ -325,7 +340,7 @@ pub enum Command {
         /// The fencing token of the grant that ends.
         token: Token,
         /// The request for the new grant. It never waits.
-        #[serde(with = "super::encoding::whole_acquire")]
+        #[serde(with = "encoding::whole_acquire")]
         by: Acquire,
     },
 

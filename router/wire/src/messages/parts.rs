@@ -1,15 +1,10 @@
-//! The messages, which are calls and their replies, and the parts that they are made of.
-//!
-//! A connection has a few long-lived streams, one for each [`Lane`] and direction. Every frame has one [`Message`].
-//! Replies may come in any order; each has the id of its call. The caller chooses the ids, which are unique on the
-//! connection.
+//! The parts of messages that all releases share.
 
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use wardlock_placement::{GroupId, NodeId, ReplicaId};
 
-pub use crate::compat::{Body, Message, Op, Refusal, Response};
 use crate::{raft::Vote, stats::Vitals};
 
 /// The number in every [`Hello`]. Peers with another one are refused, so it stays: new messages get a

@@ -43,7 +43,7 @@ pub struct IntentCounts {
 /// A lock or an election with its history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trail {
-    /// The present state, as in [`Query::Object`](super::Query::Object).
+    /// The present state, as in [`Query::Object`](crate::Query::Object).
     pub object: Option<Object>,
     /// The mode and length of each stored grant that has ended, newest first. Unfetched grants are left out.
     pub holds: Vec<(Mode, Millis)>,
