@@ -15,11 +15,12 @@ mod admission;
 mod backups;
 mod large_writes;
 mod ownership;
+mod queues;
 mod reads;
 mod shard_results;
 mod takeover;
 
-use std::{collections::VecDeque, time::Duration};
+use std::time::Duration;
 
 use wardlock_link::Replier;
 use wardlock_machine::{
@@ -28,24 +29,20 @@ use wardlock_machine::{
     limits,
 };
 use wardlock_placement::{Level, MapVersion};
-use wardlock_wire::internal::is_urgent;
 use wardlock_wire::{
     Commits, KeptAlive,
     internal::{CommitTiming, Refusal, Response},
 };
 
 pub(super) use self::large_writes::is_large;
+use self::queues::Queues;
 pub(crate) use self::reads::PendingRead;
 use super::{
-    backlog::Backlog,
     heat::HeatTracker,
     numbered::NumberedRequests,
     sessions::Deadlines,
     shard_calls::{ShardCall, ShardCalls},
-    txn_waiters::{HeldRequest, TxnWaiters},
-    unattached::UnattachedRequests,
-    waiters::Waiters,
-    watches::Watches,
+    txn_waiters::HeldRequest,
     window::Window,
 };
 #[doc(hidden)]
@@ -67,7 +64,7 @@ pub enum Recipient {
     Nobody,
     /// The client.
     Reply(Replier),
-    /// The client of a request that may queue. Its way back is among the [`Waiters`].
+    /// The client of a request that may queue. Its way back is among the [`Waiters`](super::waiters::Waiters).
     Waiter(SessionId, RequestId),
     /// The leader, which admits this session.
     Attach(SessionId),
@@ -126,31 +123,12 @@ pub struct Leader {
     /// The last applied stamp when the leader began.
     base: Stamp,
     began: Duration,
-    pub(super) backlog: Backlog,
+    pub(super) queues: Queues,
     pub(super) window: Window,
-    /// The commands of the next entry.
-    queue: VecDeque<(Command, Recipient)>,
-    /// The weight of the queue.
-    queue_bytes: usize,
-    large: large_writes::LargeWrites,
-    backups: backups::Backups,
-    reads: Vec<PendingRead>,
-    /// The weight of the reads.
-    reads_bytes: usize,
-    /// The reads of this turn that need no round.
-    witnessed: Vec<PendingRead>,
-    /// An empty list, whose memory the next reads use.
-    spare: Vec<PendingRead>,
-    /// Expensive reads whose round is complete, and that wait for a later turn of the node.
-    deferred: VecDeque<PendingRead>,
     shard_calls: ShardCalls,
     sessions: Deadlines,
-    waiters: Waiters,
     numbered: NumberedRequests,
-    watches: Watches,
-    txn_waiters: TxnWaiters,
     heat: HeatTracker,
-    unattached: UnattachedRequests,
     reviewed: ownership::Reviewed,
     takeover: takeover::Takeover,
     tick_under_way: bool,
@@ -181,25 +159,12 @@ impl Leader {
             shard: None,
             base: machine.now(),
             began: now,
-            backlog: Backlog::default(),
+            queues: Queues::new(machine),
             window: Window::default(),
-            queue: VecDeque::new(),
-            queue_bytes: 0,
-            large: large_writes::LargeWrites::default(),
-            backups: backups::Backups::default(),
-            reads: Vec::new(),
-            reads_bytes: 0,
-            witnessed: Vec::new(),
-            spare: Vec::new(),
-            deferred: VecDeque::new(),
             shard_calls: ShardCalls::default(),
             sessions: Deadlines::default(),
-            waiters: Waiters::default(),
             numbered: NumberedRequests::default(),
-            watches: Watches::new(machine),
-            txn_waiters: TxnWaiters::default(),
             heat: HeatTracker::new(now),
-            unattached: UnattachedRequests::default(),
             reviewed: ownership::Reviewed::default(),
             takeover: takeover::Takeover::new(page),
             tick_under_way: false,
@@ -223,36 +188,36 @@ impl Leader {
 
     /// The view for the metrics.
     pub fn view(&self, proposals: usize) -> LeaderView {
-        LeaderView { proposals, subscriptions: self.watches.used(), base: self.base, began: self.began }
+        LeaderView { proposals, subscriptions: self.queues.watches.used(), base: self.base, began: self.began }
     }
 
     /// Puts a command at the end of the queue.
     pub(crate) fn enqueue(&mut self, command: Command, recipient: Recipient) {
-        self.queue_bytes += command.size();
-        self.queue.push_back((command, recipient));
+        self.queues.commands.push(command, recipient);
     }
 
     /// The commands of the next entry, and the recipient of each outcome. An entry ends at most about a page of
     /// grants in bulk, because each replica applies it without a pause.
     pub(crate) fn take_entry(&mut self, machine: &Machine) -> Option<(Vec<Command>, Vec<Recipient>)> {
-        let count = self.queue.len().min(limits::BATCH_COMMANDS);
-        let (mut commands, mut recipients, mut bytes) = (Vec::with_capacity(count), Vec::with_capacity(count), 0);
-        let mut cost = 0;
-        while bytes < ENTRY_BYTES && cost < limits::PAGE && commands.len() < limits::BATCH_COMMANDS {
-            let Some((command, recipient)) = self.queue.pop_front() else { break };
-            bytes += command.size();
+        let count = self.queues.commands.len().min(limits::BATCH_COMMANDS);
+        let (mut commands, mut recipients) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let (queued, mut cost) = (self.queues.commands.bytes(), 0);
+        while queued - self.queues.commands.bytes() < ENTRY_BYTES
+            && cost < limits::PAGE
+            && commands.len() < limits::BATCH_COMMANDS
+        {
+            let Some((command, recipient)) = self.queues.commands.pop() else { break };
             cost += machine.write_cost(&command);
             commands.push(command);
             recipients.push(recipient);
         }
-        self.queue_bytes -= bytes;
-        self.backups.proposing(machine, &commands);
+        self.queues.backups.proposing(machine, &commands);
         (!commands.is_empty()).then_some((commands, recipients))
     }
 
     /// Whether commands wait to be proposed.
     pub fn has_commands(&self) -> bool {
-        !self.queue.is_empty()
+        self.queues.commands.len() > 0
     }
 
     /// The calls to other shards that are to start now.
@@ -270,7 +235,7 @@ impl Leader {
         for recipient in recipients {
             let reply = match recipient {
                 Recipient::Reply(reply) | Recipient::Cleared(_, _, reply) => Some(reply),
-                Recipient::Waiter(session, request) => self.waiters.reply(*session, *request),
+                Recipient::Waiter(session, request) => self.queues.waiters.reply(*session, *request),
                 _ => None,
             };
             if let Some(reply) = reply {
@@ -282,13 +247,13 @@ impl Leader {
     /// Sends the outcomes of an applied entry, one for each recipient, in order.
     pub(crate) fn send_outcomes(&mut self, recipients: Vec<Recipient>, outcomes: Vec<Outcome>) {
         assert_eq!(recipients.len(), outcomes.len(), "every command of a batch has one outcome");
-        self.backups.applied(outcomes.len());
+        self.queues.backups.applied(outcomes.len());
         for (recipient, outcome) in recipients.into_iter().zip(outcomes) {
             match recipient {
                 Recipient::Nobody | Recipient::Range => {}
                 Recipient::Tick => self.tick_under_way = false,
                 Recipient::Reply(reply) => reply.answer(response_to(outcome)),
-                Recipient::Waiter(session, request) => self.waiters.send_outcome(session, request, outcome),
+                Recipient::Waiter(session, request) => self.queues.waiters.send_outcome(session, request, outcome),
                 Recipient::Attach(session) => self.admitted(session),
                 Recipient::Began(session, holder) => self.attach_began(session, *holder, outcome),
                 // The outcome of the expiry is still to come, unless the client has closed the session before.
@@ -309,9 +274,9 @@ impl Leader {
         for answered in effects.settled {
             self.numbered.settled(machine, &answered);
             self.inherit_answered(&answered, now);
-            self.waiters.handle_answered(answered);
+            self.queues.waiters.handle_answered(answered);
         }
-        self.watches.applied(machine);
+        self.queues.watches.applied(machine);
         self.shard_calls.abort_txns(effects.aborted);
         if !effects.transactions.is_empty() {
             self.txns_ended(machine, effects.transactions, now, wall);
@@ -337,7 +302,7 @@ impl Leader {
         ended.dedup();
         for id in ended {
             self.shard_calls.finish_txns(machine.untold(id));
-            for (since, blocked) in self.txn_waiters.take_blocked_by(id) {
+            for (since, blocked) in self.queues.txn_waiters.take_blocked_by(id) {
                 match blocked {
                     HeldRequest::Write(request) => self.admit_since(machine, request, since, now, wall),
                     // Its round is complete, so an answer from the state of now is linearizable.
@@ -349,56 +314,33 @@ impl Leader {
 
     /// Cleans up after a connection that has ended.
     pub fn closed(&mut self, connection: u64, now: Duration) {
-        self.waiters.closed(connection, now);
-        // An acquire that began to wait later would never become an orphan.
-        self.backlog.refuse_where(&Refusal::Overloaded, |it| it.reply.connection() == connection && !is_urgent(&it.op));
-        self.watches.closed(connection);
-        self.txn_waiters.closed(connection);
-        self.unattached.closed(connection);
+        self.queues.closed(connection, now);
     }
 
     /// Ends all waits, because this leader has lost its quorum and another may serve the clients.
     pub fn refuse_waiting(&mut self, now: Duration) {
-        let refusal = Refusal::NoQuorum;
-        self.watches.refuse_all();
-        self.txn_waiters.refuse_held(&refusal);
-        self.large.refuse_all(&refusal);
-        self.backlog.refuse_where(&refusal, |_| true);
-        self.backups.refuse_all(&refusal);
-        for read in self.take_round().into_iter().chain(self.deferred.drain(..)) {
-            read.into_reply().answer(Err(refusal.clone()));
-        }
-        self.unattached.refuse_held(&refusal);
-        // The clients' commands leave the queue, the leader's own stay.
-        self.queue_bytes = 0;
-        for (command, recipient) in std::mem::take(&mut self.queue) {
-            match recipient.send_refusal(&refusal) {
-                Some(Recipient::Waiter(session, request)) => self.waiters.send_refusal(session, request, &refusal),
-                Some(own) => self.enqueue(command, own),
-                None => {}
-            }
-        }
-        self.waiters.orphan_all(now);
+        self.queues.refuse_unproposed(&Refusal::NoQuorum);
+        self.queues.waiters.orphan_all(now);
     }
 
     /// Gives orphaned waiters a whole grace again, because the quorum is back.
     pub fn restart_grace(&mut self, now: Duration) {
-        self.waiters.restart_grace(now);
+        self.queues.waiters.restart_grace(now);
     }
 
     /// Whether clients wait that must learn soon if the quorum gets lost.
     pub fn has_waiting_clients(&self) -> bool {
-        !self.waiters.is_empty() || !self.watches.is_empty()
+        !self.queues.waiters.is_empty() || !self.queues.watches.is_empty()
     }
 
     /// Queues the commands that are due at `now`. While proposals stall no session expires: a leader whose disk or
     /// quorum hangs must not end sessions that it cannot hear.
     pub fn tick(&mut self, machine: &Machine, now: Duration, stalled: bool) {
-        self.watches.end_expired(machine, now);
-        for check in self.txn_waiters.due(machine, now, self.stamp(now)) {
+        self.queues.watches.end_expired(machine, now);
+        for check in self.queues.txn_waiters.due(machine, now, self.stamp(now)) {
             self.shard_calls.check_txn(check);
         }
-        self.unattached.drop_expired(now);
+        self.queues.unattached.drop_expired(now);
         if stalled {
             return;
         }
@@ -417,7 +359,7 @@ impl Leader {
             let term = self.term;
             self.enqueue(Command::ExpireSessions { sessions: due.expire, term }, Recipient::Nobody);
         }
-        for cancel in self.waiters.due_cancels(now) {
+        for cancel in self.queues.waiters.due_cancels(now) {
             self.enqueue(cancel, Recipient::Nobody);
         }
     }
@@ -430,14 +372,10 @@ impl Leader {
 
     /// When [`Self::tick`] has something to do next, by what is known now.
     pub fn next_tick(&self, machine: &Machine) -> Option<Duration> {
-        let next =
-            [self.sessions.next(), self.waiters.next(), self.watches.next(), self.backups.next(), self.reviewed.again];
-        let mut next = next.into_iter().flatten().chain(self.backlog.next_check()).min();
-        let (blocked, in_doubt) = self.txn_waiters.next(machine);
+        let (_, in_doubt) = self.queues.txn_waiters.next(machine);
         let in_doubt = in_doubt.map(|at| self.began + Duration::from_millis(at.since(self.base).0));
-        for at in blocked.into_iter().chain(in_doubt) {
-            next = earlier(next, at);
-        }
+        let next = [self.queues.next_deadline(machine), self.sessions.next(), self.reviewed.again, in_doubt];
+        let mut next = next.into_iter().flatten().min();
         if !self.tick_under_way {
             if let Some(at) = machine.next_deadline() {
                 next = earlier(next, self.began + Duration::from_millis(at.since(self.base).0));
@@ -452,19 +390,7 @@ impl Leader {
     /// Ends the leadership. Requests that were not proposed get `refusal`. Proposed ones have an unknown outcome, and
     /// their clients learn that from the dropped replier.
     pub(crate) fn step_down(mut self, refusal: &Refusal) {
-        for (_, recipient) in std::mem::take(&mut self.queue) {
-            if let Some(Recipient::Waiter(session, request)) = recipient.send_refusal(refusal) {
-                self.waiters.send_refusal(session, request, refusal);
-            }
-        }
-        self.unattached.refuse_held(refusal);
-        self.large.refuse_all(refusal);
-        self.backlog.refuse_where(refusal, |_| true);
-        self.backups.refuse_all(refusal);
-        for read in self.reads.into_iter().chain(self.deferred) {
-            read.into_reply().answer(Err(refusal.clone()));
-        }
-        self.txn_waiters.refuse_held(refusal);
+        self.queues.refuse_unproposed(refusal);
     }
 }
 

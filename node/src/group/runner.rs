@@ -459,7 +459,7 @@ impl Runner {
         let leader = if let Role::Leading(leader) = &state.role { Some(leader) } else { None };
         *self.group.leader_view.lock().unwrap_or_else(PoisonError::into_inner) =
             leader.map(|leader| leader.view(state.proposals.len()));
-        state.requests.set(leader.map_or(0, |leader| leader.request_bytes() as u64));
+        state.requests.set(leader.map_or(0, |leader| leader.queues.bytes() as u64));
         if !leader.is_some_and(|leader| leader.has_commands()) {
             state.reserved.set(0);
         }

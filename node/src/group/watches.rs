@@ -179,8 +179,13 @@ impl Watches {
 
     /// Refuses all subscriptions, because this leader has lost its quorum. The clients then look for another leader.
     pub fn refuse_all(&mut self) {
+        self.refuse_held(&Refusal::NoQuorum);
+    }
+
+    /// Refuses all subscriptions for this reason.
+    pub(crate) fn refuse_held(&mut self, refusal: &Refusal) {
         for (_, subscription) in self.subscriptions.drain() {
-            subscription.reply.answer(Err(Refusal::NoQuorum));
+            subscription.reply.answer(Err(refusal.clone()));
         }
         self.by_pattern.clear();
         self.by_revision.iter_mut().for_each(BTreeSet::clear);

@@ -33,13 +33,7 @@ const SESSIONS_NEAR_EXPIRY: usize = 200;
 impl Leader {
     /// Whether the next entry can take another of the clients' writes.
     pub(in crate::group) fn has_room(&self) -> bool {
-        self.queue_bytes < self.window.room() && self.queue.len() < limits::BATCH_COMMANDS
-    }
-
-    /// The memory of the requests that wait here.
-    pub(in crate::group) fn request_bytes(&self) -> usize {
-        let waiting = self.backlog.bytes() + self.large.bytes + self.unattached.bytes() + self.txn_waiters.bytes;
-        waiting + self.queue_bytes + self.reads_bytes + self.watches.bytes
+        self.queues.commands.bytes() < self.window.room() && self.queues.commands.len() < limits::BATCH_COMMANDS
     }
 
     /// Notes a keep-alive that cannot be acknowledged now. A client that reaches its leader must not lose its session
@@ -63,15 +57,15 @@ impl Leader {
         now: Duration,
         wall: WallMs,
     ) {
-        if self.backups.holds_back(machine, &request.op) {
-            return self.backups.hold(request);
+        if self.queues.backups.holds_back(machine, &request.op) {
+            return self.queues.backups.hold(request);
         }
         let ShardRequest { op, until, reply, witness } = request;
         let bytes = weight::of(&op);
         let (count, queued) = match op {
             Op::KeepAlive { .. } => (0, 0),
-            Op::Write(_) => (self.queue.len(), self.queue_bytes),
-            _ => (self.reads.len(), self.reads_bytes),
+            Op::Write(_) => (self.queues.commands.len(), self.queues.commands.bytes()),
+            _ => (self.queues.reads.next_round.len(), self.queues.reads.next_round_bytes),
         };
         if count >= QUEUED || queued + bytes > QUEUED_BYTES {
             self.metrics.shed(1);
@@ -80,14 +74,14 @@ impl Leader {
         let blocked = match &op {
             Op::Write(command) if !machine.is_txn_retry(command) => machine
                 .write_blocked_by(command)
-                .or_else(|| self.txn_waiters.older_in_the_way(command, now).map(Outcome::Conflict))
+                .or_else(|| self.queues.txn_waiters.older_in_the_way(command, now).map(Outcome::Conflict))
                 .or_else(|| self.numbered.admit(machine, command)),
             _ => None,
         };
         match blocked {
             Some(Outcome::Locked(by)) => {
                 let request = HeldRequest::Write(ShardRequest::new(op, until, reply));
-                return self.txn_waiters.hold_request(by, request, since, now);
+                return self.queues.txn_waiters.hold_request(by, request, since, now);
             }
             Some(outcome) => return reply.answer(response_to(outcome)),
             None => {}
@@ -108,15 +102,15 @@ impl Leader {
             }
             Op::Write(command @ Command::Convert(_)) => self.queue_for_client(command, reply),
             Op::Write(command @ Command::DropSession { session, .. }) => {
-                self.unattached.dropped(session);
+                self.queues.unattached.dropped(session);
                 self.enqueue(command, Recipient::Reply(reply));
             }
-            Op::Write(command) if is_large(&command) => self.large.push(command, reply, until),
+            Op::Write(command) if is_large(&command) => self.queues.large.push(command, reply, until),
             Op::Write(command) => self.enqueue(owned(command, Caller::of(&reply)), Recipient::Reply(reply)),
             Op::Read(query) => self.queue_read(PendingRead::Query(query, reply), bytes, witness.is_some()),
             Op::Marked(query) => self.queue_read(PendingRead::Marked(query, reply), bytes, witness.is_some()),
             Op::KeepAlive { session } => match self.keep_alive(machine, session, now, wall) {
-                Heard::Round | Heard::Unknown => self.reads.push(PendingRead::KeepAlive(session, reply)),
+                Heard::Round | Heard::Unknown => self.queue_read(PendingRead::KeepAlive(session, reply), 0, false),
                 Heard::Expiry => self.sessions.park(session, reply),
                 Heard::Clearing(number) => {
                     self.enqueue(
@@ -126,7 +120,7 @@ impl Leader {
                 }
             },
             Op::Watch { query, wait_ms } => {
-                self.watches.add_poll(machine, query, Duration::from_millis(u64::from(wait_ms)), now, reply);
+                self.queues.watches.add_poll(machine, query, Duration::from_millis(u64::from(wait_ms)), now, reply);
             }
             Op::ReadIndex => self.queue_read(PendingRead::Index(reply), bytes, false),
             Op::Recall(query) => {
@@ -194,15 +188,17 @@ impl Leader {
         reply: Replier,
         until: Duration,
     ) {
-        match self.unattached.stage(session) {
+        match self.queues.unattached.stage(session) {
             Some(Stage::Admitted) => self.queue_for_client(command, reply),
-            Some(Stage::Asked | Stage::Dropped) => drop(self.unattached.hold_command(session, (command, reply, until))),
+            Some(Stage::Asked | Stage::Dropped) => {
+                self.queues.unattached.hold_command(session, (command, reply, until));
+            }
             None if machine.attachment(session) == Attachment::Attached => self.queue_for_client(command, reply),
-            None if self.unattached.sessions() >= machine.room_for_sessions() => {
+            None if self.queues.unattached.sessions() >= machine.room_for_sessions() => {
                 reply.answer(response_to(Outcome::Limit(Limit::Sessions)));
             }
             None => {
-                if self.unattached.hold_command(session, (command, reply, until)) {
+                if self.queues.unattached.hold_command(session, (command, reply, until)) {
                     self.begin_contact(machine, session);
                 }
             }
@@ -226,10 +222,10 @@ impl Leader {
             _ => return self.enqueue(command, Recipient::Reply(reply)),
         };
         let reply = if wait > Millis(0) {
-            self.waiters.register(session, request, key.clone(), reply);
+            self.queues.waiters.register(session, request, key.clone(), reply);
             None
         } else {
-            self.waiters.answer_orphan(session, request, reply)
+            self.queues.waiters.answer_orphan(session, request, reply)
         };
         self.enqueue(command, reply.map_or(Recipient::Waiter(session, request), Recipient::Reply));
     }

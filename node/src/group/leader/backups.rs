@@ -35,7 +35,7 @@ const HELD_BYTES: usize = 4 << 20;
 pub(super) struct Backups {
     running: Vec<Backup>,
     held: Vec<ShardRequest>,
-    held_bytes: usize,
+    pub(super) held_bytes: usize,
     /// The number of commands that the leader has proposed.
     proposed: u64,
     /// The number of these that are applied.
@@ -199,13 +199,13 @@ impl Backups {
 impl Leader {
     /// Takes a call of a backup.
     pub(super) fn admit_backup(&mut self, machine: &Machine, call: BackupCall, reply: Replier, now: Duration) {
-        let backups = &mut self.backups;
+        let backups = &mut self.queues.backups;
         match call {
             BackupCall::Hold(id) => {
-                backups.begin(id, self.queue.len(), reply, now);
+                backups.begin(id, self.queues.commands.len(), reply, now);
                 // Large writes may wait for their budget for longer than a hold lasts.
                 if backups.is_holding() {
-                    let large = self.large.take_where(|command| begins_change(machine, command));
+                    let large = self.queues.large.take_where(|command| begins_change(machine, command));
                     large.into_iter().for_each(|write| backups.hold(write));
                 }
             }
@@ -214,7 +214,7 @@ impl Leader {
             }
             BackupCall::Release(id) => match backups.release(id, now) {
                 // A deposed leader may have held and cut an old state. The round rules that out.
-                true => self.reads.push(PendingRead::Confirm(reply)),
+                true => self.queue_read(PendingRead::Confirm(reply), 0, false),
                 false => answer(reply, BackupAnswer::Interrupted),
             },
             BackupCall::Read(id, number) => {
@@ -232,12 +232,12 @@ impl Leader {
 
     /// Answers the holds that are complete, forgets the expired ones, and admits the held changes once no hold is left.
     pub fn advance_backups(&mut self, machine: &Machine, now: Duration, wall: WallMs) {
-        self.backups.forget(|backup| backup.expires <= now);
-        self.backups.answer_drained(machine);
-        if self.backups.is_holding() {
+        self.queues.backups.forget(|backup| backup.expires <= now);
+        self.queues.backups.answer_drained(machine);
+        if self.queues.backups.is_holding() {
             return;
         }
-        for request in self.backups.take_held() {
+        for request in self.queues.backups.take_held() {
             match request.until <= now {
                 // The caller has stopped waiting, and nothing was done.
                 true => request.reply.answer(Err(Refusal::Overloaded)),

@@ -61,7 +61,7 @@ impl LargeWrites {
 impl Leader {
     /// The bytes that the runner is to take from the budget now, for [`Leader::allow`].
     pub fn wanted_allowance(&mut self) -> Option<usize> {
-        let large = &mut self.large;
+        let large = &mut self.queues.large;
         let asks = !large.waiting.is_empty() && !large.is_asking && large.allowance.is_none();
         large.is_asking |= asks;
         asks.then_some(large.bytes)
@@ -69,15 +69,15 @@ impl Leader {
 
     /// Queues the large writes that an allowance covers, and at least one.
     pub fn allow(&mut self, allowance: Allowance, now: Duration) {
-        self.large.is_asking = false;
+        self.queues.large.is_asking = false;
         let mut used = 0;
-        while let Some((command, reply, until)) = self.large.waiting.pop_front() {
+        while let Some((command, reply, until)) = self.queues.large.waiting.pop_front() {
             let bytes = command.size();
             if used > 0 && used + bytes > allowance.bytes() {
-                self.large.waiting.push_front((command, reply, until));
+                self.queues.large.waiting.push_front((command, reply, until));
                 break;
             }
-            self.large.bytes -= bytes;
+            self.queues.large.bytes -= bytes;
             if until <= now {
                 reply.answer(Err(Refusal::Overloaded));
             } else {
@@ -85,11 +85,11 @@ impl Leader {
                 self.enqueue(command, Recipient::Reply(reply));
             }
         }
-        self.large.allowance = (used > 0).then_some(allowance);
+        self.queues.large.allowance = (used > 0).then_some(allowance);
     }
 
     /// The allowance for an entry of these commands, if it has large writes.
     pub(crate) fn take_allowance_for(&mut self, commands: &[Command]) -> Option<Allowance> {
-        self.large.allowance.take_if(|_| commands.iter().any(is_large))
+        self.queues.large.allowance.take_if(|_| commands.iter().any(is_large))
     }
 }

@@ -101,7 +101,7 @@ impl Leader {
     }
 
     fn owner<'a>(&'a self, machine: &'a Machine, session: SessionId) -> Option<&'a Name> {
-        machine.session_owner(session).or_else(|| self.unattached.owner(session))
+        machine.session_owner(session).or_else(|| self.queues.unattached.owner(session))
     }
 
     /// Checks the waiters, the watches and the sessions by a policy that has changed.
@@ -116,10 +116,11 @@ impl Leader {
             return;
         };
         // The client polls again at once, and the gate decides about that poll.
-        self.watches.answer_where(|reply| Caller::of(reply).is_none_or(|caller| caller.version != state));
-        self.backlog
+        self.queues.watches.answer_where(|reply| Caller::of(reply).is_none_or(|caller| caller.version != state));
+        self.queues
+            .backlog
             .refuse_where(&Refusal::Overloaded, |it| Caller::of(&it.reply).is_some_and(|it| it.version != state));
-        let refused = self.waiters.refuse_matching(|session, request, key, reply| {
+        let refused = self.queues.waiters.refuse_matching(|session, request, key, reply| {
             let caller = Caller::of(reply).filter(|caller| caller.version != state)?;
             let awaited = Some(machine.awaited(session, request, key)).filter(|awaited| !awaited.is_empty())?;
             let may_hold =

@@ -1,6 +1,6 @@
 //! Linearizable reads and keep-alives: they wait for a round that proves that this leader still leads.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
 use wardlock_link::Replier;
 use wardlock_machine::{
@@ -84,37 +84,88 @@ impl PendingRead {
     }
 }
 
+/// The reads of one leader.
+#[derive(Default)]
+pub(super) struct Reads {
+    pub(super) next_round: Vec<PendingRead>,
+    pub(super) next_round_bytes: usize,
+    /// The reads of this turn that need no round.
+    witnessed: Vec<PendingRead>,
+    /// An empty list, whose memory the next reads use.
+    spare: Vec<PendingRead>,
+    /// Expensive reads whose round is complete, and that wait for a later turn of the node.
+    deferred: VecDeque<PendingRead>,
+    deferred_bytes: usize,
+}
+
+impl Reads {
+    /// The weight of the reads that outlast a turn.
+    pub(super) fn bytes(&self) -> usize {
+        self.next_round_bytes + self.deferred_bytes
+    }
+
+    /// Leaves a read for a later turn, or refuses it if too many wait.
+    pub(super) fn defer(&mut self, read: PendingRead) {
+        if self.deferred.len() >= DEFERRED {
+            return read.into_reply().answer(Err(Refusal::Overloaded));
+        }
+        self.deferred_bytes += read.weight();
+        self.deferred.push_back(read);
+    }
+
+    fn pop_deferred(&mut self) -> Option<PendingRead> {
+        let read = self.deferred.pop_front()?;
+        self.deferred_bytes -= read.weight();
+        Some(read)
+    }
+
+    /// Drops the expensive reads of a connection that has ended.
+    pub(super) fn drop_deferred(&mut self, connection: u64) {
+        self.deferred.retain(|read| read.reply().connection() != connection);
+        self.deferred_bytes = self.deferred.iter().map(PendingRead::weight).sum();
+    }
+
+    pub(super) fn refuse_all(&mut self, refusal: &Refusal) {
+        let Reads { next_round, next_round_bytes: _, witnessed, spare: _, deferred, deferred_bytes: _ } =
+            std::mem::take(self);
+        for read in next_round.into_iter().chain(witnessed).chain(deferred) {
+            read.into_reply().answer(Err(refusal.clone()));
+        }
+    }
+}
+
 impl Leader {
     /// Whether reads wait for a round.
     pub fn has_reads(&self) -> bool {
-        !self.reads.is_empty()
+        !self.queues.reads.next_round.is_empty()
     }
 
     pub(super) fn queue_read(&mut self, read: PendingRead, bytes: usize, is_witnessed: bool) {
+        let reads = &mut self.queues.reads;
         if is_witnessed {
-            self.witnessed.push(read);
+            reads.witnessed.push(read);
         } else {
-            self.reads_bytes += bytes;
-            self.reads.push(read);
+            reads.next_round_bytes += bytes;
+            reads.next_round.push(read);
         }
     }
 
     /// Answers the reads whose witnesses have confirmed this leadership, and returns their number.
     pub(crate) fn serve_witnessed(&mut self, machine: &Machine, now: Duration) -> usize {
-        let mut reads = std::mem::take(&mut self.witnessed);
+        let mut reads = std::mem::take(&mut self.queues.reads.witnessed);
         let count = reads.len();
         self.answer_confirmed(machine, None, &mut reads, now);
         if reads.capacity() <= SPARE_READS {
-            self.witnessed = reads;
+            self.queues.reads.witnessed = reads;
         }
         count
     }
 
     /// The reads for the next round.
     pub(crate) fn take_round(&mut self) -> Vec<PendingRead> {
-        self.reads_bytes = 0;
-        let spare = std::mem::take(&mut self.spare);
-        std::mem::replace(&mut self.reads, spare)
+        let reads = &mut self.queues.reads;
+        reads.next_round_bytes = 0;
+        std::mem::replace(&mut reads.next_round, std::mem::take(&mut reads.spare))
     }
 
     /// Answers reads after a round that began when they had arrived. The state has every write that was acknowledged
@@ -123,7 +174,7 @@ impl Leader {
         self.answer_confirmed(machine, Some(applied), &mut reads, now);
         // A burst must not keep its memory for ever.
         if reads.capacity() <= SPARE_READS {
-            self.spare = reads;
+            self.queues.reads.spare = reads;
         }
     }
 
@@ -136,23 +187,21 @@ impl Leader {
         reads: &mut Vec<PendingRead>,
         now: Duration,
     ) {
-        let mut left = if self.deferred.is_empty() { limits::PAGE } else { 0 };
+        let mut left = if self.queues.reads.deferred.is_empty() { limits::PAGE } else { 0 };
         for read in reads.drain(..) {
             let cost = read.cost(machine);
             if cost == 0 || left > 0 {
                 left = left.saturating_sub(cost);
                 self.answer(machine, applied, cost, read, now, now);
-            } else if self.deferred.len() < DEFERRED {
-                self.deferred.push_back(read);
             } else {
-                read.into_reply().answer(Err(Refusal::Overloaded));
+                self.queues.reads.defer(read);
             }
         }
     }
 
     /// Whether work is left for [`Leader::serve_deferred`].
     pub fn has_deferred(&self) -> bool {
-        !self.deferred.is_empty() || !self.takeover.is_done()
+        !self.queues.reads.deferred.is_empty() || !self.takeover.is_done()
     }
 
     /// Continues the takeover and answers deferred reads, about a page of each.
@@ -160,7 +209,7 @@ impl Leader {
         self.take_over(machine, now);
         let mut spent = 0;
         while spent < limits::PAGE
-            && let Some(read) = self.deferred.pop_front()
+            && let Some(read) = self.queues.reads.pop_deferred()
         {
             let cost = read.cost(machine);
             spent += cost;
@@ -180,7 +229,7 @@ impl Leader {
         now: Duration,
     ) {
         if let Some(by) = read.query().and_then(|query| machine.read_blocked_by(query)) {
-            return self.txn_waiters.hold_request(by, HeldRequest::Read(read), since, now);
+            return self.queues.txn_waiters.hold_request(by, HeldRequest::Read(read), since, now);
         }
         // An expensive answer is not built only to be refused. The search for deadlocks must go on under any load.
         if cost > 0 && read.reply().is_congested() && !matches!(read.query(), Some(Query::Waits { .. })) {

@@ -32,7 +32,7 @@ impl Leader {
         match outcome {
             Some(Outcome::AttachedOwned(holder, owner)) => {
                 let rebuff = |reply: &Replier| check_session(Caller::of(reply)?, &owner);
-                self.unattached.note_owner(session, &owner, rebuff);
+                self.queues.unattached.note_owner(session, &owner, rebuff);
                 self.attach(session, Command::AdmitOwnedSession { session, holder, owner });
             }
             Some(Outcome::Attached(holder)) if self.level >= Level::ELASTIC => {
@@ -62,25 +62,29 @@ impl Leader {
 
     /// Queues the command that attaches a session, and its requests behind it. False: the session has ended.
     fn attach(&mut self, session: SessionId, command: Command) -> bool {
-        let Some(requests) = self.unattached.take_admitted(session) else {
+        let Some(requests) = self.queues.unattached.take_admitted(session) else {
             self.end_contact(session, &Ok(Response::Outcome(Outcome::Ended)));
             return false;
         };
         self.enqueue(command, Recipient::Attach(session));
         // They have not counted towards the size of an entry or the memory yet.
         for (command, reply, until) in requests.into_iter().rev() {
-            self.backlog.put_back(ShardRequest::new(Op::Write(command), until, reply));
+            self.queues.backlog.put_back(ShardRequest::new(Op::Write(command), until, reply));
         }
         true
     }
 
     fn end_contact(&mut self, session: SessionId, answer: &Result<Response, Refusal>) {
-        self.unattached.take_remaining(session).into_iter().for_each(|(_, reply, _)| reply.answer(answer.clone()));
+        self.queues
+            .unattached
+            .take_remaining(session)
+            .into_iter()
+            .for_each(|(_, reply, _)| reply.answer(answer.clone()));
     }
 
     /// Ends a first contact whose entry is applied. From now on the machine knows the session.
     pub(super) fn admitted(&mut self, session: SessionId) {
-        let waiting = self.unattached.take_remaining(session);
+        let waiting = self.queues.unattached.take_remaining(session);
         assert!(waiting.is_empty(), "invariant 3: the requests of session {session} follow its admission");
     }
 
@@ -106,7 +110,7 @@ impl Leader {
                 self.enqueue(Command::Detached { session, shard }, Recipient::Nobody);
             }
             ShardReply::TxnDecided(finish) => {
-                self.txn_waiters.decided(finish.id);
+                self.queues.txn_waiters.decided(finish.id);
                 self.enqueue(Command::FinishTxn(finish), Recipient::Nobody);
             }
             ShardReply::TxnFinished(notice, acknowledged) => {

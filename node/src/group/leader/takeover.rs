@@ -72,14 +72,14 @@ impl Leader {
             && let Some((session, key)) = command.session().zip(command.key())
             && !machine.awaited(session, request, key).is_empty()
         {
-            self.waiters.inherit(session, request, key.clone(), now);
+            self.queues.waiters.inherit(session, request, key.clone(), now);
         }
     }
 
     /// Inherits a waiter that has left its queue ahead of the scan, so that an orphan's grant is given back.
     pub(super) fn inherit_answered(&mut self, answered: &AnsweredWaiter, now: Duration) {
         if self.takeover.waiters.is_some() {
-            self.waiters.inherit(answered.session, answered.request, answered.key.clone(), now);
+            self.queues.waiters.inherit(answered.session, answered.request, answered.key.clone(), now);
         }
     }
 
@@ -103,7 +103,7 @@ impl Leader {
                 return Some(from + visited);
             }
             for (session, request, key) in slot.into_iter().flat_map(|session| machine.waiting_of(session)) {
-                self.waiters.inherit(session, request, key, now);
+                self.queues.waiters.inherit(session, request, key, now);
                 waiters += 1;
             }
         }

@@ -59,7 +59,7 @@ impl Runner {
     pub(super) fn admit(&self, state: &mut State) {
         let Role::Leading(leader) = &mut state.role else { return };
         let now = self.clock.now();
-        if !state.drained.requests.is_empty() || leader.backlog.bytes() > 0 {
+        if !state.drained.requests.is_empty() || leader.queues.backlog.bytes() > 0 {
             let map = Arc::clone(&self.maps.borrow());
             leader.level = map.roster.level;
             let has_quorum = self.has_quorum();
@@ -76,7 +76,9 @@ impl Runner {
                     });
                     self.metrics.count_client(machine, &request.op, now);
                     match &request.op {
-                        Op::Write(command) if command.is_public() && has_quorum => leader.backlog.push(request, now),
+                        Op::Write(command) if command.is_public() && has_quorum => {
+                            leader.queues.backlog.push(request, now)
+                        }
                         _ => checks.admit(leader, request),
                     }
                 }
@@ -85,10 +87,10 @@ impl Runner {
                     self.pacer.round(served);
                 }
                 let has_memory = self.group.replica.memory.has_room_for_requests();
-                self.metrics.shed(leader.backlog.shed(machine, leader.window.room(), has_memory, now));
+                self.metrics.shed(leader.queues.backlog.shed(machine, leader.window.room(), has_memory, now));
                 while state.proposals.len() < PROPOSALS
                     && leader.has_room()
-                    && let Some(request) = leader.backlog.pop()
+                    && let Some(request) = leader.queues.backlog.pop()
                 {
                     checks.admit(leader, request);
                 }
