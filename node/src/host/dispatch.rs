@@ -92,8 +92,11 @@ impl Host {
             body => (None, Purpose::Any, body),
         };
         // Before anything is queued, logged or recorded.
+        if peer.node.is_none() && !is_open_to_clients(&body) {
+            return reply.answer(Err(only_nodes()));
+        }
         if let Body::Shard { group, op, .. } = &body
-            && let Some(answer) = malformed(peer, *group, op)
+            && let Some(answer) = malformed(*group, op)
         {
             return reply.answer(answer);
         }
@@ -110,16 +113,10 @@ impl Host {
             return reply.answer(Err(refusal));
         }
         culprits::count_caller(&self.cx, &body, peer, credential.as_deref(), &reply);
+        let node = || peer.node.expect("the call is not open to clients");
         match body {
             Body::Shard { group: PLACEMENT, op: Op::Backup(BackupCall::Describe), .. } => reply.answer(self.describe()),
             Body::Shard { group, timeout_ms, op, .. } => self.shard(group, timeout_ms, op, witness, reply),
-            Body::Raft { .. } | Body::Report(_) | Body::Presence(_) | Body::Confirm(_) | Body::Hibernating(_)
-                if peer.node.is_none() =>
-            {
-                reply.answer(Err(only_nodes()));
-            }
-            Body::Relayed(..) | Body::RelayClosed(_) if peer.node.is_none() => reply.answer(Err(only_nodes())),
-            Body::Witnessed(..) => reply.answer(Err(only_nodes())),
             Body::Relay(to, call) => self.relay.pass_on(peer, to, call, reply),
             Body::Relayed(caller, call) => {
                 let caller = self.relay.caller(peer, *caller, &call);
@@ -134,16 +131,14 @@ impl Host {
             }
             Body::Condition(condition) | Body::ConditionV2 { condition, .. } => {
                 let avoids_leadership = matches!(body, Body::ConditionV2 { avoids_leadership: true, .. });
-                let taken = peer.node.map(|node| conditions::take_report(&self.cx, node, condition, avoids_leadership));
-                reply.answer(taken.map(|()| Response::Done).ok_or_else(only_nodes));
+                conditions::take_report(&self.cx, node(), condition, avoids_leadership);
+                reply.answer(Ok(Response::Done));
             }
             Body::PolicySync(request) => {
-                let update =
-                    peer.node.map(|node| Response::PolicyUpdate(Box::new(self.policies.answer_sync(node, request))));
-                reply.answer(update.ok_or_else(only_nodes));
+                reply.answer(Ok(Response::PolicyUpdate(Box::new(self.policies.answer_sync(node(), request)))));
             }
             Body::Access(call) => self.policies.answer_access(Origin::of(peer, credential), *call, reply),
-            Body::For(..) | Body::Finish(..) => {
+            Body::For(..) | Body::Finish(..) | Body::Witnessed(..) => {
                 reply.answer(Err(Refusal::Malformed("a call has one caller".to_owned())))
             }
             Body::Raft { to, request: RaftRequest::Transfer { to: next, .. }, .. }
@@ -184,10 +179,7 @@ impl Host {
                 reply.answer(Ok(Response::Done));
             }
             Body::Presence(presence) => reply.answer(self.placement.take_presence(*presence)),
-            Body::DialBack(address) => match peer.node {
-                Some(node) => self.address.dial_back(node, address, reply),
-                None => reply.answer(Err(only_nodes())),
-            },
+            Body::DialBack(address) => self.address.dial_back(node(), address, reply),
             Body::Members(order) => self.placement.take_order(order, reply),
             Body::Finalize => self.placement.finalize(reply),
             Body::Map { known, wait_ms } => self.answer_map(known, wait_ms, reply),
@@ -209,8 +201,8 @@ impl Host {
                 reply.answer(Ok(Response::BusiestClients(self.cx.clients.rates(self.cx.parts.clock.now()))));
             }
             Body::Memory(report) => {
-                let taken = peer.node.map(|node| budget::take_report(&self.cx, node, report));
-                reply.answer(taken.map(|()| Response::Done).ok_or_else(only_nodes));
+                budget::take_report(&self.cx, node(), report);
+                reply.answer(Ok(Response::Done));
             }
             Body::Findings(findings) => {
                 reply.answer(self.health.routers.put(peer, findings, self.cx.parts.clock.now()))
@@ -249,8 +241,7 @@ impl Host {
             // A job has another way to run, and must not end the chance of a rollback.
             let is_needed = !matches!(command, Command::StartRun(_) | Command::FinishRun(_));
             return reply.answer(match is_needed && cluster_version::ask_for(&self.cx, level) {
-                // The client retries this.
-                true => Err(Refusal::NoQuorum),
+                true => Err(Refusal::RaisingVersion),
                 false => Ok(Response::Outcome(Outcome::Unsupported)),
             });
         }
@@ -309,15 +300,59 @@ impl Host {
     }
 }
 
-/// The answer to an operation that this peer cannot send, whatever its rights are.
-fn malformed(peer: &Peer, id: GroupId, op: &Op) -> Option<Result<Response, Refusal>> {
+/// Whether a peer that is no node may make this call, if its rights allow. This is the only place that decides it, and it
+/// has no wildcard, so the author of a new message must choose.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn is_open_to_clients(body: &Body) -> bool {
+    match body {
+        Body::Shard { op, .. } => match op {
+            Op::Write(command) => command.is_public(),
+            Op::ReadIndex => false,
+            Op::Read(_)
+            | Op::KeepAlive { .. }
+            | Op::Watch { .. }
+            | Op::Stale { .. }
+            | Op::Marked(_)
+            | Op::Recall(_)
+            | Op::Backup(_) => true,
+        },
+        // The destination of a relayed call applies this rule to what it contains.
+        Body::Relay(..)
+        | Body::Map { .. }
+        | Body::Transfer { .. }
+        | Body::Status
+        | Body::Clients
+        | Body::Members(_)
+        | Body::Access(_)
+        | Body::Health
+        | Body::Findings(_)
+        | Body::Delays
+        | Body::Finalize
+        | Body::BusiestClients
+        | Body::Metrics => true,
+        // `dispatch` has unwrapped these before it asks.
+        Body::For(..) | Body::Finish(..) => false,
+        Body::Raft { .. }
+        | Body::Report(_)
+        | Body::Confirm(_)
+        | Body::Hibernating(_)
+        | Body::Presence(_)
+        | Body::PolicySync(_)
+        | Body::DialBack(_)
+        | Body::Memory(_)
+        | Body::Condition(_)
+        | Body::ConditionV2 { .. }
+        | Body::Relayed(..)
+        | Body::RelayClosed(_)
+        | Body::Witnessed(..) => false,
+    }
+}
+
+/// The answer to an operation that no peer can send, whatever its rights are.
+fn malformed(id: GroupId, op: &Op) -> Option<Result<Response, Refusal>> {
     let refusal = match op {
         Op::Backup(BackupCall::Describe) => return None,
         _ if id == PLACEMENT => Refusal::Malformed("the placement group has no locks".to_owned()),
-        Op::Write(command) if !command.is_public() && peer.node.is_none() => {
-            Refusal::NotAllowed("only nodes may propose this".to_owned())
-        }
-        Op::ReadIndex if peer.node.is_none() => Refusal::NotAllowed("only nodes may ask for this".to_owned()),
         Op::Write(command) if !command.is_within_bounds() => {
             return Some(Ok(Response::Outcome(Outcome::Limit(Limit::Field))));
         }

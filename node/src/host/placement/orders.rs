@@ -66,8 +66,7 @@ impl PlacementLeader {
         let observed = self.observe(&map).0;
         let changes = match task {
             Task::Order(order) => obey(&map, &observed, order).map_err(|declined| declined.to_string()),
-            // The client retries.
-            Task::Finalize if self.awaits_report(&map, &observed) => return Err(Refusal::NoQuorum),
+            Task::Finalize if self.awaits_report(&map, &observed) => return Err(Refusal::RaisingVersion),
             Task::Finalize => finalize(&map, &observed).map_err(|held_back| held_back.to_string()),
         };
         let changes = match changes {

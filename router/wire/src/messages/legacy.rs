@@ -11,6 +11,7 @@
 //! | [`Body::Memory`], [`Response::Delays`] | JSON in a finding |
 //! | [`Body::Delays`] | a question for the load of the placement group |
 //! | [`Refusal::TtlTooLong`], [`Refusal::SnapshotTooLarge`] | the text of `Malformed` |
+//! | [`Refusal::RaisingVersion`], below level 7 | `NoQuorum`, which every client retries |
 //!
 //! A connection below that level passes its messages through `write_…` and `read_…`. A shard writes the earlier forms to
 //! its log while the cluster version is lower, and always reads them.
@@ -206,7 +207,7 @@ pub fn read_credential(body: Body) -> Body {
 /// A reply in the form that a caller of this level reads.
 pub fn write_reply(reply: Result<Response, Refusal>, level: Level) -> Result<Response, Refusal> {
     match reply {
-        _ if level >= Level::EXTENSIBLE => reply,
+        Ok(_) if level >= Level::EXTENSIBLE => reply,
         Ok(Response::WholeMap(map)) if level == Level::FIRST => Ok(Response::Map(Some((*map).into()))),
         Ok(Response::Outcome(Outcome::KeyReused)) if level == Level::FIRST => {
             Err(Refusal::Malformed("the idempotency key was used for another request".to_owned()))
@@ -239,6 +240,8 @@ pub(crate) fn write_outcome(outcome: Outcome) -> Outcome {
 pub(crate) fn write_refusal(refusal: Refusal, level: Level) -> Refusal {
     let has_access = level >= Level::ACCESS;
     match refusal {
+        Refusal::RaisingVersion if level < Level::PREFERENCE => Refusal::NoQuorum,
+        _ if level >= Level::EXTENSIBLE => refusal,
         Refusal::TtlTooLong { max } => Refusal::Malformed(texts::write_ttl_cap(max)),
         Refusal::SnapshotTooLarge { memory_mib } => Refusal::Malformed(texts::write_too_large(memory_mib)),
         Refusal::Denied(_) | Refusal::Unauthenticated(_) | Refusal::CredentialExpired if !has_access => {
@@ -263,7 +266,8 @@ pub(crate) fn write_refusal(refusal: Refusal, level: Level) -> Refusal {
         | Refusal::Unauthenticated(_)
         | Refusal::CredentialExpired
         | Refusal::OverQuota(_)
-        | Refusal::PolicyUnconfirmed => refusal,
+        | Refusal::PolicyUnconfirmed
+        | Refusal::RaisingVersion => refusal,
     }
 }
 

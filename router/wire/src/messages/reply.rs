@@ -196,4 +196,7 @@ pub enum Refusal {
     /// A call was not passed on, because the node does not reach its destination either.
     #[error("no other node reaches it either")]
     Unreachable,
+    /// The request needs a higher cluster version, which is about to come. A retry gets the answer.
+    #[error("the cluster is raising its version")]
+    RaisingVersion,
 }

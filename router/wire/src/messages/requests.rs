@@ -225,7 +225,8 @@ impl Refusal {
             | Refusal::TooStale
             | Refusal::Locked
             | Refusal::PolicyUnconfirmed
-            | Refusal::Unreachable => None,
+            | Refusal::Unreachable
+            | Refusal::RaisingVersion => None,
         }
     }
 }

@@ -364,6 +364,7 @@ impl RetryState {
                 }
                 (Error::Overloaded, RetryAction::Same)
             }
+            refusal @ Refusal::RaisingVersion => (Error::unavailable(refusal.to_string()), RetryAction::Same),
             refusal @ Refusal::Stopping => (Error::unavailable(refusal.to_string()), RetryAction::Other),
             Refusal::TooStale => (Error::TooStale, RetryAction::Other),
             // The node already waited for the transaction, or will wait now.

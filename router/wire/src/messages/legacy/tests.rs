@@ -154,3 +154,12 @@ fn a_log_has_the_earlier_forms_until_its_version_rises() {
         assert_eq!(read_entry(&entry).unwrap(), batch);
     }
 }
+
+#[test]
+fn only_a_caller_that_knows_the_refusal_hears_that_the_version_rises() {
+    let written = |level| write_reply(Err(Refusal::RaisingVersion), level);
+    assert_eq!(written(Level::LATEST), Err(Refusal::RaisingVersion));
+    for level in [Level::FIRST, Level::BUDGET, Level::EXTENSIBLE] {
+        assert_eq!(written(level), Err(Refusal::NoQuorum));
+    }
+}
