@@ -8,7 +8,7 @@ from rollouts import down, keeping_all, replacing_all
 from shell import ROOT, expect, run
 
 COMMIT = "fddb2de"
-CHART_COMMITS = {"0.3.0": "6707d92", "0.4.0": "9bc0ce0"}
+CHART_COMMITS = {"0.3.0": "6707d92", "0.4.0": "9bc0ce0", "0.5.0": "dffd01d"}
 
 
 def upgrade_the_chart(k: Cluster) -> None:
@@ -27,8 +27,8 @@ def upgrade_the_chart(k: Cluster) -> None:
     fresh = (*upgrade, "--reset-values")
     reused = (*upgrade, "--reuse-values")
     for command in (fresh, ("rollback", "wardlock"), reused, fresh):
-        # With the same image, the chart renders the pods of 0.4.0 unchanged.
-        with keeping_all(k) if (command, version) == (reused, "0.4.0") else replacing_all(k):
+        # With the same image, the chart renders the pods of 0.4.0 and later unchanged.
+        with keeping_all(k) if command == reused and version != "0.3.0" else replacing_all(k):
             k.helm(*command)
         is_old = version in k.exec("wardlock-1", "wardlock", "--version")
         expect(is_old == (command != fresh), f"the pods have the right binary after {command}")
