@@ -9,11 +9,14 @@
 //! 2. **Everything returns by itself.** After each step all routers are ready, and all calls, long locks, registrations,
 //!    caches and watches work again.
 //! 3. **The fleet is [spread].** In the end no gateway has more than 1.3 times its share of the sockets.
+//! 4. **The [monitoring] tells the truth.** No planned step pages, and each fault that costs the clients something shows
+//!    on the overview.
 //!
 //! A failed step does not end the run. If check 2 fails, the suite does what an operator would have to do, so that the
 //! next step begins with a working deployment.
 
 mod balancer;
+mod monitoring;
 mod network;
 mod report;
 mod servers;
@@ -23,7 +26,7 @@ mod workload;
 
 use std::{
     path::{Path, PathBuf},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use anyhow::{Context, Result, ensure};
@@ -82,15 +85,19 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
     print!("{}", report::render(&rows));
     let spread = spread.context("cannot count the sockets")?;
     print!("\n{spread}");
+    let (shown, misreported) = servers.prometheus.report(&rows).await?;
+    print!("\n{shown}");
     let failed = rows.iter().filter(|row| !row.has_passed()).count();
     let verdict = format!("{failed} of {} steps failed; {}", rows.len(), spread.summary());
     ensure!(failed == 0 && spread.is_even(), "{verdict}");
+    ensure!(misreported == 0, "Prometheus has paged for a planned step, or has missed a fault");
     println!("\n{verdict}");
     Ok(())
 }
 
 async fn take_steps(servers: &mut Servers, workload: &Workload) -> Result<(Vec<Row>, Result<Spread>)> {
     recover(servers, workload, START_TIMEOUT).await.context("the deployment does not begin to work")?;
+    servers.prometheus.wait_for_rates(servers.nodes.len() + servers.routers.len()).await?;
     let mut rows = Vec::new();
     for step in steps::all() {
         let row = judge(step, servers, workload).await;
@@ -116,7 +123,8 @@ async fn take_steps(servers: &mut Servers, workload: &Workload) -> Result<(Vec<R
 
 /// Takes a step, and returns what it has cost the clients.
 async fn judge(step: Step, servers: &mut Servers, workload: &Workload) -> Row {
-    eprintln!("{}: {step}", humantime::format_rfc3339_seconds(std::time::SystemTime::now()));
+    let began = SystemTime::now();
+    eprintln!("{}: {step}", humantime::format_rfc3339_seconds(began));
     let queues = workload.form_queues().await.context("the clients cannot queue");
     let taken = step.take(servers).await.context("the step could not be completed");
     let ended = Instant::now();
@@ -135,7 +143,7 @@ async fn judge(step: Step, servers: &mut Servers, workload: &Workload) -> Row {
         workload.drain(queues).await;
     }
     let problems = [queues.err(), taken.err(), recovered.err()].into_iter().flatten().collect();
-    Row { step, tally: workload.take_tally(), recovery, problems }
+    Row { step, time: began..SystemTime::now(), tally: workload.take_tally(), recovery, problems }
 }
 
 /// Waits until check 2 holds.

@@ -1,6 +1,11 @@
 //! Counts the failures of each step, and prints the table of all steps.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    ops::Range,
+    time::{Duration, SystemTime},
+};
 
 use anyhow::{Error, Result};
 
@@ -58,6 +63,8 @@ impl fmt::Display for Attempts {
 
 pub(super) struct Row {
     pub(super) step: Step,
+    /// From the start of the step until the suite stops observing it.
+    pub(super) time: Range<SystemTime>,
     pub(super) tally: Tally,
     /// The time from the end of the step until everything worked again, if it did.
     pub(super) recovery: Option<Duration>,
@@ -66,9 +73,13 @@ pub(super) struct Row {
 
 impl Row {
     pub(super) fn has_passed(&self) -> bool {
-        let Tally { calls, writes, lost_locks, lost_places, .. } = &self.tally;
-        let losses = calls.failed() + writes.failed() + lost_locks + lost_places;
-        self.problems.is_empty() && (losses == 0 || !self.step.is_planned())
+        let has_losses = self.has_cost_the_clients() || self.tally.writes.failed() > 0;
+        self.problems.is_empty() && !(has_losses && self.step.is_planned())
+    }
+
+    /// Returns whether a shipped client has failed a call or lost something, although it retries.
+    pub(super) fn has_cost_the_clients(&self) -> bool {
+        self.tally.calls.failed() + self.tally.lost_locks + self.tally.lost_places > 0
     }
 
     fn cells(&self) -> [String; HEADINGS.len()] {
@@ -119,7 +130,8 @@ mod tests {
     use super::*;
 
     fn row(step: Step) -> Row {
-        Row { step, tally: Tally::default(), recovery: Some(Duration::ZERO), problems: Vec::new() }
+        let time = SystemTime::UNIX_EPOCH..SystemTime::UNIX_EPOCH;
+        Row { step, time, tally: Tally::default(), recovery: Some(Duration::ZERO), problems: Vec::new() }
     }
 
     #[test]

@@ -15,6 +15,7 @@ use tokio::{process::Command, time::timeout};
 
 use super::{
     balancer::Balancer,
+    monitoring::Prometheus,
     network::{Host, Network, Subnet},
 };
 use crate::{
@@ -37,6 +38,7 @@ pub(super) struct Servers {
     pub(super) nodes: Vec<Server>,
     pub(super) routers: Vec<Server>,
     pub(super) network: Network,
+    pub(super) prometheus: Prometheus,
     balancer: Balancer,
     /// A router on loopback for the suite's own calls. No client uses it, and no step touches it.
     pub(super) api: SocketAddr,
@@ -76,7 +78,15 @@ impl Servers {
         setup.add_router_arguments(&mut command).arg(format!("--listen-http={api}"));
         let _api_router = spawn_logged(&mut command, &setup.logs.join("suite-router.log"))?;
         retry(START_TIMEOUT, || api::probe(api, "/readyz")).await?;
-        Ok(Servers { nodes, routers, network, balancer, api, _api_router, setup })
+        let prometheus = Prometheus::start(setup.path("prometheus"), &setup.logs.join("prometheus.log")).await?;
+        let servers = Servers { nodes, routers, network, prometheus, balancer, api, _api_router, setup };
+        servers.update_targets()?;
+        Ok(servers)
+    }
+
+    fn update_targets(&self) -> Result<()> {
+        let probes = |servers: &[Server]| servers.iter().map(Server::probes).collect::<Vec<_>>();
+        self.prometheus.set_targets(&probes(&self.nodes), &probes(&self.routers))
     }
 
     /// Returns the directory with the clients' certificate.
@@ -116,6 +126,7 @@ impl Servers {
         let mut router = self.setup.router(self.network.add_host(Subnet::Routers, number).await?, number);
         router.start().await?;
         self.routers.push(router);
+        self.update_targets()?;
         self.balancer.reload(&addresses(&self.routers)).await
     }
 

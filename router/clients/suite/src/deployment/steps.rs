@@ -21,6 +21,8 @@ pub(super) enum Step {
     RestartNode(u8),
     RestartRouter(u8),
     AddRouter,
+    /// Changes nothing until no page is pending.
+    AwaitAlerts,
     BreakNat,
     LoseMajority,
 }
@@ -30,7 +32,7 @@ pub(super) fn all() -> Vec<Step> {
     let mut steps = vec![Step::Rest(Duration::from_secs(5))];
     steps.extend((1..=NODES).map(Step::RestartNode));
     steps.extend((1..=ROUTERS).map(Step::RestartRouter));
-    steps.extend([Step::AddRouter, Step::BreakNat, Step::LoseMajority]);
+    steps.extend([Step::AddRouter, Step::AwaitAlerts, Step::BreakNat, Step::LoseMajority]);
     steps
 }
 
@@ -50,6 +52,7 @@ impl Step {
             }
             Step::RestartRouter(number) => servers.routers[usize::from(number) - 1].restart().await?,
             Step::AddRouter => servers.add_router().await?,
+            Step::AwaitAlerts => servers.prometheus.wait_until_settled().await?,
             Step::BreakNat => servers.network.break_nat(NAT_OUTAGE).await?,
             Step::LoseMajority => {
                 let majority = &mut servers.nodes[1..];
@@ -69,6 +72,7 @@ impl fmt::Display for Step {
             Step::RestartNode(number) => write!(f, "restart node {number}"),
             Step::RestartRouter(number) => write!(f, "restart router {number}"),
             Step::AddRouter => write!(f, "add a router"),
+            Step::AwaitAlerts => write!(f, "wait for the alerts"),
             Step::BreakNat => write!(f, "break the NAT for {} s", NAT_OUTAGE.as_secs()),
             Step::LoseMajority => write!(f, "lose the majority for {} s", MAJORITY_OUTAGE.as_secs()),
         }
