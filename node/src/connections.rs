@@ -2,10 +2,12 @@
 
 use wardlock_router::{
     http::server::{CONNECTIONS, CONNECTIONS_MIN},
-    internal::connections_in_memory,
+    internal::connections_in,
     open_files::{self, Beside},
 };
 use wardlock_wire::Finding;
+
+use crate::internal::gateway_memory;
 
 /// The maximum number of connections of a gateway.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +31,7 @@ impl ConnectionLimit {
     pub fn new(configured: usize, beside: Beside) -> ConnectionLimit {
         let files = open_files::limit();
         let by_files = configured.min(beside.leaves(files).max(CONNECTIONS_MIN));
-        let by_memory = connections_in_memory().max(CONNECTIONS_MIN);
+        let by_memory = connections_in(gateway_memory(beside)).max(CONNECTIONS_MIN);
         if configured == CONNECTIONS && by_memory < by_files {
             tracing::info!("the gateway takes {by_memory} connections, not {configured}: it has no memory for more");
             return ConnectionLimit { max: by_memory, reduced_by: Some(Shortage::Memory) };

@@ -38,6 +38,7 @@ pub mod internal {
 
     use futures_util::future::BoxFuture;
     use wardlock_placement::NodeId;
+    use wardlock_router::open_files::Beside;
 
     use crate::{
         disk::log::LogWriter,
@@ -98,9 +99,9 @@ pub mod internal {
         host.set_memory(limit, budget);
     }
 
-    /// Gives the gateway nearly all memory of a process that runs no node.
-    pub fn size_router() {
-        wardlock_router::internal::set_memory(gateway_in_router(memory::limit()));
+    /// The memory for the gateway of this process, in bytes. Without nodes beside it, that is nearly all.
+    pub fn gateway_memory(beside: Beside) -> u64 {
+        if beside.nodes > 0 { gateway_in_node(memory::limit()) } else { gateway_in_router(memory::limit()) }
     }
 
     /// The bytes that count towards a host's budget.

@@ -19,6 +19,7 @@ use std::{
 };
 
 use wardlock_placement::{GroupId, NodeId};
+use wardlock_router::internal::GatewayMemory;
 use wardlock_wire::internal::{BUDGET_REACHED, Refusal};
 
 pub(crate) use self::limit::limit;
@@ -47,10 +48,6 @@ pub fn gateway_in_node(limit: u64) -> u64 {
 /// The part of a router's memory that its gateway gets.
 pub fn gateway_in_router(limit: u64) -> u64 {
     limit / 8 * 7
-}
-
-pub(crate) fn size_gateway(limit: u64) {
-    wardlock_router::internal::set_memory(gateway_in_node(limit));
 }
 
 /// The memory of one node, in bytes.
@@ -89,7 +86,7 @@ impl Memory {
     }
 
     /// Logs the budget, and adapts it whenever the limit changes. Never returns.
-    pub(crate) async fn follow_limit(self: Arc<Self>, budget: Option<u64>) {
+    pub(crate) async fn follow_limit(self: Arc<Self>, budget: Option<u64>, gateway: GatewayMemory) {
         loop {
             let (budget_mib, limit_mib) = (self.budget() >> 20, self.limit() >> 20);
             match 2 * budget_mib > limit_mib {
@@ -103,7 +100,7 @@ impl Memory {
                 found = tokio::task::spawn_blocking(limit).await.unwrap_or(found);
             }
             self.set(Some(found), budget);
-            size_gateway(found);
+            gateway.resize(gateway_in_node(found));
         }
     }
 

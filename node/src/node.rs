@@ -35,7 +35,8 @@ use wardlock_link::{
 use wardlock_placement::{Goal, GoalError, Level, NodeId, ShardMap};
 use wardlock_router::{
     findings,
-    http::{Gateway, GatewayInfo, ServeError},
+    http::{GatewayInfo, ServeError},
+    internal::GatewayMemory,
     link::unix,
 };
 use wardlock_wire::{Vitals, access::Credential};
@@ -244,8 +245,8 @@ impl Node {
         host.restrictions().cap_session_ttl(settings.max_session_ttl);
         let memory_limit = memory::limit();
         host.set_memory(Some(memory_limit), settings.memory_budget);
-        memory::size_gateway(memory_limit);
-        spawn(Box::pin(Arc::clone(host.memory()).follow_limit(settings.memory_budget)));
+        let gateway_memory = GatewayMemory::new(&client, memory::gateway_in_node(memory_limit));
+        spawn(Box::pin(Arc::clone(host.memory()).follow_limit(settings.memory_budget, gateway_memory.clone())));
         host.load().set_background_percent(settings.keys.background_percent.unwrap_or(load::BACKGROUND_PERCENT));
         host.load().watch(load::this_thread());
         for worker in workers.handles().iter().chain(link_threads.handles()) {
@@ -282,10 +283,11 @@ impl Node {
             metrics: Arc::new(|| exporter.render()),
         };
         // The node's own client may do everything, so the gateway gets one that always names a caller.
-        let gateway = Gateway::with_webhooks(
+        let gateway = wardlock_router::internal::gateway(
             client.raw().on_behalf_of(Credential::default()),
             info,
             settings.webhooks.targets.clone(),
+            gateway_memory,
         );
         let links = Arc::clone(&endpoint);
         let mut findings = vec![host.findings().add_source(move || {

@@ -82,7 +82,7 @@ use self::{
 use crate::{
     connections::{Connections, Regular},
     memory::{
-        self,
+        GatewayMemory,
         slow_readers::{self, Unread},
     },
     turnover::Turnover,
@@ -138,6 +138,7 @@ impl<B> Clone for Api<B> {
 struct Shared<B> {
     callers: Callers<B>,
     info: GatewayInfo,
+    memory: GatewayMemory,
     stopping: CancellationToken,
     turnover: Turnover,
     durations: Durations,
@@ -160,6 +161,11 @@ struct Shared<B> {
 impl<B: Backend> Api<B> {
     /// The API of `backend`. It allows webhooks to `targets`.
     pub fn new(backend: B, info: GatewayInfo, targets: Targets) -> Api<B> {
+        Api::within(backend, info, targets, GatewayMemory::default())
+    }
+
+    /// The same with a limit on its memory.
+    pub(crate) fn within(backend: B, info: GatewayInfo, targets: Targets, memory: GatewayMemory) -> Api<B> {
         watch::start_metrics();
         slow_readers::start_metrics();
         let shared = Shared {
@@ -168,11 +174,12 @@ impl<B: Backend> Api<B> {
             stopping: CancellationToken::new(),
             turnover: Turnover::default(),
             durations: Durations::default(),
-            values: Semaphore::new((memory::share() / VALUE_BYTES).clamp(VALUES_MIN, VALUES_MAX)),
+            values: Semaphore::new((memory.share() / VALUE_BYTES).clamp(VALUES_MIN, VALUES_MAX)),
             writes: WriteWindow::default(),
-            reads: ReadWindows::default(),
+            reads: ReadWindows::new(&memory),
             watches: Capacity::new(watch::WATCHES),
-            connections: Connections::new("http_connections"),
+            connections: Connections::within("http_connections", memory.clone()),
+            memory,
             targets,
             open: OnceLock::new(),
         };
@@ -211,8 +218,12 @@ impl<B: Backend> Api<B> {
     /// Sets the limit of connections, and lets each have a watch.
     pub(crate) fn size_for(&self, connections: usize) -> Arc<Connections> {
         self.shared.connections.set_max(connections);
-        self.shared.watches.set_max(connections.max(watch::WATCHES.min(memory::connections())));
+        self.shared.watches.set_max(connections.max(watch::WATCHES.min(self.memory().connections())));
         Arc::clone(&self.shared.connections)
+    }
+
+    pub(crate) fn memory(&self) -> &GatewayMemory {
+        &self.shared.memory
     }
 
     pub(crate) fn unread(&self) -> &Arc<Unread> {

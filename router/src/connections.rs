@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::{
     api::capacity::{Capacity, Permit},
     findings::{self, Findings},
-    memory,
+    memory::GatewayMemory,
 };
 
 /// One in this many connections belongs to the reserve, up to [`RESERVE_MAX`].
@@ -22,6 +22,7 @@ pub(crate) struct Connections {
     name: &'static str,
     pub(crate) regular: Arc<Capacity>,
     sockets: Mutex<Sockets>,
+    memory: GatewayMemory,
 }
 
 #[derive(Debug)]
@@ -45,8 +46,13 @@ pub(crate) fn regular(max: usize) -> usize {
 impl Connections {
     /// Connections without a limit, until [`Connections::set_max`].
     pub(crate) fn new(name: &'static str) -> Arc<Connections> {
+        Connections::within(name, GatewayMemory::default())
+    }
+
+    /// The same for connections that share the memory of a gateway.
+    pub(crate) fn within(name: &'static str, memory: GatewayMemory) -> Arc<Connections> {
         let sockets = Mutex::new(Sockets { open: 0, max: usize::MAX });
-        Arc::new(Connections { name, regular: Capacity::new(usize::MAX), sockets })
+        Arc::new(Connections { name, regular: Capacity::new(usize::MAX), sockets, memory })
     }
 
     /// The limit of a listener beside the gateway. `wardlock doctor` reports it while the source lives.
@@ -74,7 +80,7 @@ impl Connections {
         let mut sockets = self.sockets();
         (sockets.open < sockets.max).then(|| {
             sockets.open += 1;
-            memory::connection_opened();
+            self.memory.connection_opened();
             self.show(&sockets);
             OpenSocket(Arc::clone(self))
         })
@@ -104,7 +110,7 @@ impl Drop for OpenSocket {
     fn drop(&mut self) {
         let mut sockets = self.0.sockets();
         sockets.open -= 1;
-        memory::connection_closed();
+        self.0.memory.connection_closed();
         self.0.show(&sockets);
     }
 }

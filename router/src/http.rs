@@ -61,6 +61,10 @@ impl<B: Backend> Gateway<B> {
         Gateway(Api::new(backend, info, targets))
     }
 
+    pub(crate) fn of(api: Api<B>) -> Gateway<B> {
+        Gateway(api)
+    }
+
     /// The API behind this gateway. Another front that uses it shares the gateway's limits and callers.
     pub fn api(&self) -> &Api<B> {
         &self.0

@@ -23,7 +23,7 @@ use crate::{
 pub use crate::{
     api::handlers::cluster::ClientCertificate,
     dns::directory::CachingDirectory,
-    memory::{connections as connections_in_memory, set as set_memory},
+    memory::{GatewayMemory, connections_in},
     turnover::Turnover,
 };
 
@@ -37,14 +37,14 @@ pub struct Fronts {
 }
 
 impl Fronts {
-    /// Fronts with the default limits.
-    pub fn new(client: Client, info: GatewayInfo) -> Fronts {
-        let api = Api::new(client, info, Targets::default());
+    /// Fronts with the default limits, within this memory.
+    pub fn new(client: Client, info: GatewayInfo, memory: GatewayMemory) -> Fronts {
+        let api = Api::within(client, info, Targets::default(), memory);
         let etcd = crate::etcd::Server::new(api.clone(), ServerConfig::default());
         Fronts {
             etcd,
             redis: redis::Server::new(api.clone(), ServerConfig::default()),
-            budget: socket::Budget::new(),
+            budget: socket::Budget::new(api.memory()),
             api,
         }
     }
@@ -77,6 +77,11 @@ impl Fronts {
     }
 }
 
+/// A gateway that stays within this memory, and allows webhooks to `targets`.
+pub fn gateway(client: Client, info: GatewayInfo, targets: Targets, memory: GatewayMemory) -> Gateway<Client> {
+    Gateway::of(Api::within(client, info, targets, memory))
+}
+
 /// For `wardlock dev --insecure`: lets the fronts listen beyond loopback without TLS, and gives every caller this
 /// certificate.
 pub fn open_to_all(gateway: &Gateway<Client>, certificate: ClientCertificate) {
@@ -90,8 +95,7 @@ pub fn turnover<B: Backend>(gateway: &Gateway<B>) -> &Turnover {
 
 /// How many connections a gateway with this much memory lets stay open by default.
 pub fn lasting_connections(bytes: u64) -> usize {
-    let by_memory = crate::memory::connections_in(usize::try_from(bytes).unwrap_or(usize::MAX));
-    crate::connections::regular(by_memory.min(crate::http::server::CONNECTIONS))
+    crate::connections::regular(connections_in(bytes).min(crate::http::server::CONNECTIONS))
 }
 
 /// The connection of a Redis or etcd client, from the metadata of its request.

@@ -37,6 +37,7 @@ use wardlock_node::{
     config::{duration, internal::milliseconds},
     connections::{self, ConnectionLimit},
     dns::{self, DnsThread},
+    internal::gateway_memory,
     threads::{cores, default_for_gateway},
 };
 use wardlock_router::{
@@ -370,7 +371,8 @@ async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> R
     let limit = ConnectionLimit::new(args.http_connections, beside);
     let (origins, cluster) = (args.http_origin.clone(), CLUSTER.to_owned());
     let certs_hint = open.is_none().then(|| plan.certs());
-    let router = Router { listeners, options: gateway::options(limit, origins), cluster, certs_hint, open, targets };
+    let (options, memory) = (gateway::options(limit, origins), gateway_memory(beside));
+    let router = Router { listeners, options, memory, cluster, certs_hint, open, targets };
     let serving = router.serve(client, stopping.clone());
     tokio::pin!(serving);
     let at = dns.as_ref().map(|dns| gateway::dialable(dns.address()));

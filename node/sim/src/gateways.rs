@@ -20,7 +20,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use wardlock_link::{memory::MemoryNetwork, random};
-use wardlock_router::{api::GatewayInfo, internal::Fronts};
+use wardlock_router::{
+    api::GatewayInfo,
+    internal::{Fronts, GatewayMemory},
+};
 
 pub(crate) use self::connection::Remote;
 use crate::{
@@ -33,6 +36,8 @@ use crate::{
 
 /// The time from the start of a shutdown to the end of the process.
 const SHUTDOWN: Duration = Duration::from_millis(1_100);
+/// Each share of the memory of every third gateway, in bytes. It is so small that the workload reaches its limits.
+const SCARCE_SHARE: usize = 2 << 10;
 
 /// The protocol of a connection.
 #[derive(Clone, Copy)]
@@ -134,7 +139,12 @@ impl Gateways {
             ready: Arc::new(|| Ok(())),
             metrics: Arc::new(String::new),
         };
-        let fronts = Fronts::new(environment::client(transport, self.seeds.iter().cloned(), clock), info);
+        let client = environment::client(transport, self.seeds.iter().cloned(), clock);
+        let memory = GatewayMemory::new(&client, u64::MAX);
+        if connection.is_multiple_of(3) {
+            memory.set_share(SCARCE_SHARE);
+        }
+        let fronts = Fronts::new(client, info, memory);
         Arc::new(Process {
             address,
             connection,

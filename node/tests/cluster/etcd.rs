@@ -39,7 +39,7 @@ impl Gateway {
     async fn new(cluster: &Cluster, connection: u64) -> Gateway {
         let (ready, metrics) = (Arc::new(|| Ok(())), Arc::new(String::new));
         let info = GatewayInfo { cluster: "test".to_owned(), certs_hint: None, ready, metrics };
-        let fronts = Arc::new(Fronts::new(cluster.client_on(connection).await, info));
+        let fronts = Arc::new(Fronts::new(cluster.client_on(connection).await, info, Default::default()));
         let ((client, stream), serving) = (tokio::io::duplex(1 << 16), Arc::clone(&fronts));
         tokio::spawn(async move { serving.etcd(stream).await });
         Gateway { fronts, channel: Channel::new(client).await.unwrap() }

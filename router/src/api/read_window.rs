@@ -22,7 +22,7 @@ use tokio::{
 
 use super::{Call, CallResult, Code, Problem, Reply, Route, handlers::locks::NO_FORECAST};
 use crate::memory::{
-    self,
+    GatewayMemory,
     slow_readers::{Charge, Unread},
 };
 
@@ -128,8 +128,8 @@ pub(super) struct ReadWindows {
     pub(super) unread: Arc<Unread>,
 }
 
-impl Default for ReadWindows {
-    fn default() -> ReadWindows {
+impl ReadWindows {
+    pub(super) fn new(memory: &GatewayMemory) -> ReadWindows {
         let reads = |class, is_stale| Reads {
             class,
             is_stale,
@@ -137,11 +137,12 @@ impl Default for ReadWindows {
             recent: 0.into(),
             answered: 0.into(),
         };
-        ReadWindows { reads: CLASSES.map(|class| [reads(class, false), reads(class, true)]), unread: Arc::default() }
+        ReadWindows {
+            reads: CLASSES.map(|class| [reads(class, false), reads(class, true)]),
+            unread: Unread::within(memory),
+        }
     }
-}
 
-impl ReadWindows {
     /// Begins any call. Those that read nothing large pass freely.
     pub(super) fn begin(&self, route: &Route, call: &Call<'_>) -> Read<'_> {
         let is_stale = || {
@@ -210,7 +211,7 @@ impl Read<'_> {
         if let Some(reads) = self.reads {
             reads.recent.store(bytes.max(reads.recent.load(Relaxed) / 2), Relaxed);
         }
-        if self.may_refuse && self.unread.bytes() >= 2 * unread_limit() {
+        if self.may_refuse && self.unread.bytes() >= 2 * unread_limit(self.unread) {
             return Err(overloaded());
         }
         if let Some(reads) = self.reads {
@@ -241,7 +242,7 @@ impl Reads {
         };
         let delayed = async {
             let began = Instant::now();
-            while self.is_large() && unread.bytes() >= unread_limit() && began.elapsed() < DELAY {
+            while self.is_large() && unread.bytes() >= unread_limit(unread) && began.elapsed() < DELAY {
                 sleep(DELAY_STEP).await;
             }
             cost()
@@ -256,8 +257,8 @@ pub(crate) struct Unsent {
     _socket: Option<OwnedSemaphorePermit>,
 }
 
-fn unread_limit() -> usize {
-    UNREAD_BYTES.min(memory::share())
+fn unread_limit(unread: &Unread) -> usize {
+    UNREAD_BYTES.min(unread.memory.share())
 }
 
 fn overloaded() -> Problem {
@@ -271,7 +272,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unanswered_reads_stop_others_only_while_answers_are_large() {
-        let (windows, mut unanswered) = (ReadWindows::default(), Vec::new());
+        let (windows, mut unanswered) = (ReadWindows::new(&GatewayMemory::default()), Vec::new());
         let enter = async || {
             let mut call = Call::new("", &[]);
             let mut read = windows.begin(&Route::Locks, &call);

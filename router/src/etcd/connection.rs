@@ -26,13 +26,7 @@ use super::{
     grpc::{MESSAGE_BYTES, Outgoing},
     status::{Code, Status},
 };
-use crate::{
-    api::Backend,
-    connections::Regular,
-    logins::Login,
-    memory::{self, slow_readers::Evictable},
-    tls::PeerCertificate,
-};
+use crate::{api::Backend, connections::Regular, logins::Login, memory::slow_readers::Evictable, tls::PeerCertificate};
 
 /// Maximum number of calls in flight on a connection, and on one that has not authenticated.
 const CALLS: usize = 4_096;
@@ -107,7 +101,7 @@ impl<'a, B: Backend> Connection<'a, B> {
             // A program that cancels a context resets all of its calls at once.
             .max_pending_accept_reset_streams(CALLS)
             .max_header_list_size(HEADER_BYTES)
-            .initial_connection_window_size(memory::per_connection(WINDOW_BYTES) as u32)
+            .initial_connection_window_size(self.server.api.memory().per_connection(WINDOW_BYTES) as u32)
             .data_frame_budget(FRAME_OVERHEAD_BYTES)
             .max_send_buffer_size(MESSAGE_BYTES)
             .handshake(Evictable::new(stream, self.server.api.unread(), 0));

@@ -270,7 +270,8 @@ impl<B: Backend> GatewayHandler<B> {
     pub(super) fn new(gateway: Gateway<B>, config: &ServerConfig) -> Arc<GatewayHandler<B>> {
         socket::start_metrics();
         let sites = Sites::new(&config.origins, config.tls.is_some());
-        Arc::new(GatewayHandler { gateway, sites, sockets: Budget::new() })
+        let sockets = Budget::new(gateway.api().memory());
+        Arc::new(GatewayHandler { gateway, sites, sockets })
     }
 }
 

@@ -20,6 +20,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
+use super::GatewayMemory;
 use crate::LogThrottle;
 
 /// The wait after which a client counts as stalled.
@@ -32,6 +33,7 @@ const CUT_OFF: &str = "wardlock_slow_readers_total";
 #[derive(Debug, Default)]
 pub(crate) struct Unread {
     bytes: AtomicUsize,
+    pub(crate) memory: GatewayMemory,
     warnings: LogThrottle,
 }
 
@@ -43,6 +45,10 @@ pub(crate) struct Charge {
 }
 
 impl Unread {
+    pub(crate) fn within(memory: &GatewayMemory) -> Arc<Unread> {
+        Arc::new(Unread { memory: memory.clone(), ..Unread::default() })
+    }
+
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         self.bytes.fetch_add(bytes, Relaxed);
         Charge { unread: Arc::clone(self), bytes }
@@ -77,13 +83,12 @@ pub(crate) struct Evictable<S> {
     unread: Arc<Unread>,
     /// The bytes that the front holds for a stalled client, beyond [`BUFFER_BYTES`].
     extra_bytes: usize,
-    limit: fn() -> usize,
     wait: Option<(Charge, Pin<Box<Sleep>>)>,
 }
 
 impl<S> Evictable<S> {
     pub(crate) fn new(stream: S, unread: &Arc<Unread>, extra_bytes: usize) -> Evictable<S> {
-        Evictable { stream, unread: Arc::clone(unread), extra_bytes, limit: super::share, wait: None }
+        Evictable { stream, unread: Arc::clone(unread), extra_bytes, wait: None }
     }
 
     fn check<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -91,7 +96,7 @@ impl<S> Evictable<S> {
             self.wait = None;
             return written;
         }
-        let limit = (self.limit)();
+        let limit = self.unread.memory.share();
         if self.wait.is_none() && self.unread.bytes() / 2 > limit {
             return Poll::Ready(Err(self.unread.cut_off()));
         }
@@ -139,9 +144,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_clients_are_cut_off_until_the_rest_fits() {
         let unread = Arc::<Unread>::default();
+        unread.memory.set_share(3 * BUFFER_BYTES);
         let stall = |_| {
             let (stream, client) = duplex(1);
-            let mut stream = Evictable { limit: || 3 * BUFFER_BYTES, ..Evictable::new(stream, &unread, 0) };
+            let mut stream = Evictable::new(stream, &unread, 0);
             (tokio::spawn(async move { stream.write_all(b"unread").await }), client)
         };
         let writes = Vec::from_iter((0..10).map(stall));

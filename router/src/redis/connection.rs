@@ -27,12 +27,7 @@ use super::{
     resp::{self, COMMAND_BYTES, Oversized, ProtocolError, Reply},
     wakeups::Subscriptions,
 };
-use crate::{
-    api::Backend,
-    connections::Regular,
-    logins::Login,
-    memory::{self, slow_readers::Evictable},
-};
+use crate::{api::Backend, connections::Regular, logins::Login, memory::slow_readers::Evictable};
 
 /// This much input is read ahead of a full pipeline, in order to see the end of the connection behind it.
 const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -155,7 +150,7 @@ impl<'a, B: Backend> Connection<'a, B> {
         peer: Peer,
     ) -> io::Result<Option<Duration>> {
         let (mut reader, writer) = tokio::io::split(stream);
-        let writer = Evictable::new(writer, self.server.api.unread(), 2 * memory::per_connection(UNSENT_BYTES));
+        let writer = Evictable::new(writer, self.server.api.unread(), 2 * self.buffer_limit(UNSENT_BYTES));
         let mut writer = Box::pin(TimeoutWriter::new(writer));
         writer.as_mut().set_timeout_pinned(Some(WRITE_TIMEOUT));
         let (has_ended, mut last_read) = (peer != Peer::Open, Instant::now());
@@ -174,7 +169,7 @@ impl<'a, B: Backend> Connection<'a, B> {
             }
             let reads = !has_ended
                 && input.len()
-                    < if self.pipeline.is_full() { memory::per_connection(READ_AHEAD_BYTES) } else { COMMAND_BYTES };
+                    < if self.pipeline.is_full() { self.buffer_limit(READ_AHEAD_BYTES) } else { COMMAND_BYTES };
             input.reserve(4_096);
             let (is_waiting, output) = (!self.pipeline.is_empty(), &mut self.output);
             // A message must not overtake the reply to its SUBSCRIBE.
@@ -201,9 +196,13 @@ impl<'a, B: Backend> Connection<'a, B> {
         }
     }
 
+    fn buffer_limit(&self, usual: usize) -> usize {
+        self.server.api.memory().per_connection(usual)
+    }
+
     /// Starts the complete commands in `input`, as far as there is room.
     async fn start_commands(&mut self, input: &mut BytesMut) {
-        while !self.is_closing && !self.pipeline.is_full() && self.output.len() < memory::per_connection(UNSENT_BYTES) {
+        while !self.is_closing && !self.pipeline.is_full() && self.output.len() < self.buffer_limit(UNSENT_BYTES) {
             if self.slot.is_none() && (self.credential.proof != Proof::Nothing || self.credential.bearer.is_some()) {
                 self.slot = self.server.slots.take();
                 if self.slot.is_none() {

@@ -15,7 +15,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 use wardlock_link::random;
-use wardlock_node::connections::ConnectionLimit;
+use wardlock_node::{connections::ConnectionLimit, internal::gateway_memory};
 use wardlock_router::{
     front::Front,
     http::console::{Console, ConsoleMode},
@@ -82,7 +82,8 @@ pub(super) async fn run(args: ConsoleArgs) -> Result<ExitCode, Failure> {
     let limit = ConnectionLimit::new(CONNECTIONS, Beside::default());
     let (listeners, cluster, targets) = (vec![http], args.server.label(), Targets::default());
     let options = gateway::options(limit, Vec::new());
-    let router = Router { listeners, options, cluster, certs_hint: None, open: None, targets };
+    let memory = gateway_memory(Beside::default());
+    let router = Router { listeners, options, memory, cluster, certs_hint: None, open: None, targets };
     tokio::select! {
         served = router.serve(client, CancellationToken::new()) => served?,
         failure = unprinted => return Err(failure),

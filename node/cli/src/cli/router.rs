@@ -10,6 +10,7 @@ use wardlock_node::{
     config::{LogFormat, check_ports, duration},
     connections::{self, ConnectionLimit},
     dns::{self, DnsThread, ZONE},
+    internal::gateway_memory,
     notify, threads,
 };
 use wardlock_router::{
@@ -162,7 +163,6 @@ pub(super) fn run(args: RouterArgs) -> Result<ExitCode, Failure> {
     log::set_format(args.log_format);
     log::start_for_server();
     open_files::raise();
-    wardlock_node::internal::size_router();
     let threads = args.http_threads.unwrap_or_else(|| threads::default_for_router(threads::cores()));
     runtime::block_on_threads(threads, serve(args))
 }
@@ -231,7 +231,8 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     let seconds = |seconds: u32| Duration::from_secs(seconds.into());
     options.shutdown_delay = args.shutdown_delay.or_else(pod::shutdown_delay).map(seconds);
     options.max_connection_age = args.max_connection_age.map(seconds);
-    let router = Router { listeners, options, cluster: args.cluster, certs_hint: None, open: None, targets };
+    let (cluster, memory) = (args.cluster, gateway_memory(Beside::default()));
+    let router = Router { listeners, options, memory, cluster, certs_hint: None, open: None, targets };
     let serving = router.serve(client, stopping.clone());
     tokio::pin!(serving);
     // A router has no files, so its log is where a bug report finds these.

@@ -18,8 +18,8 @@ use wardlock_node::{
 use wardlock_router::{
     findings::Findings,
     front::Front,
-    http::{Gateway, GatewayInfo, MutualTls, console::Console},
-    internal::{ClientCertificate, open_to_all},
+    http::{GatewayInfo, MutualTls, console::Console},
+    internal::{ClientCertificate, GatewayMemory, gateway, open_to_all},
     webhook::{Origin, Targets},
 };
 
@@ -81,6 +81,8 @@ pub(crate) fn options(limit: ConnectionLimit, origins: Vec<Origin>) -> Options {
 pub(crate) struct Router {
     pub(crate) listeners: Vec<Listener>,
     pub(crate) options: Options,
+    /// The memory of the gateway, in bytes.
+    pub(crate) memory: u64,
     pub(crate) cluster: String,
     pub(crate) certs_hint: Option<PathBuf>,
     /// The certificate that every caller gets from `wardlock dev --insecure`.
@@ -91,7 +93,7 @@ pub(crate) struct Router {
 impl Router {
     /// Serves until `stop`, then drains.
     pub(crate) async fn serve(self, client: Client, stop: CancellationToken) -> Result<(), Failure> {
-        let Router { listeners, mut options, cluster, certs_hint, open, targets } = self;
+        let Router { listeners, mut options, memory, cluster, certs_hint, open, targets } = self;
         mark_as_gateway(&client);
         let known = client.clone();
         let ready = move || match known.raw().shard_map().shards().next() {
@@ -102,7 +104,8 @@ impl Router {
         let metrics = Arc::new(|| exporter.render());
         let info = GatewayInfo { cluster, certs_hint, ready: Arc::new(ready), metrics };
         let _reports = AbortOnDropHandle::new(tokio::spawn(Findings::process().report(client.clone())));
-        let gateway = Gateway::with_webhooks(client, info, targets);
+        let memory = GatewayMemory::new(&client, memory);
+        let gateway = gateway(client, info, targets, memory);
         if let Some(certificate) = open {
             open_to_all(&gateway, certificate);
         }
@@ -152,7 +155,8 @@ pub async fn run(
     let mut listeners = vec![listener(Front::Http(console), http, tls)?];
     listeners.extend(redis.map(|(socket, tls)| listener(Front::Redis, socket, tls)).transpose()?);
     listeners.extend(probes.map(|socket| listener(Front::Probes, socket, None)).transpose()?);
-    Router { listeners, options: options(limit, origins), cluster, certs_hint, open: None, targets }
+    let memory = wardlock_node::internal::gateway_memory(Default::default());
+    Router { listeners, options: options(limit, origins), memory, cluster, certs_hint, open: None, targets }
         .serve(client, stop)
         .await
 }

@@ -132,7 +132,7 @@ pub mod internal {
         services::{lasting::open_registration, watch::current_endpoints},
         session::home::{session_for, session_id_for},
         shards::Shards,
-        watch::backlog::set_watch_memory,
+        watch::backlog::WatchMemory,
         watch::pattern_index::PatternIndex,
     };
 }

@@ -57,6 +57,7 @@ use crate::{
     Error, WatchToken,
     clock::{Clock, WallClock},
     closing::Closing,
+    watch::backlog::WatchMemory,
 };
 
 /// How long a node may hold the request for a newer map.
@@ -137,6 +138,7 @@ pub(crate) struct Routing {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) wall_clock: WallClock,
     pub(crate) closing: Closing,
+    pub(crate) watch_memory: Arc<WatchMemory>,
     retry_budget: RetryBudget,
     routes: RwLock<Arc<RouteTable>>,
     /// The node that this client runs in, if any, and the address at which others reach it.
@@ -174,6 +176,7 @@ impl ShardRouter {
             clock,
             wall_clock,
             closing: Closing::default(),
+            watch_memory: WatchMemory::unlimited(),
             retry_budget: RetryBudget::default(),
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
             home: OnceLock::new(),

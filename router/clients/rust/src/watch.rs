@@ -173,6 +173,7 @@ impl WatchBuilder {
             return Err(WatchError::Compacted { resume: WatchToken { positions, ..origin } });
         }
         Ok(Watch {
+            _counted: client.router().watch_memory.count_watch(),
             client,
             origin,
             patterns,
@@ -181,7 +182,6 @@ impl WatchBuilder {
             parts,
             reading: JoinSet::new(),
             next_part: 0,
-            _counted: backlog::Counted::new(),
         })
     }
 }
@@ -369,7 +369,7 @@ impl Watch {
 
     fn begin_reading(&mut self, number: usize) {
         // While memory is short, a watch has one page at a time.
-        let size = match backlog::ration() {
+        let size = match self.client.router().watch_memory.ration() {
             None => Size::Speculative,
             Some(_) if self.parts.iter().any(|part| part.reading || !part.page.events.is_empty()) => return,
             Some(_) => Size::Needed,

@@ -13,7 +13,7 @@ use std::sync::{
 use metrics::Gauge;
 use tokio::sync::Semaphore;
 
-use crate::memory;
+use crate::memory::GatewayMemory;
 
 /// The limit of all sockets together. Like the others, it is lower if the gateway has little [`memory`].
 const GATEWAY_BYTES: usize = 512 << 20;
@@ -30,16 +30,18 @@ const ARRIVING_BYTES: usize = 256 << 20;
 pub(crate) struct Budget {
     used: AtomicUsize,
     limit: usize,
+    memory: GatewayMemory,
     ratio: Gauge,
     /// One permit for each byte of a large message that is arriving.
     pub(super) arriving: Arc<Semaphore>,
 }
 
 impl Budget {
-    pub(crate) fn new() -> Arc<Budget> {
+    pub(crate) fn new(memory: &GatewayMemory) -> Arc<Budget> {
         let ratio = metrics::gauge!("wardlock_limit_used_ratio", "limit" => "socket_memory");
-        let arriving = Arc::new(Semaphore::new(ARRIVING_BYTES.min(memory::share())));
-        Arc::new(Budget { used: 0.into(), limit: GATEWAY_BYTES.min(memory::share()), ratio, arriving })
+        let arriving = Arc::new(Semaphore::new(ARRIVING_BYTES.min(memory.share())));
+        let limit = GATEWAY_BYTES.min(memory.share());
+        Arc::new(Budget { used: 0.into(), limit, memory: memory.clone(), ratio, arriving })
     }
 }
 
@@ -74,7 +76,8 @@ impl Account {
     pub(super) fn charge(&mut self, bytes: usize) -> Option<Charge> {
         let own = self.total.bytes + bytes;
         let fits = own <= SOCKET_BYTES && self.budget.used.load(Relaxed) + bytes <= self.budget.limit;
-        (fits || own <= memory::per_connection(ALLOWANCE_BYTES)).then(|| self.add(Charge { bytes, overdraft: 0 }))
+        (fits || own <= self.budget.memory.per_connection(ALLOWANCE_BYTES))
+            .then(|| self.add(Charge { bytes, overdraft: 0 }))
     }
 
     /// Charges the bytes, beyond the limits if necessary.
@@ -96,7 +99,7 @@ impl Account {
     }
 
     pub(super) fn is_overdrawn(&self) -> bool {
-        self.total.overdraft > 0 && self.total.overdraft >= memory::per_connection(OVERDRAFT_BYTES)
+        self.total.overdraft > 0 && self.total.overdraft >= self.budget.memory.per_connection(OVERDRAFT_BYTES)
     }
 }
 
@@ -112,7 +115,7 @@ mod tests {
 
     #[test]
     fn full_sockets_leave_the_others_their_allowance_and_return_all_when_they_close() {
-        let budget = Budget::new();
+        let budget = Budget::new(&GatewayMemory::default());
         let mut full: Vec<_> = (0..GATEWAY_BYTES / SOCKET_BYTES).map(|_| Account::new(&budget)).collect();
         for account in &mut full {
             assert!(account.charge(SOCKET_BYTES).is_some());

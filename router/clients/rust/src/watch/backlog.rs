@@ -1,25 +1,55 @@
-//! The memory for the events that the watches of this process have not delivered.
+//! The memory for the events that the watches of a client have not delivered.
 //!
 //! Half of it goes to whichever watch needs it. Once that is used, each watch is held to an equal part of the other
 //! half. So watches that nobody reads cannot exhaust the memory, and the others go on with smaller reads.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
 
 use wardlock_protocol::{Event, What};
 
-static LIMIT: AtomicUsize = AtomicUsize::new(usize::MAX);
-static USED: AtomicUsize = AtomicUsize::new(0);
-static WATCHES: AtomicUsize = AtomicUsize::new(0);
+use crate::Client;
 
-/// Sets the memory, in bytes. It is unlimited until then.
-pub fn set_watch_memory(bytes: usize) {
-    LIMIT.store(bytes, Relaxed);
+/// The memory that the watches of a client share, for whichever caller they act.
+#[derive(Debug)]
+pub struct WatchMemory {
+    limit: AtomicUsize,
+    used: AtomicUsize,
+    watches: AtomicUsize,
 }
 
-/// The bytes that each watch may hold, if memory is short.
-pub(super) fn ration() -> Option<usize> {
-    let half = LIMIT.load(Relaxed) / 2;
-    (USED.load(Relaxed) > half).then(|| half / WATCHES.load(Relaxed).max(1))
+impl WatchMemory {
+    pub(crate) fn unlimited() -> Arc<WatchMemory> {
+        Arc::new(WatchMemory { limit: usize::MAX.into(), used: 0.into(), watches: 0.into() })
+    }
+
+    /// The memory of this client's watches.
+    pub fn of(client: &Client) -> Arc<WatchMemory> {
+        Arc::clone(&client.router().watch_memory)
+    }
+
+    /// Sets the limit, in bytes.
+    pub fn set_limit(&self, bytes: usize) {
+        self.limit.store(bytes, Relaxed);
+    }
+
+    /// The bytes that each watch may hold, if memory is short.
+    pub(super) fn ration(&self) -> Option<usize> {
+        let half = self.limit.load(Relaxed) / 2;
+        (self.used.load(Relaxed) > half).then(|| half / self.watches.load(Relaxed).max(1))
+    }
+
+    pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        self.used.fetch_add(bytes, Relaxed);
+        Charge { memory: Arc::clone(self), bytes }
+    }
+
+    pub(super) fn count_watch(self: &Arc<Self>) -> Counted {
+        self.watches.fetch_add(1, Relaxed);
+        Counted(Arc::clone(self))
+    }
 }
 
 pub(super) fn bytes_with_value(event: &Event) -> usize {
@@ -30,39 +60,24 @@ pub(super) fn bytes_with_value(event: &Event) -> usize {
 }
 
 /// Bytes that count as used until this is dropped.
-#[derive(Debug, Default)]
-pub(super) struct Charge(usize);
-
-impl Charge {
-    pub(super) fn add(&mut self, bytes: usize) {
-        self.0 += bytes;
-        USED.fetch_add(bytes, Relaxed);
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.0
-    }
+#[derive(Debug)]
+pub(super) struct Charge {
+    pub(super) memory: Arc<WatchMemory>,
+    pub(super) bytes: usize,
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        USED.fetch_sub(self.0, Relaxed);
+        self.memory.used.fetch_sub(self.bytes, Relaxed);
     }
 }
 
 /// Counts a watch until this is dropped.
 #[derive(Debug)]
-pub(super) struct Counted(());
-
-impl Counted {
-    pub(super) fn new() -> Counted {
-        WATCHES.fetch_add(1, Relaxed);
-        Counted(())
-    }
-}
+pub(super) struct Counted(Arc<WatchMemory>);
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        WATCHES.fetch_sub(1, Relaxed);
+        self.0.watches.fetch_sub(1, Relaxed);
     }
 }

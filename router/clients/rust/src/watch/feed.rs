@@ -26,6 +26,7 @@ use wardlock_wire::internal::{Op, Response};
 
 use super::{
     WatchToken,
+    backlog::WatchMemory,
     queue::{FeedMode, Queue, SharedEvent},
 };
 use crate::{
@@ -154,7 +155,7 @@ impl Feed {
             };
             match replied.map(|replied| replied.response) {
                 Ok(Response::Answer(Answer::Events(Ok(page)))) => {
-                    self.deliver(page).await;
+                    self.deliver(page, &router.watch_memory).await;
                     pause = PAUSE.0;
                 }
                 // Each watch knows its own position, and so finds out whether it has a gap.
@@ -175,10 +176,10 @@ impl Feed {
         }
     }
 
-    async fn deliver(&self, page: EventPage) {
+    async fn deliver(&self, page: EventPage, memory: &Arc<WatchMemory>) {
         let mut delivered = 0;
         for event in page.events {
-            delivered += self.lock().deliver(&SharedEvent::new(event));
+            delivered += self.lock().deliver(&SharedEvent::new(event, memory));
             if delivered >= DELIVERIES {
                 delivered = 0;
                 tokio::task::yield_now().await;

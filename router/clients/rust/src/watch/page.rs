@@ -6,7 +6,7 @@ use wardlock_placement::GroupId;
 use wardlock_protocol::internal::*;
 use wardlock_wire::internal::{Op, Response};
 
-use super::backlog::{self, Charge, bytes_with_value};
+use super::backlog::{Charge, bytes_with_value};
 use crate::{
     Error,
     routing::{ShardRouter, request::ShardRequest, unpack::unexpected},
@@ -27,12 +27,13 @@ pub(super) struct Page {
     pub(super) upto: Revision,
     /// Whether there may be more to read.
     pub(super) has_more: bool,
-    charge: Charge,
+    /// One for each response that the page is made of.
+    charges: Vec<Charge>,
 }
 
 impl Page {
     pub(super) fn empty(upto: Revision) -> Page {
-        Page { events: VecDeque::new(), upto, has_more: false, charge: Charge::default() }
+        Page { events: VecDeque::new(), upto, has_more: false, charges: Vec::new() }
     }
 
     /// Whether it has fewer events than it would have with enough memory and time.
@@ -44,7 +45,7 @@ impl Page {
         let event = self.events.pop_front()?;
         if self.events.is_empty() {
             self.events = VecDeque::new();
-            self.charge = Charge::default();
+            self.charges = Vec::new();
         }
         Some(event)
     }
@@ -72,7 +73,8 @@ pub(super) async fn read(
 ) -> Read {
     let mut page = Page::empty(after);
     loop {
-        let most = backlog::ration().map_or(EVENTS, |bytes| (bytes / limits::EVENT_VALUE_BYTES).clamp(1, EVENTS));
+        let most =
+            router.watch_memory.ration().map_or(EVENTS, |bytes| (bytes / limits::EVENT_VALUE_BYTES).clamp(1, EVENTS));
         page.has_more = page.events.len() >= most;
         if page.has_more {
             return Ok(Ok(page));
@@ -92,13 +94,15 @@ pub(super) async fn read(
             Response::Answer(Answer::Events(Err(gap))) => return Ok(Err(gap)),
             other => return Err(unexpected(&other)),
         };
-        if size == Size::Speculative && !read.events.is_empty() && backlog::ration().is_some() {
+        if size == Size::Speculative && !read.events.is_empty() && router.watch_memory.ration().is_some() {
             page.has_more = true;
             return Ok(Ok(page));
         }
         let bytes = read.events.iter().map(bytes_with_value).sum();
         page.has_more = read.events.len() >= limit;
-        page.charge.add(bytes);
+        if bytes > 0 {
+            page.charges.push(router.watch_memory.charge(bytes));
+        }
         page.events.extend(read.events);
         page.upto = read.upto;
         if page.has_more || bytes <= limits::ANSWER_BYTES / 2 {

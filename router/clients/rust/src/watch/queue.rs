@@ -8,7 +8,7 @@ use std::{
 use tokio::sync::Notify;
 use wardlock_protocol::{Event, Revision};
 
-use super::backlog::{self, Charge};
+use super::backlog::{self, Charge, WatchMemory};
 
 /// The most events in the queue. A watch beyond that is disconnected from its feeds, and reads the rest from the shards
 /// when it gets there.
@@ -22,9 +22,8 @@ pub(super) struct SharedEvent {
 }
 
 impl SharedEvent {
-    pub(super) fn new(event: Event) -> Arc<SharedEvent> {
-        let mut charge = Charge::default();
-        charge.add(backlog::bytes_with_value(&event));
+    pub(super) fn new(event: Event, memory: &Arc<WatchMemory>) -> Arc<SharedEvent> {
+        let charge = memory.charge(backlog::bytes_with_value(&event));
         Arc::new(SharedEvent { event: Arc::new(event), charge })
     }
 }
@@ -92,10 +91,10 @@ impl Queue {
     /// `before`, has been delivered.
     pub(super) fn push(&self, part: usize, event: &Arc<SharedEvent>, before: Revision) -> bool {
         let mut parts = self.lock();
-        let fits = parts.count < EVENTS && backlog::ration().is_none_or(|ration| parts.bytes <= ration);
+        let fits = parts.count < EVENTS && event.charge.memory.ration().is_none_or(|ration| parts.bytes <= ration);
         if fits {
             parts.count += 1;
-            parts.bytes += event.charge.bytes();
+            parts.bytes += event.charge.bytes;
             parts.parts[part].events.push_back(Arc::clone(event));
         } else {
             (parts.parts[part].mode, parts.parts[part].upto) = (FeedMode::Detached, before);
@@ -133,7 +132,7 @@ impl Parts {
     pub(super) fn pop(&mut self, part: usize) -> Option<Arc<Event>> {
         let shared = self.parts[part].events.pop_front()?;
         self.count -= 1;
-        self.bytes -= shared.charge.bytes();
+        self.bytes -= shared.charge.bytes;
         Some(Arc::clone(&shared.event))
     }
 }
