@@ -80,8 +80,9 @@ impl Exporter {
 
     /// All metrics in the text format of Prometheus.
     pub fn render(&self) -> String {
-        let transient = self.sources.set_gauges();
-        self.recorded.render() + &transient + &requests::render() + &process::render(self.started) + &process::threads()
+        // Reading the sources also updates some counters, so it comes first.
+        let sample = self.sources.read();
+        sample.join(&self.recorded.render()) + &requests::render() + &process::render(self.started) + &process::threads()
     }
 }
 

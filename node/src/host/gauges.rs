@@ -67,6 +67,7 @@ impl Host {
         let shard = ("shard", id.as_str());
         let leader = self.cx.leader(group);
         let leads = leader == Some(group.replica_id);
+        sample.replica(group.id);
         sample.min("wardlock_server_has_leader", &[shard], leader.is_some().into());
         sample.add("wardlock_shards_without_leader", &[], leader.is_none().into());
         sample.max("wardlock_server_is_leader", &[shard], leads.into());

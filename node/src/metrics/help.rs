@@ -2,17 +2,22 @@
 
 use metrics::{describe_counter, describe_gauge, describe_histogram};
 
-/// The gauges whose series disappear when their subject does.
-pub(super) const TRANSIENT: [(&str, &str); 6] = [
-    ("wardlock_member_up", "1 if this node hears from the member"),
-    ("wardlock_member_lag_entries", "Log entries that the member lacks, in the shards that this node leads"),
-    ("wardlock_blocking_hold_seconds", "Age of a shard's oldest grant with waiters, once it exceeds a minute"),
-    ("wardlock_dominant_client_acquire_rate", "Acquires per second of a client that sends most of them here"),
-    ("wardlock_job_failures", "Runs of a job since its last success that have failed, timed out or were lost"),
-    ("wardlock_job_success_age_seconds", "Time since a job's last success, or else since its first run"),
-];
-
 pub(super) fn describe() {
+    describe_gauge!("wardlock_member_up", "1 if this node hears from the member");
+    describe_gauge!(
+        "wardlock_member_lag_entries",
+        "Log entries that the member lacks, in the shards that this node leads"
+    );
+    describe_gauge!(
+        "wardlock_blocking_hold_seconds",
+        "Age of a shard's oldest grant with waiters, once it exceeds a minute"
+    );
+    describe_gauge!(
+        "wardlock_dominant_client_acquire_rate",
+        "Acquires per second of a client that sends most of them here"
+    );
+    describe_gauge!("wardlock_job_failures", "Runs of a job since its last success that have failed, timed out or were lost");
+    describe_gauge!("wardlock_job_success_age_seconds", "Time since a job's last success, or else since its first run");
     describe_gauge!(
         "wardlock_node_delay_seconds",
         "This node's present fsync time, round trip to a majority, and stall"

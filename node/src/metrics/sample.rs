@@ -2,16 +2,21 @@
 //!
 //! Several sources can report the same gauge: the shards of a node, and the nodes of `wardlock dev`, which share a
 //! process. So a source does not set a gauge. It says how its value combines with the others.
+//!
+//! # Invariant
+//! A series ends with the thing that it describes. The process's recorder never forgets a series, so samples stay out
+//! of it: a scrape has only the gauges of the latest sample, and only the counters of the replicas in that sample.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError, Weak},
     time::{Duration, Instant},
 };
 
-use metrics::{Label, describe_gauge, gauge, with_local_recorder};
+use metrics::{Label, gauge, with_local_recorder};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use wardlock_link::tls::Identity;
+use wardlock_placement::GroupId;
 
 use super::help;
 
@@ -24,7 +29,10 @@ type Labels<'a> = &'a [(&'static str, &'a str)];
 
 /// The values of the gauges at one moment.
 #[derive(Default)]
-pub struct Sample(BTreeMap<(&'static str, Vec<Label>), f64>);
+pub struct Sample {
+    gauges: BTreeMap<(&'static str, Vec<Label>), f64>,
+    replicas: BTreeSet<GroupId>,
+}
 
 impl Sample {
     /// The gauge is the sum of its values.
@@ -58,9 +66,14 @@ impl Sample {
         self.min("wardlock_client_cert_renewal_timestamp_seconds", &[], clients);
     }
 
+    /// Reports that this process has a replica of the shard, so that the counters with its label `shard` continue.
+    pub(crate) fn replica(&mut self, shard: GroupId) {
+        self.replicas.insert(shard);
+    }
+
     fn combine(&mut self, name: &'static str, labels: Labels<'_>, value: f64, by: fn(f64, f64) -> f64) {
         let labels = labels.iter().map(|&(key, value)| Label::new(key, value.to_owned())).collect();
-        self.0.entry((name, labels)).and_modify(|known| *known = by(*known, value)).or_insert(value);
+        self.gauges.entry((name, labels)).and_modify(|known| *known = by(*known, value)).or_insert(value);
     }
 }
 
@@ -76,8 +89,7 @@ pub(super) struct Sources(Mutex<Registered>);
 struct Registered {
     sources: Vec<Weak<Read>>,
     read_at: Option<Instant>,
-    /// The text of the last sample's [transient](help::TRANSIENT) gauges.
-    transient: String,
+    latest: Arc<Rendered>,
 }
 
 impl Sources {
@@ -89,27 +101,97 @@ impl Sources {
         source
     }
 
-    /// Reads the sources and sets the gauges. Returns the text of those whose series come and go, because the process's
-    /// recorder would keep every series for ever.
-    pub(super) fn set_gauges(&self) -> String {
+    /// Reads the sources, unless the latest sample is still fresh.
+    pub(super) fn read(&self) -> Arc<Rendered> {
         let mut registered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if registered.read_at.is_some_and(|at| at.elapsed() < FRESH) {
-            return registered.transient.clone();
+        if registered.read_at.is_none_or(|at| at.elapsed() >= FRESH) {
+            let mut sample = Sample::default();
+            registered.sources.iter().filter_map(Weak::upgrade).for_each(|read| read(&mut sample));
+            registered.latest = Arc::new(Rendered::new(sample));
+            registered.read_at = Some(Instant::now());
         }
-        let mut sample = Sample::default();
-        registered.sources.iter().filter_map(Weak::upgrade).for_each(|read| read(&mut sample));
+        Arc::clone(&registered.latest)
+    }
+}
+
+/// A sample in the text format of Prometheus.
+#[derive(Default)]
+pub(super) struct Rendered {
+    text: String,
+    replicas: BTreeSet<GroupId>,
+}
+
+impl Rendered {
+    fn new(Sample { gauges, replicas }: Sample) -> Rendered {
         let recorder = PrometheusBuilder::new().build_recorder();
-        for ((name, labels), value) in sample.0 {
-            match help::TRANSIENT.iter().find(|(known, _)| *known == name) {
-                None => gauge!(name, labels).set(value),
-                Some(&(_, help)) => with_local_recorder(&recorder, || {
-                    describe_gauge!(name, help);
-                    gauge!(name, labels).set(value);
-                }),
+        with_local_recorder(&recorder, || {
+            help::describe();
+            for ((name, labels), value) in gauges {
+                gauge!(name, labels).set(value);
             }
+        });
+        Rendered { text: recorder.handle().render(), replicas }
+    }
+
+    /// Joins the sample with the text of the process's recorder. The format allows one block for each metric, and some
+    /// metrics have series in both. If both have the same series, the sample's value counts.
+    pub(super) fn join(&self, recorded: &str) -> String {
+        let mut metrics: BTreeMap<Vec<&str>, Vec<&str>> = blocks(&self.text).collect();
+        for (comments, mut lines) in blocks(recorded) {
+            let sampled = metrics.entry(comments).or_default();
+            lines.retain(|line| !self.has_ended(line) && sampled.iter().all(|known| series(known) != series(line)));
+            sampled.extend(lines);
         }
-        registered.read_at = Some(Instant::now());
-        registered.transient = recorder.handle().render();
-        registered.transient.clone()
+        let metrics = metrics.iter().filter(|(_, lines)| !lines.is_empty());
+        metrics.flat_map(|(comments, lines)| comments.iter().chain(lines)).flat_map(|line| [*line, "\n"]).collect()
+    }
+
+    /// Whether the line describes a replica that has left this process.
+    fn has_ended(&self, line: &str) -> bool {
+        let shard = line.split_once("shard=\"").and_then(|(_, rest)| rest.split('"').next()?.parse().ok());
+        shard.is_some_and(|shard| !self.replicas.contains(&GroupId(shard)))
+    }
+}
+
+/// The comments and the other lines of each metric. The exporter ends a metric with an empty line.
+fn blocks(text: &str) -> impl Iterator<Item = (Vec<&str>, Vec<&str>)> {
+    text.split_terminator("\n\n").map(|block| block.lines().partition(|line| line.starts_with('#')))
+}
+
+/// A line without its value.
+fn series(line: &str) -> Option<&str> {
+    line.rsplit_once(' ').map(|(series, _)| series)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The series of a scrape of a node with replicas of these shards, which has had shards 1 and 2 before.
+    fn scrape(shards: &[u32]) -> Vec<String> {
+        let recorder = PrometheusBuilder::new().build_recorder();
+        with_local_recorder(&recorder, || {
+            help::describe();
+            [1, 2].into_iter().for_each(|shard| crate::metrics::applied(GroupId(shard)).absolute(7));
+            gauge!("wardlock_limit_used_ratio", "limit" => "sessions").set(0.0);
+            gauge!("wardlock_limit_used_ratio", "limit" => "watches").set(0.25);
+        });
+        let mut sample = Sample::default();
+        sample.limit("sessions", 0.5);
+        for shard in shards {
+            sample.replica(GroupId(*shard));
+            sample.min("wardlock_server_has_leader", &[("shard", &shard.to_string())], 1.0);
+        }
+        let text = Rendered::new(sample).join(&recorder.handle().render());
+        assert_eq!(text.matches("# HELP wardlock_limit_used_ratio ").count(), 1, "{text}");
+        text.lines().filter_map(|line| line.strip_prefix("wardlock_")).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_scrape_has_each_series_once_and_none_of_a_replica_that_has_left() {
+        let limits = [r#"limit_used_ratio{limit="sessions"} 0.5"#, r#"limit_used_ratio{limit="watches"} 0.25"#];
+        let replica = [r#"raft_proposals_applied_total{shard="2"} 7"#, r#"server_has_leader{shard="2"} 1"#];
+        assert_eq!(scrape(&[2]), [limits, replica].concat());
+        assert_eq!(scrape(&[]), limits);
     }
 }
