@@ -109,9 +109,13 @@ impl Group {
     /// The use of the shard's limits. The node serves its calls between the steps of the count. `None` for the placement
     /// group.
     pub async fn usage(&self) -> Option<Usage> {
-        let mut scan = UsageScan::default();
+        self.scan(&mut UsageScan::default()).await
+    }
+
+    /// The same with a scan that the caller reads afterwards.
+    pub(crate) async fn scan(&self, scan: &mut UsageScan) -> Option<Usage> {
         loop {
-            if let Some(usage) = self.replica.machine(|machine| machine.scan_usage(&mut scan))? {
+            if let Some(usage) = self.replica.machine(|machine| machine.scan_usage(scan))? {
                 return Some(usage);
             }
             tokio::task::yield_now().await;

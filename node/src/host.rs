@@ -54,6 +54,7 @@ mod relay;
 mod replicas;
 mod report;
 mod restrictions;
+mod routers;
 mod stale;
 mod status;
 mod succession;

@@ -82,7 +82,10 @@ impl Exporter {
     pub fn render(&self) -> String {
         // Reading the sources also updates some counters, so it comes first.
         let sample = self.sources.read();
-        sample.join(&self.recorded.render()) + &requests::render() + &process::render(self.started) + &process::threads()
+        sample.join(&self.recorded.render())
+            + &requests::render()
+            + &process::render(self.started)
+            + &process::threads()
     }
 }
 

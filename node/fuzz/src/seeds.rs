@@ -81,6 +81,7 @@ fn all_messages() -> Vec<Message> {
         Body::Clients,
         Body::Health,
         Body::Findings(vec![finding.clone()]),
+        Body::RouterHeartbeat(wardlock_wire::internal::RouterHeartbeat { port: 7400, process: 1, is_stopping: false }),
         Body::Members(Some(wardlock_placement::Order::Move { group, from: NodeId(1), to: NodeId(2) })),
         Body::Confirm(vec![LeadershipClaim { group, to: ReplicaId(8), vote: VOTE }; 2]),
         Body::Hibernating(vec![IdleGroup { claim: LeadershipClaim { group, to: ReplicaId(8), vote: VOTE }, last: 9 }]),

@@ -139,7 +139,7 @@ pub mod internal {
             jobs::{add_saved_jobs, job_records},
             memory::{ItemBytes, MemoryUsers, added_memory, client_id, history_bytes, memory_bytes, name_prefix},
             restore_from,
-            usage::longest_blocking,
+            usage::{fullest_session, longest_blocking},
         },
         *,
     };

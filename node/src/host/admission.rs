@@ -61,6 +61,8 @@ impl Context {
             }
             // No client finds a node without the map.
             Body::Access(_) | Body::Map { .. } => {}
+            // A router without the permission is ignored rather than refused, or its heartbeats would fill the audit log.
+            Body::RouterHeartbeat(_) => {}
             // Its destination decides.
             Body::Relay(..) => {}
             Body::Raft { .. }

@@ -6,10 +6,12 @@ use ring::digest::{SHA256, digest};
 use wardlock_link::{Peer, Replier};
 use wardlock_machine::{
     Machine, UsageScan,
-    internal::{client_id, job_records, longest_blocking},
+    internal::{client_id, fullest_session, job_records, longest_blocking},
+    limits,
 };
 use wardlock_placement::GroupId;
 use wardlock_wire::{
+    Finding, LimitFill,
     access::{Credential, Proof},
     internal::{Body, Op, RequestKind},
     policy::AccessMode,
@@ -59,6 +61,32 @@ pub(super) fn sample_clients(cx: &Context, sample: &mut Sample) {
     if rates.len() > OTHER_CLIENTS && top.acquires >= DOMINANT_RATE.max(DOMINANT_SHARE * total) {
         sample.add("wardlock_dominant_client_acquire_rate", &[("client", shown(cx, &top.client))], top.acquires);
     }
+}
+
+/// The client of the shard's fullest session and its share of the limit, if that session is nearly full.
+fn full_session<'a>(machine: &'a Machine, scan: &UsageScan) -> Option<(&'a str, f64)> {
+    let (session, entries) = fullest_session(scan)?;
+    let used = entries as f64 / limits::GRANTS_PER_SESSION as f64;
+    client_id(machine, session).filter(|_| used >= LimitFill::NEARLY_FULL).map(|client| (client, used))
+}
+
+/// Adds the shard's nearly full session, by a scan that has ended.
+pub(super) fn sample_full_session(cx: &Context, sample: &mut Sample, machine: &Machine, scan: &UsageScan) {
+    if let Some((client, used)) = full_session(machine, scan) {
+        sample.max("wardlock_fullest_session_ratio", &[("client", shown(cx, client))], used);
+    }
+}
+
+/// The same as a finding. Only a caller that may see all names gets the client's.
+pub(super) fn full_session_finding(machine: &Machine, scan: &UsageScan, with_names: bool) -> Option<Finding> {
+    let (client, used) = full_session(machine, scan)?;
+    let client = if with_names { format!("the client {client:?}") } else { "a client".to_owned() };
+    Some(Finding::new(
+        "session-nearly-full",
+        format!("a session of {client} uses {:.0} % of the limit `locks_per_session`", 100.0 * used),
+        "at the limit, the shard refuses this session's acquires; other clients are not affected",
+        "fix the client if it leaks locks, or spread its locks over more sessions (`wardlock session ls`)",
+    ))
 }
 
 /// Adds the shard's oldest grant with waiters, by a scan that has ended.

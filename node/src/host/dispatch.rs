@@ -204,6 +204,7 @@ impl Host {
                 budget::take_report(&self.cx, node(), report);
                 reply.answer(Ok(Response::Done));
             }
+            Body::RouterHeartbeat(heartbeat) => self.health.note_heartbeat(peer, heartbeat, reply),
             Body::Findings(findings) => {
                 reply.answer(self.health.routers.put(peer, findings, self.cx.parts.clock.now()))
             }
@@ -326,6 +327,7 @@ fn is_open_to_clients(body: &Body) -> bool {
         | Body::Access(_)
         | Body::Health
         | Body::Findings(_)
+        | Body::RouterHeartbeat(_)
         | Body::Delays
         | Body::Finalize
         | Body::BusiestClients

@@ -33,6 +33,7 @@ impl Host {
         // A node without replicas or leaderships reports zeros.
         sample.add("wardlock_shards_without_leader", &[], 0.0);
         sample_shard(sample, &Machine::new(), Machine::new().usage(), None, now);
+        sample.max("wardlock_shards", &[], map.groups.len() as f64);
         sample.min("wardlock_cluster_level", &[], map.roster.level.0.into());
         let present = self.cx.gate.present();
         let (version, mode) =
@@ -53,6 +54,7 @@ impl Host {
                 group.replica.machine(|machine| {
                     sample_shard(sample, machine, usage, view, now);
                     culprits::sample_jobs(&self.cx, sample, machine);
+                    culprits::sample_full_session(&self.cx, sample, machine, &scan);
                     if let Some(view) = view {
                         culprits::sample_blocking(&self.cx, sample, group.id, view, machine, &scan);
                     }

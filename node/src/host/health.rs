@@ -9,15 +9,19 @@ use std::{
 
 use futures_util::future::join_all;
 use wardlock_link::{Peer, Replier, internal::CallError};
+use wardlock_machine::UsageScan;
 use wardlock_placement::{MapVersion, NodeId};
 use wardlock_router::findings::Findings;
 use wardlock_wire::{
     Finding, Lane, LimitFill, NodeHealth,
-    internal::{Body, Refusal, Response},
+    internal::{Body, Refusal, Response, RouterHeartbeat},
 };
 
-use super::{budget, compaction, conditions, context::Context, readiness::Readiness};
-use crate::access::{Caller, needs::ADMINISTER};
+use super::{budget, compaction, conditions, context::Context, culprits, readiness::Readiness, routers::Routers};
+use crate::access::{
+    Caller,
+    needs::{ADMINISTER, READ_CLUSTER},
+};
 
 /// How long another node may take to answer before its link counts as broken.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,11 +87,19 @@ pub(super) struct HealthReport {
     cx: Arc<Context>,
     readiness: Arc<Readiness>,
     pub(super) routers: RouterReports,
+    heartbeats: Routers,
 }
 
 impl HealthReport {
     pub(super) fn new(cx: Arc<Context>, readiness: Arc<Readiness>) -> HealthReport {
-        HealthReport { cx, readiness, routers: RouterReports::default() }
+        HealthReport { cx, readiness, routers: RouterReports::default(), heartbeats: Routers::default() }
+    }
+
+    pub(super) fn note_heartbeat(&self, peer: &Peer, heartbeat: RouterHeartbeat, reply: Replier) {
+        if Caller::of(&reply).is_none_or(|caller| !caller.is_enforced() || caller.has(&READ_CLUSTER)) {
+            self.heartbeats.note(router_name(peer), heartbeat, self.cx.parts.clock.now());
+        }
+        reply.answer(Ok(Response::Done));
     }
 
     pub(super) fn answer(self: &Arc<Self>, reply: Replier) {
@@ -103,27 +115,34 @@ impl HealthReport {
         let others = map.nodes.keys().copied().filter(|node| *node != self.cx.parts.node);
         let probes = others.map(|node| async move { Some((node, probe(&self.cx, node).await.err()?)) });
         let unreachable = join_all(probes).await.into_iter().flatten().collect();
-        let limits = self.nearly_full_limits().await;
+        let (limits, full_session) = self.nearly_full_limits(with_names).await;
         let of_shards = budget::finding(&self.cx, with_names).await.into_iter().chain(compaction::finding(&self.cx));
+        let now = self.cx.parts.clock.now();
+        let mut routers = self.routers.all(now);
+        routers.extend(self.heartbeats.findings(now).into_iter().take(MAX_ROUTERS));
         NodeHealth {
             not_ready: self.readiness.not_ready(),
             unreachable,
             limits,
             findings: [
-                of_shards.collect(),
+                of_shards.chain(full_session).collect(),
                 conditions::findings(&self.cx),
                 self.cx.findings.collect(),
                 Findings::process().collect(),
             ]
             .concat(),
-            routers: self.routers.all(self.cx.parts.clock.now()),
+            routers,
         }
     }
 
-    async fn nearly_full_limits(&self) -> Vec<LimitFill> {
-        let mut fills = Vec::new();
+    /// Also returns a finding that names the client of a nearly full session.
+    async fn nearly_full_limits(&self, with_names: bool) -> (Vec<LimitFill>, Option<Finding>) {
+        let (mut fills, mut full_session) = (Vec::new(), None);
         for group in self.cx.leading() {
-            let Some(usage) = group.usage().await else { continue };
+            let mut scan = UsageScan::default();
+            let Some(usage) = group.scan(&mut scan).await else { continue };
+            let found = group.replica.machine(|machine| culprits::full_session_finding(machine, &scan, with_names));
+            full_session = full_session.or(found.flatten());
             let view = *group.leader_view.lock().unwrap_or_else(PoisonError::into_inner);
             let shares = usage.limits.iter().map(|limit| (limit.name, limit.used as f64 / limit.most as f64));
             let shares = shares.chain(view.map(|view| ("subscriptions", view.subscriptions)));
@@ -133,7 +152,7 @@ impl HealthReport {
             // Heartbeats go out between two shards.
             tokio::task::yield_now().await;
         }
-        fills
+        (fills, full_session)
     }
 }
 

@@ -16,7 +16,10 @@ pub(super) fn describe() {
         "wardlock_dominant_client_acquire_rate",
         "Acquires per second of a client that sends most of them here"
     );
-    describe_gauge!("wardlock_job_failures", "Runs of a job since its last success that have failed, timed out or were lost");
+    describe_gauge!(
+        "wardlock_job_failures",
+        "Runs of a job since its last success that have failed, timed out or were lost"
+    );
     describe_gauge!("wardlock_job_success_age_seconds", "Time since a job's last success, or else since its first run");
     describe_gauge!(
         "wardlock_node_delay_seconds",
@@ -59,6 +62,9 @@ pub(super) fn describe() {
         "Time from the arrival of an entry's first write to its apply"
     );
     describe_gauge!("wardlock_server_has_leader", "1 if this node's replica of the shard knows a leader");
+    describe_gauge!("wardlock_shards", "Shards of the cluster, including the placement group");
+    describe_gauge!("wardlock_router_connected", "1 if this router has the shard map and reaches a node");
+    describe_gauge!("wardlock_fullest_session_ratio", "Fraction of its limit of locks that a nearly full session uses");
     describe_gauge!("wardlock_shards_without_leader", "Replicas here that know no leader");
     describe_counter!("wardlock_leader_changes_total", "Leaderships that began or ended on this node");
     describe_counter!("wardlock_raft_proposals_committed_total", "Log entries proposed here that committed");

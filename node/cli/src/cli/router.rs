@@ -3,9 +3,13 @@
 use std::{net::SocketAddr, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::Args;
+use futures_util::{FutureExt, TryFutureExt, future::try_join};
 use tokio_util::sync::CancellationToken;
-use wardlock_client::{Client, internal::split_host_port};
-use wardlock_link::tls::Identity;
+use wardlock_client::{
+    Client,
+    internal::{send_heartbeat, split_host_port},
+};
+use wardlock_link::{random, tls::Identity};
 use wardlock_node::{
     config::{LogFormat, check_ports, duration},
     connections::{self, ConnectionLimit},
@@ -25,6 +29,7 @@ use wardlock_router::{
     open_files::Beside,
     webhook::{Origin, Targets},
 };
+use wardlock_wire::internal::RouterHeartbeat;
 
 use super::{
     check::{CheckArgs, Scope},
@@ -36,6 +41,9 @@ use crate::common::{
     log, runtime, shutdown,
     signals::Signals,
 };
+
+/// How long a heartbeat may take. A node that is down delays the shutdown by this much.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Run a standalone HTTP gateway.
 ///
@@ -233,7 +241,8 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
     options.max_connection_age = args.max_connection_age.map(seconds);
     let (cluster, memory) = (args.cluster, gateway_memory(Beside::default()));
     let router = Router { listeners, options, memory, cluster, certs_hint: None, open: None, targets };
-    let serving = router.serve(client, stopping.clone());
+    let heartbeats = send_heartbeats(client.clone(), address.port(), stopping.clone());
+    let serving = try_join(router.serve(client, stopping.clone()), heartbeats.map(Ok)).map_ok(drop);
     tokio::pin!(serving);
     // A router has no files, so its log is where a bug report finds these.
     let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.display().to_string()).collect();
@@ -250,4 +259,17 @@ async fn serve(args: RouterArgs) -> Result<ExitCode, Failure> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Sends heartbeats to the nodes, and a last one at `stopping`, so that `wardlock doctor` does not miss this router.
+async fn send_heartbeats(client: Client, port: u16, stopping: CancellationToken) {
+    let heartbeat = RouterHeartbeat { port, process: random::any(), is_stopping: false };
+    let running = async {
+        loop {
+            send_heartbeat(&client, heartbeat, HEARTBEAT_TIMEOUT).await;
+            tokio::time::sleep(RouterHeartbeat::PERIOD).await;
+        }
+    };
+    stopping.run_until_cancelled(running).await;
+    send_heartbeat(&client, RouterHeartbeat { is_stopping: true, ..heartbeat }, HEARTBEAT_TIMEOUT).await;
 }

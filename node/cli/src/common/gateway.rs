@@ -101,6 +101,9 @@ impl Router {
             Some(_) => known.raw().connectivity().map_err(|error| error.to_string()),
         };
         let exporter = metrics::install();
+        let is_ready = ready.clone();
+        let _gauges =
+            exporter.add_source(move |sample| sample.min("wardlock_router_connected", &[], is_ready().is_ok().into()));
         let metrics = Arc::new(|| exporter.render());
         let info = GatewayInfo { cluster, certs_hint, ready: Arc::new(ready), metrics };
         let _reports = AbortOnDropHandle::new(tokio::spawn(Findings::process().report(client.clone())));

@@ -38,6 +38,8 @@ pub struct UsageScan {
     holders: usize,
     waiters: usize,
     of_session: usize,
+    /// The session with that many locks, waits and instances.
+    fullest: Option<SessionId>,
     waiter: Option<Stamp>,
     /// The oldest grant with waiters, its lock and its session.
     blocking: Option<(Stamp, Name, SessionId)>,
@@ -46,6 +48,11 @@ pub struct UsageScan {
 /// The oldest grant with waiters that a scan has found: its time, its lock and its session.
 pub fn longest_blocking(scan: &UsageScan) -> Option<(Stamp, &Name, SessionId)> {
     scan.blocking.as_ref().map(|(since, lock, session)| (*since, lock, *session))
+}
+
+/// The session with the most locks, waits and instances that a scan has found, and their number.
+pub fn fullest_session(scan: &UsageScan) -> Option<(SessionId, usize)> {
+    scan.fullest.map(|session| (session, scan.of_session))
 }
 
 impl Machine {
@@ -84,7 +91,9 @@ impl Machine {
         for place in manager.attached.at_places(scan.session) {
             left = left.checked_sub(1)?;
             scan.session += 1;
-            scan.of_session = scan.of_session.max(place.map_or(0, |(_, session)| session.entries()));
+            if let Some((id, session)) = place.filter(|(_, session)| session.entries() > scan.of_session) {
+                (scan.fullest, scan.of_session) = (Some(*id), session.entries());
+            }
         }
         let UsageScan { holders, waiters, of_session, waiter, .. } = *scan;
         let contended_hold = scan.blocking.as_ref().map(|(since, ..)| *since);

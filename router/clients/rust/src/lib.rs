@@ -116,7 +116,7 @@ pub use self::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        admin::cluster::{BusiestClients, busiest_clients, delays, finalize, node_metrics},
+        admin::cluster::{BusiestClients, busiest_clients, delays, finalize, node_metrics, send_heartbeat},
         background::in_background,
         client::with_clocks,
         clock::{WallClock, less_drift},

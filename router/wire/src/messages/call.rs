@@ -1,6 +1,6 @@
 //! The requests.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use wardlock_placement::{GroupId, Level, MapVersion, NodeId, Order, ReplicaId, internal::Condition};
@@ -112,6 +112,24 @@ pub enum Body {
         /// Whether it should lead only what no other node can.
         avoids_leadership: bool,
     },
+    /// A router's sign of life, to each node.
+    RouterHeartbeat(RouterHeartbeat),
+}
+
+/// Lets the nodes notice a router that has crashed, is cut off or keeps restarting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouterHeartbeat {
+    /// The router's HTTP port, which distinguishes the routers of one host.
+    pub port: u16,
+    /// A random number that changes when the router restarts.
+    pub process: u64,
+    /// Whether the router is shutting down, so that this is its last heartbeat.
+    pub is_stopping: bool,
+}
+
+impl RouterHeartbeat {
+    /// The time between two heartbeats.
+    pub const PERIOD: Duration = Duration::from_secs(5);
 }
 
 /// The durable vote that a replica had at some moment after a read began.
@@ -305,6 +323,7 @@ impl Body {
             | Body::Finish(..)
             | Body::Memory(_)
             | Body::Findings(_)
+            | Body::RouterHeartbeat(_)
             | Body::DialBack(_)
             | Body::Condition(_)
             | Body::ConditionV2 { .. }

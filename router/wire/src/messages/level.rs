@@ -31,6 +31,7 @@ impl Body {
             | Body::Confirm(_) => Level::FIRST,
             Body::PolicySync(_) => Level::ACCESS,
             Body::Health | Body::Findings(_) | Body::DialBack(_) | Body::Delays => Level::HEALTH,
+            Body::RouterHeartbeat(_) => Level::PREFERENCE,
             Body::Memory(_) => Level::BUDGET,
             Body::Finalize | Body::Condition(_) | Body::RelayClosed(_) | Body::BusiestClients | Body::Metrics => {
                 Level::EXTENSIBLE

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use wardlock_placement::NodeId;
-use wardlock_wire::internal::{Body, ClientRates, Delays, Response};
+use wardlock_wire::internal::{Body, ClientRates, Delays, Response, RouterHeartbeat};
 
 use super::{AdminError, Membership};
 use crate::{
@@ -21,6 +21,12 @@ pub async fn delays(client: &Client, node: NodeId, timeout: Duration) -> Result<
 /// Returns a node's metrics, without buckets and shards. Nodes before 0.5.0 refuse the call.
 pub async fn node_metrics(client: &Client, node: NodeId, timeout: Duration) -> Result<String, Error> {
     unpack!(Response::Metrics, client.router().ask(node, Body::Metrics, timeout).await?)
+}
+
+/// Sends a router's heartbeat to all nodes. Nodes up to 0.5.0 do not get it, and errors are ignored.
+pub async fn send_heartbeat(client: &Client, heartbeat: RouterHeartbeat, timeout: Duration) {
+    let nodes = Vec::from_iter(client.raw().shard_map().nodes.keys().copied());
+    join_all(nodes.into_iter().map(|node| client.router().ask(node, Body::RouterHeartbeat(heartbeat), timeout))).await;
 }
 
 /// Raises the cluster version to the latest, which ends rollback. A retry is safe.
