@@ -98,7 +98,7 @@ impl Alerts {
     fn failed_requests(&mut self, text: &str) -> f64 {
         let requests = |label| sum(text, "wardlock_requests_total", label);
         let failed = requests("\"refused\"") + requests("\"failed\"");
-        let all = requests("");
+        let all = failed + requests("\"served\"");
         self.increase("failed", failed, 2) / self.increase("requests", all, 2)
     }
 
@@ -175,6 +175,8 @@ mod tests {
         }
         let failing = |outcome| firing("requests-fail", &[(&format!("requests_total{{outcome=\"{outcome}\"}}"), 1)]);
         assert_eq!(["client_error", "refused", "failed"].map(failing), [None, Some((6, 21)), Some((6, 21))]);
+        let flooded = [("requests_total{outcome=\"failed\"}", 1), ("requests_total{outcome=\"client_error\"}", 1_000)];
+        assert_eq!(firing("requests-fail", &flooded), Some((6, 21)));
         let is_near = |open| open_files(&format!("process_open_fds {open}\nprocess_max_fds 100")).is_some();
         assert_eq!([79, 81].map(is_near), [false, true]);
     }

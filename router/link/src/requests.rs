@@ -17,13 +17,13 @@ pub mod trace;
 
 use std::{fmt::Display, time::Duration};
 
-use wardlock_wire::internal::FinishedRequest;
+use wardlock_wire::internal::{FinishedRequest, RequestOutcome};
 
 pub(crate) use self::stopwatch::Stopwatch;
 pub use self::{counts::render, trace::Measurement};
 use crate::{LogThrottle, log_queue};
 
-/// The latency from which a request is logged.
+/// The latency from which a request is logged, and from which a caller that gives up has waited long enough.
 const SLOW: Duration = Duration::from_millis(100);
 
 /// The way by which a request has entered.
@@ -73,6 +73,20 @@ impl Sender {
     pub fn named(client: impl Display) -> Sender {
         Sender { client: Some(client.to_string()), traceparent: None }
     }
+}
+
+/// The outcome of a request whose caller has given up after this time.
+pub fn abandoned_after(time: Duration) -> RequestOutcome {
+    if time < SLOW { RequestOutcome::ClientError } else { RequestOutcome::Failed }
+}
+
+/// Counts a request that a Rust client has measured. The client reports a failure however short its timeout was.
+pub(crate) fn record_reported(mut request: FinishedRequest, sender: impl FnOnce() -> Sender) {
+    if request.outcome == RequestOutcome::Failed {
+        // The latency of a request that may queue leaves out the attempts that it spent in doubt.
+        request.outcome = abandoned_after(request.latency.max(Duration::from_millis(request.trace.retry_ms.into())));
+    }
+    record(Protocol::Quic, request, sender);
 }
 
 /// Counts a request, and logs it if it was slow.

@@ -4,15 +4,20 @@
 //! behalf, and counts it. These steps are private to the API, so a front cannot leave one out. A request is either a
 //! call of the table ([`Api::run`]), or the front's own sequence of reads and writes, as a Redis command is.
 
-use std::{borrow::Cow, future::ready, pin::pin};
+use std::{
+    borrow::Cow,
+    future::{poll_fn, ready},
+    pin::{Pin, pin},
+    task::Poll,
+};
 
 use bytes::Bytes;
 use http::StatusCode;
 use tokio::{sync::SemaphorePermit, time::Instant};
-use wardlock_link::internal::requests::Protocol;
+use wardlock_link::internal::requests::{Protocol, trace};
 use wardlock_wire::{
     access::{Credential, Proof},
-    internal::{RequestKind, RequestOutcome},
+    internal::{LARGE_BYTES, RequestKind, RequestOutcome},
 };
 
 use super::{
@@ -129,10 +134,13 @@ impl<B: Backend> Api<B> {
         }
         let _permit = self.admit(&route, call).await?;
         let body = match route.body_limit() {
-            Some(limit) => read_body(limit).await?,
+            Some(limit) => receive(pin!(read_body(limit)), call).await?,
             None => None,
         };
         let call = call.with_body(body.as_deref().unwrap_or(call.body));
+        if call.body.len() > LARGE_BYTES {
+            trace::large();
+        }
         let handler = self.dispatch(route, &call)?;
         read.finish(handler.await)
     }
@@ -176,6 +184,21 @@ impl<B: Backend> Api<B> {
             _ => Err(overloaded()),
         }
     }
+}
+
+/// Waits for a call's body. The client decides how long that takes, so the time does not count against the cluster.
+async fn receive<F: Future>(mut body: Pin<&mut F>, call: &Call<'_>) -> F::Output {
+    if let Poll::Ready(arrived) = poll_fn(|context| Poll::Ready(body.as_mut().poll(context))).await {
+        return arrived;
+    }
+    let had_time = !call.left_to_begin().is_zero();
+    trace::begin_wait();
+    let arrived = body.await;
+    trace::end_wait(None);
+    if had_time && call.left_to_begin().is_zero() {
+        trace::sent_late();
+    }
+    arrived
 }
 
 /// The `read_body` of a call that has arrived whole.

@@ -73,8 +73,9 @@ impl Drop for Measured<'_> {
     }
 }
 
-/// Counts a request that is turned away at once.
+/// Counts a request that is turned away at once. The cluster has not served it, even if its status is 404.
 pub(crate) fn count_rejected(protocol: Protocol, outcome: RequestOutcome) {
+    let outcome = if outcome == RequestOutcome::Served { RequestOutcome::ClientError } else { outcome };
     let latency = Duration::ZERO;
     let request = FinishedRequest { kind: RequestKind::Other, outcome, latency, trace: RequestTrace::default() };
     requests::record(protocol, request, Sender::default);
@@ -104,7 +105,7 @@ const REFUSALS: [Code; 5] =
 
 impl Problem {
     pub(crate) fn request_outcome(&self) -> RequestOutcome {
-        outcome(self.status(), self.code(), self.detail())
+        self.known_outcome().unwrap_or_else(|| outcome(self.status(), self.code(), self.detail()))
     }
 }
 
@@ -144,7 +145,11 @@ fn traceparent(headers: &HeaderMap) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use wardlock_protocol::{FailedMember, Key, Limit, MemberFailure, Name, internal::Outcome};
+    use wardlock_wire::internal::Response;
+
     use super::*;
+    use crate::api::outcome::refusal;
 
     #[test]
     fn only_the_clusters_own_trouble_counts_against_it() {
@@ -157,6 +162,22 @@ mod tests {
         assert_eq!(codes_with(RequestOutcome::Failed), ["internal", "not-ready", "unavailable", "outcome-unknown"]);
         for code in ["held", "wait-timeout", "lock-free", "session-ended", "stale-token"] {
             assert!(codes_with(RequestOutcome::Served).contains(&code), "{code}");
+        }
+    }
+
+    #[test]
+    fn the_limit_of_one_session_or_lock_is_the_clients_and_that_of_a_shard_is_the_clusters() {
+        for (limit, expected) in [
+            (Limit::GrantsPerSession, RequestOutcome::ClientError),
+            (Limit::Waiters, RequestOutcome::ClientError),
+            (Limit::Sessions, RequestOutcome::Refused),
+        ] {
+            let key = Key::lock(Name::new("a").unwrap());
+            let of_set = Outcome::Hindered(FailedMember { key, why: MemberFailure::Limit(limit) });
+            for outcome in [Outcome::Limit(limit), of_set] {
+                assert_eq!(refusal(outcome.clone()).request_outcome(), expected, "{outcome:?}");
+                assert_eq!(Response::Outcome(outcome).request_outcome(), Some(expected));
+            }
         }
     }
 

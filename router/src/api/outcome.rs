@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use wardlock_protocol::{Limit, Mode, internal::Outcome};
+use wardlock_wire::internal::RequestOutcome;
 
 use super::{
     Code, Problem,
@@ -148,5 +149,5 @@ fn limited(limit: Limit) -> Problem {
         Limit::TxnBytes => "transaction-bytes",
         Limit::Tokens => "tokens",
     };
-    Code::Quota.because(limit_text(limit)).with("limit", name)
+    Code::Quota.because(limit_text(limit)).with("limit", name).counted_as(RequestOutcome::at_limit(limit))
 }

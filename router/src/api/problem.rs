@@ -9,6 +9,7 @@ use http::{HeaderName, StatusCode, header};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_json::Value;
 use wardlock_protocol::Blocked;
+use wardlock_wire::internal::RequestOutcome;
 
 use super::{
     Code, Retry,
@@ -39,6 +40,8 @@ struct Inner {
     retry_after: Option<Duration>,
     header: Option<(HeaderName, &'static str)>,
     age: Age,
+    /// How the metrics count the request, if the code does not decide that.
+    outcome: Option<RequestOutcome>,
 }
 
 #[derive(Clone, Debug)]
@@ -58,7 +61,17 @@ impl Problem {
     /// A refusal with a code that is not in [`Code`], and so not in the API's description.
     pub fn new(status: StatusCode, code: &'static str, title: &'static str, detail: impl Into<String>) -> Problem {
         let (detail, members, age) = (detail.into(), Vec::new(), Age::Current);
-        Problem(Box::new(Inner { status, code, title, detail, members, retry_after: None, header: None, age }))
+        Problem(Box::new(Inner {
+            status,
+            code,
+            title,
+            detail,
+            members,
+            retry_after: None,
+            header: None,
+            age,
+            outcome: None,
+        }))
     }
 
     /// 422 for a field, a parameter or a header.
@@ -156,6 +169,12 @@ impl Problem {
         self
     }
 
+    /// Sets how the metrics count the request.
+    pub(crate) fn counted_as(mut self, outcome: RequestOutcome) -> Problem {
+        self.0.outcome = Some(outcome);
+        self
+    }
+
     /// Adds a header that names the accepted values.
     pub(crate) fn asking(mut self, name: HeaderName, value: &'static str) -> Problem {
         self.0.header = Some((name, value));
@@ -185,6 +204,10 @@ impl Problem {
     /// The methods that the path takes.
     pub fn allow(&self) -> Option<&'static str> {
         self.header().filter(|(name, _)| name == header::ALLOW).map(|(_, methods)| *methods)
+    }
+
+    pub(super) fn known_outcome(&self) -> Option<RequestOutcome> {
+        self.0.outcome
     }
 
     pub(crate) fn age(&self) -> Age {

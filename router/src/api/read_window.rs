@@ -19,6 +19,8 @@ use tokio::{
     sync::{Mutex, OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout},
 };
+use wardlock_link::internal::requests::trace;
+use wardlock_wire::internal::LARGE_BYTES;
 
 use super::{Call, CallResult, Code, Problem, Reply, Route, handlers::locks::NO_FORECAST};
 use crate::memory::{
@@ -202,6 +204,9 @@ impl Read<'_> {
             return result;
         }
         let bytes = result.as_ref().map_or(0, |reply| reply.body.len());
+        if bytes > LARGE_BYTES {
+            trace::large();
+        }
         if bytes <= SMALL_BYTES {
             if let Some(reads) = self.reads.filter(|reads| reads.is_large()) {
                 reads.recent.store(reads.recent.load(Relaxed) / 2, Relaxed);

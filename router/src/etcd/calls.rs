@@ -160,7 +160,7 @@ impl<'a, B: Backend> Call<'a, B> {
             })
         });
         let result = served.await?;
-        if let Err(Status { code: Code::Unimplemented, message }) = &result {
+        if let Err(Status { code: Code::Unimplemented, message, .. }) = &result {
             metrics::counter!(REFUSALS).increment(1);
             if let Some(suppressed) = server.refusals.allow(message) {
                 tracing::warn!(client = address, error = &**message, suppressed, "an etcd call was refused");

@@ -139,7 +139,7 @@ fn head(mut headers: HeaderMap) -> Response<()> {
 
 fn trailers(result: Result<(), Status>) -> HeaderMap {
     let mut trailers = HeaderMap::new();
-    let Err(Status { code, message }) = result else {
+    let Err(Status { code, message, .. }) = result else {
         trailers.insert("grpc-status", HeaderValue::from_static("0"));
         return trailers;
     };

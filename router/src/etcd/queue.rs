@@ -11,11 +11,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
+use wardlock_link::internal::requests::trace;
 use wardlock_protocol::{
     Grant, Key, Kind, Metadata, Millis, Object,
     internal::{Acquire, Command, Outcome},
     limits,
 };
+use wardlock_wire::internal::RequestOutcome;
 
 use super::{
     keys::{self, Entry, Lease, Role, Target, Ticket},
@@ -123,7 +125,9 @@ impl<B: Backend> Locks<'_, B> {
     /// Returns when the key holds its lock or leads, or with `takes_number` as soon as it has one.
     pub(super) async fn wait_for(&self, claim: &Claim, takes_number: bool) -> Result<Created, Status> {
         let connection = self.call.connection;
-        let too_many = Code::ResourceExhausted.with("too many calls of this connection wait for locks");
+        let too_many = Code::ResourceExhausted
+            .with("too many calls of this connection wait for locks")
+            .counted_as(RequestOutcome::ClientError);
         let _permit = connection.waits.try_acquire().or(Err(too_many))?;
         loop {
             let (_, acquire) = self.waiting_acquire(claim).await?;
@@ -147,7 +151,9 @@ impl<B: Backend> Locks<'_, B> {
             };
             let created = match outcome {
                 Ok(Outcome::WaitTimeout(_)) => {
+                    trace::begin_wait();
                     sleep(POLL).await;
+                    trace::end_wait(None);
                     continue;
                 }
                 Ok(outcome) => self.granted(claim, outcome).await,

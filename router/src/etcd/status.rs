@@ -35,6 +35,8 @@ pub(crate) enum Code {
 pub(crate) struct Status {
     pub(crate) code: Code,
     pub(crate) message: Cow<'static, str>,
+    /// How the metrics count the call, if the code does not decide that.
+    outcome: Option<RequestOutcome>,
 }
 
 pub(super) const AUTH_FAILED: Status =
@@ -61,6 +63,11 @@ pub(super) const LOST: Status = Code::Aborted.with(
 );
 
 impl Status {
+    /// Sets how the metrics count the call.
+    pub(super) fn counted_as(self, outcome: RequestOutcome) -> Status {
+        Status { outcome: Some(outcome), ..self }
+    }
+
     /// Whether the shard had no leader for the request, which changed nothing.
     pub(super) fn lacks_leader(&self) -> bool {
         self.code == Code::Unavailable && self.message.starts_with("unavailable: ")
@@ -69,11 +76,11 @@ impl Status {
 
 impl Code {
     pub(super) const fn with(self, message: &'static str) -> Status {
-        Status { code: self, message: Cow::Borrowed(message) }
+        Status { code: self, message: Cow::Borrowed(message), outcome: None }
     }
 
     pub(super) fn because(self, message: impl Display) -> Status {
-        Status { code: self, message: message.to_string().into() }
+        Status { code: self, message: message.to_string().into(), outcome: None }
     }
 }
 
@@ -97,7 +104,7 @@ impl From<Problem> for Status {
             status if status.is_client_error() => Code::InvalidArgument,
             _ => Code::Internal,
         };
-        code.because(format_args!("{}: {}", problem.code(), problem.detail()))
+        code.because(format_args!("{}: {}", problem.code(), problem.detail())).counted_as(problem.request_outcome())
     }
 }
 
@@ -136,12 +143,9 @@ impl<T> Answer for Result<T, Status> {
     fn outcome(&self) -> RequestOutcome {
         match self {
             Ok(_) => RequestOutcome::Served,
+            Err(Status { outcome: Some(outcome), .. }) => *outcome,
             Err(status) if status.code == Code::Cancelled => RequestOutcome::ClientError,
-            // The message of a converted problem begins with its code.
-            Err(status) => {
-                let (code, detail) = status.message.split_once(':').unwrap_or_default();
-                measure::outcome(self.status(), code, detail)
-            }
+            Err(_) => measure::outcome(self.status(), "", ""),
         }
     }
 }

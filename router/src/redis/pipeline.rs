@@ -104,7 +104,8 @@ impl<'a, B: Backend> Pipeline<'a, B> {
             let (command, client) = (&command, &*sender.client);
             let origin = Origin { protocol: Protocol::Redis, client: Some(&sender.client), headers: None };
             let (label, kind) = command.action.op();
-            let op = Op::named(label, kind, origin, arrived);
+            // The client chose to queue this command behind its earlier ones, so that time does not count.
+            let op = Op::named(label, kind, origin, Instant::now());
             let served = server.api.serve(sender.credential.clone(), op, |caller| async move {
                 if arrived.elapsed() > QUEUE_TIMEOUT {
                     return Err(

@@ -120,6 +120,11 @@ fn a_request_counts_once_where_it_enters_and_without_its_wait() {
     wait_until("node 1 has no quorum", TIMEOUT, || sum(survivor, "wardlock_shards_without_leader") == 4.0);
     (0..2).for_each(|n| drop(read(n, Duration::from_secs(3)).unwrap_err()));
     wait_until("the failures count", TIMEOUT, || requests(survivor, "quic", "read", "failed") == 2.0);
+    // A timeout that no cluster could meet is the caller's own error.
+    wait_until("a hasty call counts", TIMEOUT, || {
+        drop(read(0, Duration::from_millis(1)).unwrap_err());
+        requests(survivor, "quic", "read", "client_error") > 0.0
+    });
 }
 
 #[test]

@@ -39,7 +39,7 @@ use crate::{
     internal::{CallError, PendingReply},
     log_queue,
     pending::Pending,
-    requests::{self, Protocol, Sender, Stopwatch},
+    requests::{self, Sender, Stopwatch},
     wakeups::batched,
 };
 
@@ -218,7 +218,7 @@ impl Connection {
             }
             Message::Retried(request) => {
                 if let Some((client, _)) = caller {
-                    requests::record(Protocol::Quic, *request, || Sender::named(client));
+                    requests::record_reported(*request, || Sender::named(client));
                 }
                 Ok(())
             }

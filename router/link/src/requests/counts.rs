@@ -61,7 +61,9 @@ impl Table {
         let bucket = BOUNDS.iter().take_while(|bound| **bound < micros).count();
         let counts = &self.0[protocol as usize][kind as usize];
         counts.buckets[outcome as usize][bucket].fetch_add(1, Relaxed);
-        counts.micros.fetch_add(micros, Relaxed);
+        if is_timed(outcome) {
+            counts.micros.fetch_add(micros, Relaxed);
+        }
     }
 
     #[allow(unused_must_use, reason = "writing to a string cannot fail")]
@@ -69,7 +71,7 @@ impl Table {
         let mut totals =
             format!("# HELP {REQUESTS} Requests of clients that entered here\n# TYPE {REQUESTS} counter\n");
         let mut latencies = format!(
-            "# HELP {LATENCY} Duration of those requests, without waits for locks\n# TYPE {LATENCY} histogram\n"
+            "# HELP {LATENCY} Duration of those requests, without waits and client errors\n# TYPE {LATENCY} histogram\n"
         );
         let all = Protocol::ALL.into_iter().flat_map(|protocol| RequestKind::ALL.map(|kind| (protocol, kind)));
         for (protocol, kind) in all.filter(|(protocol, kind)| *protocol != Protocol::Dns || *kind == RequestKind::Read)
@@ -82,7 +84,8 @@ impl Table {
             }
             let mut count = 0;
             for bucket in 0..BUCKETS {
-                count += buckets.iter().map(|row| row[bucket]).sum::<u64>();
+                let timed = RequestOutcome::ALL.into_iter().zip(&buckets).filter(|(outcome, _)| is_timed(*outcome));
+                count += timed.map(|(_, row)| row[bucket]).sum::<u64>();
                 let bound = BOUNDS.get(bucket).map_or("+Inf".to_owned(), |micros| seconds(*micros).to_string());
                 writeln!(latencies, "{LATENCY}_bucket{{{labels},le=\"{bound}\"}} {count}");
             }
@@ -91,6 +94,11 @@ impl Table {
         }
         totals + &latencies
     }
+}
+
+/// A client could otherwise improve the latency with a flood of errors, which cost the cluster nothing.
+fn is_timed(outcome: RequestOutcome) -> bool {
+    outcome != RequestOutcome::ClientError
 }
 
 fn seconds(micros: u64) -> f64 {
@@ -108,10 +116,12 @@ mod tests {
         assert!(empty.lines().all(|line| line.starts_with('#') || line.ends_with(" 0")));
         table.add(Protocol::Redis, RequestKind::Acquire, RequestOutcome::Served, Duration::from_millis(10));
         table.add(Protocol::Redis, RequestKind::Acquire, RequestOutcome::Failed, Duration::MAX);
+        table.add(Protocol::Redis, RequestKind::Acquire, RequestOutcome::ClientError, Duration::from_millis(1));
         let text = table.render();
         assert_eq!(text.lines().count(), empty.lines().count());
         for (name, last_label, value) in [
             ("requests_total", r#",outcome="served""#, "1"),
+            ("requests_total", r#",outcome="client_error""#, "1"),
             ("requests_total", r#",outcome="refused""#, "0"),
             ("requests_total", r#",outcome="failed""#, "1"),
             ("request_latency_seconds_bucket", r#",le="0.005""#, "0"),

@@ -12,11 +12,15 @@ use wardlock_wire::internal::{
 use super::{Protocol, Sender, record};
 use crate::ClientPeer;
 
+/// A request that takes at most this long meets every latency objective, so its size does not matter.
+const FAST: Duration = Duration::from_millis(1);
+
 /// What a node needs to count and log a request.
 pub(crate) struct Stopwatch {
     arrived: Instant,
     kind: RequestKind,
     may_queue: bool,
+    is_large: bool,
     name: Option<Name>,
     destination: (GroupId, NodeId),
     client: Arc<ClientPeer>,
@@ -32,6 +36,7 @@ impl Stopwatch {
             arrived,
             kind: op.request_kind()?,
             may_queue: op.may_queue(),
+            is_large: op.is_large(),
             name: op.name().cloned(),
             destination: (shard, node),
             client: Arc::clone(client),
@@ -43,9 +48,12 @@ impl Stopwatch {
     pub(crate) fn stop(&mut self, result: Result<&Response, &Refusal>) {
         let Some(outcome) = result.map_or_else(Refusal::request_outcome, Response::request_outcome) else { return };
         let took = self.arrived.elapsed();
-        let latency = match self.may_queue {
-            true => result.ok().and_then(Response::queued_for).map_or(Duration::ZERO, |it| took.saturating_sub(it)),
-            false => took,
+        let latency = if self.may_queue {
+            result.ok().and_then(Response::queued_for).map_or(Duration::ZERO, |it| took.saturating_sub(it))
+        } else if took > FAST && result.is_ok_and(|response| self.is_large || response.is_large()) {
+            Duration::ZERO
+        } else {
+            took
         };
         let destination = Some(self.destination);
         let trace = RequestTrace { name: self.name.take(), destination, commit: self.commit, retries: 0, retry_ms: 0 };

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use wardlock_placement::{GroupId, NodeId};
 use wardlock_wire::internal::{CommitTiming, FinishedRequest, Op, RequestKind, RequestOutcome, RequestTrace};
 
-use super::SLOW;
+use super::abandoned_after;
 
 thread_local! {
     static CURRENT: RefCell<Option<Notes>> = const { RefCell::new(None) };
@@ -20,6 +20,8 @@ struct Notes {
     trace: RequestTrace,
     waited: Duration,
     waiting_since: Option<Instant>,
+    is_large: bool,
+    is_sent_late: bool,
 }
 
 /// A request in flight.
@@ -55,10 +57,14 @@ impl Measurement {
     /// was slow.
     #[inline]
     pub fn finish(&mut self, kind: RequestKind, outcome: Option<RequestOutcome>, took: Duration) -> FinishedRequest {
-        let Notes { trace, waited, waiting_since } = self.notes.take().unwrap_or_default();
+        let Notes { trace, waited, waiting_since, is_large, is_sent_late } = self.notes.take().unwrap_or_default();
         let latency = waiting_since.map_or(took, |since| since - self.arrived).saturating_sub(waited);
-        let abandoned = if latency < SLOW { RequestOutcome::ClientError } else { RequestOutcome::Failed };
-        FinishedRequest { kind, outcome: outcome.unwrap_or(abandoned), latency, trace }
+        let (outcome, latency) = match outcome.unwrap_or_else(|| abandoned_after(latency)) {
+            RequestOutcome::Served if is_large => (RequestOutcome::Served, Duration::ZERO),
+            RequestOutcome::Refused | RequestOutcome::Failed if is_sent_late => (RequestOutcome::ClientError, latency),
+            outcome => (outcome, latency),
+        };
+        FinishedRequest { kind, outcome, latency, trace }
     }
 }
 
@@ -124,6 +130,16 @@ pub fn end_wait(length: Option<Duration>) {
     });
 }
 
+/// Notes that the request or its answer is [large](wardlock_wire::internal::LARGE_BYTES), so that its time does not count.
+pub fn large() {
+    note(|notes| notes.is_large = true);
+}
+
+/// Notes that the caller has used most of its timeout to send the request, so that a failure is its own.
+pub fn sent_late() {
+    note(|notes| notes.is_sent_late = true);
+}
+
 pub(crate) fn slow_commit(timing: CommitTiming) {
     note(|notes| notes.trace.commit = Some(timing));
 }
@@ -161,6 +177,21 @@ mod tests {
         let (granted, timed_out, stalled) =
             tokio::join!(measure(wait(ms(500), Some(ms(470)))), measure(wait(ms(300), None)), measure(sleep(ms(400))));
         assert_eq!([granted.1, timed_out.1, stalled.1], [ms(40), ms(10), ms(400)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn neither_the_size_of_a_request_nor_a_slow_upload_counts_against_the_cluster() {
+        use RequestOutcome::{ClientError, Failed, Served};
+        let ends = async |note: fn(), outcome| {
+            let mut measurement = Measurement::new(Instant::now());
+            measurement.run(pin!(async { note() })).await;
+            let finished = measurement.finish(RequestKind::Write, Some(outcome), ms(500));
+            (finished.outcome, finished.latency)
+        };
+        assert_eq!(ends(large, Served).await, (Served, ms(0)));
+        assert_eq!(ends(large, Failed).await, (Failed, ms(500)));
+        assert_eq!(ends(sent_late, Served).await, (Served, ms(500)));
+        assert_eq!(ends(sent_late, Failed).await, (ClientError, ms(500)));
     }
 
     #[tokio::test(start_paused = true)]

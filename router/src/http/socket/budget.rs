@@ -75,9 +75,14 @@ impl Account {
     /// Charges the bytes if they are within the limits.
     pub(super) fn charge(&mut self, bytes: usize) -> Option<Charge> {
         let own = self.total.bytes + bytes;
-        let fits = own <= SOCKET_BYTES && self.budget.used.load(Relaxed) + bytes <= self.budget.limit;
+        let fits = self.fits_socket(bytes) && self.budget.used.load(Relaxed) + bytes <= self.budget.limit;
         (fits || own <= self.budget.memory.per_connection(ALLOWANCE_BYTES))
             .then(|| self.add(Charge { bytes, overdraft: 0 }))
+    }
+
+    /// Whether the bytes are within the socket's own limit, whatever the other sockets use.
+    pub(super) fn fits_socket(&self, bytes: usize) -> bool {
+        self.total.bytes + bytes <= SOCKET_BYTES
     }
 
     /// Charges the bytes, beyond the limits if necessary.

@@ -16,6 +16,7 @@ use futures_util::{
 use http::StatusCode;
 use tokio::task::coop;
 use wardlock_link::internal::requests::Protocol;
+use wardlock_wire::internal::RequestOutcome;
 
 use super::{
     Budget, TURN,
@@ -152,7 +153,9 @@ impl<B: Backend> Calls<B> {
         let Some(charge) =
             self.account.charge(bytes).or_else(|| request.is_urgent().then(|| self.account.force(bytes)))
         else {
-            return self.refuse(Some(id), Code::Overloaded.because(OVERLOADED));
+            let outcome =
+                if self.account.fits_socket(bytes) { RequestOutcome::Refused } else { RequestOutcome::ClientError };
+            return self.refuse(Some(id), Code::Overloaded.because(OVERLOADED).counted_as(outcome));
         };
         let kind = match request.route {
             Route::Acquire(_) | Route::AcquireSet | Route::Convert(_) | Route::Elect(_) if !request.is_urgent() => {

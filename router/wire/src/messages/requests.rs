@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use wardlock_placement::{GroupId, NodeId};
 use wardlock_protocol::{
-    Limit, Name, QueryTarget,
+    FailedMember, Limit, MemberFailure, Name, QueryTarget,
     internal::{Command, Outcome},
 };
 
@@ -13,6 +13,9 @@ use super::{Op, Refusal, Response};
 
 /// The words by which a [`Refusal::OverQuota`] of any release shows that the node is full, not the caller's quota.
 pub const BUDGET_REACHED: &str = "has reached its memory budget";
+
+/// The size above which a request or an answer is large. Its duration depends on that size, which the caller chose.
+pub const LARGE_BYTES: usize = 16 << 10;
 
 /// What a request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +37,7 @@ pub enum RequestKind {
 pub enum RequestOutcome {
     /// It got a true answer, which may be that the lock is held or the session has ended.
     Served,
-    /// It was malformed, not allowed, over its caller's quota, or cancelled.
+    /// It was malformed, not allowed, over its caller's quota, over a limit of its own session or lock, or cancelled.
     ClientError,
     /// The cluster had no room for it.
     Refused,
@@ -125,6 +128,25 @@ impl RequestOutcome {
         if why.contains(BUDGET_REACHED) { RequestOutcome::Refused } else { RequestOutcome::ClientError }
     }
 
+    /// The outcome of a request that has reached this limit. More capacity would not help with the limits of one request,
+    /// session or lock, and they affect no other session or lock.
+    pub fn at_limit(limit: Limit) -> RequestOutcome {
+        match limit {
+            Limit::Field | Limit::TxnBytes | Limit::GrantsPerSession | Limit::Holders | Limit::Waiters => {
+                RequestOutcome::ClientError
+            }
+            Limit::Sessions
+            | Limit::Tokens
+            | Limit::Configs
+            | Limit::ConfigBytes
+            | Limit::Instances
+            | Limit::InstanceBytes
+            | Limit::Hooks
+            | Limit::HookBytes
+            | Limit::Txns => RequestOutcome::Refused,
+        }
+    }
+
     /// The value of the label `outcome`.
     pub fn name(self) -> &'static str {
         match self {
@@ -164,6 +186,12 @@ impl Op {
         }
     }
 
+    /// Whether this operation has more than [`LARGE_BYTES`].
+    #[inline]
+    pub fn is_large(&self) -> bool {
+        matches!(self, Op::Write(command) if command.size() > LARGE_BYTES)
+    }
+
     /// Whether this operation may queue for a lock.
     #[inline]
     pub fn may_queue(&self) -> bool {
@@ -183,11 +211,19 @@ impl Response {
         let Response::Outcome(outcome) = self else { return Some(RequestOutcome::Served) };
         match outcome {
             Outcome::StaleEpoch { .. } => None,
-            Outcome::Limit(Limit::Field) | Outcome::KeyReused => Some(RequestOutcome::ClientError),
-            Outcome::Limit(_) | Outcome::Unsupported | Outcome::TooManyJobs => Some(RequestOutcome::Refused),
+            Outcome::KeyReused => Some(RequestOutcome::ClientError),
+            Outcome::Limit(limit) | Outcome::Hindered(FailedMember { why: MemberFailure::Limit(limit), .. }) => {
+                Some(RequestOutcome::at_limit(*limit))
+            }
+            Outcome::Unsupported | Outcome::TooManyJobs => Some(RequestOutcome::Refused),
             Outcome::NotAttached => Some(RequestOutcome::Failed),
             _ => Some(RequestOutcome::Served),
         }
+    }
+
+    /// Whether this response has more than [`LARGE_BYTES`]. It visits the whole response.
+    pub fn is_large(&self) -> bool {
+        postcard::experimental::serialized_size(self).is_ok_and(|bytes| bytes > LARGE_BYTES)
     }
 
     /// How long a request that [may queue](Op::may_queue) has done so; `None` if that may be all of its time.

@@ -179,7 +179,11 @@ impl ShardRouter {
                 let mut open = OpenAttempts::default();
                 let result = self.run_retries(&mut request, &mut call, &mut open, first, began, answer_timeout).await;
                 let result = call.conclude(&request, &mut open, result).await;
-                request.note_end(result.as_ref().ok().map(|reply| &reply.response));
+                let response = result.as_ref().ok().map(|reply| &reply.response);
+                request.note_end(response);
+                if request.operation().is_some_and(Op::is_large) || response.is_some_and(Response::is_large) {
+                    trace::large();
+                }
                 result
             });
             let Some(mut call) = measured else { return retries.await };
