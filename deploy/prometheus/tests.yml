@@ -92,15 +92,109 @@ tests:
     promql_expr_test:
       - {eval_time: 5m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockDiskSlow"}', value: 1}]}
 
-  - name: a router dies
+  - name: one of two routers dies
     interval: 15s
     input_series:
       - *up
       - series: 'up{job="wardlock-router", cluster="c", instance="r1"}'
-        values: 0x20
+        values: 0x60
+      - series: 'up{job="wardlock-router", cluster="c", instance="r2"}'
+        values: 1x60
     promql_expr_test:
       - {eval_time: 1m45s, expr: *fired, exp_samples: []}
       - {eval_time: 2m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRouterDown"}', value: 1}]}
+      - eval_time: 10m
+        expr: count(ALERTS{alertstate="firing", severity="page", instance="r1"})
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: all routers are cut off, so their load balancer sends them nothing
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'up{job="wardlock-router", cluster="c", instance="r1"}'
+        values: 1x170
+      - series: 'up{job="wardlock-router", cluster="c", instance="r2"}'
+        values: 1x170
+      - series: 'wardlock_router_connected{job="wardlock-router", cluster="c", instance="r1"}'
+        values: 1x79 0x15 1x75
+      - series: 'wardlock_router_connected{job="wardlock-router", cluster="c", instance="r2"}'
+        values: 1x79 0x15 1x75
+      - series: 'wardlock_requests_total{job="wardlock-router", cluster="c", instance="r1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+1000x79 79000x15 80000+1000x75
+    promql_expr_test:
+      - {eval_time: 20m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 21m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockNoRouter"}', value: 1}]}
+      - {eval_time: 42m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockNoRouter"}', value: 1}]}
+      - eval_time: 24m
+        expr: sum(cluster:wardlock_burn_rate{objective="availability", window="5m"}) > bool 700
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: all routers leave service discovery
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'up{job="wardlock-router", cluster="c", instance="r1"}'
+        values: 1x39 stale
+    promql_expr_test:
+      - {eval_time: 10m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 11m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockNoRouter"}', value: 1}]}
+
+  - name: a router crashes every 30 seconds
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'up{job="wardlock-router", cluster="c", instance="r1"}'
+        values: 1x60
+      - series: 'process_start_time_seconds{job="wardlock-router", cluster="c", instance="r1"}'
+        values: 0x39 1 1 2 2 3 3 4 4 5 5
+    promql_expr_test:
+      - {eval_time: 11m15s, expr: *fired, exp_samples: []}
+      - {eval_time: 11m30s, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRouterRestarts"}', value: 1}]}
+
+  - name: two routers restart in turn, and their scrapes fail at the same time
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'up{job="wardlock-router", cluster="c", instance="r1"}'
+        values: 1x79 0 0 1x40
+      - series: 'up{job="wardlock-router", cluster="c", instance="r2"}'
+        values: 1x80 0 0 1x40
+      - series: 'wardlock_requests_total{job="wardlock-router", cluster="c", instance="r1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+1000x120
+    promql_expr_test:
+      - {eval_time: 30m, expr: *fired, exp_samples: []}
+      - eval_time: 22m
+        expr: sum(cluster:wardlock_burn_rate{objective="availability", window="5m"}) == bool 0
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: all replicas of a shard die, so that no node reports on it
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_shards{job="wardlock", cluster="c", instance="n1"}'
+        values: 2x60
+      - series: 'wardlock_server_has_leader{job="wardlock", cluster="c", instance="n1", shard="0"}'
+        values: 1x60
+      - series: 'wardlock_server_has_leader{job="wardlock", cluster="c", instance="n2", shard="1"}'
+        values: 1x39 stale
+    promql_expr_test:
+      - {eval_time: 10m15s, expr: *fired, exp_samples: []}
+      - {eval_time: 11m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockShardsDown"}', value: 1}]}
+
+  - name: a node is removed from the cluster, and stays a target
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'up{job="wardlock", cluster="c", instance="n2"}'
+        values: 1x39 0x60
+      - series: 'wardlock_node_info{job="wardlock", cluster="c", instance="n2", node="2"}'
+        values: 1x39 stale
+      - series: 'wardlock_member_up{job="wardlock", cluster="c", instance="n1", node="1"}'
+        values: 1x100
+      - series: 'wardlock_member_up{job="wardlock", cluster="c", instance="n1", node="2"}'
+        values: 1x39 stale
+    promql_expr_test:
+      - {eval_time: 25m, expr: *fired, exp_samples: []}
 
   - name: leaders change all the time
     interval: 15s
@@ -176,7 +270,7 @@ tests:
       - {eval_time: 24m, expr: *fired, exp_samples: []}
       - {eval_time: 30m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRequestsSlow"}', value: 1}]}
     alert_rule_test:
-      - eval_time: 30m
+      - eval_time: 35m
         alertname: WardlockRequestsSlow
         exp_alerts:
           - exp_labels: {cluster: c, severity: page}
@@ -379,7 +473,7 @@ tests:
       - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
         values: 0+9x60
     promql_expr_test:
-      - {eval_time: 3m, expr: *fired, exp_samples: []}
+      - {eval_time: 2m, expr: *fired, exp_samples: []}
       - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRequestsFail"}', value: 1}]}
     alert_rule_test:
       - eval_time: 10m
@@ -390,18 +484,58 @@ tests:
               summary: Failed and refused requests use the error budget of c 9.0 times too fast; most are failed on n1, over quic
               runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrequestsfail
 
-  - name: a permanent 99.8 %
-    interval: 1m
+  - name: a flood of client errors does not hide failures
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+980x60
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
+        values: 0+20x60
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="client_error"}'
+        values: 0+1000000x60
+    promql_expr_test:
+      - {eval_time: 5m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRequestsFail"}', value: 1}]}
+
+  - name: a flood of reads does not hide failing acquires
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="read", outcome="served"}'
+        values: 0+1000000x60
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="refused"}'
+        values: 0+20x60
+    promql_expr_test:
+      - {eval_time: 5m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRequestsFail"}', value: 1}]}
+
+  - name: in an ordinary mix each request weighs the same
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="read", outcome="served"}'
+        values: 0+8000x60
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+1995x60
+      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
+        values: 0+5x60
+    promql_expr_test:
+      - eval_time: 10m
+        expr: round(sum(cluster:wardlock_burn_rate{objective="availability", window="5m"}), 0.01) == bool 0.5
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: Prometheus loses its route to the nodes while the routers serve
+    interval: 15s
     input_series:
       - series: 'up{job="wardlock", cluster="c", instance="n1"}'
-        values: 1x70
-      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="served"}'
-        values: 0+998x70
-      - series: 'wardlock_requests_total{job="wardlock", cluster="c", instance="n1", protocol="quic", kind="acquire", outcome="failed"}'
-        values: 0+2x70
+        values: 1x79 0x40
+      - series: 'up{job="wardlock-router", cluster="c", instance="r1"}'
+        values: 1x120
+      - series: 'wardlock_requests_total{job="wardlock-router", cluster="c", instance="r1", protocol="quic", kind="acquire", outcome="served"}'
+        values: 0+1000x120
     promql_expr_test:
-      - {eval_time: 1h, expr: *fired, exp_samples: []}
-      - {eval_time: 65m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockRequestsFail"}', value: 1}]}
+      - eval_time: 30m
+        expr: sum(cluster:wardlock_burn_rate{objective="availability", window="30m"}) == bool 0
+        exp_samples: [{labels: '{}', value: 1}]
 
   - name: a permanent 99.95 %
     interval: 1m

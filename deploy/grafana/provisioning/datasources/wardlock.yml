@@ -7,5 +7,5 @@ datasources:
     access: proxy
     url: http://localhost:9090
     jsonData:
-      # The scrape interval. Grafana derives the window of each rate from it.
+      # The scrape interval. The dashboards' rates set their own, which suits any scrape interval up to a minute.
       timeInterval: 15s

@@ -5,23 +5,16 @@ groups:
       # An election takes less than a second: three scrapes in a row do not meet one. If no node answers, no shard
       # reports.
       - alert: WardlockShardsDown
-        expr: |
-          count by (cluster) (max by (cluster, shard) (wardlock_server_has_leader) == 0)
-            or max by (cluster) (up{job="wardlock"}) == 0
+        expr: cluster:wardlock_shards_without_leader:count > 0 or max by (cluster) (up{job="wardlock"}) == 0
         for: 30s
         labels: {severity: page}
         annotations:
           summary: "Shards of {{ $labels.cluster }} have no leader, or no node answers"
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockshardsdown
 
-      # A restart takes seconds. Service discovery may drop a dead node, so the other members' word counts, too.
+      # A restart takes seconds.
       - alert: WardlockNodeDown
-        expr: |
-          up{job="wardlock"} == 0
-            or (
-              max by (cluster, node) (wardlock_member_up) == 0
-                unless on (cluster, node) (last_over_time(wardlock_node_info[1d]) and on (cluster, instance) up)
-            )
+        expr: instance:wardlock_node_down
         for: 2m
         labels: {severity: warn}
         annotations:
@@ -34,12 +27,7 @@ groups:
 
       # Of three nodes no further one may fail.
       - alert: WardlockNodeDown
-        expr: |
-          up{job="wardlock"} == 0
-            or (
-              max by (cluster, node) (wardlock_member_up) == 0
-                unless on (cluster, node) (last_over_time(wardlock_node_info[1d]) and on (cluster, instance) up)
-            )
+        expr: instance:wardlock_node_down
         for: 10m
         labels: {severity: page}
         annotations:
@@ -61,7 +49,7 @@ groups:
       - alert: WardlockNodeCutOff
         expr: |
           wardlock_shards_without_leader > 0
-            unless on (cluster) max by (cluster, shard) (wardlock_server_has_leader) == 0
+            unless on (cluster) cluster:wardlock_shards_without_leader:count > 0
             unless on (cluster, instance) wardlock_node_delay_seconds{what="fsync"} > 1
         for: 2m
         labels: {severity: warn}
@@ -70,14 +58,50 @@ groups:
           node: *node
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknodecutoff
 
-      # A restart takes seconds.
+      # A load balancer then has nowhere to send a call, so no process counts the failures. While the nodes are down,
+      # the routers are not the cause.
+      - alert: WardlockNoRouter
+        expr: |
+          max by (cluster) (cluster_job:wardlock_down{job="wardlock-router"})
+            unless on (cluster) cluster_job:wardlock_down{job="wardlock"}
+            unless on (cluster) ALERTS{alertname="WardlockShardsDown", alertstate="firing"}
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "All routers of {{ $labels.cluster }} are down or cut off from the nodes"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocknorouter
+
+      # A restart takes seconds. Other alerts cover the loss of all routers, and an outage of the nodes.
       - alert: WardlockRouterDown
-        expr: up{job="wardlock-router"} == 0
+        expr: |
+          instance:wardlock_router_serving == 0
+            unless on (cluster) cluster_job:wardlock_down
+            unless on (cluster) ALERTS{alertname="WardlockShardsDown", alertstate="firing"}
         for: 2m
         labels: {severity: warn}
         annotations:
-          summary: "The router {{ $labels.instance }} of {{ $labels.cluster }} does not answer"
+          summary: &not-serving "The router {{ $labels.instance }} of {{ $labels.cluster }} is down or cut off from the nodes"
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrouterdown
+
+      # Nothing has repaired it by itself, and the other routers carry its load.
+      - alert: WardlockRouterDown
+        expr: |
+          instance:wardlock_router_serving == 0
+            unless on (cluster) cluster_job:wardlock_down
+            unless on (cluster) ALERTS{alertname="WardlockShardsDown", alertstate="firing"}
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: *not-serving
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrouterdown
+
+      # Each crash fails the calls in flight and loses their count. An upgrade and its rollback are two restarts.
+      - alert: WardlockRouterRestarts
+        expr: changes(process_start_time_seconds{job="wardlock-router"}[15m]) > 3
+        labels: {severity: page}
+        annotations:
+          summary: "The router {{ $labels.instance }} of {{ $labels.cluster }} restarts again and again"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrouterrestarts
 
       # A change counts twice, where it ends and where it begins. A rolling restart moves a leadership up to twice for
       # each replica.
@@ -109,7 +133,7 @@ groups:
           count by (cluster) (
             (max by (cluster, shard) (wardlock_shard_replicas{state="present"}) > 0)
               < max by (cluster, shard) (wardlock_shard_replicas{state="wanted"})
-          ) and min by (cluster) (up{job="wardlock"}) == 1
+          ) unless on (cluster) instance:wardlock_node_down
             unless on (cluster) max by (cluster, node) (wardlock_member_up) == 0
         for: 5m
         labels: {severity: warn}
@@ -200,7 +224,11 @@ groups:
         for: 5m
         labels: {severity: warn}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}"
+          summary: >-
+            {{ $labels.instance }} uses {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}
+            {{- if eq $labels.limit "locks_per_session" }}
+            {{- range printf "topk(1, wardlock_fullest_session_ratio{cluster=%q, instance=%q})" $labels.cluster $labels.instance
+            | query }}, for a session of the client {{ printf "%q" .Labels.client }}{{ end }}{{ end }}
           node: *node
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocklimitnear
 
@@ -266,18 +294,22 @@ groups:
           summary: 'The client {{ printf "%q" $labels.client }} sends most of the acquires of {{ $labels.cluster }}'
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockclientdominates
 
-      # These rates use 2 % of a month's error budget in an hour, or 5 % in six. The short window ends the alert soon after
-      # a repair. A few requests wake nobody, and neither does the tail of an outage that has paged already.
+      # The pairs of windows are those of "Alerting on SLOs" in Google's SRE workbook. These two use 2 % of a month's error
+      # budget in an hour, or 5 % in six. Each short window ends the alert after a repair. A few requests wake nobody, and
+      # neither does the tail of an outage that has paged already. The minute lets that outage's own alert fire first.
       - alert: WardlockRequestsFail
         expr: |
-          max by (cluster) (cluster:wardlock_burn_rate{objective="availability", window="5m"}) > 6
-            and on (cluster) (
-              cluster:wardlock_burn_rate{objective="availability", window="1h"} > 14.4
-                or cluster:wardlock_burn_rate{objective="availability", window="6h"} > 6
-            )
-            and on (cluster) cluster:wardlock_misses:increase5m{objective="availability"} >= 10
-            unless on (cluster) max_over_time(ALERTS{alertname="WardlockShardsDown", alertstate="firing"}[6m])
-        for: 2m
+          max by (cluster) (
+            cluster:wardlock_burn_rate{objective="availability", window="5m"} > 14.4
+              and on (cluster) cluster:wardlock_burn_rate{objective="availability", window="1h"} > 14.4
+              and on (cluster) cluster:wardlock_misses:increase5m{objective="availability"} >= 10
+              unless on (cluster) max_over_time(ALERTS{alertname=~"Wardlock(ShardsDown|NoRouter|NotScraped)", alertstate="firing"}[6m])
+            or cluster:wardlock_burn_rate{objective="availability", window="30m"} > 6
+              and on (cluster) cluster:wardlock_burn_rate{objective="availability", window="6h"} > 6
+              and on (cluster) max_over_time(cluster:wardlock_misses:increase5m{objective="availability"}[30m]) >= 10
+              unless on (cluster) max_over_time(ALERTS{alertname=~"Wardlock(ShardsDown|NoRouter|NotScraped)", alertstate="firing"}[36m])
+          )
+        for: 1m
         labels: {severity: page}
         annotations:
           summary: &failing >-
@@ -287,12 +319,12 @@ groups:
             | query }}; most are {{ .Labels.outcome }} on {{ .Labels.instance }}, over {{ .Labels.protocol }}{{ end }}
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockrequestsfail
 
-      # At this rate the budget does not last for the month.
+      # This pair uses 10 % of the budget in three days. With less than six hours of history, one failover would exceed it.
       - alert: WardlockRequestsFail
         expr: |
-          max by (cluster) (cluster:wardlock_burn_rate{objective="availability", window="30m"}) > 1
-            and on (cluster) cluster:wardlock_burn_rate{objective="availability", window="3d"} > 1
-        for: 1h
+          max by (cluster) (cluster:wardlock_burn_rate{objective="availability", window="3d"}) > 1
+            and on (cluster) cluster:wardlock_burn_rate{objective="availability", window="6h"} > 1
+            and on (cluster) count_over_time(cluster:wardlock_requests:increase5m[3d] offset 6h)
         labels: {severity: warn}
         annotations:
           summary: *failing
@@ -301,14 +333,17 @@ groups:
       # The same for the latency objective.
       - alert: WardlockRequestsSlow
         expr: |
-          max by (cluster) (cluster:wardlock_burn_rate{objective="latency", window="5m"}) > 6
-            and on (cluster) (
-              cluster:wardlock_burn_rate{objective="latency", window="1h"} > 14.4
-                or cluster:wardlock_burn_rate{objective="latency", window="6h"} > 6
-            )
-            and on (cluster) cluster:wardlock_misses:increase5m{objective="latency"} >= 10
-            unless on (cluster) max_over_time(ALERTS{alertname="WardlockShardsDown", alertstate="firing"}[6m])
-        for: 2m
+          max by (cluster) (
+            cluster:wardlock_burn_rate{objective="latency", window="5m"} > 14.4
+              and on (cluster) cluster:wardlock_burn_rate{objective="latency", window="1h"} > 14.4
+              and on (cluster) cluster:wardlock_misses:increase5m{objective="latency"} >= 10
+              unless on (cluster) max_over_time(ALERTS{alertname=~"Wardlock(ShardsDown|NoRouter|NotScraped)", alertstate="firing"}[6m])
+            or cluster:wardlock_burn_rate{objective="latency", window="30m"} > 6
+              and on (cluster) cluster:wardlock_burn_rate{objective="latency", window="6h"} > 6
+              and on (cluster) max_over_time(cluster:wardlock_misses:increase5m{objective="latency"}[30m]) >= 10
+              unless on (cluster) max_over_time(ALERTS{alertname=~"Wardlock(ShardsDown|NoRouter|NotScraped)", alertstate="firing"}[36m])
+          )
+        for: 1m
         labels: {severity: page}
         annotations:
           summary: &slow >-
@@ -319,9 +354,9 @@ groups:
 
       - alert: WardlockRequestsSlow
         expr: |
-          max by (cluster) (cluster:wardlock_burn_rate{objective="latency", window="30m"}) > 1
-            and on (cluster) cluster:wardlock_burn_rate{objective="latency", window="3d"} > 1
-        for: 1h
+          max by (cluster) (cluster:wardlock_burn_rate{objective="latency", window="3d"}) > 1
+            and on (cluster) cluster:wardlock_burn_rate{objective="latency", window="6h"} > 1
+            and on (cluster) count_over_time(cluster:wardlock_requests:increase5m[3d] offset 6h)
         labels: {severity: warn}
         annotations:
           summary: *slow

@@ -14,21 +14,92 @@ groups:
       - record: wardlock:objective:latency_share
         expr: vector(0.99)
 
+      # If all replicas of a shard are down, no node reports on that shard. Releases up to 0.5.0 lack `wardlock_shards`.
+      - record: cluster:wardlock_shards:count
+        expr: |
+          max by (cluster) (wardlock_shards) > 0
+            or count by (cluster) (group by (cluster, shard) (wardlock_server_has_leader))
+      - record: cluster:wardlock_shards_without_leader:count
+        expr: |
+          cluster:wardlock_shards:count - sum by (cluster) (max by (cluster, shard) (wardlock_server_has_leader))
+            or cluster:wardlock_shards:count
+
+      # A target that the members have removed from the cluster is not down. Service discovery may drop a dead node, so
+      # a member that the others do not hear counts, too.
+      - record: instance:wardlock_node_down
+        expr: |
+          up{job="wardlock"} == 0
+            unless on (cluster, instance) (
+              last_over_time(wardlock_node_info[1d]) and on (cluster) wardlock_member_up
+                unless on (cluster, instance) (last_over_time(wardlock_node_info[1d]) and on (cluster, node) wardlock_member_up)
+            )
+            or (
+              max by (cluster, node) (wardlock_member_up) == 0
+                unless on (cluster, node) (last_over_time(wardlock_node_info[1d]) and on (cluster, instance) up)
+            )
+
+      # 1 if the router answers Prometheus and reaches a node. Releases up to 0.5.0 do not report the latter.
+      - record: instance:wardlock_router_serving
+        expr: wardlock_router_connected{job="wardlock-router"} or up{job="wardlock-router"}
+
+      # 1 for a job, of nodes or of routers, whose targets all fail or have left service discovery.
+      - record: cluster_job:wardlock_down
+        expr: |
+          group by (cluster, job) (last_over_time(up{job=~"wardlock(-router)?"}[6h]))
+            unless on (cluster, job) (up{job="wardlock"} == 1 or instance:wardlock_router_serving == 1)
+
+      # 1 while requests may fail without reaching a process that counts them. Load balancers take out the gateways
+      # that are not ready.
+      - record: cluster:wardlock_outage
+        expr: |
+          group by (cluster) (cluster_job:wardlock_down or cluster:wardlock_shards_without_leader:count > 0)
+            or 0 * group by (cluster) (up{job="wardlock"})
+
+      # The clients' own errors count neither for the cluster nor against it.
+      - record: cluster_kind:wardlock_requests:increase5m
+        expr: sum by (cluster, kind) (increase(wardlock_requests_total{outcome!="client_error"}[5m]))
+      # The requests that an outage has kept from arriving: the shortfall from the last hour's average, but at most the
+      # outage's share of that average. The average includes this estimate, so it holds through a long outage.
+      - record: cluster_kind:wardlock_requests:increase5m
+        labels: {kind: unseen}
+        expr: |
+          clamp_min(
+            avg_over_time(cluster:wardlock_requests:increase5m[1h])
+                - sum by (cluster) (cluster_kind:wardlock_requests:increase5m{kind!="unseen"})
+              < avg_over_time(cluster:wardlock_requests:increase5m[1h]) * avg_over_time(cluster:wardlock_outage[5m])
+              or avg_over_time(cluster:wardlock_requests:increase5m[1h]) * avg_over_time(cluster:wardlock_outage[5m]),
+            0
+          )
       - record: cluster:wardlock_requests:increase5m
-        expr: sum by (cluster) (increase(wardlock_requests_total[5m]))
+        expr: sum by (cluster) (cluster_kind:wardlock_requests:increase5m)
 
       # The requests that have missed each objective.
-      - record: cluster:wardlock_misses:increase5m
+      - record: cluster_kind:wardlock_misses:increase5m
         labels: {objective: availability}
-        expr: sum by (cluster) (increase(wardlock_requests_total{outcome=~"refused|failed"}[5m]))
-      - record: cluster:wardlock_misses:increase5m
+        expr: |
+          sum by (cluster, kind) (increase(wardlock_requests_total{outcome=~"refused|failed"}[5m]))
+            or cluster_kind:wardlock_requests:increase5m{kind="unseen"}
+      - record: cluster_kind:wardlock_misses:increase5m
         labels: {objective: latency}
         expr: |
-          sum by (cluster) (increase(wardlock_request_latency_seconds_count[5m]))
-            - sum by (cluster) (
+          sum by (cluster, kind) (increase(wardlock_request_latency_seconds_count[5m]))
+            - sum by (cluster, kind) (
               increase(wardlock_request_latency_seconds_bucket[5m])
                 and on (le) count_values("le", wardlock:objective:latency_seconds)
             )
+      # A flood of cheap reads must not hide failing acquires or writes. So from ten misses on, each of those kinds
+      # weighs as much as if it were at least a tenth of the requests.
+      - record: cluster:wardlock_misses:increase5m
+        expr: |
+          sum by (cluster, objective) (
+            (cluster_kind:wardlock_misses:increase5m{kind=~"acquire|write"} >= 10)
+              * on (cluster, kind) group_left () clamp_min(
+                0.1 * cluster:wardlock_requests:increase5m
+                  / on (cluster) group_right () (cluster_kind:wardlock_requests:increase5m > 0),
+                1
+              )
+              or cluster_kind:wardlock_misses:increase5m
+          )
 
       # The number of requests whose error budget those misses have used up.
       - record: cluster:wardlock_budget_spent:increase5m

@@ -111,6 +111,7 @@ fn write_files(plan: &Plan, gateway: SocketAddr, prometheus: SocketAddr) -> io::
     for (path, text) in wardlock_deploy::MONITORING {
         let text = text
             .replace(": 15s", &format!(": {INTERVAL}"))
+            .replace(r#""interval": "1m""#, &format!(r#""interval": "{INTERVAL}""#))
             .replace("localhost:9090", &prometheus.to_string())
             .replace(r#""/etc/grafana/wardlock""#, &dashboards);
         let path = plan.dir.join(path);
