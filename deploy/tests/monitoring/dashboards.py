@@ -13,9 +13,9 @@ from servers import DEPLOY, Cluster, query, request, until
 # Five rows of three.
 MAX_PANELS = 15
 # A healthy cluster has no series of these metrics. alerts.py has a fault for each.
-IN_TROUBLE = {"wardlock_blocking_hold_seconds", "wardlock_dominant_client_acquire_rate"}
+IN_TROUBLE = {"wardlock_blocking_hold_seconds", "wardlock_dominant_client_acquire_rate", "wardlock_fullest_session_ratio"}
 # Queries that show a series only during an incident, or with a probe or a backup schedule.
-MAY_BE_EMPTY = "|".join([*IN_TROUBLE, "ALERTS", "probe_success", "backup_last", '"stall"', r"^topk.*\) > 0\)$"])
+MAY_BE_EMPTY = "|".join([*IN_TROUBLE, "ALERTS", "probe_success", "backup_last", '"stall"', "burn_rate", "router_serving", r"^topk.*\) > 0\)$"])
 # Takes the place of Grafana, which Debian does not have: it serves the provisioning folder that it is given.
 GRAFANA = f"""#!/bin/sh
 exec {sys.executable} -m http.server -b "$GF_SERVER_HTTP_ADDR" -d "$GF_PATHS_PROVISIONING" "$GF_SERVER_HTTP_PORT"
@@ -48,6 +48,8 @@ def queries():
         for panel in panels:
             assert panel["datasource"]["uid"] == "${datasource}" and panel["description"], panel["title"]
             for target in panel["targets"]:
+                # Grafana makes this window four times the query's `interval`, or else the data source's. It ignores the panel's.
+                assert "$__rate_interval" not in target["expr"] or target.get("interval") == "1m", panel["title"]
                 yield f"{name}, {panel['title']}", target["expr"], re.findall(r"{{(\w+)}}", target["legendFormat"])
 
 

@@ -1,6 +1,7 @@
 """Each fault, with the alerts that it must fire. A fault that yields goes on once they fire, and must then end them."""
 
 import shutil
+import signal
 import socket
 import subprocess
 import time
@@ -10,18 +11,18 @@ from servers import request, until
 FAULTS = []
 
 
-def fault(*alerts, nodes=1, culprit=None):
-    """The first alert must contain the text `culprit`."""
+def fault(*alerts, nodes=1, culprit=None, finding=None):
+    """The first alert must contain the text `culprit`, and `wardlock doctor` must report the code `finding`."""
 
     def register(make):
-        make.culprit = culprit
+        make.culprit, make.finding = culprit, finding
         FAULTS.append((make, nodes, {f"Wardlock{name}" for name in alerts}))
 
     return register
 
 
 def preload(cluster, source):
-    """The environment for a node that uses this C code."""
+    """The environment for a process that uses this C code."""
     library = cluster.libraries / f"{cluster.folder.name}.so"
     command = ["cc", "-shared", "-fPIC", "-x", "c", "-o", library, "-"]
     subprocess.run(command, input=f"#include <unistd.h>\n{source}", text=True, check=True)
@@ -33,6 +34,20 @@ def rolling_restart(cluster):
     for node in (1, 2, 3):
         cluster.restart(node)
         time.sleep(4)
+    for router in (1, 2):
+        cluster.restart_router(router)
+        time.sleep(4)
+
+
+@fault(nodes=3)
+def growth_and_removal(cluster):
+    """The removed node stays among the targets."""
+    cluster.operate("activate", 4)
+    cluster.add_node()
+    cluster.operate("wait")
+    cluster.operate("remove", 2)
+    time.sleep(20)
+    assert not any(code.startswith("router-") for code in cluster.findings())
 
 
 @fault("NodeDown", nodes=3, culprit="node=3;")
@@ -44,7 +59,7 @@ def killed(cluster):
 
 @fault("NodeDown", nodes=3, culprit="node=3;")
 def undiscovered_node(cluster):
-    cluster.discovered.pop()
+    cluster.discovered.remove(cluster.probes[2])
     cluster.discover()
     cluster.stop(3)
     yield
@@ -65,7 +80,7 @@ def wrong_load_balancer(cluster):
     path = "/api/v1/locks?prefix=probe/&limit=1"
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
-        cluster.probed = [cluster.url + path, f"http://127.0.0.1:{unused.getsockname()[1]}{path}"]
+        cluster.probed = [cluster.front + path, f"http://127.0.0.1:{unused.getsockname()[1]}{path}"]
         cluster.discover()
         yield
     cluster.probed.pop()
@@ -97,6 +112,13 @@ def lost_majority(cluster):
     cluster.start(3)
 
 
+@fault("ShardsDown", "NodeDown", nodes=3)
+def lost_replicas(cluster):
+    """Only the drained node is left, which reports on no shard."""
+    for node in (1, 2, 3):
+        cluster.stop(node)
+
+
 @fault("NodeCutOff", "ReplicaMissing", "ReplicaBehind", nodes=3)
 def foreign_certificate(cluster):
     cluster.command("certs", "--dir", cluster.folder / "foreign", "--node", "3")
@@ -117,11 +139,53 @@ def crash_loop(cluster):
         time.sleep(4)
 
 
-@fault("RouterDown")
+@fault("RouterDown", finding="router-silent")
 def paused_router(cluster):
-    cluster.pause(cluster.dev.pid)
+    cluster.pause(cluster.routers[1].pid)
     yield
     cluster.resume()
+
+
+@fault("NoRouter", finding="router-silent")
+def cut_off_routers(cluster):
+    """HAProxy takes both routers out, so the failing calls reach no process."""
+    flag = cluster.folder / "cut-off"
+    source = f"""#include <sys/syscall.h>
+        long sendmsg(int to, void *message, int flags) {{
+            return access("{flag}", F_OK) ? syscall(SYS_sendmsg, to, message, flags) : 1;
+        }}"""
+    environment = preload(cluster, source)
+    for router in (1, 2):
+        cluster.restart_router(router, environment=environment)
+    time.sleep(2)
+    flag.touch()
+    yield
+    flag.unlink()
+
+
+@fault("RouterRestarts", finding="router-restarts")
+def crashing_router(cluster):
+    for _ in range(6):
+        cluster.restart_router(1, signal.SIGKILL)
+        time.sleep(2.5)
+
+
+@fault()
+def careless_client(cluster):
+    """It sends bad requests, and bodies so slowly that its timeout is over before they have arrived."""
+    host, port = cluster.front.removeprefix("http://").split(":")
+
+    def send_slowly(timeout):
+        head = f"PUT /api/v1/config/slow HTTP/1.1\r\nHost: localhost\r\nX-Wardlock-Timeout: {timeout}\r\nContent-Length: 1\r\n\r\n"
+        with socket.create_connection((host, int(port)), 30) as client:
+            client.sendall(head.encode())
+            time.sleep(0.3)
+            client.sendall(b"1")
+            client.recv(4096)
+
+    cluster.repeat(0, lambda _: send_slowly(5))
+    cluster.repeat(0, lambda _: send_slowly(0.1))
+    cluster.repeat(0.1, lambda _: cluster.call("/locks/a/acquire", {}))
 
 
 @fault("DiskSlow", "RequestsSlow", culprit="fsync")
@@ -192,11 +256,13 @@ def old_certificate(cluster):
     cluster.command("certs", "--dir", certs, "--node", "1")
 
 
-@fault("LimitNear")
+@fault("LimitNear", culprit='the client "test"', finding="session-nearly-full")
 def leaked_locks(cluster):
+    """The client keeps trying at its session's limit, which uses none of the error budget."""
     session = cluster.session()
-    for first in range(0, 8_100, 64):
-        cluster.call("/locks:acquire", {"sessionId": session, "locks": [{"lockName": f"n{first + n}"} for n in range(64)]})
+    for first in range(0, 10_000, 50):
+        cluster.call("/locks:acquire", {"sessionId": session, "locks": [{"lockName": f"n{first + n}"} for n in range(50)]})
+    cluster.repeat(0.1, lambda turn: cluster.call(f"/locks/more/{turn}/acquire", {"sessionId": session}))
     yield
     cluster.command("session", "close", session)
 
@@ -220,7 +286,7 @@ def unknown_token(cluster):
     rules.write_text('[role.all]\nmembers = ["client", "anonymous"]\nrules = ["administer cluster", "read cluster", "write * *"]\n')
     cluster.command("access", "apply", rules)
     cluster.command("access", "on")
-    cluster.repeat(0.2, lambda _: request(f"{cluster.url}/api/v1/config/load/0", headers={"Authorization": "Bearer unknown"}))
+    cluster.repeat(0.2, lambda _: request(f"{cluster.front}/api/v1/config/load/0", headers={"Authorization": "Bearer unknown"}))
 
 
 @fault("SessionsLost")

@@ -8,7 +8,8 @@ import subprocess
 import time
 from pathlib import Path
 
-from servers import DEPLOY, Cluster, prometheus, query, set_targets, until
+from deployment import Deployment
+from servers import DEPLOY, prometheus, query, set_targets, until
 
 PROMETHEUS = "http://127.0.0.1:8098"
 SECONDS = 20
@@ -58,7 +59,8 @@ def start_load(cluster, protocol, python):
     options = f"--protocol {protocol} --rate {RATES[protocol]} --duration {SECONDS}s --warmup 0s --force --json {report}"
     options += " --clients 1500 --sessions 10 --ttl 120s --names 100000 --hold 1ms"
     options += " --connections per-client" if protocol == "http" else ""
-    process = cluster.spawn([cluster.program.with_name("wardlock-loadtest"), "run", "--server", cluster.url, *options.split()])
+    server = cluster.url if protocol == "quic" else cluster.front
+    process = cluster.spawn([cluster.program.with_name("wardlock-loadtest"), "run", "--server", server, *options.split()])
 
     def of_loadtest():
         process.wait(120)
@@ -83,14 +85,16 @@ def stage(program, folder, python, incident):
     """Yields the differences between the overview and the clients."""
     make, slows, fails = incident
     name = make.__name__
-    options = "--processes --dns-listen 127.0.0.1:0 --redis-listen 127.0.0.1:0 --etcd-listen 127.0.0.1:0"
-    cluster = Cluster(program, folder / name, 8070, *options.split(), environment={"WARDLOCK_LOG": "wardlock=warn"})
+    options = "--dns-listen 127.0.0.1:0 --redis-listen 127.0.0.1:0 --etcd-listen 127.0.0.1:0"
+    cluster = Deployment(program, folder / name, 8050, *options.split(), environment={"WARDLOCK_LOG": "wardlock=warn"})
     try:
+        cluster.start_front()
+        cluster.change()
         if make is full_memory:
             cluster.restart(1, "--memory-budget-mib", "8")
         set_targets(folder / "nodes.yml", [(name, cluster.probes)])
-        set_targets(folder / "routers.yml", [(name, [cluster.gateway])])
-        until("all are scraped", lambda: len(query(PROMETHEUS, f'sum_over_time(up{{cluster="{name}"}}[1m]) > 3')) == 4)
+        set_targets(folder / "routers.yml", [(name, [cluster.gateway, *cluster.router_probes])])
+        until("all are scraped", lambda: len(query(PROMETHEUS, f'sum_over_time(up{{cluster="{name}"}}[1m]) > 3')) == 7)
         began = time.monotonic()
         loads = {protocol: start_load(cluster, protocol, python) for protocol in RATES}
         time.sleep(5)

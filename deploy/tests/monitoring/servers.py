@@ -71,7 +71,7 @@ class Cluster:
 
     def __init__(self, program, folder, port, *options, environment=None):
         self.program, self.folder, self.gateway = program, folder, f"127.0.0.1:{port}"
-        self.url = f"http://{self.gateway}"
+        self.url = self.front = f"http://{self.gateway}"
         self.children, self.paused, self.ending = [], set(), threading.Event()
         self.serving = threading.Event()
         self.serving.set()
@@ -82,6 +82,7 @@ class Cluster:
         assert line, f"{folder.name} did not start: {folder.with_suffix('.log').read_text()}"
         self.ready = json.loads(line)
         self.pids = {node["id"]: node["pid"] for node in self.ready["nodes"]}
+        self.is_single = len(self.pids) == 1
         self.probes = [node["probes"].removeprefix("http://") for node in self.ready["nodes"]]
 
     def spawn(self, command, environment=None, **options):
@@ -114,7 +115,7 @@ class Cluster:
 
     def restart(self, node, *options, environment=None):
         # Without another node this is an outage, whose failed calls would fire an alert of their own.
-        if len(self.probes) == 1:
+        if self.is_single:
             self.serving.clear()
         self.stop(node, signal.SIGTERM)
         self.start(node, *options, environment=environment)
@@ -138,7 +139,7 @@ class Cluster:
         return self.shell(shlex.join(["wardlock", *map(str, words)]))
 
     def call(self, path, body=None, method=None, seconds=20):
-        status, text = request(f"{self.url}/api/v1{path}", body, method, {"X-Wardlock-Timeout": str(seconds)})
+        status, text = request(f"{self.front}/api/v1{path}", body, method, {"X-Wardlock-Timeout": str(seconds)})
         assert 200 <= status < 300, f"{path}: {status} {text}"
         return json.loads(text)
 
@@ -151,7 +152,7 @@ class Cluster:
         for first in range(0, 4_000, 16):
             locks = [{"lockName": f"n{first + n}"} for n in range(16)]
             body = {"sessionId": session, "locks": locks, "metadata": {"trace": "x" * 3_800}}
-            if request(f"{self.url}/api/v1/locks:acquire", body)[0] == 429:
+            if request(f"{self.front}/api/v1/locks:acquire", body)[0] == 429:
                 return session
         raise AssertionError("the memory budget is not reached")
 
