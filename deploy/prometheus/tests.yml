@@ -181,6 +181,19 @@ tests:
       - {eval_time: 10m15s, expr: *fired, exp_samples: []}
       - {eval_time: 11m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockShardsDown"}', value: 1}]}
 
+  - name: Prometheus does not scrape the running node that hosts a shard
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_shards{job="wardlock", cluster="c", instance="n1"}'
+        values: 2x20
+      - series: 'wardlock_server_has_leader{job="wardlock", cluster="c", instance="n1", shard="0"}'
+        values: 1x20
+      - series: 'wardlock_member_up{job="wardlock", cluster="c", instance="n1", node="2"}'
+        values: 1x20
+    promql_expr_test:
+      - {eval_time: 5m, expr: *fired, exp_samples: []}
+
   - name: a node is removed from the cluster, and stays a target
     interval: 15s
     input_series:

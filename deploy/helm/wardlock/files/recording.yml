@@ -14,15 +14,20 @@ groups:
       - record: wardlock:objective:latency_share
         expr: vector(0.99)
 
-      # If all replicas of a shard are down, no node reports on that shard. Releases up to 0.5.0 lack `wardlock_shards`.
+      # Releases up to 0.5.0 lack `wardlock_shards`.
       - record: cluster:wardlock_shards:count
         expr: |
           max by (cluster) (wardlock_shards) > 0
             or count by (cluster) (group by (cluster, shard) (wardlock_server_has_leader))
+      # If all replicas of a shard are lost, no node reports on that shard. So a shard without a report counts, too, unless
+      # Prometheus lacks the metrics of a member that runs.
       - record: cluster:wardlock_shards_without_leader:count
         expr: |
-          cluster:wardlock_shards:count - sum by (cluster) (max by (cluster, shard) (wardlock_server_has_leader))
-            or cluster:wardlock_shards:count
+          (
+            cluster:wardlock_shards:count - sum by (cluster) (max by (cluster, shard) (wardlock_server_has_leader))
+              or cluster:wardlock_shards:count
+          ) unless on (cluster) (wardlock_member_up == 1 unless on (cluster, node) wardlock_node_info)
+            or sum by (cluster) (1 - max by (cluster, shard) (wardlock_server_has_leader))
 
       # A target that the members have removed from the cluster is not down. Service discovery may drop a dead node, so
       # a member that the others do not hear counts, too.
