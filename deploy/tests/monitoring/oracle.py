@@ -20,7 +20,7 @@ BUCKETS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2
 
 def paused_leader(cluster):
     for _ in range(2):
-        leader = cluster.call("/cluster/shards")["shards"][1]["leader"]
+        leader = until("shard 2 has a leader", lambda: cluster.call("/cluster/shards")["shards"][1]["leader"])
         cluster.pause(cluster.pids[leader])
         time.sleep(1.2)
         cluster.resume()
@@ -57,7 +57,7 @@ def start_load(cluster, protocol, python):
         return of_script
     report = cluster.folder / f"{protocol}.json"
     options = f"--protocol {protocol} --rate {RATES[protocol]} --duration {SECONDS}s --warmup 0s --force --json {report}"
-    options += " --clients 1500 --sessions 10 --ttl 120s --names 100000 --hold 1ms"
+    options += f" --certs {cluster.ready['certs']} --clients 1500 --sessions 10 --ttl 120s --names 100000 --hold 1ms"
     options += " --connections per-client" if protocol == "http" else ""
     server = cluster.url if protocol == "quic" else cluster.front
     process = cluster.spawn([cluster.program.with_name("wardlock-loadtest"), "run", "--server", server, *options.split()])
