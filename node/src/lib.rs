@@ -48,7 +48,7 @@ pub mod internal {
     pub use crate::{
         disk::page_cache::{CachedFile, write_back},
         environment::{Environment, Executor, Job},
-        memory::{default_budget, gateway_in_node, gateway_in_router},
+        memory::{ResourceLimit, default_budget, gateway_in_node, gateway_in_router, resource_limit},
     };
 
     /// Like [`Host::start`], in another environment than that of a real process.

@@ -23,6 +23,7 @@ use wardlock_router::internal::GatewayMemory;
 use wardlock_wire::internal::{BUDGET_REACHED, Refusal};
 
 pub(crate) use self::limit::limit;
+pub use self::limit::{ResourceLimit, resource_limit};
 use crate::disk::locked;
 
 /// The memory that a busy node needs whatever its budget: buffers, stacks, and what the allocator holds in reserve.

@@ -9,6 +9,7 @@
 //! 3. Hidden characters in names that other people chose are escaped.
 
 mod access;
+mod address_space;
 pub mod args;
 mod audit;
 mod backup;
@@ -143,6 +144,11 @@ fn run() -> Result<ExitCode, Failure> {
     };
     let cli = Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit());
     kubernetes::pod::check_namespace()?;
+    match cli.command {
+        Command::Dev(_) | Command::Node(_) => address_space::fit(address_space::NODE_MIN)?,
+        Command::Router(_) => address_space::fit(address_space::ROUTER_MIN)?,
+        _ => {}
+    }
     match cli.command {
         Command::Dev(args) => crate::dev::run(&args, doctor::report),
         Command::Node(args) => node::run(*args),

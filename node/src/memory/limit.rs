@@ -5,9 +5,40 @@ use std::path::{Path, PathBuf};
 use rustix::process::{Resource, getrlimit};
 use wardlock_router::internal::os;
 
+/// The address space that the heap cannot use: the code, the libraries and the threads' stacks.
+const BESIDE_HEAP: u64 = 128 << 20;
+
+/// A limit on the memory that a process maps, whether or not it is resident.
+#[derive(Clone, Copy, Debug)]
+pub struct ResourceLimit {
+    /// What operators call it.
+    pub name: &'static str,
+    /// The limit.
+    pub bytes: u64,
+    /// The part of it that the heap cannot use.
+    pub overhead: u64,
+}
+
+impl ResourceLimit {
+    /// The memory that the limit leaves, in bytes.
+    pub fn usable(self) -> u64 {
+        self.bytes.saturating_sub(self.overhead)
+    }
+}
+
+/// The tightest such limit of this process.
+pub fn resource_limit() -> Option<ResourceLimit> {
+    let limits = [
+        (Resource::As, "the limit on address space (`ulimit -v`, `LimitAS`)", BESIDE_HEAP),
+        (Resource::Data, "the limit on data (`ulimit -d`, `LimitDATA`)", 0),
+    ];
+    let read = |(resource, name, overhead)| Some(ResourceLimit { name, bytes: getrlimit(resource).current?, overhead });
+    limits.into_iter().filter_map(read).min_by_key(|limit| limit.usable())
+}
+
 /// The least of the machine's RAM, the limits of the process's cgroups, and its resource limits, in bytes.
 pub(crate) fn limit() -> u64 {
-    [getrlimit(Resource::Data).current, getrlimit(Resource::As).current, of_files(|file| os::kernel_text(file))]
+    [resource_limit().map(ResourceLimit::usable), of_files(|file| os::kernel_text(file))]
         .into_iter()
         .flatten()
         .fold(os::system().total_memory(), u64::min)

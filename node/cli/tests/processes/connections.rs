@@ -157,6 +157,33 @@ fn nodes_and_routers_take_the_setting_and_report_that_they_are_full() {
     }
 }
 
+/// Node 1 of a fleet, under a resource limit.
+fn node_under(fleet: &Fleet, ulimit: &str) -> Command {
+    let (mut node, at) = (Command::new("sh"), fleet.address(1));
+    node.env_clear().args(["-c", &format!(r#"ulimit {ulimit} && exec "$@""#), "sh"]).arg(wardlock().get_program());
+    node.args(["node", "--node", "1", "--bootstrap", "--data-dir", "d1", "--certs", "certs"]);
+    node.args(["--listen-quic", &at, "--listen-http", &at]).current_dir(fleet.dir.path());
+    node
+}
+
+/// The second limit has room for the allocator's default reserve, but then not for the stacks of the threads.
+#[test]
+fn a_node_under_a_resource_limit_reaches_its_budget_or_refuses_to_start() {
+    let value = json!({"value": "x".repeat(500_000)});
+    for (ulimit, budget) in [("-v 524288", None), ("-d 1075000", Some(("WARDLOCK_MEMORY_BUDGET_MIB", "4")))] {
+        let mut fleet = Fleet::unstarted();
+        let node = node_under(&fleet, ulimit).envs(budget).stderr(Stdio::null()).spawn().unwrap();
+        fleet.nodes.insert(1, node);
+        fleet.settle(1, 1);
+        let mut statuses = (0..200).map(|number| fleet.http(1, "PUT", &format!("/config/{number}"), &value).status);
+        assert_eq!(statuses.find(|status| *status != 201), Some(429), "{ulimit}");
+    }
+    let fleet = Fleet::unstarted();
+    let refused = node_under(&fleet, "-v 300000").output().unwrap();
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(2) && message.contains("at least 384 MiB"), "{refused:?}");
+}
+
 #[test]
 fn event_streams_that_nobody_reads_are_cut_off_and_can_resume() {
     const STREAM: &str = "/api/v1/watch?prefix=big/";
