@@ -7,6 +7,7 @@
 //! 1. A group's snapshot is replaced as a whole or not at all, and never by one that covers less: a snapshot that was
 //!    taken here may be late, after another one was installed.
 //! 2. A damaged snapshot is an error that names the group, never a shorter or an older snapshot.
+//! 3. A snapshot that is [marked as damaged](Snapshots::mark_damaged) gives way to one that covers the same entries.
 //!
 //! All calls block, so callers run them beside the runtime. A failed save is a disk error: the process must stop.
 
@@ -15,7 +16,7 @@ mod reader;
 mod storage;
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     path::Path,
     sync::{
         Mutex,
@@ -111,9 +112,11 @@ pub struct Snapshots {
     rest: RestHook,
     /// The number of threads that wait for the database's only write transaction.
     waiting: AtomicUsize,
-    /// The groups whose snapshots this process has written. Only their chunks are reused: after a disk error in an
+    /// The reach of the snapshots that this process has written. Only their chunks are reused: after a disk error in an
     /// earlier process, the kernel's cache can have bytes that the disk lacks.
-    written: Mutex<BTreeSet<GroupId>>,
+    written: Mutex<BTreeMap<GroupId, Reach>>,
+    /// The groups whose snapshots cannot be read, each with the reason.
+    damaged: Mutex<BTreeMap<GroupId, String>>,
 }
 
 impl Snapshots {
@@ -129,7 +132,7 @@ impl Snapshots {
         txn.open_table(METAS)?;
         txn.open_table(CHUNKS)?;
         txn.commit()?;
-        Ok(Snapshots { db, rest, waiting: AtomicUsize::new(0), written: Mutex::default() })
+        Ok(Snapshots { db, rest, waiting: AtomicUsize::new(0), written: Mutex::default(), damaged: Mutex::default() })
     }
 
     /// Opens or creates the snapshots in a data directory.
@@ -171,12 +174,21 @@ impl Snapshots {
         let mut txn = self.begin_write()?;
         txn.set_durability(Durability::Immediate)?;
         let mut metas = txn.open_table(METAS)?;
-        let stored = metas.get(group.0)?.map(|value| read_record(group, value.value())).transpose()?;
-        if stored.is_some_and(|stored| reach(&stored.meta) >= reach(meta)) {
+        let written = locked(&self.written).get(&group).copied();
+        let stored = match metas.get(group.0)?.map(|value| read_record(group, value.value())).transpose() {
+            Ok(record) => record.map(|record| reach(&record.meta)),
+            Err(error) => {
+                self.mark_damaged(group, &error);
+                // If an earlier process has written it, the state was restored from it and covers at least as much.
+                written
+            }
+        };
+        let is_damaged = self.damage(group).is_some();
+        if stored.is_some_and(|stored| stored > reach(meta) || stored == reach(meta) && !is_damaged) {
             // Without a commit nothing changes.
             return Ok(None);
         }
-        let reuses = locked(&self.written).contains(&group);
+        let reuses = written.is_some() && !is_damaged;
         let mut chunks = ChunkWriter::new(txn.open_table(CHUNKS)?, group, meta.clone(), reuses, &mut rest);
         produce(&mut chunks);
         let record = chunks.finish()?;
@@ -185,8 +197,28 @@ impl Snapshots {
         metas.insert(group.0, sealed.as_slice())?;
         drop(metas);
         self.rest.during(Box::new(rest), || txn.commit())?;
-        locked(&self.written).insert(group);
+        locked(&self.written).insert(group, reach(meta));
+        if locked(&self.damaged).remove(&group).is_some() {
+            tracing::info!("a new snapshot of group {group} has replaced the damaged one");
+        }
         Ok(Some(record.bytes))
+    }
+
+    /// Notes that the snapshot of a running replica cannot be read. The host then takes a new one from memory.
+    pub(crate) fn mark_damaged(&self, group: GroupId, error: &dyn std::fmt::Display) {
+        if locked(&self.damaged).insert(group, error.to_string()).is_none() {
+            tracing::error!("the snapshot of group {group} is damaged, so this node takes a new one: {error}");
+        }
+    }
+
+    /// The reason why the group's snapshot cannot be read, until another one replaces it.
+    pub(crate) fn damage(&self, group: GroupId) -> Option<String> {
+        locked(&self.damaged).get(&group).cloned()
+    }
+
+    /// The groups whose snapshots are marked as damaged.
+    pub(crate) fn damaged_groups(&self) -> Vec<GroupId> {
+        locked(&self.damaged).keys().copied().collect()
     }
 
     /// The description of the group's snapshot.
@@ -216,7 +248,10 @@ impl Snapshots {
         txn.set_durability(Durability::Immediate)?;
         txn.open_table(METAS)?.remove(group.0)?;
         txn.open_table(CHUNKS)?.retain_in((group.0, 0)..=(group.0, u32::MAX), |_, _| false)?;
-        Ok(txn.commit()?)
+        txn.commit()?;
+        locked(&self.written).remove(&group);
+        locked(&self.damaged).remove(&group);
+        Ok(())
     }
 
     /// Checks that every group's snapshot covers the purged part of its log. A node must do this when it starts, and
@@ -239,8 +274,10 @@ pub fn inspect(group: GroupId, value: &[u8]) -> Result<(SnapshotMeta, u32, u64),
     Ok((record.meta, record.chunks, record.bytes))
 }
 
-/// How far a snapshot reaches. Committed entries are the same everywhere, so the last one is enough.
-fn reach(meta: &SnapshotMeta) -> Option<(u64, u64)> {
+/// How far a snapshot reaches. Committed entries are the same everywhere, so the last one's term and index are enough.
+type Reach = Option<(u64, u64)>;
+
+fn reach(meta: &SnapshotMeta) -> Reach {
     meta.last.map(|last| (last.term, last.index))
 }
 
@@ -382,6 +419,25 @@ mod tests {
         });
         assert!(error().contains("its description"), "{}", error());
         assert!(snapshots.load_meta(G).is_err());
+    }
+
+    #[test]
+    fn a_damaged_snapshot_gives_way_to_one_of_the_same_entries_but_not_to_an_older_one() {
+        let snapshots = opened();
+        let damage_chunk = || {
+            tamper(&snapshots, |txn| drop(txn.open_table(CHUNKS).unwrap().remove((7, 0)).unwrap()));
+            snapshots.mark_damaged(G, &snapshots.load(G).unwrap_err());
+        };
+        let damage_description =
+            || tamper(&snapshots, |txn| drop(txn.open_table(METAS).unwrap().insert(7, &b"garbage"[..]).unwrap()));
+        snapshots.save(G, &meta(5), b"state").unwrap();
+        for damage in [&damage_chunk as &dyn Fn(), &damage_description] {
+            damage();
+            snapshots.save(G, &meta(4), b"late").unwrap();
+            assert_eq!(snapshots.damaged_groups(), [G]);
+            snapshots.save(G, &meta(5), b"state").unwrap();
+            assert_eq!((snapshots.load(G).unwrap(), snapshots.damage(G)), (Some((meta(5), "state".into())), None));
+        }
     }
 
     /// A shard's snapshot has no checksum of its own, so it relies on these.

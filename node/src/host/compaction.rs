@@ -1,7 +1,7 @@
 //! Takes snapshots and purges the log up to them: one group at a time, first the one that gains most.
 //!
 //! # Promises
-//! 1. A group whose log has not grown gets no snapshot.
+//! 1. A group whose log has not grown gets no snapshot, unless its last one is damaged.
 //! 2. The groups share the memory for their logs, by the sizes of their snapshots. A group gets a snapshot when its
 //!    share is half full. Below the snapshot at most an eighth of the share stays, for followers that lag. If snapshots
 //!    are slower than the writes, [`Group::is_log_full`] stops those. Such a group is overdue whatever its share is,
@@ -52,6 +52,8 @@ const ANSWERED: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a group is left out after its snapshot has taken longer than that.
 const LEFT_OUT: Duration = Duration::from_secs(30);
+/// How long `wardlock doctor` mentions a damaged snapshot.
+const DAMAGE_SHOWN: Duration = Duration::from_secs(24 * 3_600);
 
 /// Takes snapshots until the host stops.
 pub(super) async fn run(cx: Arc<Context>) {
@@ -60,6 +62,7 @@ pub(super) async fn run(cx: Arc<Context>) {
     let mut left_out = BTreeMap::new();
     loop {
         timer.tick().await;
+        replace_damaged(&cx).await;
         loop {
             let count = cx.groups.len();
             let snapshots = cx.groups.iter().map(|group| group.replica.snapshot_bytes()).sum();
@@ -82,6 +85,17 @@ pub(super) async fn run(cx: Arc<Context>) {
                 break;
             }
         }
+    }
+}
+
+/// Takes a snapshot from memory for each group whose stored one cannot be read.
+async fn replace_damaged(cx: &Context) {
+    for group in cx.parts.snapshots.damaged_groups().into_iter().filter_map(|id| cx.group(id)) {
+        let what = format!("its snapshot of shard {} was damaged, so it has taken a new one from memory", group.id);
+        let why = "the disk may be failing, and a node does not start with a damaged snapshot";
+        let act = "check this node's disk and its kernel log; if the damage recurs, replace the disk";
+        cx.findings.raise(Finding::new("snapshot-damaged", what, why, act), DAMAGE_SHOWN);
+        snapshot(&group).await;
     }
 }
 

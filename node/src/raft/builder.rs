@@ -48,6 +48,9 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<openraft::alias::SnapshotOf<Types, SnapshotData>> {
         let state = self.state.take().ok_or_else(|| io::Error::other("a snapshot is built once"))?;
+        // A truncation may still wait in the log's queue. If a crash brought its entries back beside a snapshot of the
+        // entries that replaced them, the replica would not start.
+        self.log.flush().await?;
         let (group, began) = (self.replica.group, Instant::now());
         let (snapshots, log, meta) = (Arc::clone(&self.snapshots), self.log.clone(), snapshot_to_wire(&self.meta));
         let load = Arc::clone(&self.load);

@@ -270,6 +270,35 @@ fn a_snapshot_is_not_read_for_a_dead_follower_and_once_at_a_start() {
 }
 
 #[test]
+fn a_leader_replaces_its_damaged_snapshot_to_repair_a_node_that_lost_its_disk() {
+    paused(async {
+        let mut cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        settle(&cluster, &client).await;
+        let shard = fill(&cluster, &client, 16).await;
+        let leader = cluster.leader(shard);
+        let disk = &cluster.disks[&leader].1;
+        // The file has the value more than once if an earlier snapshot had it, too.
+        for (number, _) in disk.bytes().chunks(4_096).enumerate().filter(|(_, page)| **page == [7; 4_096]) {
+            disk.flip(8 * 4_096 * number as u64);
+        }
+        let lost = cluster.hosts.keys().copied().find(|node| *node != leader).expect("a follower");
+        cluster.stop_node(lost).await;
+        cluster.disks.remove(&lost);
+        cluster.start_node(lost).await;
+        sleep(TIMEOUT).await;
+        settle(&cluster, &client).await;
+        for node in cluster.hosts.keys() {
+            let findings = client.admin().node_health(*node, TIMEOUT).await.expect("it answers").findings;
+            assert_eq!(findings.iter().any(|it| it.code == "snapshot-damaged"), *node == leader, "{findings:?}");
+        }
+        cluster.stop_node(leader).await;
+        cluster.start_node(leader).await;
+        settle(&cluster, &client).await;
+    });
+}
+
+#[test]
 fn a_learner_leads_nothing_and_needs_one_snapshot_however_much_is_written_meanwhile() {
     paused(async {
         let cluster = Cluster::of(4).await;

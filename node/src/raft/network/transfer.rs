@@ -1,6 +1,6 @@
 //! Sends a snapshot, as [`snapshot`](crate::raft::snapshot) describes.
 
-use std::{fmt::Display, pin::pin, time::Duration};
+use std::{fmt::Display, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, future::try_join_all, stream};
@@ -14,7 +14,7 @@ use wardlock_wire::{
 
 use super::ReplicaClient;
 use crate::{
-    disk::snapshots::Reader,
+    disk::snapshots::{Reader, SnapshotError},
     environment::Environment,
     raft::{snapshot::SnapshotData, types::Types},
 };
@@ -49,20 +49,26 @@ impl ReplicaClient {
         let environment = &self.traffic.environment;
         let replaced = || failed("there is a newer snapshot");
         self.follower.sending(index, 0, 0);
-        let (snapshots, group) = match data {
-            SnapshotData::Stored(snapshots, group) if level > Level::FIRST => (snapshots, group),
-            whole => {
-                let data = whole.load(environment, last).await.map_err(failed)?.ok_or_else(replaced)?;
-                return self.install(index, data.len() as u64, RaftRequest::Snapshot { vote, meta, data }).await;
-            }
+        let SnapshotData::Stored(snapshots, group) = data else { return Err(failed("the snapshot is not on disk")) };
+        if let Some(damage) = snapshots.damage(group) {
+            return Err(self.blocked_by(&damage));
+        }
+        let unreadable = |error: SnapshotError| {
+            snapshots.mark_damaged(group, &error);
+            self.blocked_by(&error)
         };
-        let reader =
-            environment.run_blocking(move || snapshots.reader(group)).await.map_err(failed)?.map_err(failed)?;
-        let reader = reader.filter(|reader| reader.meta().last == last).ok_or_else(replaced)?;
+        let disk = Arc::clone(&snapshots);
+        if level == Level::FIRST {
+            let whole = environment.run_blocking(move || disk.load(group)).await.map_err(failed)?;
+            let (_, data) = whole.map_err(unreadable)?.filter(|(meta, _)| meta.last == last).ok_or_else(replaced)?;
+            return self.install(index, data.len() as u64, RaftRequest::Snapshot { vote, meta, data }).await;
+        }
+        let reader = environment.run_blocking(move || disk.reader(group)).await.map_err(failed)?;
+        let reader = reader.map_err(unreadable)?.filter(|reader| reader.meta().last == last).ok_or_else(replaced)?;
         let began = Instant::now();
         part(0, Bytes::new()).await?;
         let (round_trip, total, checksum) = (began.elapsed(), reader.len(), reader.checksum());
-        let parts = stream::try_unfold((reader, 0), |place| next_part(environment, place));
+        let parts = stream::try_unfold((reader, 0), |place| next_part(environment, place, &unreadable));
         let mut steps = parts.try_chunks(PARTS_PER_STEP).boxed();
         while let Some(parts) = steps.try_next().await.map_err(|failed| failed.1)? {
             let began = Instant::now();
@@ -77,6 +83,13 @@ impl ReplicaClient {
         }
         drop(steps);
         self.install(index, total, RaftRequest::SnapshotEnd { vote, meta, checksum }).await
+    }
+
+    /// Reports that the follower waits because of this node's disk, and not because of its own.
+    fn blocked_by(&self, damage: &dyn Display) -> RPCError<Types> {
+        let why = format!("the leader must first replace its damaged snapshot: {damage}");
+        self.follower.fails_to_catch_up(self.group, self.node, why.clone());
+        failed(why)
     }
 
     /// Sends the last message. The snapshot counts as on its way until the answer, so that the log behind it stays.
@@ -95,14 +108,15 @@ impl ReplicaClient {
 async fn next_part(
     environment: &Environment,
     (mut reader, offset): (Reader, u64),
+    unreadable: &(dyn Fn(SnapshotError) -> RPCError<Types> + Sync),
 ) -> Result<Option<((u64, Bytes), (Reader, u64))>, RPCError<Types>> {
     let read = move || {
         let mut data = Vec::new();
-        let has_more = reader.read(&mut data).map_err(failed)?;
+        let has_more = reader.read(&mut data)?;
         let end = offset + data.len() as u64;
         Ok(has_more.then(|| ((offset, data.into()), (reader, end))))
     };
-    environment.run_blocking(read).await.map_err(failed)?
+    environment.run_blocking(read).await.map_err(failed)?.map_err(unreadable)
 }
 
 fn failed(why: impl Display) -> RPCError<Types> {

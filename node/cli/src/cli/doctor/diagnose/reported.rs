@@ -8,7 +8,7 @@ use wardlock_wire::Finding;
 use crate::cli::doctor::diagnosis::{Diagnosis, Observations, list, nodes_named};
 
 /// The codes of findings that need no action now.
-const NOTES: [&str; 2] = ["old-ca-in-use", "node-recovering"];
+const NOTES: [&str; 3] = ["old-ca-in-use", "node-recovering", "snapshot-damaged"];
 /// The codes of the placement leader's findings about other nodes. They name their node themselves.
 pub(super) const NODE_HEALTH: [&str; 3] = ["node-slow", "node-unstable", "node-recovering"];
 
